@@ -82,7 +82,8 @@ LARGER: dict[str, tuple[str, ...]] = {  # measured where asked for: for larger p
     "smooth CNN, stem, head on the map": (
         "--model", "cnn_smooth_stem", "--lr", "0.004", "--batch_size", "8", "--wd", "0.02",
     ),
-    "ResNet-9, smooth": ("--model", "resnet9_smooth", *RESIDUAL),
+    "ResNet-9, smooth": ("--model", "resnet9_smooth", *RESIDUAL, "--lr", "0.004", "--wd", "0.1"),
+    "ResNet-9, pooled": ("--model", "resnet9_pooled", *RESIDUAL),
     "ResNet-9, ReLU": ("--model", "ResNet-9 with ReLU", *RESIDUAL, "--lr", "0.05"),
     "ResNet-18, smooth": ("--model", "resnet18_smooth", *RESIDUAL),
     "ResNet-18, ReLU": ("--model", "ResNet-18 with ReLU", *RESIDUAL, "--lr", "0.05"),
@@ -138,13 +139,13 @@ def register() -> None:
     from torch import nn
 
     from decentralized.networks.cnn import smooth_variant
-    from decentralized.networks.smooth import resnet9_smooth, resnet18_smooth
+    from decentralized.networks.smooth import resnet9_pooled, resnet18_smooth
     from decentralized.utils.registry import NETWORKS
 
     for name, parts in VARIANTS.items():
         named = {key: getattr(nn, value) if isinstance(value, str) else value for key, value in parts.items()}
         NETWORKS.setdefault(name, functools.partial(smooth_variant, **named))
-    NETWORKS.setdefault("ResNet-9 with ReLU", functools.partial(resnet9_smooth, activation=nn.ReLU, scale=1.0))
+    NETWORKS.setdefault("ResNet-9 with ReLU", functools.partial(resnet9_pooled, activation=nn.ReLU, scale=1.0))
     rough = functools.partial(resnet18_smooth, activation=nn.ReLU, scale=1.0, gain=1.0)
     NETWORKS.setdefault("ResNet-18 with ReLU", rough)
 

@@ -28,7 +28,7 @@ from decentralized.networks.shared import share_frozen_parts
 from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError, in_short
 from decentralized.utils.files import parse_json, replaced
-from decentralized.utils.formats import FORMAT, check_format
+from decentralized.utils.formats import FORMAT, check_format, resolve_network
 from decentralized.utils.own_code import is_own
 from decentralized.utils.registry import NETWORKS, load
 
@@ -319,6 +319,7 @@ def read_trained(path: str | Path) -> tuple[nn.Module, dict[str, Any]]:
         older = {"num_outputs": "num_classes", "input_shape": "image_shape"}  # what older versions called them
         metadata = {key: metadata.get(old) for key, old in older.items()} | metadata
         name, num_outputs = str(metadata["model"]), int(metadata["num_outputs"])
+        name = resolve_network(name, metadata.get("format", 1))
         input_shape = tuple(int(size) for size in metadata["input_shape"])
     except UsageError:
         raise
@@ -349,7 +350,7 @@ def read_trained(path: str | Path) -> tuple[nn.Module, dict[str, Any]]:
     own = {name for name in (*dict(model.named_parameters()), *floats) if not is_counter(name)}
     if set(unexpected) - set(beside) or own & set(missing):  # tied weights are stored once
         raise UsageError(f"{path} does not match its network '{name}': write it again.")
-    return model.eval(), metadata | {"num_outputs": num_outputs, "input_shape": input_shape}
+    return model.eval(), metadata | {"model": name, "num_outputs": num_outputs, "input_shape": input_shape}
 
 
 if __name__ == "networks":  # imported by its former name

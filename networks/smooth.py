@@ -1,9 +1,12 @@
-"""A residual network whose influence scores predict retraining, and other networks made smooth.
+"""Residual networks whose influence scores predict retraining, and other networks made smooth.
 
 A small change of the weights switches units of ReLU and max-pooling, which no derivative sees: with GELU and average
 pooling a model depends smoothly on its samples. Scaled inputs of the last layer keep the outputs small at the start, so
 that training stays in the region that a derivative describes (MAGIC, Ilyas and Engstrom 2025, arXiv:2503.13751, divides
 logits by 10). With 0.1 some runs had not learned enough after 12 epochs of the digits, with 0.3 scores predict worse.
+
+After global average pooling the convolutions must do nearly all the learning, and the large steps that this takes make
+longer trainings chaotic. A last layer that reads the feature map learns fast at a 25 times smaller learning rate.
 
 BatchNorm cancels the size of the weights before it, so a step of training turns large weights less than small ones.
 With larger initial weights long trainings stay smooth, because only the convolutions take smaller steps.
@@ -11,6 +14,7 @@ With larger initial weights long trainings stay smooth, because only the convolu
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 
 import torch
@@ -20,7 +24,10 @@ from torch.nn.modules.conv import _ConvNd
 
 from decentralized.utils.errors import UsageError
 
-SCALE = 0.2  # of the inputs of the last layer
+SCALE = 0.2  # of the inputs of the last layer, after global average pooling
+MAP_SIDE = 4  # the most rows and columns of a feature map that the last layer reads
+BRANCH_GAIN = 0.3  # initial weight of the convolutions of a block of resnet9_smooth, beside its shortcut
+RESNET9_BLOCKS = ((16, 16, 1), (16, 32, 2), (32, 64, 2))  # input channels, output channels, stride
 ENLARGED = 3.0  # initial weights before BatchNorm, by their own: with 1 ResNet18 is chaotic, with 5 it learns slowly
 ROUGH = (nn.ReLU, nn.ReLU6, nn.LeakyReLU, nn.PReLU, nn.RReLU, nn.Hardtanh, nn.Hardswish)
 
@@ -39,17 +46,23 @@ class Scale(nn.Module):
 
 class ResidualBlock(nn.Module):
     """Two 3x3 convolutions with BatchNorm, and a shortcut around them. With a ``gain`` of 0 it begins as the shortcut
-    alone."""
+    alone. ``has_pooling``: the shortcut averages the pixels that a stride would skip."""
 
     def __init__(
-        self, channels: int, outputs: int, stride: int, activation: Callable[[], nn.Module], gain: float = 1.0
-    ):
+        self, channels: int, outputs: int, stride: int, activation: Callable[[], nn.Module], gain: float = 1.0,
+        has_pooling: bool = False,
+    ):  # fmt: skip
         super().__init__()
         first, last = make_convolution(channels, outputs, stride), make_convolution(outputs, outputs)
         nn.init.constant_(last[1].weight, gain)
         self.convolutions = nn.Sequential(*first, activation(), *last)
-        is_same = stride == 1 and channels == outputs
-        self.shortcut = nn.Identity() if is_same else nn.Sequential(*make_convolution(channels, outputs, stride, 1))
+        if stride == 1 and channels == outputs:
+            self.shortcut: nn.Module = nn.Identity()
+        elif has_pooling:
+            pooling = nn.AvgPool2d(stride, ceil_mode=True)
+            self.shortcut = nn.Sequential(pooling, *make_convolution(channels, outputs, kernel=1))
+        else:
+            self.shortcut = nn.Sequential(*make_convolution(channels, outputs, stride, 1))
         self.activation = activation()
 
     def forward(self, inputs: Tensor) -> Tensor:
@@ -64,13 +77,23 @@ def make_convolution(channels: int, outputs: int, stride: int = 1, kernel: int =
 
 
 def resnet9_smooth(
+    num_classes: int, image_shape: tuple[int, int, int], activation: Callable[[], nn.Module] = nn.GELU
+) -> nn.Sequential:
+    """Build a residual network of nine layers with up to 90,000 parameters for ten classes: two convolutions, three
+    blocks of 16, 32 and 64 channels, and a last layer on the feature map (:func:`make_map_head`)."""
+    channels, height, width = image_shape
+    stem = [*make_convolution(channels, 16), activation(), *make_convolution(16, 16), activation()]
+    blocks = [ResidualBlock(*sizes, activation, BRANCH_GAIN, has_pooling=True) for sizes in RESNET9_BLOCKS]
+    return nn.Sequential(*stem, *blocks, *make_map_head(64, math.ceil(height / 4), math.ceil(width / 4), num_classes))
+
+
+def resnet9_pooled(
     num_classes: int, image_shape: tuple[int, int, int], activation: Callable[[], nn.Module] = nn.GELU,
     scale: float = SCALE,
 ) -> nn.Sequential:  # fmt: skip
-    """Build a residual network of nine layers with 80,000 parameters: two convolutions, three blocks of 16, 32 and 64
-    channels, and the head."""
+    """Build the nine layers of :func:`resnet9_smooth` with the usual shortcuts and global average pooling."""
     stem = [*make_convolution(image_shape[0], 16), activation(), *make_convolution(16, 16), activation()]
-    blocks = [ResidualBlock(*sizes, activation) for sizes in ((16, 16, 1), (16, 32, 2), (32, 64, 2))]
+    blocks = [ResidualBlock(*sizes, activation) for sizes in RESNET9_BLOCKS]
     return nn.Sequential(*stem, *blocks, *make_head(64, scale, num_classes))
 
 
@@ -89,6 +112,18 @@ def resnet18_smooth(
 def make_head(channels: int, scale: float, num_classes: int) -> tuple[nn.Module, ...]:
     """Return average pooling and the last layer, whose inputs are scaled."""
     return nn.AdaptiveAvgPool2d(1), nn.Flatten(), Scale(scale), nn.Linear(channels, num_classes)
+
+
+def make_map_head(channels: int, height: int, width: int, num_classes: int) -> tuple[nn.Module, ...]:
+    """Return a last layer that starts at zero, behind the layers that pool a feature map to at most 4 x 4 cells and
+    normalize it. Its inputs have the same norm for images of every size, so one learning rate suits them all."""
+    window = math.ceil(height / MAP_SIDE), math.ceil(width / MAP_SIDE)
+    cells = math.ceil(height / window[0]) * math.ceil(width / window[1])
+    last = nn.Linear(channels * cells, num_classes)
+    nn.init.zeros_(last.weight)
+    nn.init.zeros_(last.bias)
+    norm = nn.GroupNorm(1, channels, affine=False)
+    return nn.AvgPool2d(window, ceil_mode=True), norm, nn.Flatten(), Scale(MAP_SIDE / math.sqrt(cells)), last
 
 
 def has_batch_norm(model: nn.Module) -> bool:

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from decentralized.utils.errors import UsageError
-from decentralized.utils.formats import DEFAULTS_BY_DATA, FORMAT, NETWORKS_SAY_LANGUAGE, RECOGNIZED_DATA
+from decentralized.utils.formats import DEFAULTS_BY_DATA, FORMAT, NETWORKS_SAY_LANGUAGE, RECOGNIZED_DATA, resolve_network
 from decentralized.utils.registry import NETWORKS, RECOGNITION, knows, load
 
 SERIES = {
@@ -20,8 +20,11 @@ OF_DATA: dict[str, dict[str, Any]] = {
     "text": {"model": "transformer", "optimizer": "adamw", "lr": 0.001, "epochs": 10, "batch_size": 8},
     "table": {"model": "mlp", "lr": 0.02},
 }
-SMOOTH = {"lr": 0.1, "batch_size": 32}  # with which scores predict retraining
-OF_NETWORKS = {"resnet9_smooth": SMOOTH, "resnet18_smooth": SMOOTH}
+OF_NETWORKS = {  # with which scores predict retraining
+    "resnet9_smooth": {"lr": 0.004, "batch_size": 32, "wd": 0.1},
+    "resnet9_pooled": {"lr": 0.1, "batch_size": 32},
+    "resnet18_smooth": {"lr": 0.1, "batch_size": 32},
+}
 LORA = {"optimizer": "adamw", "lr": 0.01, "eps": 0.01}  # with which scores predict retraining
 RIDGE = {"trainable": "head", "mode": "base", "epochs": 1}  # one pass over the data, and averages that are exact
 RECIPES: dict[str, dict[str, Any]] = {  # measured in docs/algorithms-results.md
@@ -56,7 +59,7 @@ def find_defaults(given: Mapping[str, Any]) -> tuple[dict[str, Any], dict[str, A
         suitable |= {"pretrained": True, "trainable": "head"}
         if name == "text":
             suitable |= {"trainable": "lora", "tokenizer": model}
-    suitable |= OF_NETWORKS.get(model, {})
+    suitable |= OF_NETWORKS.get(resolve_network(model, rules), {})
     if {**suitable, **needed, **given}.get("trainable") == "lora":  # --lr alone means the usual AdamW
         suitable |= {"optimizer": "adamw"} if "lr" in given else LORA
     return needed, suitable

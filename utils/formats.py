@@ -7,6 +7,7 @@
     4  (commit 23af286)
     5  (commit f8c450e)
     6  (commit ebb0c73)
+    7
 
 What an older version stored opens in every later one, and a run continues by the rules that it began with
 (``Execution.rules``), as does its replay. The names below say from which format on a rule holds; other files compare a
@@ -21,7 +22,7 @@ from typing import Any
 
 from decentralized.utils.errors import UsageError
 
-FORMAT = 6
+FORMAT = 7
 
 EXACT_SUBSET = 2  # --max_train takes exactly this number; before, each class rounded by itself
 OWN_SMOOTH_WEIGHTS = 2  # cnn_smooth has an initialization of its own; before, that of PyTorch
@@ -59,6 +60,13 @@ JUDGED_BY_ERROR = 5  # scores of data with classes refer to the expected error; 
 SHARED_FROZEN = 5  # workers share frozen parts of a network; before, each had them in its row
 
 ENLARGED_WEIGHTS = 6  # networks with --smooth_layers begin with larger weights before BatchNorm
+
+HEAD_ON_MAP = 7  # the last layer of resnet9_smooth reads the feature map; before, the name meant resnet9_pooled
+
+
+def resolve_network(name: str, rules: int) -> str:
+    """Return the current name of the network that a name means in a format."""
+    return "resnet9_pooled" if name == "resnet9_smooth" and rules < HEAD_ON_MAP else name
 
 
 class NewerFormat(UsageError):

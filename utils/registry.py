@@ -77,6 +77,7 @@ NETWORKS: dict[str, Any] = {  # (outputs, input shape) -> nn.Module: networks/__
     "cnn_smooth_direct": "decentralized.networks.cnn:cnn_smooth_direct",
     "cnn_smooth_stem": "decentralized.networks.cnn:cnn_smooth_stem",
     "resnet9_smooth": "decentralized.networks.smooth:resnet9_smooth",
+    "resnet9_pooled": "decentralized.networks.smooth:resnet9_pooled",
     "resnet18_smooth": "decentralized.networks.smooth:resnet18_smooth",
     "cnn_group": "decentralized.networks.cnn:cnn_group",
     "cnn_20_50": "decentralized.networks.cnn:cnn_20_50",
