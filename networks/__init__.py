@@ -44,6 +44,7 @@ def load_model(
     seed: int | None = None,
     sizes: Mapping[str, int] | None = None,
     smooth: bool = False,
+    rules: int = FORMAT,
 ) -> nn.Module:
     """A network on the CPU: a fresh one by its name in ``NETWORKS``, or a trained one by its file.
 
@@ -57,7 +58,7 @@ def load_model(
     the network loads where it has an argument ``pretrained``. See :mod:`networks.pretrained`.
 
     ``sizes``: further arguments of the function that builds it, by name; others are left out. ``smooth``: replace ReLU
-    and max-pooling (:func:`networks.smooth.smooth_layers`).
+    and max-pooling (:func:`networks.smooth.smooth_layers`). ``rules``: build the network as this format did.
 
     Raises UsageError: unknown name, impossible shape, weights that cannot be had, a damaged file.
     """
@@ -73,7 +74,7 @@ def load_model(
             )
         return model
 
-    build = load(NETWORKS, str(name), "model")
+    build = load(NETWORKS, resolve_network(str(name), rules), "model")
     if num_outputs is None or input_shape is None:
         raise UsageError(f"network '{name}' needs num_outputs and input_shape.")
     takes = getattr(build, "takes", "anything" if is_own(name) else "pictures")
@@ -114,7 +115,7 @@ def load_model(
     if smooth:
         from decentralized.networks.smooth import smooth_layers
 
-        smooth_layers(model)
+        smooth_layers(model, rules)
     return SequenceAsPicture(model) if len(shape) > len(input_shape) else model
 
 
@@ -319,7 +320,7 @@ def read_trained(path: str | Path) -> tuple[nn.Module, dict[str, Any]]:
         older = {"num_outputs": "num_classes", "input_shape": "image_shape"}  # what older versions called them
         metadata = {key: metadata.get(old) for key, old in older.items()} | metadata
         name, num_outputs = str(metadata["model"]), int(metadata["num_outputs"])
-        name = resolve_network(name, metadata.get("format", 1))
+        rules = int(metadata.get("rules", metadata.get("format", 1)))  # a resumed run keeps its older rules
         input_shape = tuple(int(size) for size in metadata["input_shape"])
     except UsageError:
         raise
@@ -331,7 +332,7 @@ def read_trained(path: str | Path) -> tuple[nn.Module, dict[str, Any]]:
     if "digest" in metadata and metadata["digest"] != _digest(state, metadata):  # older versions wrote none
         raise UsageError(f"{path} is damaged (its checksum does not match): write it again or use another.")
     start, sizes, smooth = metadata.get("start", 0), metadata.get("sizes"), bool(metadata.get("smooth_layers"))
-    model = load_model(name, num_outputs, input_shape, seed=start, sizes=sizes, smooth=smooth)
+    model = load_model(name, num_outputs, input_shape, seed=start, sizes=sizes, smooth=smooth, rules=rules)
     if "lora_rank" in metadata:
         from decentralized.networks.lora import add_lora  # which imports this module
 
@@ -350,7 +351,7 @@ def read_trained(path: str | Path) -> tuple[nn.Module, dict[str, Any]]:
     own = {name for name in (*dict(model.named_parameters()), *floats) if not is_counter(name)}
     if set(unexpected) - set(beside) or own & set(missing):  # tied weights are stored once
         raise UsageError(f"{path} does not match its network '{name}': write it again.")
-    return model.eval(), metadata | {"model": name, "num_outputs": num_outputs, "input_shape": input_shape}
+    return model.eval(), metadata | {"num_outputs": num_outputs, "input_shape": input_shape, "rules": rules}
 
 
 if __name__ == "networks":  # imported by its former name

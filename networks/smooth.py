@@ -23,6 +23,7 @@ from torch.nn.modules.batchnorm import _BatchNorm
 from torch.nn.modules.conv import _ConvNd
 
 from decentralized.utils.errors import UsageError
+from decentralized.utils.formats import ALL_ROUGH_LAYERS, FORMAT
 
 SCALE = 0.2  # of the inputs of the last layer, after global average pooling
 MAP_SIDE = 4  # the most rows and columns of a feature map that the last layer reads
@@ -30,6 +31,13 @@ BRANCH_GAIN = 0.3  # initial weight of the convolutions of a block of resnet9_sm
 RESNET9_BLOCKS = ((16, 16, 1), (16, 32, 2), (32, 64, 2))  # input channels, output channels, stride
 ENLARGED = 3.0  # initial weights before BatchNorm, by their own: with 1 ResNet18 is chaotic, with 5 it learns slowly
 ROUGH = (nn.ReLU, nn.ReLU6, nn.LeakyReLU, nn.PReLU, nn.RReLU, nn.Hardtanh, nn.Hardswish)
+Replacements = dict[type[nn.Module], Callable[..., nn.Module]]
+POOLINGS: Replacements = {nn.MaxPool1d: nn.AvgPool1d, nn.MaxPool2d: nn.AvgPool2d, nn.MaxPool3d: nn.AvgPool3d}
+ADAPTIVE_POOLINGS: Replacements = {
+    nn.AdaptiveMaxPool1d: nn.AdaptiveAvgPool1d,
+    nn.AdaptiveMaxPool2d: nn.AdaptiveAvgPool2d,
+    nn.AdaptiveMaxPool3d: nn.AdaptiveAvgPool3d,
+}
 
 
 class Scale(nn.Module):
@@ -161,10 +169,13 @@ def enlarge_weights(model: nn.Module, inputs: Tensor) -> None:
         hook.remove()
 
 
-def smooth_layers(model: nn.Module) -> None:
+def smooth_layers(model: nn.Module, rules: int = FORMAT) -> None:
     """Replace ReLU, and activations with corners like it, by GELU, and max-pooling by average pooling, in place. Raises
     UsageError where the network has no such layers, unless it has GELU and BatchNorm (:func:`enlarge_weights`)."""
-    found = [(name, layer) for name, layer in model.named_modules() if isinstance(layer, (*ROUGH, nn.MaxPool2d))]
+    is_older = rules < ALL_ROUGH_LAYERS
+    kinds = (*ROUGH, nn.MaxPool2d) if is_older else (*ROUGH, nn.Hardsigmoid, *POOLINGS, *ADAPTIVE_POOLINGS)
+    layers = model.named_modules(remove_duplicate=is_older)
+    found = [(name, layer) for name, layer in layers if isinstance(layer, kinds)]
     has_gelu = any(isinstance(layer, nn.GELU) for layer in model.modules())
     if not found and not (has_gelu and has_batch_norm(model)):
         raise UsageError(
@@ -178,8 +189,12 @@ def smooth_layers(model: nn.Module) -> None:
 
 def make_smooth(layer: nn.Module) -> nn.Module:
     """Return the smooth layer that takes the place of a rough one."""
-    if not isinstance(layer, nn.MaxPool2d):
-        return nn.GELU()
-    return nn.AvgPool2d(
-        layer.kernel_size, layer.stride, layer.padding, ceil_mode=layer.ceil_mode, count_include_pad=False
-    )
+    for maximum, average in POOLINGS.items():
+        if isinstance(layer, maximum):
+            return average(layer.kernel_size, layer.stride, layer.padding, layer.ceil_mode, count_include_pad=False)
+    for maximum, average in ADAPTIVE_POOLINGS.items():
+        if isinstance(layer, maximum):
+            return average(layer.output_size)
+    if isinstance(layer, nn.Hardsigmoid):
+        return nn.Sequential(Scale(2 / 3), nn.Sigmoid())  # the same slope at 0
+    return nn.GELU()

@@ -48,7 +48,6 @@ from decentralized.utils.formats import (
     OWN_SMOOTH_WEIGHTS,
     SEEDED_DROPOUT,
     SHARED_FROZEN,
-    resolve_network,
 )
 from decentralized.utils.machine import cores
 from decentralized.utils.provenance import provenance
@@ -233,12 +232,13 @@ def make_network(
 ) -> nn.Module:
     """Return the network that worker k of a run of this seed starts from."""
     start = start_of(seed, k)
-    sizes = sizes_of(config, vocabulary)
-    name = resolve_network(config.model, resolve_rules(config))
-    model = load_model(name, task.num_outputs, shape, config.pretrained, start, sizes, config.smooth_layers)
-    if resolve_rules(config) < OWN_SMOOTH_WEIGHTS and config.model == "cnn_smooth":
+    sizes, rules = sizes_of(config, vocabulary), resolve_rules(config)
+    model = load_model(
+        config.model, task.num_outputs, shape, config.pretrained, start, sizes, config.smooth_layers, rules
+    )
+    if rules < OWN_SMOOTH_WEIGHTS and config.model == "cnn_smooth":
         initialize_as_pytorch(model, start)
-    if config.smooth_layers and not config.pretrained and resolve_rules(config) >= ENLARGED_WEIGHTS:
+    if config.smooth_layers and not config.pretrained and rules >= ENLARGED_WEIGHTS:
         enlarge_weights(model, blank(model, shape))
     return model
 

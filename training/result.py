@@ -21,7 +21,7 @@ from decentralized.training.prepared import Job
 from decentralized.training.privacy import spent, steps_made
 from decentralized.training.simple_forecasts import simple_forecasts
 from decentralized.training.simple_models import score_simple_models
-from decentralized.utils.formats import SIMPLE_FORECASTS, SIMPLE_MODELS, resolve_network
+from decentralized.utils.formats import SIMPLE_FORECASTS, SIMPLE_MODELS
 from decentralized.utils.own_code import is_own, short
 from decentralized.utils.records import write_confusion, write_json, write_predictions
 from decentralized.workers import distributed
@@ -116,7 +116,7 @@ def save_result(job: Job, fleet: Fleet, model_1D: Tensor, run_dir: Path, summary
     if is_own(job.config.model):  # it may have drawn what is no parameter
         about["start"] = start_of(job.config.seed)
     name = short(job.config.model) if is_own(job.config.model) else job.config.model
-    metadata = model_metadata(resolve_network(name, job.execution.rules), task.num_outputs, samples.shape, **about)
+    metadata = model_metadata(name, task.num_outputs, samples.shape, rules=job.execution.rules, **about)
     state = fleet.layout.state_dict(model_1D[0]) | constants_of(job.model, duplicates=False)
     if job.frozen is not None:
         state = job.frozen.join(state)

@@ -7,7 +7,13 @@ from collections.abc import Mapping
 from typing import Any
 
 from decentralized.utils.errors import UsageError
-from decentralized.utils.formats import DEFAULTS_BY_DATA, FORMAT, NETWORKS_SAY_LANGUAGE, RECOGNIZED_DATA, resolve_network
+from decentralized.utils.formats import (
+    DEFAULTS_BY_DATA,
+    FORMAT,
+    NETWORKS_SAY_LANGUAGE,
+    RECOGNIZED_DATA,
+    resolve_network,
+)
 from decentralized.utils.registry import NETWORKS, RECOGNITION, knows, load
 
 SERIES = {

@@ -1,8 +1,10 @@
 """Networks whose influence scores predict retraining, and others made smooth."""
 
 import copy
+import json
 
 import pytest
+import safetensors.torch
 import torch
 from torch import nn
 
@@ -16,10 +18,10 @@ from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError
 from tests.command import refused
 
-ROUGH = (nn.ReLU, nn.ReLU6, nn.Hardswish, nn.MaxPool2d)
+ROUGH = (nn.ReLU, nn.ReLU6, nn.Hardswish, nn.Hardsigmoid, nn.MaxPool2d)
 
 
-@pytest.mark.parametrize("name", ["resnet9_smooth", "resnet18_smooth"])
+@pytest.mark.parametrize("name", ["resnet9_pooled", "resnet18_smooth"])
 def test_the_inputs_of_the_head_are_scaled(name):
     model = load_model(name, 4, (1, 16, 16), seed=0).eval()
     assert not any(isinstance(layer, ROUGH) for layer in model.modules())
@@ -92,8 +94,37 @@ def test_a_smooth_run_is_read_again(tmp_path, capsys):
     assert "remove the flag" in refused(capsys, code)
 
 
-def test_the_networks_have_settings_of_their_own(tmp_path):
-    words = ["--model", "resnet9_smooth", "--max_train", "64", "--num_workers", "2", "--epochs", "1"]
+@pytest.mark.parametrize(("rules", "lr", "wd", "features"), [("7", 0.004, 0.1, 256), ("6", 0.1, 0.0005, 64)])
+def test_the_network_and_its_settings_follow_the_format(tmp_path, rules, lr, wd, features):
+    words = ["--model", "resnet9_smooth", "--max_train", "64", "--num_workers", "2", "--epochs", "1", "--rules", rules]
     assert main.main([*words, "--results_dir", str(tmp_path), "--run_name", "a", "--quiet", "--no-plots"]) == 0
     config = dl.open(tmp_path / "a").config
-    assert config["lr"] == 0.1 and config["batch_size"] == 32
+    assert (config["lr"], config["wd"], config["batch_size"]) == (lr, wd, 32)
+    assert load_trained(tmp_path / "a" / "stage1" / "model.safetensors")[-1].in_features == features
+
+
+def test_a_model_file_of_format_6_has_global_pooling(tmp_path):
+    model, images = load_model("resnet9_pooled", 4, (1, 8, 8), seed=1).eval(), torch.randn(2, 1, 8, 8)
+    metadata = {"model": "resnet9_smooth", "num_outputs": 4, "input_shape": [1, 8, 8], "format": 6}
+    safetensors.torch.save_file(model.state_dict(), tmp_path / "old.safetensors", {"network": json.dumps(metadata)})
+    assert torch.equal(load_trained(tmp_path / "old.safetensors")(images), model(images))
+
+
+@pytest.mark.parametrize("size", [(8, 8), (9, 14), (28, 28), (17, 70)])
+def test_the_last_layer_reads_a_map_of_one_norm_at_every_size(size):
+    torch.manual_seed(0)
+    model = load_model("resnet9_smooth", 4, (3, *size), seed=0)
+    features = model[:-1](torch.randn(3, 3, *size))
+    assert features.shape[1] <= 64 * 4 * 4 and not model[-1](features).any()
+    torch.testing.assert_close(features.norm(dim=1), torch.full((3,), 32.0), rtol=1e-3, atol=0)
+
+
+def test_reused_layers_and_all_poolings_are_replaced_since_format_7():
+    relu = nn.ReLU()
+    now = nn.Sequential(relu, nn.MaxPool1d(2), relu, nn.AdaptiveMaxPool1d(1), nn.Hardsigmoid())
+    then, inputs, gelu = copy.deepcopy(now), torch.linspace(-2, 1, 8).view(1, 2, 4), nn.functional.gelu
+    smooth_layers(now)
+    pooled = gelu(gelu(inputs).view(1, 2, 2, 2).mean(3)).mean(2, keepdim=True)
+    torch.testing.assert_close(now(inputs), torch.sigmoid(2 / 3 * pooled))
+    smooth_layers(then, rules=6)
+    assert [*map(type, then)] == [nn.GELU, nn.MaxPool1d, nn.ReLU, nn.AdaptiveMaxPool1d, nn.Hardsigmoid]

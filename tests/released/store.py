@@ -31,7 +31,8 @@ LEFT = {  # states where they are large
 }
 DIGITS = ["--model", "mlp", "--max_train", "200", "--batch_size", "16"]
 SMOOTH = "--model tests/released/network.py:build --smooth_layers --max_train 200 --batch_size 16 --epochs 3".split()
-RULES = {"frozen": "SHARED_FROZEN", "smooth": "ENLARGED_WEIGHTS"}  # of utils/formats.py
+RESIDUAL = "--model resnet9_smooth --max_train 64 --momentum 0 --num_workers 1".split()  # a small checkpoint
+RULES = {"frozen": "SHARED_FROZEN", "smooth": "ENLARGED_WEIGHTS", "residual": "HEAD_ON_MAP"}  # of utils/formats.py
 STOPPED = "--epochs 9 --lr 0.9 --scheduler constant --eval_every 2 --checkpoint_every 2 --patience 2".split()
 ROOMS = {
     "valuation": "-m valuation --max_train 60 --epochs 2 --num_workers 3 --min_shard 5",
@@ -149,6 +150,7 @@ def main() -> None:
         "stopped": ["main.py", *COMMON, *DIGITS, *STOPPED],
         "frozen": ["main_pruned.py", *SCORED, *DIGITS, "--trainable", "head", "--stage", "1"],
         "smooth": ["main_pruned.py", *SCORED, *SMOOTH, "--stage", "1"],
+        "residual": ["main.py", *COMMON, *RESIDUAL],
     }
     for name, words in of_digits.items():
         if name in asked or (not asked and is_known(name)):
