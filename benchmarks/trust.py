@@ -2,6 +2,7 @@
 
     python -m benchmarks.trust                               39 settings on the digits, two seeds each: hours
     python -m benchmarks.trust --settings MLP CNN --seeds 1  some of them
+    python -m benchmarks.trust --only cascade                its LDS alone, with the interval of each seed
     python -m benchmarks.trust --table                       what is there, as a table and as a picture
 
 Each line of the record is a setting and a seed: main_pruned.py --audit with 40 groups of 1 and of 5 % of the samples
@@ -87,6 +88,8 @@ LARGER: dict[str, tuple[str, ...]] = {  # measured where asked for: for larger p
     "ResNet-9, ReLU": ("--model", "ResNet-9 with ReLU", *RESIDUAL, "--lr", "0.05"),
     "ResNet-18, smooth": ("--model", "resnet18_smooth", *RESIDUAL),
     "ResNet-18, ReLU": ("--model", "ResNet-18 with ReLU", *RESIDUAL, "--lr", "0.05"),
+    "VGG-11": ("--model", "small VGG-11", *RESIDUAL, "--lr", "0.05"),
+    "MobileNetV2": ("--model", "small MobileNetV2", *RESIDUAL, "--lr", "0.05"),
     "ResNet18, 4 workers": ("--model", "resnet18", "--num_workers", "4", "--batch_size", "16", "--epochs", "15"),
 }
 
@@ -95,6 +98,7 @@ def main(argv: list[str] | None = None) -> int:
     """Parse, measure what is missing, print, draw."""
     register()
     from decentralized.benchmarks.trust_plot import plot_trust
+    from decentralized.benchmarks.trust_seeds import print_seeds
     from decentralized.utils.digest import digest_json
     from decentralized.utils.errors import UsageError, refusal
     from decentralized.utils.records import MetricsLog
@@ -104,31 +108,37 @@ def main(argv: list[str] | None = None) -> int:
     own.add_argument("--seeds", type=int, default=2, help="seeds of each [2]")
     own.add_argument("--first_seed", type=int, default=0, help="settings are chosen on other seeds than reported [0]")
     own.add_argument("--fractions", nargs="+", type=float, default=FRACTIONS, help="shares masked [0.01 0.05]")
+    own.add_argument("--only", choices=("cascade", "accuracy"), help="measure only this; a row for each seed")
     own.add_argument("--table", action="store_true", help="measure nothing")
     own.add_argument("--out", default="results/benchmarks/trust.jsonl", help="record; a plot goes beside it")
     asked, rest = own.parse_known_args(argv)
     try:
         if not all(0 < fraction < 1 for fraction in asked.fractions):
             raise UsageError("--fractions are shares of the samples, each between 0 and 1.")
+        fractions = () if asked.only == "accuracy" else asked.fractions
         path = Path(asked.out)
         log = MetricsLog(path)
         there = log.read() if path.exists() else []
         same = [line for line in there if line["flags"] == flags(line["setting"], rest)]
-        lines = {(line["setting"], line["seed"]): line for line in same if tells(line, asked.fractions)}
+        same = [line for line in same if asked.only or "smoothness" in line]
+        lines = {(line["setting"], line["seed"]): line for line in same if tells(line, fractions)}
         seeds = range(asked.first_seed, asked.first_seed + asked.seeds)
         wanted = [(name, seed) for seed in seeds for name in asked.settings]
         for name, seed in () if asked.table else wanted:
             if (name, seed) not in lines:
                 print(f"{name}, seed {seed}", file=sys.stderr)
                 folder = path.with_name(f"{path.name}.runs") / digest_json([flags(name, rest), seed])[:12]
-                lines[name, seed] = measured(name, seed, rest, folder, asked.fractions)
+                lines[name, seed] = measured(name, seed, rest, folder, fractions, is_full=not asked.only)
                 log.append({"round": len(there) + len(lines), **lines[name, seed]})
                 shutil.rmtree(folder, ignore_errors=True)
         shown = [lines[key] for key in sorted(wanted, key=lambda key: asked.settings.index(key[0])) if key in lines]
         if not shown:
             raise UsageError(f"{path} has none of these yet: leave out --table.")
-        print_table(shown, asked.fractions)
-        print(plot_trust(shown, path.with_suffix(".png")))
+        if asked.only:
+            print_seeds(shown, fractions)
+        else:
+            print_table(shown, fractions)
+            print(plot_trust(shown, path.with_suffix(".png")))
     except UsageError as error:
         return refusal(error)
     return 0
@@ -138,6 +148,7 @@ def register() -> None:
     """Make the variants known as networks, before flags take their names."""
     from torch import nn
 
+    from decentralized.benchmarks.trust_networks import build_small_mobilenet, build_small_vgg
     from decentralized.networks.cnn import smooth_variant
     from decentralized.networks.smooth import resnet9_pooled, resnet18_smooth
     from decentralized.utils.registry import NETWORKS
@@ -148,6 +159,8 @@ def register() -> None:
     NETWORKS.setdefault("ResNet-9 with ReLU", functools.partial(resnet9_pooled, activation=nn.ReLU, scale=1.0))
     rough = functools.partial(resnet18_smooth, activation=nn.ReLU, scale=1.0, gain=1.0)
     NETWORKS.setdefault("ResNet-18 with ReLU", rough)
+    NETWORKS.setdefault("small VGG-11", build_small_vgg)
+    NETWORKS.setdefault("small MobileNetV2", build_small_mobilenet)
 
 
 def flags(name: str, rest: list[str]) -> list[str]:
@@ -160,10 +173,13 @@ def tells(line: dict[str, Any], fractions: Sequence[float]) -> bool:
     return set(map(str, fractions)) <= line["lds"].keys()
 
 
-def measured(name: str, seed: int, rest: list[str], folder: Path, fractions: Sequence[float]) -> dict[str, Any]:
+def measured(
+    name: str, seed: int, rest: list[str], folder: Path, fractions: Sequence[float], is_full: bool = True
+) -> dict[str, Any]:
     """A line of the record, by a run in this folder, which it goes on with where it was stopped."""
     from decentralized.attribution.last_layer import compute_gradient_ratio
     from decentralized.attribution.method import weigh_workers
+    from decentralized.benchmarks.trust_seeds import measure_cascade
     from decentralized.training.scoring.audit import audit
     from decentralized.training.scoring.stage1 import open_stage1
     from decentralized.utils.parser import parse
@@ -173,6 +189,9 @@ def measured(name: str, seed: int, rest: list[str], folder: Path, fractions: Seq
     config = parse(PruningConfig, [*flags(name, rest), "--seed", str(seed)], __doc__, varied=True)
     config = dataclasses.replace(config, results_dir=str(folder), quiet=True, plots=False, run_name="run", resume=True)
     stage1 = open_stage1(dataclasses.replace(config, methods=METHODS))
+    line = {"setting": name, "seed": seed, "flags": flags(name, rest), "accuracy": stage1.summary["test_accuracy"]}
+    if not is_full:
+        return line | {"lds": measure_cascade(stage1, fractions)}
     kept = folder / "seconds.json"
     seconds = read_record(kept, "training") if kept.exists() else {"training": stage1.summary["seconds"]}
     for method in METHODS:
@@ -184,8 +203,7 @@ def measured(name: str, seed: int, rest: list[str], folder: Path, fractions: Seq
     optimum = compute_gradient_ratio(
         layer.head, layer.train_features, layer.train_residuals, stage1.run.weight_decay
     )
-    line = {"setting": name, "seed": seed, "flags": flags(name, rest), "accuracy": stage1.summary["test_accuracy"],
-            "gradient_ratio": optimum, "seconds": seconds, "smoothness": {}, "lds": {}}  # fmt: skip
+    line |= {"gradient_ratio": optimum, "seconds": seconds, "smoothness": {}, "lds": {}}
     for fraction in fractions:
         stage1.config = dataclasses.replace(stage1.config, audit_fraction=fraction)
         record = audit(stage1)

@@ -104,6 +104,20 @@ def test_what_a_stopped_one_has_retrained_is_kept(tmp_path, monkeypatch):
 
 
 @pytest.mark.slow
+def test_a_part_is_measured_as_in_a_full_audit(tmp_path, capsys):
+    out = tmp_path / "trust.jsonl"
+    words = ["--settings", "MLP", "--seeds", "1", "--out", str(out), "--epochs", "2", "--max_train", "200",
+             "--num_workers", "4", "--audit_groups", "12", "--fractions", "0.3", "--audit_queries", "0"]  # fmt: skip
+    for only in (["--only", "accuracy"], ["--only", "cascade"], [], ["--only", "cascade"]):
+        assert trust.main([*words, *only]) == 0
+    accuracy, cascade, full = map(json.loads, out.read_text().splitlines())  # the last command measures nothing
+    assert accuracy["accuracy"] == full["accuracy"] and not accuracy["lds"]
+    value, low, high = full["lds"]["0.3"]["cascade"]
+    assert cascade["lds"] == {"0.3": {"cascade": [value, low, high]}}
+    assert f"| MLP | 0 | {full['accuracy']:.3f} | {value:.2f} [{low:.2f}, {high:.2f}] |" in capsys.readouterr().out
+
+
+@pytest.mark.slow
 def test_the_tables_of_removals(tmp_path, capsys):
     words = ["--runs", "2", "--out", str(tmp_path / "removals.json"), "--epochs", "2", "--max_train", "200",
              "--num_workers", "4", "--audit_groups", "4", "--min_shard", "5"]  # fmt: skip
