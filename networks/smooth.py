@@ -27,16 +27,16 @@ from decentralized.utils.formats import ALL_ROUGH_LAYERS, FORMAT
 
 SCALE = 0.2  # of the inputs of the last layer, after global average pooling
 MAP_SIDE = 4  # the most rows and columns of a feature map that the last layer reads
+TUNED_CLASSES = 10  # of the data on which the learning rate was chosen
 BRANCH_GAIN = 0.3  # initial weight of the convolutions of a block of resnet9_smooth, beside its shortcut
 RESNET9_BLOCKS = ((16, 16, 1), (16, 32, 2), (32, 64, 2))  # input channels, output channels, stride
 ENLARGED = 3.0  # initial weights before BatchNorm, by their own: with 1 ResNet18 is chaotic, with 5 it learns slowly
 ROUGH = (nn.ReLU, nn.ReLU6, nn.LeakyReLU, nn.PReLU, nn.RReLU, nn.Hardtanh, nn.Hardswish)
 Replacements = dict[type[nn.Module], Callable[..., nn.Module]]
-POOLINGS: Replacements = {nn.MaxPool1d: nn.AvgPool1d, nn.MaxPool2d: nn.AvgPool2d, nn.MaxPool3d: nn.AvgPool3d}
+POOLINGS: Replacements = {nn.MaxPool1d: nn.AvgPool1d, nn.MaxPool2d: nn.AvgPool2d}
 ADAPTIVE_POOLINGS: Replacements = {
     nn.AdaptiveMaxPool1d: nn.AdaptiveAvgPool1d,
     nn.AdaptiveMaxPool2d: nn.AdaptiveAvgPool2d,
-    nn.AdaptiveMaxPool3d: nn.AdaptiveAvgPool3d,
 }
 
 
@@ -124,14 +124,16 @@ def make_head(channels: int, scale: float, num_classes: int) -> tuple[nn.Module,
 
 def make_map_head(channels: int, height: int, width: int, num_classes: int) -> tuple[nn.Module, ...]:
     """Return a last layer that starts at zero, behind the layers that pool a feature map to at most 4 x 4 cells and
-    normalize it. Its inputs have the same norm for images of every size, so one learning rate suits them all."""
+    normalize it. Its inputs have the same norm for images of every size, so one learning rate suits them all. The
+    loss is more curved with few outputs, so the norm is smaller there: a regression would diverge otherwise."""
     window = math.ceil(height / MAP_SIDE), math.ceil(width / MAP_SIDE)
     cells = math.ceil(height / window[0]) * math.ceil(width / window[1])
     last = nn.Linear(channels * cells, num_classes)
     nn.init.zeros_(last.weight)
     nn.init.zeros_(last.bias)
     norm = nn.GroupNorm(1, channels, affine=False)
-    return nn.AvgPool2d(window, ceil_mode=True), norm, nn.Flatten(), Scale(MAP_SIDE / math.sqrt(cells)), last
+    scale = MAP_SIDE / math.sqrt(cells) * math.sqrt(min(1, num_classes / TUNED_CLASSES))
+    return nn.AvgPool2d(window, ceil_mode=True), norm, nn.Flatten(), Scale(scale), last
 
 
 def has_batch_norm(model: nn.Module) -> bool:
@@ -183,6 +185,12 @@ def smooth_layers(model: nn.Module, rules: int = FORMAT) -> None:
             "calls as functions cannot be replaced): remove the flag"
         )
     for name, layer in found:
+        is_dilated = bool((torch.as_tensor(getattr(layer, "dilation", 1)) != 1).any())
+        if not is_older and (is_dilated or getattr(layer, "return_indices", False)):
+            raise UsageError(
+                f"--smooth_layers: layer '{name}' has dilation or return_indices, which average pooling lacks: change "
+                "the layer, or remove the flag"
+            )
         parent, _, attribute = name.rpartition(".")
         setattr(model.get_submodule(parent), attribute, make_smooth(layer))
 

@@ -39,6 +39,7 @@ from decentralized.training.privacy import by_chance, make_private, privacy_of
 from decentralized.training.protocols import find_derivative_obstacle, load_protocol
 from decentralized.training.split import record_of, stages_of
 from decentralized.utils.args import Config
+from decentralized.utils.defaults import OF_NETWORKS
 from decentralized.utils.digest import digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.formats import (
@@ -48,6 +49,7 @@ from decentralized.utils.formats import (
     OWN_SMOOTH_WEIGHTS,
     SEEDED_DROPOUT,
     SHARED_FROZEN,
+    resolve_network,
 )
 from decentralized.utils.machine import cores
 from decentralized.utils.provenance import provenance
@@ -114,6 +116,7 @@ def build(config: Config, execution: Execution | None = None, kept_ids: Tensor |
             identity = identify_run(config, dataset.fingerprint, shards, digest_tensors(shared))
             distributed.check_same_on_all_ranks(identity, "frozen parts of the network")
     seed_dropout(config, models[0], inputs_4)
+    warn_of_large_rate(config)
     make_private(config, models[0])
     check_batch_norm(config, models[0], samples.shape, batches)
 
@@ -241,6 +244,18 @@ def make_network(
     if config.smooth_layers and not config.pretrained and rules >= ENLARGED_WEIGHTS:
         enlarge_weights(model, blank(model, shape))
     return model
+
+
+def warn_of_large_rate(config: Config) -> None:
+    """Warn where a network with a learning rate of its own takes several times larger steps, as under a recipe or as
+    ``--model_B``."""
+    own = OF_NETWORKS.get(resolve_network(config.model, resolve_rules(config)))
+    if own and config.trainable == "all" and config.lr * (1 - Config.momentum) > 4 * own["lr"] * (1 - config.momentum):
+        warnings.warn(
+            f"--lr {config.lr:g} is large for {config.model}, which may learn badly and give unreliable scores: it is "
+            f"tuned for --lr {own['lr']:g}",
+            stacklevel=2,
+        )
 
 
 def start_of(seed: int, k: int = 0) -> int:

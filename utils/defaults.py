@@ -10,6 +10,7 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.formats import (
     DEFAULTS_BY_DATA,
     FORMAT,
+    HEAD_ON_MAP,
     NETWORKS_SAY_LANGUAGE,
     RECOGNIZED_DATA,
     resolve_network,
@@ -65,7 +66,8 @@ def find_defaults(given: Mapping[str, Any]) -> tuple[dict[str, Any], dict[str, A
         suitable |= {"pretrained": True, "trainable": "head"}
         if name == "text":
             suitable |= {"trainable": "lora", "tokenizer": model}
-    suitable |= OF_NETWORKS.get(resolve_network(model, rules), {})
+    scored = given.get("model_A") if rules >= HEAD_ON_MAP else None
+    suitable |= OF_NETWORKS.get(resolve_network(scored or model, rules), {})
     if {**suitable, **needed, **given}.get("trainable") == "lora":  # --lr alone means the usual AdamW
         suitable |= {"optimizer": "adamw"} if "lr" in given else LORA
     return needed, suitable

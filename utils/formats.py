@@ -62,7 +62,7 @@ SHARED_FROZEN = 5  # workers share frozen parts of a network; before, each had t
 ENLARGED_WEIGHTS = 6  # networks with --smooth_layers begin with larger weights before BatchNorm
 
 HEAD_ON_MAP = 7  # the last layer of resnet9_smooth reads the feature map; before, the name meant resnet9_pooled
-ALL_ROUGH_LAYERS = 7  # --smooth_layers also replaces Hardsigmoid, every kind of max-pooling, and reused layers
+ALL_ROUGH_LAYERS = 7  # --smooth_layers also replaces Hardsigmoid, 1D and adaptive max-pooling, and reused layers
 
 
 def resolve_network(name: str, rules: int) -> str:

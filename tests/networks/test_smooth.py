@@ -6,6 +6,7 @@ import json
 import pytest
 import safetensors.torch
 import torch
+from sklearn.datasets import load_digits
 from torch import nn
 
 import decentralized as dl
@@ -13,7 +14,7 @@ from decentralized import main
 from decentralized.data.task import task_of
 from decentralized.networks import load_model, load_trained
 from decentralized.networks.smooth import ENLARGED, SCALE, ResidualBlock, enlarge_weights, smooth_layers
-from decentralized.training.build import make_network
+from decentralized.training.build import make_network, warn_of_large_rate
 from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError
 from tests.command import refused
@@ -103,6 +104,35 @@ def test_the_network_and_its_settings_follow_the_format(tmp_path, rules, lr, wd,
     assert load_trained(tmp_path / "a" / "stage1" / "model.safetensors")[-1].in_features == features
 
 
+def test_a_large_rate_causes_a_warning(recwarn):
+    for settings in ({"lr": 0.008}, {"lr": 0.04, "momentum": 0.0}, {"lr": 0.1, "rules": 6}):
+        warn_of_large_rate(Config(model="resnet9_smooth", **settings))
+    assert not recwarn
+    with pytest.warns(UserWarning, match="tuned for --lr 0.004"):
+        warn_of_large_rate(Config(model="resnet9_smooth", lr=0.05))
+
+
+def test_the_scored_network_has_its_defaults():
+    assert Config.choose_defaults({"model_A": "resnet9_smooth"})["lr"] == 0.004
+    assert not Config.choose_defaults({"model_A": "resnet9_smooth", "rules": 6})
+
+
+@pytest.mark.parametrize("layer", [nn.MaxPool2d(3, dilation=(1, 2)), nn.AdaptiveMaxPool1d(1, return_indices=True)])
+def test_pooling_without_a_smooth_equivalent_is_refused(layer):
+    with pytest.raises(UsageError, match="layer '0' has dilation or return_indices"):
+        smooth_layers(nn.Sequential(layer))
+
+
+@pytest.mark.slow
+def test_a_regression_is_stable_at_the_default_rate(tmp_path):
+    images = load_digits().images[:300, None].astype("float32") / 16
+    run = dl.train(
+        (images, 10 * images[:, 0, :4].mean((1, 2))), "resnet9_smooth", workers=2, partition="iid", max_train=64,
+        epochs=30, batch_size=16, scheduler="constant", eval_every=99, quiet=True, results_dir=str(tmp_path),
+    )  # fmt: skip
+    assert run.summary["test_skill"] > 0.6
+
+
 def test_a_model_file_of_format_6_has_global_pooling(tmp_path):
     model, images = load_model("resnet9_pooled", 4, (1, 8, 8), seed=1).eval(), torch.randn(2, 1, 8, 8)
     metadata = {"model": "resnet9_smooth", "num_outputs": 4, "input_shape": [1, 8, 8], "format": 6}
@@ -113,7 +143,7 @@ def test_a_model_file_of_format_6_has_global_pooling(tmp_path):
 @pytest.mark.parametrize("size", [(8, 8), (9, 14), (28, 28), (17, 70)])
 def test_the_last_layer_reads_a_map_of_one_norm_at_every_size(size):
     torch.manual_seed(0)
-    model = load_model("resnet9_smooth", 4, (3, *size), seed=0)
+    model = load_model("resnet9_smooth", 10, (3, *size), seed=0)
     features = model[:-1](torch.randn(3, 3, *size))
     assert features.shape[1] <= 64 * 4 * 4 and not model[-1](features).any()
     torch.testing.assert_close(features.norm(dim=1), torch.full((3,), 32.0), rtol=1e-3, atol=0)

@@ -26,12 +26,13 @@ LEFT = {  # states where they are large
     "digits/stage1/trajectory": 1,
     "digits/stage2_if*/checkpoints": 1,
     "digits/stage2_random*/checkpoints": 0,
+    "residual/stage1/checkpoints": 0,
     "s*/stage1/checkpoints": 1,
     "s*/stage1/trajectory": 0,
 }
 DIGITS = ["--model", "mlp", "--max_train", "200", "--batch_size", "16"]
 SMOOTH = "--model tests/released/network.py:build --smooth_layers --max_train 200 --batch_size 16 --epochs 3".split()
-RESIDUAL = "--model resnet9_smooth --max_train 64 --momentum 0 --num_workers 1".split()  # a small checkpoint
+RESIDUAL = "--model resnet9_smooth --max_train 128".split()
 RULES = {"frozen": "SHARED_FROZEN", "smooth": "ENLARGED_WEIGHTS", "residual": "HEAD_ON_MAP"}  # of utils/formats.py
 STOPPED = "--epochs 9 --lr 0.9 --scheduler constant --eval_every 2 --checkpoint_every 2 --patience 2".split()
 ROOMS = {
