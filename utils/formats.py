@@ -7,7 +7,7 @@
     4  (commit 23af286)
     5  (commit f8c450e)
     6  (commit ebb0c73)
-    7
+    7  (commit 1046402)
 
 What an older version stored opens in every later one, and a run continues by the rules that it began with
 (``Execution.rules``), as does its replay. The names below say from which format on a rule holds; other files compare a

@@ -17,6 +17,7 @@ from decentralized import main, main_pruned
 from decentralized.data.task import task_of
 from decentralized.homogeneous.__main__ import main as homogeneous
 from decentralized.homogeneous.agent import load_agent
+from decentralized.networks import load_trained
 from decentralized.training.build import make_network
 from decentralized.training.data_split import load_data
 from decentralized.training.grid import cells_of
@@ -137,6 +138,13 @@ def test_a_run_with_smooth_layers_is_replayed(copied, tmp_path):
     assert main.main([*words, "--results_dir", str(tmp_path), "--run_name", "again"]) == 0
     then = rows(STORED / "ebb0c73/smooth/stage1")
     torch.testing.assert_close(rows(tmp_path / "again/stage1"), then, rtol=0, atol=1e-5)
+
+
+def test_a_residual_network_is_replayed(copied, tmp_path):
+    run, words = copied("1046402/residual")
+    assert main.main([*words, "--results_dir", str(tmp_path), "--run_name", "again"]) == 0
+    then, again = (load_trained(folder / "stage1/model.safetensors") for folder in (run, tmp_path / "again"))
+    torch.testing.assert_close(again.state_dict(), then.state_dict(), rtol=0, atol=1e-4)
 
 
 @pytest.mark.parametrize("name", ["d28febd/digits", "4877c18/digits"])
