@@ -10,7 +10,7 @@ from sklearn.datasets import load_digits
 from torch import nn
 
 import decentralized as dl
-from decentralized import main
+from decentralized import main, main_pruned
 from decentralized.data.task import task_of
 from decentralized.networks import load_model, load_trained
 from decentralized.networks.smooth import ENLARGED, SCALE, ResidualBlock, enlarge_weights, smooth_layers
@@ -102,6 +102,15 @@ def test_the_network_and_its_settings_follow_the_format(tmp_path, rules, lr, wd,
     config = dl.open(tmp_path / "a").config
     assert (config["lr"], config["wd"], config["batch_size"]) == (lr, wd, 32)
     assert load_trained(tmp_path / "a" / "stage1" / "model.safetensors")[-1].in_features == features
+
+
+@pytest.mark.slow
+def test_an_overwritten_stage_2_has_the_network_of_an_older_stage_1(tmp_path):
+    words = ["--model", "resnet9_smooth", "--max_train", "64", "--num_workers", "2", "--epochs", "1", "--quiet",
+             "--results_dir", str(tmp_path), "--run_name", "a", "--no-plots"]  # fmt: skip
+    assert main_pruned.main([*words, "--stage", "1", "--rules", "6"]) == 0
+    assert main_pruned.main([*words, "--pruning_algorithm", "random", "--overwrite"]) == 0
+    assert [load_trained(path)[-1].in_features for path in tmp_path.glob("a/stage*/model.safetensors")] == [64, 64]
 
 
 def test_a_large_rate_causes_a_warning(recwarn):
