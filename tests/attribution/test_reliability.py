@@ -47,10 +47,11 @@ def stage1(tmp_path, monkeypatch):
     [
         ("cnn", 80, {}, "ReLU or max-pooling"),  # LDS 0.52 after 40 epochs
         ("resnet18", 210, {}, "ReLU or max-pooling"),  # 0.18
-        ("resnet9_smooth", 100, {"lr": 0.1, "momentum": 0.9}, None),  # 0.97 and more
+        ("resnet9_smooth", 120, {"lr": 0.004}, None),  # Fashion-MNIST: 0.99
+        ("resnet9_pooled", 100, {"lr": 0.1, "momentum": 0.9}, None),  # 0.97 and more
         ("resnet18_smooth", 84, {"lr": 0.1, "momentum": 0.9}, None),  # 0.94 and more
-        ("resnet9_smooth", 390, {"lr": 0.1, "momentum": 0.9}, "too long for its learning rate"),  # Fashion-MNIST: -0.02
-        ("resnet9_smooth", 400, {"lr": 0.2, "smooth_layers": True}, None),
+        ("resnet9_pooled", 390, {"lr": 0.1, "momentum": 0.9}, "too long for its learning rate"),  # Fashion-MNIST: -0.02
+        ("resnet9_pooled", 400, {"lr": 0.2, "smooth_layers": True}, None),
         ("mlp", 80, {}, None),  # 0.97
         ("cnn_smooth_stem", 400, {"lr": 0.004}, None),  # 0.9 and more
         ("mlp", 80, {"lr": 0.5}, "too long for its learning rate"),  # 0.34
