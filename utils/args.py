@@ -233,7 +233,7 @@ class Config:
         8, "network", "--trainable lora: rank of the matrices", check=POSITIVE, when=on.LORA,
     )
     smooth_layers: bool = flag(
-        False, "network", "make training smooth, so that influence scores predict retraining: GELU for ReLU, average "
+        False, "network", "make training smoother, for more reliable influence scores: GELU for ReLU, average "
         "for max-pooling, and larger initial weights before BatchNorm (docs/influence.md)",
     )
     init: str = flag(

@@ -63,6 +63,14 @@ def test_networks_and_settings(stage1, model, steps, settings, reason):
     assert found is None if reason is None else reason in found
 
 
+def test_smooth_layers_are_not_enough_with_batch_norm(stage1):
+    plain, normalized = (stage1("cnn", smooth_layers=True) for _ in range(2))
+    plain.job.model = load_model("cnn", 4, (1, 8, 8), seed=0, smooth=True)
+    normalized.job.model = torch.nn.Sequential(torch.nn.BatchNorm2d(1), plain.job.model)
+    assert find_doubt(plain, "cascade") is None
+    assert "rarely enough" in find_doubt(normalized, "cascade")  # LDS of VGG, ResNet-18 and MobileNet: about 0
+
+
 def test_first_order_methods_are_for_short_trainings(stage1):
     for method in ("dice", "delete"):
         assert find_doubt(stage1(steps=12), method) is None  # LDS 0.9

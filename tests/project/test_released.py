@@ -140,6 +140,7 @@ def test_a_run_with_smooth_layers_is_replayed(copied, tmp_path):
     torch.testing.assert_close(rows(tmp_path / "again/stage1"), then, rtol=0, atol=1e-5)
 
 
+@pytest.mark.slow
 def test_a_residual_network_is_replayed(copied, tmp_path):
     run, words = copied("1046402/residual")
     assert main.main([*words, "--results_dir", str(tmp_path), "--run_name", "again"]) == 0

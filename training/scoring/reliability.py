@@ -43,6 +43,7 @@ from decentralized.training.scoring.retrain import (
     train_replicas,
 )
 from decentralized.training.scoring.stage1 import FEW_VALIDATION_SAMPLES, Stage1, describe_objective
+from decentralized.utils.defaults import OF_NETWORKS
 from decentralized.utils.digest import digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.formats import ENLARGED_WEIGHTS
@@ -117,6 +118,8 @@ def find_doubt(stage1: Stage1, method: str) -> str | None:
         return None if smoothness >= SMOOTH else f"the metasmoothness of this run is {smoothness:.2f}"
     if reason := find_rough_part(job):
         return reason
+    if config.smooth_layers and config.model not in OF_NETWORKS and has_batch_norm(job.model):
+        return "--smooth_layers is rarely enough for a network with BatchNorm; use resnet9_smooth"
     if is_sgd and job.dataset.task.one_class and distance > FARTHEST:
         return "the training is too long for its learning rate; use a smaller --lr or fewer --epochs"
     if not is_sgd and job.dataset.task.kind == "language" and config.eps < SMALLEST_EPS:
