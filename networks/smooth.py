@@ -175,6 +175,7 @@ def smooth_layers(model: nn.Module, rules: int = FORMAT) -> None:
     """Replace ReLU, and activations with corners like it, by GELU, and max-pooling by average pooling, in place. Raises
     UsageError where the network has no such layers, unless it has GELU and BatchNorm (:func:`enlarge_weights`)."""
     is_older = rules < ALL_ROUGH_LAYERS
+    kinds: tuple[type[nn.Module], ...]
     kinds = (*ROUGH, nn.MaxPool2d) if is_older else (*ROUGH, nn.Hardsigmoid, *POOLINGS, *ADAPTIVE_POOLINGS)
     layers = model.named_modules(remove_duplicate=is_older)
     found = [(name, layer) for name, layer in layers if isinstance(layer, kinds)]
