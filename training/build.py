@@ -250,7 +250,9 @@ def warn_of_large_rate(config: Config) -> None:
     """Warn where a network with a learning rate of its own takes several times larger steps, as under a recipe or as
     ``--model_B``."""
     own = OF_NETWORKS.get(resolve_network(config.model, resolve_rules(config)))
-    if own and config.trainable == "all" and config.lr * (1 - Config.momentum) > 4 * own["lr"] * (1 - config.momentum):
+    if not own or config.trainable != "all" or own.get("optimizer", config.optimizer) != config.optimizer:
+        return
+    if config.lr * (1 - Config.momentum) > 4 * own["lr"] * (1 - config.momentum):
         warnings.warn(
             f"--lr {config.lr:g} is large for {config.model}, which may learn badly and give unreliable scores: it is "
             f"tuned for --lr {own['lr']:g}",

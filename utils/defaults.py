@@ -27,10 +27,11 @@ OF_DATA: dict[str, dict[str, Any]] = {
     "text": {"model": "transformer", "optimizer": "adamw", "lr": 0.001, "epochs": 10, "batch_size": 8},
     "table": {"model": "mlp", "lr": 0.02},
 }
-OF_NETWORKS = {  # with which scores predict retraining
+OF_NETWORKS: dict[str, dict[str, Any]] = {  # with which scores predict retraining
     "resnet9_smooth": {"lr": 0.004, "batch_size": 32, "wd": 0.1},
     "resnet9_pooled": {"lr": 0.1, "batch_size": 32},
     "resnet18_smooth": {"lr": 0.1, "batch_size": 32},
+    "gpt_smooth": {"optimizer": "adamw", "lr": 0.02, "eps": 0.01},
 }
 LORA = {"optimizer": "adamw", "lr": 0.01, "eps": 0.01}  # with which scores predict retraining
 RIDGE = {"trainable": "head", "mode": "base", "epochs": 1}  # one pass over the data, and averages that are exact

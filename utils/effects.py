@@ -76,7 +76,8 @@ LABELLED = When(
 )
 LEARNED = When(lambda c: c.dataset_name == "text" and c.tokenizer == "bpe", "it needs texts and --tokenizer bpe")
 SIZED = When(
-    lambda c: c.model in ("transformer", "gpt", "mlp_deep") or ":" in c.model, "--model {model} has a fixed size"
+    lambda c: c.model in ("transformer", "gpt", "gpt_smooth", "mlp_deep") or ":" in c.model,
+    "--model {model} has a fixed size",
 )
 LORA = When(lambda c: c.trainable == "lora", "it needs --trainable lora")
 SOUND = When(lambda c: c.dataset_name == "audiofolder", "it applies to audio")

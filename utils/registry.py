@@ -90,6 +90,7 @@ NETWORKS: dict[str, Any] = {  # (outputs, input shape) -> nn.Module: networks/__
     "gru": "decentralized.networks.recurrent:gru",
     "transformer": "decentralized.networks.transformer:transformer",
     "gpt": "decentralized.networks.transformer:gpt",
+    "gpt_smooth": "decentralized.networks.smooth_gpt:gpt_smooth",
 }
 
 PARTITIONS = {  # (strata, workers, seed, **options) -> shards: utils/partition.py

@@ -361,6 +361,12 @@ def test_later_tokens_change_no_earlier_output():
     assert model.head.weight is model.tokens.weight
 
 
+def test_the_smooth_gpt_starts_with_uniform_predictions():
+    model = network("gpt_smooth", 257)
+    assert not model(torch.arange(24).view(2, 12)).any()
+    assert model.tokens.weight.std().item() == pytest.approx(0.3, rel=0.05)
+
+
 def test_padding_counts_neither_in_attention_nor_in_the_loss():
     model, tokens = network("transformer", 3), torch.randint(0, 256, (2, 7), generator=torch.Generator().manual_seed(0))
     padded = F.pad(tokens, (0, 5), value=256)
@@ -419,10 +425,10 @@ class Kill(Observer):
             raise KeyboardInterrupt
 
 
-@pytest.mark.parametrize("model", ["transformer", "gpt"])
+@pytest.mark.parametrize("model", ["transformer", "gpt", "gpt_smooth"])
 def test_texts_go_all_the_way(tmp_path, model):
     """Train, kill, resume and replay to the same bits, and score by the methods that there are."""
-    data = (books if model == "gpt" else folders)(tmp_path / "data")
+    data = (folders if model == "transformer" else books)(tmp_path / "data")
     settings = {
         "dataset_name": "text", "dataset_path": str(data), "model": model, "num_workers": 2, "partition": "iid",
         "lr": 0.1, "batch_size": 4, "max_rounds": 3, "checkpoint_every": 1, "plots": False, "quiet": True,
@@ -439,7 +445,7 @@ def test_texts_go_all_the_way(tmp_path, model):
     assert files[0].read_bytes() == files[1].read_bytes() == files[2].read_bytes()
 
     stage1 = open_stage1(whole)
-    for method in ("cascade", "dice", "delete", "if")[: 3 if model == "gpt" else 4]:
+    for method in ("cascade", "dice", "delete", "if")[: 4 if model == "transformer" else 3]:
         scores_n = stage1.scores(method)[0][stage1.job.train_ids]
         assert scores_n.isfinite().all() and scores_n.std() > 0, method
 

@@ -21,8 +21,8 @@ from decentralized.utils.registry import NETWORKS
 
 SMALL = ["squeezenet", "shufflenet", "cnn", "cnn_smooth", "mlp", "mlp_smooth"]  # milliseconds, not seconds
 SLOW = ("resnet34", "resnet50", "densenet121")
-TEXTS = ["transformer", "gpt"]
-ONE_OUTPUT = [name for name in NETWORKS if name != "gpt"]  # a sample, and not one at each place
+TEXTS = ["transformer", "gpt", "gpt_smooth"]
+ONE_OUTPUT = [name for name in NETWORKS if not name.startswith("gpt")]  # a sample, and not one at each place
 WITH_SLOW_RESNETS = [pytest.param(name, marks=pytest.mark.slow) if name in SLOW else name for name in ONE_OUTPUT]
 
 
@@ -226,7 +226,7 @@ def test_variants_of_the_smooth_cnn_have_the_parts_that_they_are_asked_for():
 def test_hooks_see_what_a_layer_returned(name):
     """No in-place activation overwrites the output of a convolution or linear layer."""
     shape = (6, 5) if name in SEQUENCES else (6,) if name in TEXTS else (1, 16, 16)
-    model = load_model(name, 10 if name == "gpt" else 4, shape, seed=0, sizes={"vocabulary": 10}).eval()
+    model = load_model(name, 10 if name.startswith("gpt") else 4, shape, seed=0, sizes={"vocabulary": 10}).eval()
     seen: list[tuple[torch.Tensor, torch.Tensor]] = []
     for module in model.modules():
         if isinstance(module, nn.Conv2d | nn.Linear):
