@@ -40,6 +40,10 @@ VARIANTS: dict[str, dict[str, Any]] = {  # of networks.cnn.smooth_variant
     "smooth, PyTorch's initialization": {"gain": 0.0},
 }
 RESIDUAL = ("--num_workers", "4", "--batch_size", "32", "--epochs", "12", "--lr", "0.1")
+LANGUAGE = (  # needs --dataset_path
+    "--dataset_name", "text", "--layers", "2", "--width", "64", "--context", "64", "--max_train", "2400",
+    "--val_fraction", "0.1", "--batch_size", "4", "--epochs", "2", "--eps", "0.01",
+)
 SETTINGS: dict[str, tuple[str, ...]] = {
     "MLP": ("--model", "mlp"),
     "MLP, lr 0.2": ("--model", "mlp", "--lr", "0.2"),
@@ -90,6 +94,8 @@ LARGER: dict[str, tuple[str, ...]] = {  # measured where asked for: for larger p
     "ResNet-18, ReLU": ("--model", "ResNet-18 with ReLU", *RESIDUAL, "--lr", "0.05"),
     "VGG-11": ("--model", "small VGG-11", *RESIDUAL, "--lr", "0.05"),
     "MobileNetV2": ("--model", "small MobileNetV2", *RESIDUAL, "--lr", "0.05"),
+    "GPT": ("--model", "gpt", *LANGUAGE, "--lr", "0.005"),
+    "GPT, smooth": ("--model", "gpt_smooth", *LANGUAGE, "--lr", "0.02"),
     "ResNet18, 4 workers": ("--model", "resnet18", "--num_workers", "4", "--batch_size", "16", "--epochs", "15"),
 }
 
@@ -115,6 +121,8 @@ def main(argv: list[str] | None = None) -> int:
     try:
         if not all(0 < fraction < 1 for fraction in asked.fractions):
             raise UsageError("--fractions are shares of the samples, each between 0 and 1.")
+        if not asked.only and any(name.startswith("GPT") for name in asked.settings):
+            raise UsageError("the method 'if' cannot score a language model: add --only cascade.")
         fractions = () if asked.only == "accuracy" else asked.fractions
         path = Path(asked.out)
         log = MetricsLog(path)
@@ -188,8 +196,9 @@ def measured(
 
     config = parse(PruningConfig, [*flags(name, rest), "--seed", str(seed)], __doc__, varied=True)
     config = dataclasses.replace(config, results_dir=str(folder), quiet=True, plots=False, run_name="run", resume=True)
-    stage1 = open_stage1(dataclasses.replace(config, methods=METHODS))
-    line = {"setting": name, "seed": seed, "flags": flags(name, rest), "accuracy": stage1.summary["test_accuracy"]}
+    stage1 = open_stage1(dataclasses.replace(config, methods=METHODS if is_full else ("cascade",)))
+    metric = "perplexity" if "test_perplexity" in stage1.summary else "accuracy"
+    line = {"setting": name, "seed": seed, "flags": flags(name, rest), metric: stage1.summary[f"test_{metric}"]}
     if not is_full:
         return line | {"lds": measure_cascade(stage1, fractions)}
     kept = folder / "seconds.json"

@@ -29,9 +29,10 @@ def measure_cascade(stage1: Stage1, fractions: Sequence[float]) -> dict[str, dic
 
 
 def print_seeds(lines: Sequence[dict[str, Any]], fractions: Sequence[float]) -> None:
-    """Print the accuracy of each setting and seed, and the LDS of ``cascade`` with its interval."""
+    """Print the accuracy or perplexity of each setting and seed, and the LDS of ``cascade`` with its interval."""
+    metric = "perplexity" if "perplexity" in lines[0] else "accuracy"
     rows = []
     for line in lines:
         cells = ["{:.2f} [{:.2f}, {:.2f}]".format(*line["lds"][str(fraction)]["cascade"]) for fraction in fractions]
-        rows.append([line["setting"], str(line["seed"]), f"{line['accuracy']:.3f}", *cells])
-    table(["setting", "seed", "test accuracy", *(f"LDS of cascade, {100 * f:g} %" for f in fractions)], rows)
+        rows.append([line["setting"], str(line["seed"]), f"{line[metric]:.3f}", *cells])
+    table(["setting", "seed", f"test {metric}", *(f"LDS of cascade, {100 * f:g} %" for f in fractions)], rows)

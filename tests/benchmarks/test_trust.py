@@ -118,6 +118,21 @@ def test_a_part_is_measured_as_in_a_full_audit(tmp_path, capsys):
 
 
 @pytest.mark.slow
+def test_language_models_are_measured_by_perplexity(tmp_path, capsys):
+    (books := tmp_path / "books").mkdir()
+    for step in (3, 7):
+        (books / f"{step}.txt").write_text(" ".join(map(str, range(0, 400 * step, step))))
+    out = tmp_path / "trust.jsonl"
+    words = ["--settings", "GPT, smooth", "--seeds", "1", "--out", str(out), "--dataset_path", str(books),
+             "--context", "16", "--width", "16", "--epochs", "1", "--audit_groups", "8", "--fractions", "0.05"]
+    assert trust.main(words) == 2 and "--only cascade" in capsys.readouterr().err
+    assert trust.main([*words, "--only", "cascade"]) == 0
+    line = json.loads(out.read_text())
+    assert line["perplexity"] < 30 and line["lds"]["0.05"]["cascade"][0] > 0.8
+    assert "| test perplexity |" in capsys.readouterr().out
+
+
+@pytest.mark.slow
 def test_the_tables_of_removals(tmp_path, capsys):
     words = ["--runs", "2", "--out", str(tmp_path / "removals.json"), "--epochs", "2", "--max_train", "200",
              "--num_workers", "4", "--audit_groups", "4", "--min_shard", "5"]  # fmt: skip
