@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import warnings
 from pathlib import Path
 from typing import Any
 
@@ -26,6 +27,14 @@ def start_from(model: nn.Module, path: str | Path) -> list[str]:
             f"--weights {path} matches no layer of this network: the file has names like {theirs}, the network like "
             f"{mine}."
         )
+    first_names: dict[nn.Parameter, str] = {}
+    for name, parameter in model.named_parameters(remove_duplicate=False):
+        first = first_names.setdefault(parameter, name) if name in fitting else name
+        if first != name and not torch.equal(fitting[first], fitting[name]):
+            warnings.warn(
+                f"--weights: {first} and {name} differ in the file but are tied in this network: {first} is dropped",
+                stacklevel=2,
+            )
     model.load_state_dict(fitting, strict=False)
     return [name for name, _ in model.named_parameters() if name not in fitting]
 

@@ -60,14 +60,14 @@ def find_defaults(given: Mapping[str, Any]) -> tuple[dict[str, Any], dict[str, A
     suitable = dict(OF_DATA.get(str(name), {})) if rules >= DEFAULTS_BY_DATA else {}
     if suitable and name == "table" and "owner_column" in given:
         suitable["partition"] = "natural"
-    if suitable and name == "text" and "model" in given:
+    scored = given.get("model_A") if rules >= HEAD_ON_MAP else None
+    if suitable and name == "text" and (scored or "model" in given):
         with contextlib.suppress(UsageError):  # a file that is not there is an error where the network is built
-            suitable |= {"partition": "natural"} if models_language(model, rules) else {}
+            suitable |= {"partition": "natural"} if models_language(scored or model, rules) else {}
     if model.startswith("hf:"):  # its weights are the reason to name it
         suitable |= {"pretrained": True, "trainable": "head"}
         if name == "text":
             suitable |= {"trainable": "lora", "tokenizer": model}
-    scored = given.get("model_A") if rules >= HEAD_ON_MAP else None
     suitable |= OF_NETWORKS.get(resolve_network(scored or model, rules), {})
     if {**suitable, **needed, **given}.get("trainable") == "lora":  # --lr alone means the usual AdamW
         suitable |= {"optimizer": "adamw"} if "lr" in given else LORA

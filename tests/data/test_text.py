@@ -22,6 +22,7 @@ from decentralized.data.text import text
 from decentralized.data.text_files import read_texts
 from decentralized.data.tokens import Tokenizer, rules_of
 from decentralized.networks import load_model
+from decentralized.networks.weights import start_from
 from decentralized.training import predict
 from decentralized.training.build import build
 from decentralized.training.observers import Observer
@@ -365,6 +366,17 @@ def test_the_smooth_gpt_starts_with_uniform_predictions():
     model = network("gpt_smooth", 257)
     assert not model(torch.arange(24).view(2, 12)).any()
     assert model.tokens.weight.std().item() == pytest.approx(0.3, rel=0.05)
+
+
+def test_weights_that_tied_layers_drop_are_named(tmp_path):
+    torch.save(network("gpt_smooth", 257).state_dict(), tmp_path / "untied.pt")
+    with pytest.warns(UserWarning, match="tokens.weight is dropped"):
+        start_from(network("gpt", 257), tmp_path / "untied.pt")
+
+
+def test_a_scored_language_model_has_its_defaults():
+    found = PruningConfig.choose_defaults({"dataset_name": "text", "model_A": "gpt_smooth"})
+    assert (found["partition"], found["lr"], found["eps"]) == ("natural", 0.02, 0.01)
 
 
 def test_padding_counts_neither_in_attention_nor_in_the_loss():
