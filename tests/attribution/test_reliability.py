@@ -63,12 +63,20 @@ def test_networks_and_settings(stage1, model, steps, settings, reason):
     assert found is None if reason is None else reason in found
 
 
-def test_smooth_layers_are_not_enough_with_batch_norm(stage1):
-    plain, normalized = (stage1("cnn", smooth_layers=True) for _ in range(2))
+def test_smooth_layers_need_small_steps_with_batch_norm(stage1):
+    plain, slow, fast = (stage1("cnn", 84, smooth_layers=True, lr=lr) for lr in (0.05, 0.01, 0.05))
     plain.job.model = load_model("cnn", 4, (1, 8, 8), seed=0, smooth=True)
-    normalized.job.model = torch.nn.Sequential(torch.nn.BatchNorm2d(1), plain.job.model)
+    slow.job.model = fast.job.model = torch.nn.Sequential(torch.nn.BatchNorm2d(1), plain.job.model)
     assert find_doubt(plain, "cascade") is None
-    assert "rarely enough" in find_doubt(normalized, "cascade")  # LDS of VGG, ResNet-18 and MobileNet: about 0
+    assert find_doubt(slow, "cascade") is None  # LDS of VGG-11: 0.96
+    assert "smaller --lr" in find_doubt(fast, "cascade")  # 0.22
+
+
+def test_gpt_from_random_weights_is_doubted(stage1):
+    run = stage1()
+    for model, weights, is_doubted in (("gpt", None, True), ("gpt", "a.pt", False), ("gpt_smooth", None, False)):
+        run.config = PruningConfig(model=model, weights=weights, optimizer="adamw", eps=0.01)
+        assert (find_doubt(run, "cascade") is not None) == is_doubted
 
 
 def test_first_order_methods_are_for_short_trainings(stage1):

@@ -58,6 +58,7 @@ KINKS = {"relu", "relu_", "leaky_relu", "leaky_relu_", "hardtanh", "hardtanh_", 
 # A distance: learning rate / (1 - momentum) x steps. Digits and Fashion-MNIST: up to 160 the LDS of cascade was 0.7 and
 # more, from 400 on at most 0.54; that of dice and delete was above 0.5 up to 8, and below from 11 on.
 FARTHEST, FARTHEST_FIRST_ORDER = 250, 10
+FARTHEST_CONVERTED = 2  # BatchNorm and --smooth_layers, after division by ENLARGED**2: 0.9 was predictable, 4.7 not
 LARGE = 1_000_000  # parameters: with BatchNorm and GELU 80,000 were predictable, 11 million were not
 SMALLEST_EPS = 1e-3  # of Adam, for language models
 FEW_TO_PRUNE_BY = 300  # validation samples; with 143 pruning clean digits gained nothing
@@ -118,10 +119,13 @@ def find_doubt(stage1: Stage1, method: str) -> str | None:
         return None if smoothness >= SMOOTH else f"the metasmoothness of this run is {smoothness:.2f}"
     if reason := find_rough_part(job):
         return reason
-    if config.smooth_layers and config.model not in OF_NETWORKS and has_batch_norm(job.model):
-        return "--smooth_layers is rarely enough for a network with BatchNorm; use resnet9_smooth"
+    is_converted = config.smooth_layers and config.model not in OF_NETWORKS and has_batch_norm(job.model)
+    if is_converted and distance > FARTHEST_CONVERTED:
+        return "with BatchNorm, --smooth_layers needs few and small steps; use a smaller --lr, or resnet9_smooth"
     if is_sgd and job.dataset.task.one_class and distance > FARTHEST:
         return "the training is too long for its learning rate; use a smaller --lr or fewer --epochs"
+    if not is_sgd and config.model == "gpt" and not config.weights:
+        return "gpt starts from random weights; use gpt_smooth, or pretrained --weights"
     if not is_sgd and job.dataset.task.kind == "language" and config.eps < SMALLEST_EPS:
         return f"--eps {config.eps:g} is too small for a language model; use 1e-3 or more"
     return None
