@@ -76,6 +76,8 @@ def test_every_size_gives_logits_and_the_head_maps_features_to_them(name):
         model = load_model(name, 7, shape, seed=0, sizes={"vocabulary": 10}).eval()
         images = some_inputs(name, 2, shape)
         with torch.no_grad():
+            if name == "resnet9_smooth":  # its last layer starts at zero
+                nn.init.eye_(head(model).weight)
             logits, inputs = model(images), features(model, images)
             assert logits.shape == (2, 7) and logits.std() > 0
             assert inputs.shape == (2, head(model).in_features)
