@@ -35,7 +35,15 @@ def within(label: str) -> Iterator[None]:
         _AROUND.reset(token)
 
 
-class LogBar(tqdm):
+class Bar(tqdm):
+    """A bar that prints no traceback when Ctrl-C interrupts its constructor."""
+
+    def __del__(self) -> None:
+        if hasattr(self, "start_t"):  # tqdm sets it last, and cannot close a bar that is half built
+            self.close()
+
+
+class LogBar(Bar):
     """A bar for files, in which nothing can be drawn again: it prints a line after 10 seconds, 20, 40, and then each
     minute. All bars share these pauses, so that many short pieces of work are reported as a long one is."""
 
@@ -56,9 +64,9 @@ def bar(total: float, what: str, unit: str = "it", quiet: bool = False, initial:
     """Return a bar of ``total`` ticks (0 or more), to be used as a context; ``quiet``: nothing is drawn."""
     settings = {"total": total, "initial": initial, "unit": unit, "desc": ": ".join((*_AROUND.get(), what))}
     if in_notebook():  # it cannot go up a line, so bars inside each other share one; and it keeps all that was drawn
-        return tqdm(**settings, disable=quiet, position=0, mininterval=1.0)
+        return Bar(**settings, disable=quiet, position=0, mininterval=1.0)
     if quiet or has_terminal():
-        return tqdm(**settings, disable=quiet)
+        return Bar(**settings, disable=quiet)
     return LogBar(**settings, gui=True, mininterval=0, miniters=1, ncols=0)  # gui: tqdm itself draws nothing
 
 

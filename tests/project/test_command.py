@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import importlib
 import json
 import os
@@ -13,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+from decentralized.utils import progress
 from tests import ROOT
 from tests.project.test_architecture import ROOMS
 
@@ -97,6 +99,22 @@ def test_an_interrupt_of_a_training(tmp_path):
     assert process.returncode == 130 and "Traceback" not in errors and "ignored" not in errors
     assert errors.splitlines()[-1].startswith("interrupted; ") and str(tmp_path / "run" / "stage1") in errors
     assert "--resume" in errors.splitlines()[-1] and output == ""
+
+
+@pytest.mark.parametrize("has_terminal", [False, True])
+def test_an_interrupt_while_a_bar_is_built_prints_no_traceback(monkeypatch, has_terminal):
+    def interrupt(*_):
+        raise KeyboardInterrupt
+
+    gc.collect()
+    errors = []
+    monkeypatch.setattr(sys, "unraisablehook", errors.append)
+    monkeypatch.setattr(progress, "has_terminal", lambda: has_terminal)
+    monkeypatch.setattr(progress.tqdm, "_get_free_pos", interrupt)
+    with pytest.raises(KeyboardInterrupt):
+        progress.bar(3, "training")
+    gc.collect()
+    assert not errors
 
 
 # ---- an installation -------------------------------------------------------------------------------------
