@@ -286,8 +286,16 @@ def test_an_agent_walks(copied):
 
 
 def test_a_ledger_is_verified_and_computed_again(copied, capsys):
+    """To rounding: only the processor that signed the records gives their bits."""
     pytest.importorskip("securesystemslib", reason="pip install -r requirements/ledger.txt")
+    from decentralized.ledger import replay, state, verify
     from decentralized.ledger.__main__ import main as ledger
 
     run, _ = copied("4877c18/ledger")
-    assert ledger(["verify", str(run / "signed"), "--replay", "all"]) == 0, capsys.readouterr()
+    assert ledger(["verify", str(run / "signed")]) == 0, capsys.readouterr()
+    checked = verify.verify(run / "signed")
+    again = replay.Replay(checked, replay.job_of(checked))
+    computed, signed = again.fleet(), again.fleet()
+    assert [event.done for event in again.protocol.run(computed, again.job)] == again.recorded[1:] == [1, 2, 3, 4]
+    state.load(signed, again.store, checked.after(4))
+    torch.testing.assert_close(computed.rows_RD, signed.rows_RD, rtol=0, atol=1e-5)
