@@ -7,7 +7,7 @@ tests/released/api.json lists what was released, and test_released_api.py holds 
 
 A function is its arguments, a registry its names. A class is its methods, its constants, and what else an object 'has';
 '()' makes one. A flag is what it takes (? + *: how many, as argparse says), its default and its choices; a command may
-have all flags that another has ('like').
+have the flags that another has ('like'), except those that are null.
 """
 
 from __future__ import annotations
@@ -225,7 +225,7 @@ def released() -> dict[str, Any]:
     for name, entry in listed.items():
         while "like" in entry:
             entry = listed[entry["like"]] | {flag: about for flag, about in entry.items() if flag != "like"}
-        listed[name] = entry
+        listed[name] = {k: v for k, v in entry.items() if v is not None} if is_command(name) else entry
     return listed
 
 
@@ -242,7 +242,8 @@ def is_command(name: str) -> bool:
 def write(new: Collection[str]) -> None:
     """Write the list anew. Of a class that is listed already only the members that are."""
     listed = json.loads(LIST.read_text()) if LIST.exists() else {}
-    entries: dict[str, Any] = {name: now(name) for name in {*listed, *new}}
+    # Commands first: runpy cannot run a module that has been imported by its former name.
+    entries: dict[str, Any] = {name: now(name) for name in sorted({*listed, *new}, key=is_command, reverse=True)}
     whole = dict(entries)
     for name in listed.keys() - set(new):
         then, entry = listed[name], entries[name]
@@ -250,7 +251,8 @@ def write(new: Collection[str]) -> None:
             entries[name] = then
         elif "like" in then:
             alike = whole[then["like"]]
-            entries[name] = {"like": then["like"]} | {k: v for k, v in entry.items() if alike.get(k) != v}
+            own = {k: entry.get(k) for k in alike | entry if alike.get(k) != entry.get(k)}
+            entries[name] = {"like": then["like"]} | own
         elif isinstance(then, dict) and not is_command(name):
             entries[name] = {k: v for k, v in entry.items() if k in then}
             if "has" in then:
