@@ -77,6 +77,11 @@ def load(path: Path) -> dict:
     return json.loads(path.read_text())
 
 
+def read_files(folder: Path) -> dict[Path, bytes]:
+    """Read all files below a folder, except locks."""
+    return {path: path.read_bytes() for path in folder.rglob("*") if path.is_file() and "lock" not in path.name}
+
+
 def metrics(run_dir: Path) -> list[dict]:
     """metrics.jsonl without the wall clock."""
     lines = [json.loads(line) for line in (run_dir / "metrics.jsonl").read_text().splitlines()]

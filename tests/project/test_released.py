@@ -42,6 +42,7 @@ KINDS = ("digits", "pictures", "sound", "series")
 RUNS = [
     "d28febd/digits", *(f"4877c18/{name}" for name in KINDS), *(f"974456b/{name}" for name in (*KINDS, "text")),
     *(f"23af286/{name}" for name in (*KINDS, "text", "stopped")), "f8c450e/frozen", "f8c450e/table",
+    "05e8e03/local", "05e8e03/d2", *(f"5cf48c2/{name}" for name in ("table", "hub", "weighted", "ridge", "averaged")),
 ]  # fmt: skip
 KILLED = [name for name in RUNS if len([*(STORED / name / "stage1" / "checkpoints").iterdir()]) > 1]
 
@@ -162,7 +163,7 @@ def test_a_run_is_scored(copied, name):
     """By what reads states from the middle of it, too; where the version left scores, they come out the same."""
     run, words = copied(name)
     words += ["--stage1_dir", str(run / "stage1"), "--train_ratio", "0.6", "--no-control", "--stage", "2"]
-    methods = ["cascade"] if name.endswith("series") else ["cascade", "if"]
+    methods = ["cascade"] if name.endswith(("series", "ridge")) else ["cascade", "if"]
     for method in methods:
         assert main_pruned.main([*words, "--pruning_algorithm", method, "--resume"]) == 0
         found = read_scores(next((run / "influence").glob(f"{method}-*.zarr"), run / "influence" / f"{method}.zarr"))

@@ -27,13 +27,21 @@ LEFT = {  # states where they are large
     "digits/stage2_if*/checkpoints": 1,
     "digits/stage2_random*/checkpoints": 0,
     "residual/stage1/checkpoints": 0,
+    "weighted/stage1/trajectory": 0,
+    "weighted/stage2_*/checkpoints": 0,
     "s*/stage1/checkpoints": 1,
     "s*/stage1/trajectory": 0,
 }
 DIGITS = ["--model", "mlp", "--max_train", "200", "--batch_size", "16"]
 SMOOTH = "--model tests/released/network.py:build --smooth_layers --max_train 200 --batch_size 16 --epochs 3".split()
 RESIDUAL = "--model resnet9_smooth --max_train 128".split()
-RULES = {"frozen": "SHARED_FROZEN", "smooth": "ENLARGED_WEIGHTS", "residual": "HEAD_ON_MAP"}  # of utils/formats.py
+WEIGHTED = "--worker_weights samples --partition sizes --sizes 1 4 --train_ratio 0.6 --prune_scope global".split()
+AUDITED = "--audit --audit_groups 4 --audit_queries 0 --methods cascade --pruning_algorithm cascade".split()
+RIDGE = "--model mlp --max_train 200 --protocol ridge --class_weights balanced --stage 1".split()
+RULES = {  # of utils/formats.py
+    "frozen": "SHARED_FROZEN", "smooth": "ENLARGED_WEIGHTS", "residual": "HEAD_ON_MAP",
+    **dict.fromkeys(("weighted", "ridge", "averaged", "hub", "objects"), "SHARED_FROZEN"),
+}  # fmt: skip
 STOPPED = "--epochs 9 --lr 0.9 --scheduler constant --eval_every 2 --checkpoint_every 2 --patience 2".split()
 ROOMS = {
     "valuation": "-m valuation --max_train 60 --epochs 2 --num_workers 3 --min_shard 5",
@@ -116,6 +124,30 @@ def table(folder: Path) -> list[str]:
     return "--dataset_name table --owner_column hospital --partition natural --model mlp --batch_size 8".split()
 
 
+def hub(folder: Path) -> list[str]:
+    """Write the texts of :func:`text`, and beside them a tiny BERT as Hugging Face stores it."""
+    import tokenizers
+    import torch
+
+    import decentralized.utils.torchvision_shim  # noqa: F401, transformers imports torchvision
+
+    # isort: split
+    import transformers
+
+    text(folder)
+    network = folder.with_name("encoder")
+    words = {word: i for i, word in enumerate("[PAD] [UNK] [CLS] [SEP] Day was very wet dry .".split())}
+    sizes = {"hidden_size": 8, "num_hidden_layers": 1, "num_attention_heads": 2, "intermediate_size": 16}
+    torch.manual_seed(0)
+    config = transformers.BertConfig(vocab_size=len(words), max_position_embeddings=16, **sizes)
+    transformers.BertModel(config).save_pretrained(network)
+    tokenizer = tokenizers.Tokenizer(tokenizers.models.WordLevel(words, unk_token="[UNK]"))
+    tokenizer.pre_tokenizer = tokenizers.pre_tokenizers.Whitespace()
+    tokenizer.post_processor = tokenizers.processors.BertProcessing(("[SEP]", 3), ("[CLS]", 2))
+    tokenizer.save(str(network / "tokenizer.json"))
+    return f"--dataset_name text --model hf:{network} --context 8 --lora_rank 2 --min_shard 2".split()
+
+
 def run(words: list[str]) -> None:
     """A command of the checkout."""
     print(" ".join(words), flush=True)
@@ -142,6 +174,7 @@ def is_known(name: str) -> bool:
 
 def main() -> None:
     """All that the version knows, or the kinds that are named on the command line."""
+    sys.path.insert(0, ".")
     commit = subprocess.run(["git", "rev-parse", "--short=7", "HEAD"], capture_output=True, text=True).stdout.strip()
     folder, asked = Path("tests/released") / commit, sys.argv[1:]
     shutil.rmtree(folder, ignore_errors=True)
@@ -152,6 +185,11 @@ def main() -> None:
         "frozen": ["main_pruned.py", *SCORED, *DIGITS, "--trainable", "head", "--stage", "1"],
         "smooth": ["main_pruned.py", *SCORED, *SMOOTH, "--stage", "1"],
         "residual": ["main.py", *COMMON, *RESIDUAL],
+        "local": ["main.py", *SCORED, *DIGITS, "--protocol", "local"],
+        "d2": ["main.py", *SCORED, *DIGITS, "--protocol", "d2", "--num_workers", "4"],
+        "weighted": ["main_pruned.py", *SCORED, *DIGITS, *WEIGHTED, *AUDITED],
+        "ridge": ["main_pruned.py", *COMMON, *RIDGE],
+        "averaged": ["main.py", *COMMON, *DIGITS, "--num_workers", "4", "--final_average", "--max_rounds", "3"],
     }
     for name, words in of_digits.items():
         if name in asked or (not asked and is_known(name)):
@@ -159,11 +197,13 @@ def main() -> None:
     if not Path("ledger").is_dir():  # d28febd knows no more
         return
     newer = [make for make in (text, table) if Path(f"data/{make.__name__}.py").is_file()]
-    for make in (pictures, sound, series, *newer):
+    for make in (pictures, sound, series, *newer, *[hub] * is_known("hub")):
         if not asked or make.__name__ in asked:
             data = folder / "data" / make.__name__
             flags = [*make(data), "--dataset_path", str(data), "--stage", "1"]
             run(["main_pruned.py", *SCORED, *flags, *place, make.__name__])
+    if "objects" in asked or (not asked and is_known("objects")):
+        run(["-m", "tests.released.objects", str(folder / "objects")])
     for name, command in ROOMS.items():
         if not asked or name in asked:
             run([*command.format(folder=folder).split(), "--no-plots", "--quiet", *place, name])
