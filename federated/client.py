@@ -20,9 +20,11 @@ from decentralized.training.prepared import Job
 app = ClientApp()
 
 
-def prepare(context: Context) -> tuple[Job, int]:
-    """The job that the run's flags describe, and this node's worker."""
-    config = configuration(str(context.run_config["flags"]), str(context.node_config.get("flags", "")))
+def prepare(context: Context, message: Message | None = None) -> tuple[Job, int]:
+    """The job that the run's flags describe, by the rules of the server's run, and this node's worker."""
+    rules = message.content.config_records["question"].get("rules") if message else None
+    flags = str(context.run_config["flags"]) + (f" --rules {int(rules)}" if rules else "")
+    config = configuration(flags, str(context.node_config.get("flags", "")))
     worker = check_worker(config, context.node_config)
     job = build(config, execution(config))
     torch.set_num_threads(config.threads or 1)  # a single model: threads can only go inside its operators
@@ -43,7 +45,7 @@ def proof(context: Context, statement: dict[str, Any]) -> ConfigRecord:
 @app.query()
 def introduce(message: Message, context: Context) -> Message:
     """Who this node is, and what data it has."""
-    job, worker = prepare(context)
+    job, worker = prepare(context, message)
     answer = {"worker": worker, "fingerprint": fingerprint(job, worker)}
     signed = proof(context, introduction(question_of(message, context), **answer))
     return Message(RecordDict({"node": ConfigRecord(answer), "proof": signed}), reply_to=message)
@@ -52,7 +54,7 @@ def introduce(message: Message, context: Context) -> Message:
 @app.train()
 def train(message: Message, context: Context) -> Message:
     """This node's part of one round."""
-    job, worker = prepare(context)
+    job, worker = prepare(context, message)
     arrays = {name: array.numpy() for name, array in message.content.array_records["model"].items()}
     r = int(message.content.config_records["round"]["r"])
     reply = client_round(job, worker, r, arrays)

@@ -105,10 +105,10 @@ class Nodes:
 
     def _ask(self, nodes: list[int], kind: str, content: dict) -> Asked:
         """Send each node the same content and a challenge of its own."""
-        questions = [Question(self.run, node) for node in nodes]
+        questions, rules = [Question(self.run, node) for node in nodes], self.job.execution.rules
         messages = [
             Message(
-                RecordDict(content | {"question": ConfigRecord({"challenge": question.challenge})}),
+                RecordDict(content | {"question": ConfigRecord({"challenge": question.challenge, "rules": rules})}),
                 dst_node_id=question.node,
                 message_type=kind,
             )

@@ -28,6 +28,8 @@ from decentralized.training.execution import find_device, resolve_rules
 from decentralized.training.prepared import Execution, Job
 from decentralized.training.protocols import Round, RoundPlan, finished, train_round
 from decentralized.training.protocols.server import FedAvg
+from decentralized.training.run_folder import find_run_folder
+from decentralized.training.stored_run import use_stored_defaults
 from decentralized.utils.args import Config, differences
 from decentralized.utils.digest import digest_tensors
 from decentralized.utils.errors import UsageError
@@ -81,11 +83,20 @@ def configuration(flags: str, own_flags: str = "") -> Config:
     return resolve_workers(config)
 
 
+def follow_stored_run(flags: str) -> Config:
+    """Return the configuration of the ``flags`` for the server, with the defaults of its stored run."""
+    return resolve_workers(use_stored_defaults(configuration(flags), _split(flags), find_run_folder))
+
+
 def _parse(flags: str) -> Config:
+    return parse(Config, _split(flags), "flags of a federated run")
+
+
+def _split(flags: str) -> list[str]:
     words = shlex.split(flags)
     if not {"--dataset_name", "--config"} & set(words):  # a node's path is not there on the server to be recognized
         words = ["--dataset_name", Config.dataset_name, *words]
-    return parse(Config, ["--protocol", "fedavg", *words], "flags of a federated run")
+    return ["--protocol", "fedavg", *words]
 
 
 def execution(config: Config) -> Execution:

@@ -15,7 +15,7 @@ from flwr.serverapp import Grid, ServerApp
 
 from decentralized.federated.identity import PublicKey, read_allow_list
 from decentralized.federated.nodes import Nodes
-from decentralized.federated.rounds import DeployedFedAvg, configuration, execution
+from decentralized.federated.rounds import DeployedFedAvg, execution, follow_stored_run
 from decentralized.training.run import prepare_run
 from decentralized.training.run_folder import find_run_folder, lock_run_folder
 from decentralized.training.trainer import Trainer
@@ -39,7 +39,7 @@ def main(grid: Grid, context: Context) -> None:
 
 def serve(grid: Grid, context: Context) -> None:
     """The run that the flags describe, in a folder that no other process works in."""
-    config = configuration(str(context.run_config["flags"]))
+    config = follow_stored_run(str(context.run_config["flags"]))
     config = dataclasses.replace(config, quiet=True, checkpoint_every=config.checkpoint_every or 1)
     with lock_run_folder(find_run_folder(config)):
         train(grid, context, config)

@@ -11,27 +11,43 @@ import torch
 from torch import Tensor
 
 from decentralized.training import checkpoint
-from decentralized.training.prepared import Job
-from decentralized.training.stored_run import check_same_data
+from decentralized.training.build import build
+from decentralized.training.prepared import Execution, Job
+from decentralized.training.stored_run import check_same_data, compare_settings, read_run_record
 from decentralized.utils.errors import UsageError
 from decentralized.utils.first_format import is_first, upgraded
 from decentralized.utils.formats import FORMAT
 from decentralized.utils.records import read_json, read_labels, read_partition, write_json
+from decentralized.workers import distributed
 
 
-def check_same_run(run_dir: Path, job: Job) -> None:
-    """Raise :class:`UsageError` where the run in a folder was made from other data or settings than the job."""
-    adopt_first_format(run_dir, job)
-    check_same_data(run_dir, job.identity)
+def follow_stored_rules(job: Job, run_dir: Path) -> Job:
+    """Return the job as the run in a folder began: built again, where that was by the rules of another format."""
+    path = run_dir / "config.json"
+    stored = distributed.run_on_rank_0(lambda: read_run_record(run_dir)["execution"] if path.exists() else None)
+    if stored is None or (execution := Execution(**stored)).rules == job.execution.rules:
+        return job
+    if execution.device != job.execution.device:  # which may not be here
+        execution = dataclasses.replace(job.execution, rules=execution.rules)
+    is_pruned_by_ids = len(job.train_ids) < job.whole_N.sum() and not job.config.keep_samples
+    return build(job.config, execution, job.train_ids if is_pruned_by_ids else None)
 
 
-def adopt_first_format(run_dir: Path, job: Job) -> None:
-    """Bind a run of format 1 to the job's data: its checkpoints, then config.json, so that a kill in between leaves a
-    run that is adopted again. Later formats stay as they are. Raises :class:`UsageError` where shards or labels are
-    others."""
-    record, data = read_json(run_dir / "config.json"), job.dataset
-    if not is_first(record):
+def check_same_run(run_dir: Path, job: Job, may_write: bool = True) -> None:
+    """Raise :class:`UsageError` where the run in a folder was made from other data or settings than the job. A run of
+    format 1 is bound to the job's data, if one ``may_write``."""
+    if not is_first(read_json(run_dir / "config.json")):
+        check_same_data(run_dir, job.identity)
         return
+    check_first_format(run_dir, job)
+    if may_write:
+        adopt_first_format(run_dir, job)
+
+
+def check_first_format(run_dir: Path, job: Job) -> None:
+    """Raise :class:`UsageError` where a run of format 1 has other settings, shards or labels than the job."""
+    compare_settings(job.config, run_dir, read_run_record(run_dir))
+    data = job.dataset
     labels_n, names = read_labels(run_dir)
     shards = [torch.from_numpy(ids) for ids in read_partition(run_dir)]
     same = {
@@ -44,6 +60,12 @@ def adopt_first_format(run_dir: Path, job: Job) -> None:
             f"the data differ from those of the run {run_dir} ({other[0]} differ): restore the old files, start "
             "another run with --run_name NAME, or replace this one with --overwrite."
         )
+
+
+def adopt_first_format(run_dir: Path, job: Job) -> None:
+    """Bind a run of format 1 to the job's data: its checkpoints, then config.json, so that a kill in between leaves a
+    run that is adopted again."""
+    record = read_json(run_dir / "config.json")
     for folder in ("checkpoints", checkpoint.TRAJECTORY):
         bind_states(run_dir / folder, job.identity["digest"])
     bound = {**upgraded(run_dir / "config.json", record), "files": job.identity["files"]}

@@ -11,11 +11,13 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from decentralized.training.prepared import Execution
 from decentralized.training.run import train_run
+from decentralized.training.stored_run import read_run_record
 from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError
 from decentralized.utils.progress import within
-from decentralized.utils.records import read_json, read_summary
+from decentralized.utils.records import read_summary
 from decentralized.utils.results import Result
 from decentralized.workers import distributed
 
@@ -32,11 +34,12 @@ def train_baselines(config: Config, summary: dict[str, Any], run_dirs: list[Path
     if not is_asked or config.num_workers == 1 or config.protocol in ("local", "ridge"):
         return
     for seed, run_dir in enumerate(run_dirs, start=config.seed):
-        stored = distributed.run_on_rank_0(partial(read_json, run_dir / "config.json"))["config"]
+        stored = distributed.run_on_rank_0(partial(read_run_record, run_dir))
         alone = dataclasses.replace(
             config, protocol="local", seed=seed, seeds=1, resume=True, overwrite=False, ledger=None, order="atc",
             aggregation="mean", byzantine=None, on_bad_worker="stop", finetune=0, patience=0,
-            epochs=summary["epochs"], max_rounds=None, restarts=tuple(stored.get("restarts", ())),
+            epochs=summary["epochs"], max_rounds=None, restarts=tuple(stored["config"].get("restarts", ())),
+            rules=Execution(**stored["execution"]).rules,
         )  # fmt: skip
         try:
             with within("each worker alone"):

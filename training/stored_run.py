@@ -211,8 +211,8 @@ def check_other_seeds(config: Config) -> None:
 def use_stored_defaults(config: C, argv: Sequence[str] | None, find_folder: Callable[[C], Path]) -> C:
     """Return the configuration with the defaults that were in force when the run in its folder began: older versions
     had others, and read other things from the same data. ``find_folder`` returns the folder of a configuration."""
-    if config.config or config.rules or config.overwrite:
-        return config
+    if config.config or config.rules or (config.overwrite and getattr(config, "stage", 1) == 1):
+        return config  # (with --stage 2, --overwrite leaves the run alone)
     results = Path(config.results_dir)
     if not getattr(config, "stage1_dir", None) and not (results.is_dir() and any(results.iterdir())):
         return config  # there are no runs

@@ -22,7 +22,7 @@ from decentralized.data.batches import Samples
 from decentralized.data.shown import texts_of
 from decentralized.networks.shared import list_shared_tensors
 from decentralized.training import checkpoint
-from decentralized.training.adoption import check_same_run
+from decentralized.training.adoption import check_same_run, follow_stored_rules, rename_first_tensors
 from decentralized.training.build import describe
 from decentralized.training.evaluation import evenly_spread, plan_evaluations
 from decentralized.training.memory import check_memory
@@ -38,7 +38,7 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.formats import ENDS_AT_BEST_ROUND, NO_FALSE_CONSENSUS
 from decentralized.utils.held_signals import HeldSignals
 from decentralized.utils.progress import Progress, bar, ignored, say, say_once
-from decentralized.utils.records import write_json, write_labels, write_partition, write_sources
+from decentralized.utils.records import read_result, write_json, write_labels, write_partition, write_sources
 from decentralized.workers import distributed
 from decentralized.workers.fleet import Fleet
 from decentralized.workers.robust import exposed
@@ -60,6 +60,7 @@ def train(
     observers: Sequence[Observer] = (),
 ) -> dict[str, Any]:
     """Train the job's fleet in ``run_dir``, from the last checkpoint if there is one; returns the summary.
+    A stored run follows the rules that it began with, and nothing of a finished one is written again.
 
     ``snapshots``: keep about sqrt(rounds) states in trajectory/, from which scoring replays. ``notes``:
     more entries for config.json. ``observers``: told what happens, besides those that the flags ask for.
@@ -100,6 +101,10 @@ class Trainer:
     """One run in one directory. ``observers``: told what happens."""
 
     def __init__(self, job: Job, run_dir: Path, snapshots: bool = False, notes: dict | None = None):
+        job = follow_stored_rules(job, run_dir)
+        self.is_finished = distributed.run_on_rank_0(
+            lambda: all((run_dir / name).exists() for name in ("config.json", "summary.json"))
+        )
         self.job, self.config, self.run_dir, self.notes = job, job.config, run_dir, notes or {}
         self.lead = distributed.rank() == 0  # of several processes one writes what all have measured
         self.protocol = load_protocol(job.config.protocol)
@@ -115,7 +120,7 @@ class Trainer:
         workers = 0 if self.shared else self.config.num_workers
         self.evaluations = plan_evaluations(job, self.rounds, workers, every, self.has_consensus)
         self.task = job.dataset.task
-        self.observers = observers_of(self)
+        self.observers = [] if self.is_finished else observers_of(self)
         self.totals = Totals()
         self.done = 0
         self.resumed = False
@@ -140,7 +145,9 @@ class Trainer:
 
     def start(self) -> None:
         """Write what is known before training, and go to the last checkpoint."""
-        if self.lead:
+        if self.is_finished:
+            distributed.run_on_rank_0(lambda: check_same_run(self.run_dir, self.job, may_write=False))
+        elif self.lead:
             self._record()
             if not self.config.quiet:
                 for line in describe_job(self.job, self.rounds):  # of several trainings, what differs
@@ -152,10 +159,11 @@ class Trainer:
             for leftover in self.run_dir.rglob(".*.tmp"):  # of a kill while writing
                 leftover.unlink()
         self.protocol.start(self.fleet, self.job)
-        found = checkpoint.latest(self.run_dir / checkpoint.FOLDER, self.job.identity["digest"])
+        run = None if self.is_finished else self.job.identity["digest"]  # those of format 1 name no run
+        found = checkpoint.latest(self.run_dir / checkpoint.FOLDER, run)
         self.resumed = found is not None
         if found is not None:
-            checkpoint.restore(self.fleet, found.tensors)
+            checkpoint.restore(self.fleet, rename_first_tensors(found.tensors))
             self.done = self._saved = found.round
             self.totals = Totals.of_state(found.state, self.job.virtual_time.row_bytes)
             self.stopped = found.state["stopped"]
@@ -198,7 +206,7 @@ class Trainer:
 
     def run(self) -> None:
         """All remaining rounds."""
-        if self.done >= self.stop_after or self.stopped:
+        if self.done >= self.stop_after or self.stopped or self.is_finished:
             return
         if self.done == 0:
             self._evaluate(lr=self.job.learning_rate(0, self.rounds) if self.protocol.has_steps else 0.0)
@@ -365,6 +373,11 @@ class Trainer:
 
     def finish(self) -> dict[str, Any]:
         """Go to the state that the run ends with, test it once, save the run's model, write and return the summary."""
+        if self.is_finished:
+            summary = distributed.run_on_rank_0(lambda: read_result(self.run_dir))
+            for observer in self.observers:
+                observer.end(summary)
+            return summary
         job, totals, trained = self.job, self.totals, self.done
         self._return_to_best()
         test_ids, most = torch.arange(len(job.test_samples.targets_n)), self.evaluations.of_workers_test

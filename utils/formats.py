@@ -8,6 +8,7 @@
     5  (commit f8c450e)
     6  (commit ebb0c73)
     7  (commit 1046402)
+    8
 
 What an older version stored opens in every later one, and a run continues by the rules that it began with
 (``Execution.rules``), as does its replay. The names below say from which format on a rule holds; other files compare a
@@ -22,7 +23,7 @@ from typing import Any
 
 from decentralized.utils.errors import UsageError
 
-FORMAT = 7
+FORMAT = 8
 
 EXACT_SUBSET = 2  # --max_train takes exactly this number; before, each class rounded by itself
 OWN_SMOOTH_WEIGHTS = 2  # cnn_smooth has an initialization of its own; before, that of PyTorch

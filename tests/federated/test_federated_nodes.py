@@ -395,3 +395,11 @@ def test_a_node_that_fails_leaves_or_is_silent_ends_the_round_with_a_line(job, k
     found.grid.push_messages = lambda messages: ["id", None]
     with pytest.raises(UsageError, match="worker 1 has disconnected"):
         found.exchange(0, [0, 1], model)
+
+
+def test_nodes_follow_the_rules_of_the_servers_run(honest, monkeypatch):
+    """It may have begun in an older version."""
+    config, rules = configuration(f"{FLAGS} --rules 3"), []
+    monkeypatch.setattr(client, "build", lambda config, how: rules.append(how.rules) or build(config, how))
+    assert find(build(config, execution(config)), honest).node_of == {0: 100, 1: 101}
+    assert rules == [3, 3]

@@ -40,9 +40,9 @@ from decentralized.utils import effects as on
 from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.formats import IMAGE_DEFAULTS_TO_SCORE, JUDGED_BY_ERROR, NewerFormat
-from decentralized.utils.parser import parse
+from decentralized.utils.parser import make_parser, parse
 from decentralized.utils.progress import bar, say, within
-from decentralized.utils.pruning_args import IMAGE_DEFAULTS, PruningCommand, PruningConfig
+from decentralized.utils.pruning_args import EXCLUDING, IMAGE_DEFAULTS, PruningCommand, PruningConfig
 from decentralized.utils.random import permutations
 from decentralized.utils.recorded import read_recorded, recorded_fields, stage1_at
 from decentralized.utils.records import read_result
@@ -366,7 +366,7 @@ def sheet_of(job: Job, scores_m: np.ndarray) -> tuple[np.ndarray, np.ndarray, np
 
 def resolve_command(config: PruningCommand, argv: Sequence[str] | None) -> PruningConfig:
     """Return the configuration that trains and scores, with the defaults of the run that the command line names."""
-    return use_model_a(use_stored_defaults(use_settings_of_run(config, argv), argv, find_pruning_folder))
+    return use_model_a(use_settings_of_run(use_stored_defaults(config, argv, find_pruning_folder), argv))
 
 
 def use_model_a(config: PruningConfig) -> PruningConfig:
@@ -386,16 +386,19 @@ def find_pruning_folder(config: PruningConfig) -> Path:
 
 
 def use_settings_of_run(config: PruningCommand, argv: Sequence[str] | None) -> PruningCommand:
-    """Replace the defaults for images by the settings of the run that the command line names, where there is one:
-    any run under its ``--run_name``, or one that an older version trained for the same command line. (The defaults are
-    for runs that begin: a run of ``main.py`` or of an older version is scored as it was trained.)"""
+    """Replace the defaults for network, optimizer and length by the settings of the run that the command line names,
+    where there is one: any run under its ``--run_name``, or one that an older version trained for the same command
+    line. (The defaults are for runs that begin: a run of ``main.py`` or of an older version is scored as it was
+    trained.)"""
     if config.config or config.stage1_dir or (config.stage == 1 and config.overwrite):
         return config
-    words = [*(sys.argv[1:] if argv is None else argv), "--rules", str(IMAGE_DEFAULTS_TO_SCORE - 1)]
-    older = parse(type(config), words, "", varied=True)
-    if all(getattr(older, name) == getattr(config, name) for name in IMAGE_DEFAULTS):
-        return config  # they were not taken
-    folder = find_run_folder(use_model_a(older))
+    words = sys.argv[1:] if argv is None else argv
+    if vars(make_parser(type(config), "").parse_args(words)).keys() & EXCLUDING:
+        return config
+    if config.run_name is None and (config.rules or config.model != IMAGE_DEFAULTS["model"]):
+        return config
+    older = parse(type(config), [*words, "--rules", str(IMAGE_DEFAULTS_TO_SCORE - 1)], "", varied=True)
+    folder = find_run_folder(config if config.run_name else use_model_a(older))
     records = [folder / "stage1" / "config.json", *sorted(folder.glob("seed-*/stage1/config.json"))]
     path = next(filter(Path.is_file, records), None)
     if path is None:
