@@ -98,14 +98,14 @@ def run(config: PruningConfig) -> dict[str, Any]:
         draw(stage1, results, method, run_dir)
         print(f"report: {write_report(stage1.folder, stage1.run_dir)}")
     else:
-        (stage1.folder / "report.html").unlink(missing_ok=True)  # it does not have these results
-        print(f"results: {stage1.folder}")
+        print(f"results: {stage1.folder}{sentences.describe_old_report(stage1.folder)}")
     return results
 
 
 def summarize(folder: Path, results: list[dict[str, Any]], plots: bool) -> None:
     """Write and print the summaries of several seeds, in the folder above them."""
     from decentralized.training.scoring.across_seeds import SUMMARIES
+    from decentralized.utils.sentences import describe_old_report
 
     for name in [name for name in SUMMARIES if all(name in one for one in results)]:
         print(SUMMARIES[name](folder, [one[name] for one in results]))
@@ -115,6 +115,8 @@ def summarize(folder: Path, results: list[dict[str, Any]], plots: bool) -> None:
 
         plot_folder(folder)
         print(f"report: {write_report(folder)}")
+    else:
+        print(f"results: {folder}{describe_old_report(folder)}")
 
 
 def draw(stage1: Stage1, results: dict[str, Any], method: str | None, run_dir: Path | None) -> None:

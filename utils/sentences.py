@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import math
+import shlex
 from collections.abc import Mapping
+from pathlib import Path
 from typing import Any
 
 import numpy as np
@@ -77,6 +79,14 @@ def compare_forecasts(result: Result) -> tuple[str, bool] | None:
     text += f", but not than the {' or the '.join(worse)}" if better and worse else ""
     values = ", ".join(f"{name} {metric.format(value, False)}" for name, value in result.forecasts.items())
     return f"the model is {text} ({metric.words}: model {metric.format(own, False)}, {values})", not worse
+
+
+def describe_old_report(folder: Path) -> str:
+    """Return a further line on how to update the report in a folder; empty where there is none."""
+    if not (folder / "report.html").is_file():
+        return ""
+    commands = [f"python -m visualization.{name} {shlex.quote(str(folder))}" for name in ("plot_utils", "report")]
+    return f"\nreport.html is out of date; to draw the plots and write it again: {' && '.join(commands)}"
 
 
 def describe_privacy(found: Mapping[str, Any]) -> str:

@@ -338,11 +338,14 @@ def test_workers_say_on_how_many_samples_they_were_tested(trained):
     assert own < every and f"on {own} of the {every} test samples" in page.text
 
 
-def test_a_report_that_became_old_is_deleted(tmp_path):
+def test_a_report_that_became_old_is_kept_and_said_to_be(tmp_path, capsys):
     assert report_without_plots(tmp_path).text
+    before = (tmp_path / "run" / "report.html").read_bytes()
     words = [*WORDS, "--results_dir", str(tmp_path), "--run_name", "run"]
     assert main_pruned.main([*words, "--pruning_algorithm", "random", "--train_ratio", "0.5", "--no-plots"]) == 0
-    assert not (tmp_path / "run" / "report.html").exists()
+    assert (tmp_path / "run" / "report.html").read_bytes() == before
+    line = capsys.readouterr().out.splitlines()[-1]
+    assert "out of date" in line and line.endswith(f"python -m visualization.report {tmp_path / 'run'}")
 
 
 def test_sentences_do_not_contradict_themselves():
