@@ -98,7 +98,7 @@ def unpack_state(state: dict[str, Tensor], device: torch.device) -> tuple[Adjoin
 
 
 def score_by_cascade(trajectory: Trajectory, options: Options, progress: Progress) -> Tensor:
-    """Return -dF/dw [n] over the whole run. Warn where it cannot predict removals.
+    """Return -w dF/dw [n] over the whole run. Warn where it cannot predict removals.
 
     A loss above 0 falls by no more than itself. Where the removal of a random 5 % would typically lower it by more,
     derivatives have grown exponentially through a chaotic training (ResNet18 with BatchNorm: 4 million times the
@@ -106,7 +106,7 @@ def score_by_cascade(trajectory: Trajectory, options: Options, progress: Progres
     value, gradient_ND = compute_objective(trajectory, trajectory.final(), options.target)
     slopes_n = differentiate_run(trajectory, gradient_ND, progress, trajectory.unfinished)
     found = torch.cat([slopes_n, value.detach().double().reshape(1)]).cpu()  # waits for the device once
-    scores_n, loss = -found[:-1], found[-1].item()
+    scores_n, loss = -found[:-1] * trajectory.sample_weights_n, found[-1].item()
     change = (REMOVED * (1 - REMOVED)) ** 0.5 * scores_n.norm().item()  # the standard deviation
     if loss > 0 and not change <= loss:
         warnings.warn(

@@ -37,10 +37,10 @@ def select_steps(num_steps: int, hops: int, rounds: int) -> list[tuple[int, floa
 
 
 def weigh_samples(trajectory: Trajectory, num_steps: float) -> Tensor:
-    """Return num_steps / n_j for the samples [n] of worker j: a step has i in its batch with probability B / n_j, and
-    counts it 1 / B."""
+    """Return w_i num_steps / n_j for the samples [n] of worker j: a step has i in its batch with probability
+    B / n_j, and counts it w_i / B."""
     sizes_N, worker_n = trajectory.shard_sizes_N.double().cpu(), trajectory.worker_of_n.cpu()
-    return torch.where(worker_n >= 0, num_steps / sizes_N[worker_n], 0.0)
+    return torch.where(worker_n >= 0, num_steps / sizes_N[worker_n], 0.0) * trajectory.sample_weights_n
 
 
 def replay_states(trajectory: Trajectory, t: int, hops: int, target: str) -> tuple[list[Tensor], list[Tensor]]:
@@ -70,7 +70,7 @@ def compute_direction(trajectory: Trajectory, t: int, states: list[Tensor], grad
 
 
 def score_by_dice(trajectory: Trajectory, options: Options, progress: Progress) -> Tensor:
-    """Return the sum over the scored steps of lr <v_j, grad loss_i(x_j^t)> times the steps that t stands for over n_j.
+    """Return the sum over the scored steps of lr <v_j, grad loss_i(x_j^t)> times the factor of :func:`weigh_samples`.
 
     At a scored step every training sample is scored at its own worker's parameters, as if it were in that batch."""
     scores_n = torch.zeros((), dtype=torch.float64)

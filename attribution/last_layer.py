@@ -6,6 +6,9 @@ removing sample i from the mean training loss is, for the mean validation loss L
 
     score_i = (1/n) <grad L, (G + delta I)^-1 grad l_i>          positive = helpful: removal raises L
 
+``--worker_weights samples`` makes that mean the loss which workers minimize, so 1/n is the whole weight of a sample
+there, and no further factor belongs into its score. A sample of weight 0 has score 0.
+
 **Cross-entropy.** With p_i the softmax output, r_i = p_i - onehot(y_i).
 G is the second moment of z_i a_i', where z = sum_c sqrt(p_c) (e_c - p) stands for the gradient by the outputs.
 EKFAC (George et al., NeurIPS 2018) writes it in the basis Q_g (x) Q_a, the eigenvectors of the second moments of z
@@ -76,6 +79,7 @@ def score_by_last_layer(trajectory: Trajectory, options: Options, progress: Prog
     is_held_n = trajectory.worker_of_n.cpu() >= 0
     scores_n = torch.zeros(len(is_held_n), dtype=torch.float64)
     scores_n[is_held_n] = found_n.cpu()
+    scores_n *= trajectory.sample_weights_n > 0
     ratio = compute_gradient_ratio(layer.head, layer.train_features, layer.train_residuals, trajectory.weight_decay)
     if ratio >= UNRELIABLE:
         warnings.warn(

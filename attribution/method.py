@@ -1,9 +1,9 @@
 """The interface of attribution methods, with the random baseline and the loss that scores are about.
 
-Let F be the validation loss of the trained models, and w_i the weight of sample i in training. A score estimates
--dF/dw_i over the whole run: it is positive where the sample lowers the loss, and the sum over some samples predicts by
-how much F rises without them. All methods have this sign and unit, but different horizons: across methods, compare
-ranks.
+Let F be the validation loss or error of the trained models, and w_i the weight of sample i in training. A score
+estimates -w_i dF/dw_i over the whole run: it is positive where the sample lowers F, and the sum over some samples
+predicts by how much F rises without them. All methods have this sign and unit, but different horizons: across methods,
+compare ranks.
 
 A method is a function of a recorded run (:class:`attribution.trajectory.Trajectory`). This one scores each sample by
 how much a further step along its gradient, with learning rate 1, would lower F:
@@ -15,7 +15,8 @@ how much a further step along its gradient, with learning rate 1, would lower F:
     ...     rows_ND = trajectory.final()
     ...     _, gradient_ND = compute_objective(trajectory, rows_ND, options.target)
     ...     progress(1)
-    ...     return trajectory.sample_products(rows_ND, gradient_ND[:, : trajectory.P]).double()
+    ...     products_n = trajectory.sample_products(rows_ND, gradient_ND[:, : trajectory.P])
+    ...     return products_n.cpu() * trajectory.sample_weights_n
     >>> INFLUENCE["next_step"] = Method(score_next_step, reads=("target",))
     >>> run = dl.train("digits", workers=4, epochs=2, quiet=True)
     >>> harmful = run.scores("next_step").nsmallest(10)

@@ -1,8 +1,8 @@
 """``delete``: first-order deletion, summed over training.
 
-score_i = (q_j / n_j) sum_c S_c lr_c <grad L(x_j^c or the consensus; V), grad loss_i(x_j^c)> over the
+score_i = (w_i q_j / n_j) sum_c S_c lr_c <grad L(x_j^c or the consensus; V), grad loss_i(x_j^c)> over the
 checkpoints c; j the worker that holds i, n_j its shard, S_c the steps that checkpoint c stands for (a
-step visits i with probability B / n_j and then counts it 1 / B). The family of TracIn (Pruthi et al.,
+step visits i with probability B / n_j and then counts it w_i / B). The family of TracIn (Pruthi et al.,
 NeurIPS 2020); local in time and in space: it knows neither curvature nor neighbours. Where a step is one of Adam, its
 own derivative takes the place of lr (:mod:`attribution.adjoint`).
 

@@ -129,6 +129,10 @@ class Trajectory(Protocol):
     def shard_sizes_N(self) -> Tensor:
         """The number of samples of each worker."""
 
+    @property
+    def sample_weights_n(self) -> Tensor:
+        """Return the weight w of each sample in its worker's loss, float64 on the CPU. A removal changes it by -w."""
+
     def step(self, t: int) -> Step:
         """Return the plan of local step t."""
 
@@ -174,4 +178,4 @@ class Trajectory(Protocol):
         """Return the last linear layer of the weighted average of the final rows, with its inputs."""
 
     def shard_gradient(self, rows_ND: Tensor) -> Tensor:
-        """Return the sum of grad loss_i(rows_j) over the samples i of worker j, in evaluation mode: [N, P]."""
+        """Return the sum of w_i grad loss_i(rows_j) over the samples i of worker j, in evaluation mode: [N, P]."""

@@ -21,7 +21,7 @@ from decentralized.ledger.verify import Checked, Wrong, check_store, verify
 from decentralized.utils.digest import digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.records import read_json, read_record
-from decentralized.utils.scores import read_scores
+from decentralized.utils.scores import is_outdated, read_scores
 
 Condition = Callable[[bool, str], None]
 SCORES = ("cascade", "dice", "delete", "if")
@@ -100,8 +100,8 @@ def of_scores(
             f"{folder / 'influence' / method}.zarr contains scores of a different run: compute them with "
             "main_pruned.py."
         )
-    N = read_record(folder / "stage1" / "config.json", "config")["config"]["num_workers"]
-    values_N = np.bincount(found["worker"], found["scores"], minlength=N)
+    config = read_record(folder / "stage1" / "config.json", "config")["config"]
+    values_N = np.bincount(found["worker"], found["scores"], minlength=config["num_workers"])
     path = folder / "audit.json"
     record = read_json(path) if path.exists() else {"methods": {}}
     try:
@@ -110,6 +110,7 @@ def of_scores(
     except (KeyError, TypeError, ValueError, AttributeError) as error:
         raise UsageError(f"{path} is damaged: write it again with main_pruned.py --audit.") from error
     ask = f"main_pruned.py --audit --methods {method}"
+    condition(not is_outdated(found["settings"], config), f"the scores ignore the weights of the samples (run {ask})")
     condition(entry is not None, f"there is no audit of {method} for this run (run {ask})")
     if entry is None:
         return values_N, {"method": method, "audit": None}

@@ -27,7 +27,7 @@ LONGEST_NAME = 100
 DERIVED = (  # what is computed from stage 1 and lies beside it
     "alone", "influence", "jobs", "audit.*", "retrainings-*.json", "queries-*.json", "smoothness*.json",
     "shares-*.json", "sweep.*", "comparison*", "node_view_*", "edges.png", "explain.*", "scores_*.png",
-    "extremes_*.png", "report.html",
+    "extremes_*.png", "report.html", "outdated",
 )  # fmt: skip
 OVER_SEEDS = ("audit.json", "sweep.*", "comparison*.json", "summary.json", "seeds.png", "report.html")  # above seeds
 

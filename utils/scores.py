@@ -7,12 +7,14 @@ Legend: m training samples.
 from __future__ import annotations
 
 import shutil
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import numpy as np
 
+from decentralized.utils.effects import WITHOUT_SERVER
 from decentralized.utils.errors import UsageError
 from decentralized.utils.formats import FORMAT, check_format
 
@@ -71,6 +73,20 @@ def read_scores(
     if not sound:
         raise UsageError(f"the scores in {path} are damaged ({reason}): compute them again with main_pruned.py")
     return {**arrays, "settings": settings}
+
+
+def describe_weights(config: Mapping[str, Any], method: str | None = None) -> dict[str, bool]:
+    """Return the entry by which scores, and records made from them, say that they count the weights of the samples:
+    nothing where the configuration gives all samples weight 1, and for random scores."""
+    is_by_size = config.get("worker_weights") == "samples" and WITHOUT_SERVER.counts(SimpleNamespace(**config))
+    return {"has_weights": True} if method != "random" and (is_by_size or config.get("drop_samples")) else {}
+
+
+def is_outdated(record: Mapping[str, Any], config: Mapping[str, Any]) -> bool:
+    """Return whether the settings of scores, or a record made from scores, are of a version that ignored the weights of
+    this run's samples."""
+    method = record.get("method", record.get("algorithm"))
+    return bool(describe_weights(config, method)) and not record.get("has_weights")
 
 
 def _kinds(scores: Sequence[str], whose: Sequence[str]) -> dict[str, type]:

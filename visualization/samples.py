@@ -7,6 +7,7 @@ Legend: n training samples, m scored ones.
 from __future__ import annotations
 
 import argparse
+import warnings
 from collections.abc import Sequence
 from dataclasses import astuple, dataclass, fields
 from pathlib import Path
@@ -20,7 +21,7 @@ from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.utils.parser import Parser
 from decentralized.utils.records import PathLike, read_json, read_sources
 from decentralized.utils.registry import INFLUENCE
-from decentralized.utils.scores import read_scores
+from decentralized.utils.scores import is_outdated, read_scores
 from decentralized.visualization.checked import load_labels, load_partition
 from decentralized.visualization.run_folders import no_run, seeds_of, stages_of
 from decentralized.visualization.spreadsheet import write_table
@@ -78,6 +79,9 @@ def load_rows(run: PathLike, method: str | None = None) -> list[Row]:
             raise UsageError(f"there is no {stage / name}, which holds owners or labels: start the run again")
     path = find_scores(stage, method)
     record, (labels_n, names) = read_scores(path), load_labels(stage)
+    config = read_json(stage / "config.json").get("config") if (stage / "config.json").is_file() else None
+    if isinstance(config, dict) and is_outdated(record["settings"], config):
+        warnings.warn(f"{path} ignores the weights of the samples; {_how_to_score(stage, path.stem)}", stacklevel=2)
     worker_n = np.full(len(labels_n), -1)
     for k, ids in enumerate(load_partition(stage, len(labels_n))):
         worker_n[ids] = k

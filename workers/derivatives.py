@@ -282,8 +282,11 @@ class Derivatives:
 
         return losses_along
 
-    def shard_gradient(self, rows_ND: Tensor, samples: Samples, shards: list[Tensor]) -> Tensor:
-        """The sum of grad loss_i(rows_j) over the samples i of shard j, in evaluation mode: [N, P]."""
+    def shard_gradient(
+        self, rows_ND: Tensor, samples: Samples, shards: list[Tensor], weights_n: Tensor | None = None
+    ) -> Tensor:
+        """The sum of grad loss_i(rows_j) over the samples i of shard j, in evaluation mode: [N, P]. ``weights_n``: of
+        the samples (default: 1)."""
         chunks = self.engine.chunks(range(len(rows_ND)))
         batch_size = self._differentiated_at_once(samples, len(chunks[0]))
         result_ND = torch.zeros_like(rows_ND)
@@ -295,6 +298,8 @@ class Derivatives:
             for ids_nB in shards_NL[part, : max(len(shards[k]) for k in chunk)].split(batch_size, 1):
                 inputs, targets_nB = samples.plain(ids_nB.clamp(min=0))
                 losses_nB = samples.task.losses(self._outputs(leaves, inputs, train=False)[0], targets_nB)
+                if weights_n is not None:
+                    losses_nB = losses_nB * weights_n[ids_nB.clamp(min=0)]
                 loss = (losses_nB * (ids_nB != PADDING)).sum()
                 self._pack(torch.autograd.grad(loss, leaves, materialize_grads=True), result_ND[part])
 

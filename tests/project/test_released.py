@@ -168,7 +168,7 @@ def test_a_run_is_scored(copied, name):
         assert main_pruned.main([*words, "--pruning_algorithm", method, "--resume"]) == 0
         found = read_scores(next((run / "influence").glob(f"{method}-*.zarr"), run / "influence" / f"{method}.zarr"))
         assert np.isfinite(found["scores"]).all() and np.abs(found["scores"]).max() > 0
-        if (STORED / name / "influence" / f"{method}.zarr").exists():
+        if (STORED / name / "influence" / f"{method}.zarr").exists() and not name.endswith("weighted"):
             then, ids = (read_scores(STORED / name / f"influence/{method}.zarr")[k] for k in ("scores", "sample_id"))
             np.testing.assert_array_equal(found["sample_id"], ids)
             np.testing.assert_allclose(found["scores"], then, rtol=1e-3, atol=1e-3 * np.abs(then).max())

@@ -34,6 +34,7 @@ from decentralized.utils import tables
 from decentralized.utils.errors import UsageError
 from decentralized.utils.progress import bar
 from decentralized.utils.records import write_json
+from decentralized.utils.scores import describe_weights
 
 NAMED = 5  # training samples that are named for each query, of those that helped and of those that harmed
 LONGEST_TEXT = 200  # letters of a text that are recorded
@@ -52,12 +53,15 @@ class Queries:
     labelled: bool = True
     inputs_Q: Tensor | None = None
 
+    def read_inputs(self) -> Tensor:
+        """Return their inputs as data sets hold them. (Under a frozen network ``samples`` hold features.)"""
+        if self.inputs_Q is not None:
+            return self.inputs_Q
+        return self.samples.inputs_n[self.ids_Q.to(self.samples.targets_n.device)].cpu()
+
     def prepare_plot(self, job: Job) -> tuple[np.ndarray, np.ndarray]:
         """Return their inputs and those of the data set as plots take them."""
-        inputs_Q = self.inputs_Q
-        if inputs_Q is None:
-            inputs_Q = self.samples.inputs_n[self.ids_Q.to(self.samples.targets_n.device)].cpu()
-        return as_plotted(job.dataset, inputs_Q), as_plotted(job.dataset, job.dataset.inputs_n)
+        return as_plotted(job.dataset, self.read_inputs()), as_plotted(job.dataset, job.dataset.inputs_n)
 
 
 def explain(stage1: Stage1, asked: Sequence[str] | Queries) -> dict[str, Any]:
@@ -79,10 +83,11 @@ def explain(stage1: Stage1, asked: Sequence[str] | Queries) -> dict[str, Any]:
         place = {"id": i, "score": score, "label": label, "worker": k, "source": data.sources[i]}
         return place | owner | describe_text(data, data.inputs_n[i])
 
-    read_Q = list(queries.samples.inputs_n[queries.ids_Q.to(targets_Q.device)])
+    read_Q = list(queries.read_inputs())
     if data.task.kind == "language":  # what is predicted, to its last letter
         read_Q = [target_T[target_T != NOTHING] for target_T in targets_Q]
     record: dict[str, Any] = {"run": stage1.job.identity["digest"], "queries": []}
+    record |= describe_weights(vars(stage1.config))
     if owners:
         record["owners"] = owners
     for q, name in enumerate(queries.names):
@@ -121,7 +126,7 @@ def score_queries(stage1: Stage1, queries: Queries) -> tuple[Tensor, Tensor]:
             gradient_qND[:, workers] = gradient_qD[:, None] / len(range(N)[workers])
             found.append((losses_q.cpu(), -differentiate_run(run, gradient_qND, shown.update).cpu()))
     losses, scores = zip(*found, strict=True)
-    return torch.cat(losses), torch.cat(scores)
+    return torch.cat(losses), torch.cat(scores) * run.sample_weights_n
 
 
 def average_model(stage1: Stage1) -> tuple[slice, Tensor]:

@@ -49,12 +49,14 @@ from decentralized.utils.progress import bar, say, within
 from decentralized.utils.pruning_args import PruningConfig
 from decentralized.utils.records import (
     read_json,
+    read_partition,
     read_predictions,
     read_result,
     write_atomically,
     write_json,
 )
 from decentralized.utils.results import BESIDE, Interval, Metric, Result
+from decentralized.utils.scores import describe_weights, is_outdated
 from decentralized.utils.sentences import describe_choice, describe_differences
 from decentralized.utils.statistics import mean_interval, paired_interval
 
@@ -138,8 +140,16 @@ def run_stage2(stage1: Stage1, method: str, ratio: float, reuse: bool = False) -
     made under the same settings without asking (the sweep does). One that was trained as a control is taken the first
     time that it is asked for, and said to be there.
     """
-    ids, how = select_kept_samples(stage1, method, ratio), count_steps_and_folds(stage1.config, method)
+    how = count_steps_and_folds(stage1.config, method)
     run_dir = find_stage2(stage1.folder, method, ratio, **how)
+    is_stored = (run_dir / "config.json").exists()
+    stored = read_json(run_dir / "config.json").get("pruning") if is_stored else None
+    weights = describe_weights(vars(stage1.config), method) if method != "noprune" and ratio < 1 else {}
+    if weights and isinstance(stored, dict) and is_outdated(stored, vars(stage1.config)) and not stage1.config.overwrite:
+        say(f"{run_dir} was pruned by scores that ignored the weights of the samples: --overwrite prunes it again")
+        ids, weights = torch.from_numpy(np.sort(np.concatenate(read_partition(run_dir)))), {}
+    else:
+        ids = select_kept_samples(stage1, method, ratio)
     pruning = {
         "algorithm": method,
         "ratio": ratio,
@@ -148,11 +158,11 @@ def run_stage2(stage1: Stage1, method: str, ratio: float, reuse: bool = False) -
         "kept": len(ids),
         "kept_digest": digest_tensors({"ids": ids}),
         "stage1": stage1.final_state,
+        **weights,
     }
     kept, unfinished = run_dir / "kept_samples.txt", run_dir.with_name(f"{run_dir.name}.kept_samples.tmp")
     config = configure_stage2(stage1, ratio, None if method == "noprune" else unfinished)
-    is_stored = (run_dir / "config.json").exists()
-    is_same = is_stored and is_same_pruning(read_json(run_dir / "config.json").get("pruning"), pruning)
+    is_same = is_same_pruning(stored, pruning)
     if is_same and reuse and not config.overwrite:
         config = dataclasses.replace(config, resume=True)
     if is_stored and not is_same and config.resume:

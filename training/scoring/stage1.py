@@ -33,6 +33,7 @@ from decentralized.training.prepared import Job
 from decentralized.training.protocols import check_differentiable, load_protocol
 from decentralized.training.run import check_packages, prepare_run
 from decentralized.training.run_folder import find_run_folder
+from decentralized.training.scoring.outdated import set_outdated_scores_aside
 from decentralized.training.scoring.trajectory import RecordedRun
 from decentralized.training.stored_run import StoredRun, read_stored_run, use_stored_defaults
 from decentralized.training.trainer import train
@@ -47,7 +48,7 @@ from decentralized.utils.random import permutations
 from decentralized.utils.recorded import read_recorded, recorded_fields, stage1_at
 from decentralized.utils.records import read_result
 from decentralized.utils.registry import INFLUENCE
-from decentralized.utils.scores import read_scores, write_scores
+from decentralized.utils.scores import describe_weights, read_scores, write_scores
 from decentralized.utils.unfinished import Unfinished
 from decentralized.workers.optimizers import state_size
 
@@ -131,6 +132,7 @@ def open_stage1(config: PruningConfig) -> Stage1:
         )
     run = RecordedRun(job, summary["rounds"], run_dir, config.memory_gb * 1e9)
     run.set_final(final.tensors)
+    set_outdated_scores_aside(folder, config)
     return Stage1(config, folder, run_dir, job, run, summary, digest_tensors(final.tensors))
 
 
@@ -318,6 +320,7 @@ def list_score_settings(stage1: Stage1, method: str) -> dict[str, Any]:
         "run": stage1.run.job.identity["digest"],
         "rounds": stage1.run.rounds,
         "final_state": stage1.final_state,
+        **describe_weights(vars(stage1.config), method),
     }
 
 

@@ -96,6 +96,11 @@ class RecordedRun:
             worker_n[shard] = k
         return worker_n
 
+    @cached_property
+    def sample_weights_n(self) -> Tensor:
+        """Return the weight of each sample in its worker's loss, float64 on the CPU."""
+        return self.job.sample_weights_n.double()
+
     def step(self, t: int) -> Step:
         """The plan of local step t."""
         r = bisect_right(self._first_step, t) - 1
@@ -308,8 +313,8 @@ class RecordedRun:
         return self.derivatives.sample_products(rows_ND, direction_NP, self.job.samples, self.job.shards, batch_size)
 
     def shard_gradient(self, rows_ND: Tensor) -> Tensor:
-        """The sum of the gradients of worker j's own samples at its own parameters [N, P]."""
-        return self.derivatives.shard_gradient(rows_ND, self.job.samples, self.job.shards)
+        """The weighted sum of the gradients of worker j's own samples at its own parameters [N, P]."""
+        return self.derivatives.shard_gradient(rows_ND, self.job.samples, self.job.shards, self.fleet.weights_Mn[0])
 
     def last_layer(self, weights_N: Tensor) -> LastLayer:
         """The last linear layer of the model that is this average of the final rows."""

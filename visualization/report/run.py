@@ -21,6 +21,7 @@ from decentralized.visualization.report.summary import (
     describe_audit,
     describe_edges,
     describe_influence,
+    describe_outdated_scores,
     describe_prunings,
     describe_smoothness,
     describe_state,
@@ -57,7 +58,7 @@ def summarize(run: Records) -> list[Text]:
     found += [*training.faults(run), *training.on_purpose(run)]
     if privacy := run.summary.get("privacy"):
         found.append(Text(f"{describe_privacy(privacy).capitalize()}; docs/privacy.md says for whom this holds."))
-    found += describe_prunings(run.comparisons)
+    found += [*describe_prunings(run.comparisons), *describe_outdated_scores(run)]
     found += describe_influence(run.node_views, run.owners, run.bad["bad_workers"], find_supported_sums(run))
     return [*found, *describe_edges(run), describe_audit(run), *describe_smoothness(run)]
 

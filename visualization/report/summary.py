@@ -11,7 +11,7 @@ from typing import Any
 import numpy as np
 
 from decentralized.utils.results import spell_metric
-from decentralized.utils.scores import EDGES, read_scores
+from decentralized.utils.scores import EDGES, describe_weights, is_outdated, read_scores
 from decentralized.utils.sentences import (
     FAIR_LDS,
     GOOD_LDS,
@@ -165,6 +165,14 @@ def describe_edges(run: Records) -> list[Text]:
     record = read_scores(path, ("helped",), EDGES)
     lines = describe_edge_scores(record["helped"].sum(0), record["sender"], record["receiver"]).splitlines()
     return [Text(". ".join(f"{line[0].upper()}{line[1:]}" for line in lines) + ".")]
+
+
+def describe_outdated_scores(run: Records) -> list[Text]:
+    """Return a line where an older version computed scores without the weights of the samples."""
+    paths = [run.folder / "influence" / f"{name}.zarr" for name in run.scored if describe_weights(run.config)]
+    if not any(is_outdated(read_scores(path)["settings"], run.config) for path in paths):
+        return []
+    return [Text("These scores ignore the weights of the samples: main_pruned.py computes them again.", "bad")]
 
 
 def describe_audit(run: Records) -> Text:

@@ -1,0 +1,53 @@
+"""Scores of older versions that ignored the weights of samples: they are set aside, so that no reader takes them.
+
+    results/<run_name>/outdated/    these scores, and the audit, explanations and pictures that were made from them
+
+Prunings stay where they are: they are trainings that took place.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import shutil
+from pathlib import Path
+
+from decentralized.utils.args import Config
+from decentralized.utils.errors import UsageError
+from decentralized.utils.progress import say
+from decentralized.utils.records import read_json
+from decentralized.utils.scores import describe_weights, is_outdated, read_scores
+
+FOLDER = "outdated"
+
+
+def set_outdated_scores_aside(folder: Path, config: Config) -> None:
+    """Move the outdated scores of a run, and what was made from them, to a folder of their own."""
+    if not describe_weights(vars(config)):
+        return
+    paths: list[Path] = []
+    with contextlib.suppress(UsageError):  # there are no explanations, or damaged ones
+        if is_outdated(read_json(folder / "explain.json"), vars(config)):
+            paths += folder.glob("explain.*")
+    scores = list_outdated_scores(folder, config)
+    patterns = [f"{kind}_{path.stem}.*" for path in scores for kind in ("node_view", "scores", "extremes")]
+    paths += [path for pattern in (*patterns, *["audit.*"] * bool(scores)) for path in folder.glob(pattern)]
+    for path in (*paths, *scores):  # scores last: after a kill they show that something is left to move
+        target = folder / FOLDER / path.relative_to(folder)
+        target.parent.mkdir(parents=True, exist_ok=True)
+        shutil.rmtree(target, ignore_errors=True)
+        path.replace(target)
+    if paths or scores:
+        say(
+            "the stored scores ignored the weights of the samples: they are computed again when they are needed, and "
+            f"the old ones are kept in {folder / FOLDER}"
+        )
+
+
+def list_outdated_scores(folder: Path, config: Config) -> list[Path]:
+    """Return the stored scores of samples that ignore their weights."""
+    found = []
+    for path in sorted(folder.glob("influence/*.zarr")):
+        with contextlib.suppress(UsageError):  # they are of edges, or damaged, which is said where they are read
+            if is_outdated(read_scores(path)["settings"], vars(config)):
+                found.append(path)
+    return found
