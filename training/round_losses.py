@@ -29,7 +29,7 @@ class LateLosses:
     def put(self, event: Round) -> list[float]:
         """The means that can be read now: that of this round, on a GPU that of the one before it."""
         if self._device.type != "cuda":
-            return [mean_loss(event)]
+            return list_mean_loss(event)
         read = self.flush()
         there = {name: fetch(getattr(event, name)) for name in ("train_loss_R", "trained_R")}
         arrived = torch.cuda.Event()
@@ -44,7 +44,12 @@ class LateLosses:
         event, arrived = self._waiting
         self._waiting = None
         arrived.synchronize()
-        return [mean_loss(event)]
+        return list_mean_loss(event)
+
+
+def list_mean_loss(event: Round) -> list[float]:
+    """Return the mean training loss of a round in a list, which is empty where no worker trained."""
+    return [mean_loss(event)] if bool(event.trained_R.any()) else []
 
 
 def mean_loss(event: Round) -> float:
@@ -58,6 +63,4 @@ def mean_loss(event: Round) -> float:
             f"the training loss of worker {failed[0]} is {event.train_loss_R[failed[0]].item()} in round {event.done}: "
             "lower --lr, add --warmup_step, or continue without the worker with --on_bad_worker isolate."
         )
-    if not bool(event.trained_R.any()):
-        raise WorkerFailed(f"all workers have been isolated by round {event.done}: lower --lr.")
     return event.train_loss_R[event.trained_R].mean().item()

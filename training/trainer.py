@@ -23,14 +23,16 @@ from decentralized.data.shown import texts_of
 from decentralized.networks.shared import list_shared_tensors
 from decentralized.training import checkpoint
 from decentralized.training.adoption import check_same_run, follow_stored_rules, rename_first_tensors
+from decentralized.training.best_round import copy_state_before, is_averaged_at_best, repeat_round, restore_state_before
 from decentralized.training.build import describe
 from decentralized.training.evaluation import evenly_spread, plan_evaluations
 from decentralized.training.memory import check_memory
 from decentralized.training.observers import Observer, observers_of
 from decentralized.training.prepared import Job
 from decentralized.training.protocols import Round, load_protocol
+from decentralized.training.protocols.links import BEST_ROUND
 from decentralized.training.result import save_result
-from decentralized.training.round_losses import LateLosses
+from decentralized.training.round_losses import LateLosses, WorkerFailed
 from decentralized.training.split import in_words
 from decentralized.utils.early_stopping import EarlyStopping
 from decentralized.utils.effects import asks_graph
@@ -127,6 +129,7 @@ class Trainer:
         self.stopped = False
         self._best_kept = 0  # the best round of the newest checkpoint
         self._saved = 0  # the round of the newest checkpoint
+        self._before: dict[str, Tensor] = {}  # the state before the round that is evaluated next, where it is needed
         self._losses: list[float] = []
         self._late = LateLosses(self.fleet.device)
         self._last_checkpoint = time.monotonic()
@@ -158,6 +161,7 @@ class Trainer:
             self.job.warn_of_schedule(self.rounds, self.stop_after)
             for leftover in self.run_dir.rglob(".*.tmp"):  # of a kill while writing
                 leftover.unlink()
+        self.job.decisions.pop(BEST_ROUND, None)  # of another training of this job
         self.protocol.start(self.fleet, self.job)
         run = None if self.is_finished else self.job.identity["digest"]  # those of format 1 name no run
         found = checkpoint.latest(self.run_dir / checkpoint.FOLDER, run)
@@ -172,6 +176,9 @@ class Trainer:
             self.job.decisions.update(found.state.get("decisions", {}))
             self.stopping.load_state_dict(found.state["early_stopping"])
             self._best_kept = self.stopping.best_round
+            if BEST_ROUND in self.job.decisions and not self.is_finished:  # it had ended there, and got more epochs
+                restore_state_before(self.fleet, found)
+                repeat_round(self.job, self.fleet, found.round, is_last=False)
 
     def _record(self) -> None:
         """The record of the run, where there is none yet; else the run must be the recorded one."""
@@ -217,13 +224,13 @@ class Trainer:
     def _train_rounds(self, signals: HeldSignals) -> None:
         """All remaining rounds, or those until a signal arrives that is held back."""
         clock = time.perf_counter()
+        self._keep_state_before()
         for event in self.protocol.run(self.fleet, self.job, self.done):
             self.done = event.done
-            self.totals.virtual_seconds += event.seconds
-            self.totals.messages += event.messages
-            self.totals.samples += event.samples
-            self.totals.bytes += self._bytes(event)
+            self._count_costs(event)
             self._losses += self._late.put(event)
+            if len(self.fleet.isolated) == self.config.num_workers:
+                raise WorkerFailed(f"all workers have been isolated by round {event.done}: lower --lr.")
             for observer in self.observers:
                 observer.round(event)
             last = self.done == self.stop_after
@@ -240,6 +247,12 @@ class Trainer:
                 self._write(checkpoint.TRAJECTORY, {}, keep=None)
             if ending:
                 break
+            self._keep_state_before()
+
+    def _keep_state_before(self) -> None:
+        """Copy the state where the next round may become the best one, and then has to be averaged."""
+        is_evaluated = (self.done + 1) % self.evaluations.every == 0 or self.done + 1 == self.stop_after
+        self._before = copy_state_before(self.fleet) if is_evaluated and is_averaged_at_best(self.job) else {}
 
     def _may_end_round(self, begun: float, first: int) -> bool:
         """Whether a run that is interrupted can end its round and write a checkpoint within seconds; say so, or else
@@ -283,6 +296,13 @@ class Trainer:
             loss = distributed.share_json(of_result["loss"])
             ends_at_best = self.config.patience > 0 and self.config.rules >= ENDS_AT_BEST_ROUND
             self.stopped = self.stopping.update(loss, self.done if ends_at_best else 0)
+
+    def _count_costs(self, event: Round) -> None:
+        """Add the costs of a round to the totals."""
+        self.totals.virtual_seconds += event.seconds
+        self.totals.messages += event.messages
+        self.totals.samples += event.samples
+        self.totals.bytes += self._bytes(event)
 
     def _bytes(self, event: Round) -> int:
         """What was sent in a round between workers, and between stages."""
@@ -339,18 +359,21 @@ class Trainer:
             "early_stopping": self.stopping.state_dict(),
             "decisions": self.job.decisions,
         }
-        self._write(checkpoint.FOLDER, state)
+        self._write(checkpoint.FOLDER, state, more=self._before if self.done == self.stopping.best_round else None)
         self._best_kept, self._last_checkpoint = self.stopping.best_round, time.monotonic()
         self._saved = self.done
 
-    def _write(self, folder: str, state: dict[str, Any], keep: int | None = checkpoint.KEEP) -> None:
+    def _write(
+        self, folder: str, state: dict[str, Any], keep: int | None = checkpoint.KEEP, more: dict | None = None
+    ) -> None:
         self.fleet.restack()
         if self.fleet.part is None:
             distributed.barrier()
             return
+        tensors = checkpoint.snapshot(self.fleet) | (more or {})
         checkpoint.write(
             self.run_dir / folder,
-            checkpoint.Checkpoint(self.done, checkpoint.snapshot(self.fleet), state, self.job.identity["digest"]),
+            checkpoint.Checkpoint(self.done, tensors, state, self.job.identity["digest"]),
             keep,
             *self.fleet.part,
             distributed.barrier,
@@ -358,8 +381,8 @@ class Trainer:
         )
 
     def _return_to_best(self) -> None:
-        """Put back the state after the best round, if that was not the last one. Raises :class:`UsageError` where its
-        checkpoint is damaged."""
+        """Put back the state after the best round, if that was not the last one, with ``--final_average`` in it. Raises
+        :class:`UsageError` where its checkpoint is damaged."""
         if self.stopping.best_round in (0, self.done):
             return
         folder, run = self.run_dir / checkpoint.FOLDER, self.job.identity["digest"]
@@ -370,6 +393,14 @@ class Trainer:
         checkpoint.restore(self.fleet, found.tensors)
         self.fleet.isolated = set(found.state["isolated"])
         self.done = found.round
+        if is_averaged_at_best(self.job):
+            distributed.barrier()  # all have read the checkpoint that is replaced
+            restore_state_before(self.fleet, found)
+            before = copy_state_before(self.fleet)
+            event = repeat_round(self.job, self.fleet, found.round, is_last=True)
+            self._count_costs(dataclasses.replace(event, samples=0))
+            state = found.state | {"decisions": self.job.decisions}
+            self._write(checkpoint.FOLDER, state, keep=None, more=before)
 
     def finish(self) -> dict[str, Any]:
         """Go to the state that the run ends with, test it once, save the run's model, write and return the summary."""

@@ -65,6 +65,8 @@ ENLARGED_WEIGHTS = 6  # networks with --smooth_layers begin with larger weights 
 HEAD_ON_MAP = 7  # the last layer of resnet9_smooth reads the feature map; before, the name meant resnet9_pooled
 ALL_ROUGH_LAYERS = 7  # --smooth_layers also replaces Hardsigmoid, 1D and adaptive max-pooling, and reused layers
 
+AVERAGE_AT_ANY_END = 8  # --final_average also where --max_rounds or --patience ends a run
+
 
 def resolve_network(name: str, rules: int) -> str:
     """Return the current name of the network that a name means in a format."""

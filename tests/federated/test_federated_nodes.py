@@ -257,9 +257,9 @@ def test_strangers_instead_of_a_true_node_end_the_run_with_a_line(job, keys, hon
 
 # What a listed node may do wrong, as node 101, made from the folder of keys; what the server says then.
 FAULTS = {
-    "another worker's key": (lambda keys: client_of(101, 1, keys / "node-0"), "as worker 1, does not sign with"),
-    "another worker's number": (lambda keys: client_of(101, 0, keys / "node-1"), "as worker 0, does not sign with"),
-    "no key": (lambda keys: client_of(101, 1), "does not sign with the key of node-1.pub"),
+    "another worker's key": (lambda keys: client_of(101, 1, keys / "node-0"), "as worker 1, did not sign with"),
+    "another worker's number": (lambda keys: client_of(101, 0, keys / "node-1"), "as worker 0, did not sign with"),
+    "no key": (lambda keys: client_of(101, 1), "did not sign with the key of node-1.pub"),
     "no signature": (lambda keys: altered(client_of(101, 1, keys / "node-1"), unsigned), "did not sign with"),
     "an answer to another node": (lambda keys: client_of(55, 1, keys / "node-1"), "did not sign with"),
     "other data": (lambda keys: client_of(101, 1, keys / "node-1", f"{FLAGS} --seed 5"), "differ from the"),
@@ -289,7 +289,7 @@ def test_an_introduction_cannot_be_replayed(job, keys, honest):
     honest[101].answer = lambda message: kept.append(true(message)) or kept[-1]
     find(job, honest, keys)
     honest[101].answer = lambda message: Message(kept[0].content, reply_to=message)
-    with pytest.raises(UsageError, match="as worker 1, does not sign with the key of node-1.pub"):
+    with pytest.raises(UsageError, match="as worker 1, did not sign with the key of node-1.pub"):
         find(job, honest, keys)
 
 
@@ -341,11 +341,11 @@ def objects_instead(content):
 
 
 CHANGES = {
-    "an array": (change_an_array, "does not sign with the key of node-1.pub"),
-    "the loss": (lambda c: c.metric_records["result"].update(loss=0.0), "does not sign with the key of node-1.pub"),
-    "an empty signature": (unsigned, "does not sign"),
-    "no signature": (lambda c: c.pop("proof"), "does not sign"),
-    "a signature that is text": (lambda c: c.config_records["proof"].update(signature="x"), "does not sign"),
+    "an array": (change_an_array, "did not sign with the key of node-1.pub"),
+    "the loss": (lambda c: c.metric_records["result"].update(loss=0.0), "did not sign with the key of node-1.pub"),
+    "an empty signature": (unsigned, "did not sign"),
+    "no signature": (lambda c: c.pop("proof"), "did not sign"),
+    "a signature that is text": (lambda c: c.config_records["proof"].update(signature="x"), "did not sign"),
     "no arrays": (lambda c: c.pop("model"), "sent an invalid reply"),
     "arrays that are none": (objects_instead, "sent an invalid reply"),
 }
@@ -356,7 +356,7 @@ def test_an_altered_reply_is_refused(job, keys, honest, model, name):
     change, message = CHANGES[name]
     found = find(job, honest, keys)
     honest[101].answer = altered(honest[101].answer, change)
-    with pytest.raises(UsageError, match=f"the node of worker 1 {message}.*run again"):
+    with pytest.raises(UsageError, match=f"the node of worker 1 {message}.*run the command again"):
         found.exchange(0, [0, 1], model)
 
 
@@ -372,7 +372,7 @@ def test_a_reply_of_another_round_model_or_node_is_refused(job, keys, honest, mo
 
     for r, answer in ((1, replay), (0, replay), (0, client_of(101, 1, keys / "node-0")), (0, honest[100].answer)):
         honest[101].answer = answer
-        with pytest.raises(UsageError, match="the node of worker 1 does not sign with the key of node-1.pub"):
+        with pytest.raises(UsageError, match="the node of worker 1 did not sign with the key of node-1.pub"):
             found.exchange(r, [0, 1], model)
 
 
@@ -387,7 +387,9 @@ def test_a_message_that_answers_nothing_is_dropped(job, keys, honest, model):
 def test_a_node_that_fails_leaves_or_is_silent_ends_the_round_with_a_line(job, keys, honest, model):
     found = find(job, honest, keys)
     honest[101].answer = failing("out of memory")
-    with pytest.raises(UsageError, match=r"worker 1 failed \(out of memory\): see its log, then run again"):
+    with pytest.raises(
+        UsageError, match=r"worker 1 failed \(out of memory\): check its log, then run the command again"
+    ):
         found.exchange(0, [0, 1], model)
     honest[101].answer = lambda m: None
     with pytest.raises(UsageError, match="worker 1 did not reply within 0 s"):

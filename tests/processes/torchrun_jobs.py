@@ -22,8 +22,9 @@ ALGORITHMS = {  # (most of them over links that cross processes)
     "scaffold": dict(protocol="scaffold", fraction_fit=0.5),
     "fedprox": dict(protocol="fedprox", server_momentum=0.5),
     "patience": dict(patience=9, min_delta=9.0, eval_every=2),  # the first evaluation is the best
+    "averaged": dict(patience=9, min_delta=9.0, eval_every=2, final_average=True, num_workers=3, absent_workers=0.7),
 }
-MEAN = ("diloco", "scaffold", "fedprox")  # of which processes add up their parts
+MEAN = ("diloco", "scaffold", "fedprox", "averaged")  # of which processes add up their parts
 MODES = ("ring", "exponential_one_peer", "random", "grid", "all", "star")
 
 

@@ -32,10 +32,12 @@ from torch import Tensor
 
 from decentralized.attribution.trajectory import Step
 from decentralized.training.prepared import Job
+from decentralized.training.protocols.links import average_without, is_final_average
 from decentralized.utils.args import Config, is_robust
 from decentralized.utils.devices import send
 from decentralized.utils.effects import asks_graph
 from decentralized.utils.errors import UsageError
+from decentralized.utils.formats import AVERAGE_AT_ANY_END
 from decentralized.utils.linear import LinearRound, Lines
 from decentralized.utils.registry import PROTOCOLS, load
 from decentralized.workers.fleet import Fleet
@@ -101,8 +103,9 @@ class RoundPlan:
         return (self.steps_N > s).nonzero()[:, 0].tolist()
 
     def step(self, s: int) -> Step:
-        """Return the ``s``-th local step as influence methods see it."""
-        workers, first, last = self.workers_at(s), s == 0, s + 1 == self.num_steps
+        """Return the ``s``-th local step as influence methods see it. A round in which no worker trains has one step
+        without active workers."""
+        workers, first, last = self.workers_at(s), s == 0, s + 1 >= self.num_steps
         active = None if len(workers) == len(self.steps_N) else tuple(workers)
         return Step(self.lr, self.first_N + s, active, self.reset if first else (), self.linear, first, last)
 
@@ -257,8 +260,11 @@ def mix_round(fleet: Fleet, job: Job, plan: RoundPlan, r: int) -> None:
     config, around = job.config, plan.linear
     averages = around.end is None and around.mixing is not None
     if averages and fleet.isolated:
-        name = f"mixing {r % job.topology.period} without {sorted(fleet.isolated)}"
-        matrix = job.once(name, lambda: without_workers(plan.mixing, fleet.isolated))
+        key = ("without workers", id(plan.mixing), *sorted(fleet.isolated))
+        matrix = job.engine.kept(key, plan.mixing, lambda: without_workers(plan.mixing, fleet.isolated))
+        rounds = load_protocol(config.protocol).rounds(job)
+        if job.execution.rules >= AVERAGE_AT_ANY_END and is_final_average(job, r, rounds):
+            matrix = average_without(config.num_workers, fleet.isolated)
         around = dataclasses.replace(around, mixing=matrix)
     if averages and (config.aggregation != "mean" or job.byzantine is not None):
         isolate = config.on_bad_worker == "isolate"

@@ -17,8 +17,11 @@ from scipy import sparse
 
 from decentralized.training.prepared import Job
 from decentralized.utils.errors import UsageError
+from decentralized.utils.formats import AVERAGE_AT_ANY_END
 from decentralized.utils.random import uniform
 from decentralized.utils.topology_file import ROW_SUM_TOLERANCE
+
+BEST_ROUND = "averaged_after"  # in job.decisions: the round at which --patience has ended a run with --final_average
 
 
 @dataclass(frozen=True)
@@ -32,9 +35,18 @@ class Exchange:
 
 
 def is_final_average(job: Job, r: int, rounds: int) -> bool:
-    """Return whether workers average all their models in round ``r``: after the last one, and where a run has ended
-    before it was made longer."""
-    return job.config.final_average and r + 1 in (rounds, *job.restarts)
+    """Return whether workers average all their models in round ``r``: after the last one, also where ``--max_rounds``
+    or ``--patience`` says which that is, and where a run has ended before it was made longer."""
+    if not job.config.final_average:
+        return False
+    early = (job.config.max_rounds, *job.decisions.get(BEST_ROUND, ()))
+    return r + 1 in (rounds, *job.restarts) or (job.execution.rules >= AVERAGE_AT_ANY_END and r + 1 in early)
+
+
+def average_without(N: int, isolated: set[int]) -> sparse.csr_array:
+    """Return the matrix of the final average where some workers are isolated: these keep their own parameters."""
+    is_heard_N = ~np.isin(np.arange(N), list(isolated))
+    return sparse.csr_array(np.outer(is_heard_N, is_heard_N) / max(1, is_heard_N.sum()) + np.diag(~is_heard_N))
 
 
 def choose_exchange(job: Job, r: int, rounds: int, W: sparse.csr_array | None) -> Exchange:

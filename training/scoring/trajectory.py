@@ -62,7 +62,8 @@ class RecordedRun:
         check_differentiable(job.config)
         self.rounds = rounds
         self._plan = lru_cache(PLANS)(lambda r: self._protocol.plan(job, r))
-        self._first_step = [0, *accumulate(self._plan(r).num_steps for r in range(rounds))]
+        least = int(self._protocol.has_steps)  # a round in which all workers are absent still has its beginning and end
+        self._first_step = [0, *accumulate(max(least, self._plan(r).num_steps) for r in range(rounds))]
         self.num_steps = self._first_step[-1]
         state_floats = self.fleet.rows_RD.numel() + (3 * self.num_workers * self.P if self._adam else 0)
         state_bytes = state_floats * self.fleet.rows_RD.element_size()
