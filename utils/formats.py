@@ -66,6 +66,8 @@ HEAD_ON_MAP = 7  # the last layer of resnet9_smooth reads the feature map; befor
 ALL_ROUGH_LAYERS = 7  # --smooth_layers also replaces Hardsigmoid, 1D and adaptive max-pooling, and reused layers
 
 AVERAGE_AT_ANY_END = 8  # --final_average also where --max_rounds or --patience ends a run
+RIDGE_FOLLOWS_FLAGS = 8  # ridge counts --class_weights, and solves and differentiates at --max_rounds
+RELATIVE_CONSTANTS = 8  # ridge takes a feature for constant where its variance is the rounding of its sums
 
 
 def resolve_network(name: str, rules: int) -> str:

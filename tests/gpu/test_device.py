@@ -18,6 +18,7 @@ from torch import Tensor
 from decentralized.attribution.dice import score_worker_pairs
 from decentralized.attribution.method import Options, score_samples
 from decentralized.training.prepared import Job
+from decentralized.training.protocols import load_protocol
 from decentralized.training.scoring.retrain import retrain
 from decentralized.training.trainer import train
 from decentralized.utils.errors import UsageError
@@ -366,3 +367,17 @@ def test_all_fleets_share_the_streams_of_a_device():
         for _ in range(3):
             a_step(a_fleet())
     assert made.call_count == 1 + STREAMS
+
+
+def test_ridge_is_solved_scored_and_retrained(tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
+
+    def compute(job: Job) -> dict[str, Tensor]:
+        run = recorded(job)
+        fleet = job.make_fleet()
+        assert list(load_protocol("ridge").run(fleet, job))
+        run.set_final({"rows": fleet.layout.canonical(fleet.rows_RD.cpu())})
+        values_M = retrain(job, run.rounds, job.sample_weights_n.repeat(2, 1), "nodes")
+        return {"scores": score_samples("cascade", run), "retrained": values_M}
+
+    same_on_both(compute, model="mlp", protocol="ridge", trainable="head", mode="base", class_weights="balanced")

@@ -150,3 +150,16 @@ def test_trained_matrices_are_trained_further(encoder, reviews, tmp_path):
     assert lora and all(torch.equal(kept[name.removeprefix("network.")], tensor)
                         for name, tensor in run.model.named_parameters() if name in lora)  # fmt: skip
     assert any(not tensor.requires_grad for tensor in run.model.parameters())
+
+
+@pytest.mark.parametrize("flags", [{"protocol": "ridge"}, {"trainable": "head", "epochs": 2}], ids=["ridge", "head"])
+def test_texts_are_explained_under_a_frozen_network(encoder, reviews, tmp_path, monkeypatch, flags):
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
+    flags = {**flags, "flip_labels": 0.1}  # so that the model is not certain
+    run = dl.train(str(reviews), f"hf:{encoder}", context=8, workers=2, results_dir=tmp_path, quiet=True, **flags)
+    (tmp_path / "new.txt").write_text("the plot was dull")
+    for asked in ([3], tmp_path / "new.txt"):
+        assert len(run.explain(asked)) == 10
+        [query] = json.loads((run.folder / "explain.json").read_text())["queries"]
+        assert query["text"].split()[::2] == ["the", "was"]
+    assert query["text"] == "the plot was dull"

@@ -82,6 +82,7 @@ def test_the_run_is_the_same_over_processes(alone, tmp_path, processes):
                 assert torch.equal(left[tensor], right[tensor]), (name, tensor)
         summaries = [json.loads((f / name / "stage1/summary.json").read_text()) for f in (alone, tmp_path)]
         assert summaries[0]["bytes"] == summaries[1]["bytes"] > 0
+        assert summaries[0].get("penalties") == summaries[1].get("penalties")
     for mode in (*MODES, "fedavg"):
         one, many = alone / mode / "stage1", tmp_path / mode / "stage1"
         for name in ("rows", "momentum"):

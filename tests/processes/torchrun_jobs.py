@@ -22,6 +22,7 @@ ALGORITHMS = {  # (most of them over links that cross processes)
     "scaffold": dict(protocol="scaffold", fraction_fit=0.5),
     "fedprox": dict(protocol="fedprox", server_momentum=0.5),
     "patience": dict(patience=9, min_delta=9.0, eval_every=2),  # the first evaluation is the best
+    "ridge": dict(protocol="ridge", trainable="head", num_workers=5, max_rounds=2),  # workers still differ
     "averaged": dict(patience=9, min_delta=9.0, eval_every=2, final_average=True, num_workers=3, absent_workers=0.7),
 }
 MEAN = ("diloco", "scaffold", "fedprox", "averaged")  # of which processes add up their parts

@@ -5,7 +5,10 @@ import dataclasses
 import numpy as np
 import pytest
 import torch
+from sklearn.datasets import make_classification
 from sklearn.linear_model import Ridge as CentralRidge
+from sklearn.preprocessing import StandardScaler
+from torch.testing._internal.distributed.fake_pg import FakeStore
 
 import decentralized as dl
 from decentralized import main, main_pruned
@@ -13,6 +16,7 @@ from decentralized.training.build import build
 from decentralized.training.protocols import load_protocol
 from decentralized.training.protocols.ridge import PENALTIES, Sums, solve_ridge
 from decentralized.utils.args import Config
+from decentralized.utils.errors import UsageError
 from decentralized.utils.records import read_json, read_summary
 from tests.command import refused
 
@@ -74,9 +78,10 @@ def test_outputs_are_scaled_to_probabilities():
     assert losses[2] < 1.1 * min(losses) and losses[2] < 0.7 * min(losses[0], losses[-1])
 
 
-@pytest.mark.parametrize("mode", ["base", "ring"])
-def test_the_derivative_is_that_of_finite_differences(mode):
-    job, fleet = train(dataclasses.replace(CONFIG, mode=mode, dtype="float64"))
+@pytest.mark.parametrize("flags", [{}, dict(mode="ring"), dict(mode="ring", max_rounds=3, class_weights="balanced")])
+def test_the_derivative_is_that_of_finite_differences(flags):
+    job, fleet = train(dataclasses.replace(CONFIG, **flags, dtype="float64"))
+    assert load_protocol("ridge").rounds(job) == flags.get("max_rounds") or "max_rounds" not in flags
     gradient_ND = torch.randn(fleet.rows_RD.shape, generator=torch.manual_seed(0), dtype=torch.float64)
     slopes_n = load_protocol("ridge").differentiate(job, gradient_ND)
     assert torch.equal(slopes_n != 0, torch.isin(torch.arange(len(slopes_n)), job.train_ids))
@@ -150,3 +155,55 @@ def test_flags_for_a_training_in_steps_are_refused(tmp_path, capsys, flags):
 def test_double_precision(tmp_path):
     words = ["--max_train", "100", "--num_workers", "2", "--quiet", "--no-plots", "--results_dir", str(tmp_path)]
     assert main.main([*words, "--protocol", "ridge", "--dtype", "float64", "--run_name", "a"]) == 0
+
+
+def test_classes_are_weighted_as_by_scikit_learn(tmp_path):
+    inputs_nF, labels_n = make_classification(2000, 10, weights=[0.95], class_sep=0.8, flip_y=0, random_state=0)
+    flags = dict(protocol="ridge", class_weights="balanced", workers=4, results_dir=tmp_path, quiet=True)
+    run = dl.train((inputs_nF, labels_n), torch.nn.Linear(10, 2), **flags)
+    ids = np.concatenate([worker.samples for worker in run.workers])
+    weights_m = (len(ids) / (2 * np.bincount(labels_n[ids])))[labels_n[ids]]
+    scaled_nF = StandardScaler().fit(inputs_nF[ids], sample_weight=weights_m).transform(inputs_nF)
+    central = CentralRidge(alpha=run.summary["penalties"][0] * len(ids))
+    expected_nC = central.fit(scaled_nF[ids], np.eye(2)[labels_n[ids]], weights_m).predict(scaled_nF)
+    found_nC = run.model(torch.tensor(inputs_nF)).detach().numpy()
+    scale = (found_nC * expected_nC).sum() / (expected_nC**2).sum()
+    assert np.abs(found_nC / scale - expected_nC).max() < 1e-4 and run.summary["test_balanced_accuracy"] > 0.98
+
+
+def test_a_process_solves_for_its_own_workers():
+    job = build(dataclasses.replace(CONFIG, num_workers=6))
+
+    def list_rows():
+        job.decisions.clear()
+        fleet = job.make_fleet()
+        return torch.stack([fleet.rows_RD.clone() for _ in load_protocol("ridge").run(fleet, job)]), {**job.decisions}
+
+    whole, decisions = list_rows()
+    torch.distributed.init_process_group("fake", store=FakeStore(), rank=1, world_size=2)
+    try:
+        part, own_decisions = list_rows()
+    finally:
+        torch.distributed.destroy_process_group()
+    assert torch.equal(part, whole[:, 3:]) and own_decisions == decisions and len(decisions["penalties"]) == 6
+    job.decisions["penalties"] = decisions["penalties"][:3]  # as older versions recorded them
+    fleet = job.make_fleet()
+    assert list(load_protocol("ridge").run(fleet, job)) and torch.equal(fleet.rows_RD, whole[-1])
+
+
+def test_constant_features_get_no_weight():
+    """Whatever rounding leaves of their variance; a feature that varies a little keeps its weight."""
+    generator = torch.manual_seed(0)
+    signal_n1 = torch.randn(37, 1, generator=generator)
+    constants_nF = (5 * torch.randn(1, 40, generator=generator)).expand(37, -1)
+    sums = Sums.of_samples(torch.cat([3 + 1e-4 * signal_n1, constants_nF], 1), signal_n1.double(), torch.ones(37))
+    weight_F = solve_ridge(Sums.from_vector(sums.flatten() / 12, 42, 1), 12).weight_CF[0]
+    assert weight_F[0].item() == pytest.approx(1e4, rel=0.01) and not weight_F[1:].any()
+
+
+def test_python_names_the_methods_that_need_steps(tmp_path, capsys):
+    run = dl.train("digits", "mlp", protocol="ridge", max_train=200, results_dir=tmp_path, quiet=True)
+    for method in ("delete", "dice"):
+        with pytest.raises(UsageError, match=f"{method} scores trainings in steps.*use cascade"):
+            run.scores(method)
+    assert run.scores("if").notna().sum() == 200 and "use cascade" in capsys.readouterr().err

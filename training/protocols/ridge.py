@@ -23,13 +23,16 @@ from torch import Tensor
 
 from decentralized.training.prepared import Job
 from decentralized.training.protocols import Protocol, Round, RoundPlan
+from decentralized.utils.devices import send
 from decentralized.utils.errors import UsageError
+from decentralized.utils.formats import RELATIVE_CONSTANTS, RIDGE_FOLLOWS_FLAGS
 from decentralized.workers.fleet import Fleet
 
 PENALTIES = torch.logspace(-7, 2, 46, dtype=torch.float64)  # for features of variance 1
 EXACT = 1e-6  # share of the disagreement that may remain where a graph never averages exactly
 MOST_ROUNDS = 1000
 SMALLEST_VARIANCE = 1e-18  # of a feature that is not constant
+ROUNDING = 1e-12  # share of its mean square that the variance of a constant feature may get from sums and averages
 SMALLEST = 0.01  # mean and variance of a difference of outputs: few samples may be fitted without any error
 OF_CLASS = 0.55  # of the squared error, in the output for the class of a sample: 0.46 to 0.5, and more in the tails
 DIGITS = 12  # to which averages are equal
@@ -86,10 +89,10 @@ class Solution:
     hit: Tensor
 
 
-def solve_ridge(sums: Sums, num_workers: int, penalty: float | None = None) -> Solution:
+def solve_ridge(sums: Sums, num_workers: int, penalty: float | None = None, rounding: float = ROUNDING) -> Solution:
     """Return the ridge regression for sums that are averages over workers: a differentiable function of them, for this
     ``penalty`` (default: that of :func:`choose_penalty`)."""
-    of_features, of_targets = standardize_sums(sums, num_workers)
+    of_features, of_targets = standardize_sums(sums, num_workers, rounding)
     penalty = choose_penalty(of_features, of_targets) if penalty is None else penalty
     damped_FF = of_features.covariance_FF + penalty * torch.eye(len(of_features.std_F), dtype=torch.float64)
     inverse_FF = torch.cholesky_inverse(torch.linalg.cholesky(damped_FF))
@@ -141,14 +144,14 @@ class TargetMoments:
     products_FC: Tensor
 
 
-def standardize_sums(sums: Sums, num_workers: int) -> tuple[FeatureMoments, TargetMoments]:
+def standardize_sums(sums: Sums, num_workers: int, rounding: float = ROUNDING) -> tuple[FeatureMoments, TargetMoments]:
     """Return the moments of features and targets from sums that are averages over workers."""
     gram_GG, products_GC = num_workers * sums.gram_GG, num_workers * sums.products_GC
     n = gram_GG[-1, -1]
     mean_F, mean_C = gram_GG[:-1, -1] / n, products_GC[-1] / n
     covariance_FF = gram_GG[:-1, :-1] / n - mean_F[:, None] * mean_F
     variance_F = covariance_FF.diagonal()
-    is_constant_F = variance_F <= SMALLEST_VARIANCE  # such a feature gets no weight
+    is_constant_F = variance_F <= SMALLEST_VARIANCE + rounding * mean_F.square()  # such a feature gets no weight
     std_F = torch.where(is_constant_F, 1.0, variance_F).sqrt().masked_fill(is_constant_F, torch.inf)
     products_FC = (products_GC[:-1] / n - mean_F[:, None] * mean_C) / std_F[:, None]
     variance_C = num_workers * sums.squares_C / n - mean_C.square()
@@ -207,13 +210,15 @@ class Ridge(Protocol):
         check_room(job.config, 2 * sums, 2 * sums, torch.device("cpu"))
 
     def rounds(self, job: Job) -> int:
-        """Return the rounds after which all workers have the same sums, or nearly so."""
+        """Return the rounds after which all workers have the same sums, or nearly so; at most ``--max_rounds``."""
         gap, period = job.topology.spectral_gap, job.topology.period
         if gap == 1.0 or job.config.num_workers == 1:
-            return period
-        if not gap:  # not connected, or unknown
-            return min(MOST_ROUNDS, 10 * period)
-        return min(MOST_ROUNDS, period * math.ceil(math.log(EXACT) / math.log(1 - gap)))
+            rounds = period
+        elif not gap:  # not connected, or unknown
+            rounds = min(MOST_ROUNDS, 10 * period)
+        else:
+            rounds = min(MOST_ROUNDS, period * math.ceil(math.log(EXACT) / math.log(1 - gap)))
+        return min(rounds, job.config.max_rounds or rounds) if job.execution.rules >= RIDGE_FOLLOWS_FLAGS else rounds
 
     def plan(self, job: Job, r: int) -> RoundPlan:
         """Return a round without local steps."""
@@ -224,22 +229,36 @@ class Ridge(Protocol):
         """Average and solve. Rounds before ``first`` are averaged again, which costs less than storing the sums.
         Retrainings without some samples keep the penalties that the run has chosen."""
         self.start(fleet, job)
-        rounds, N = self.rounds(job), job.config.num_workers
+        rounds, here = self.rounds(job), slice(fleet.owned.start, fleet.owned.stop)  # the workers of this process
         every = math.ceil(rounds / SOLUTIONS) if fleet.replicas == 1 else rounds
-        for replica, weights_n in enumerate(fleet.weights_Mn):
-            rows_ND = fleet.rows_RD[replica * N : (replica + 1) * N]
-            shards = [Sums.of_samples(*self.read_shard(job, ids), weights_n.cpu()[ids]) for ids in job.shards]
+        for rows_RD, weights_n in zip(fleet.rows_RD.split(len(fleet.owned)), fleet.weights_Mn, strict=True):
+            weights_n = weights_n.cpu() * self.weigh_classes(job)
+            shards = [Sums.of_samples(*self.read_shard(job, ids), weights_n[ids]) for ids in job.shards]
             sums_NS = torch.stack([shard.flatten() for shard in shards])
             for r in range(rounds):
                 sums_NS = torch.from_numpy(job.topology.mixing(r) @ sums_NS.numpy())
-                if r + 1 == rounds:
-                    job.decisions["penalties"] = self.solve(job, rows_ND, sums_NS, job.decisions.get("penalties"))
+                if r + 1 == rounds:  # for all workers, whose penalties each process records
+                    rows_ND = rows_RD.new_zeros(len(sums_NS), rows_RD.shape[1])
+                    job.decisions["penalties"] = self.solve(job, rows_ND, sums_NS, self.read_penalties(job))
+                    rows_RD.copy_(rows_ND[here])
                 elif r >= first and (r + 1) % every == 0:
-                    self.solve(job, rows_ND, sums_NS)
+                    self.solve(job, rows_RD, sums_NS[here])
                 if r >= first and fleet.replicas == 1:
                     yield self.describe_round(fleet, job, r, shards[0].num_floats)
         if fleet.replicas > 1:
             yield self.describe_round(fleet, job, rounds - 1, shards[0].num_floats)
+
+    def weigh_classes(self, job: Job) -> Tensor:
+        """Return the weight [n] that ``--class_weights`` gives each sample, float64 on the CPU."""
+        if job.execution.rules < RIDGE_FOLLOWS_FLAGS:
+            return torch.ones(len(job.dataset.targets_n), dtype=torch.float64)
+        return job.once("class weights", lambda: job.samples.task.weights(job.samples.targets_n).cpu())
+
+    def read_penalties(self, job: Job) -> list[float] | None:
+        """Return the penalty of each worker, once the run has chosen them. (Older runs of several processes recorded
+        only some; the same sums give them all again.)"""
+        penalties = job.decisions.get("penalties", [])
+        return penalties if len(penalties) == job.config.num_workers else None
 
     def solve(self, job: Job, rows_ND: Tensor, sums_NS: Tensor, penalties: list[float] | None = None) -> list[float]:
         """Write the solution of each worker into its row, and return the penalties."""
@@ -257,7 +276,7 @@ class Ridge(Protocol):
         """Return the solution [D] for the samples of some workers, as if there were no others."""
         row_1D = job.initial_ND[:1].clone()
         ids = torch.cat(list(shards))
-        sums = Sums.of_samples(*self.read_shard(job, ids), job.sample_weights_n[ids])
+        sums = Sums.of_samples(*self.read_shard(job, ids), (job.sample_weights_n * self.weigh_classes(job))[ids])
         self.solve(job, row_1D, sums.flatten()[None] / job.config.num_workers)
         return row_1D[0]
 
@@ -271,7 +290,8 @@ class Ridge(Protocol):
     def solve_layer(self, job: Job, sums_S: Tensor, penalty: float | None) -> tuple[dict[str, Tensor], float]:
         """Return the last layer for averaged sums, and its penalty."""
         G, C = job.samples.shape[0] + 1, job.dataset.task.num_outputs
-        solution = solve_ridge(Sums.from_vector(sums_S, G, C), job.config.num_workers, penalty)
+        rounding = ROUNDING if job.execution.rules >= RELATIVE_CONSTANTS else 0.0
+        solution = solve_ridge(Sums.from_vector(sums_S, G, C), job.config.num_workers, penalty, rounding)
         scale = choose_scale(solution) if job.dataset.task.one_class else 1.0
         return {"weight": scale * solution.weight_CF, "bias": scale * solution.bias_C}, solution.penalty
 
@@ -282,9 +302,9 @@ class Ridge(Protocol):
         with features z and targets y counts with <dF/d(Z'Z), zz'> + <dF/d(Z'Y), zy'>, and likewise for the squares."""
         gradient_QND, N = gradient_ND.double().cpu().view(-1, *gradient_ND.shape[-2:]), job.config.num_workers
         shards = [self.read_shard(job, ids) for ids in job.shards]
-        pairs = zip(shards, job.shards, strict=True)
-        sums_NS = torch.stack([Sums.of_samples(*one, job.sample_weights_n[ids]).flatten() for one, ids in pairs])
-        mixed_NN, penalties = torch.eye(N, dtype=torch.float64), job.decisions.get("penalties")
+        pairs, weights_n = zip(shards, job.shards, strict=True), job.sample_weights_n * self.weigh_classes(job)
+        sums_NS = torch.stack([Sums.of_samples(*one, weights_n[ids]).flatten() for one, ids in pairs])
+        mixed_NN, penalties = torch.eye(N, dtype=torch.float64), self.read_penalties(job)
         for r in range(self.rounds(job)):
             mixed_NN = torch.from_numpy(job.topology.mixing(r) @ mixed_NN.numpy())
         mixed_UN, which_N = mixed_NN.round(decimals=DIGITS).unique(dim=0, return_inverse=True)  # different solutions
@@ -305,6 +325,7 @@ class Ridge(Protocol):
                 back = Sums.from_vector(mixed_U @ torch.stack(back_US), inputs_mG.shape[1], targets_mC.shape[1])
                 of_targets_mC = inputs_mG @ back.products_GC + targets_mC * back.squares_C
                 slopes_n[ids] = ((inputs_mG @ back.gram_GG) * inputs_mG).sum(1) + (of_targets_mC * targets_mC).sum(1)
+        slopes_Qn = send(slopes_Qn * self.weigh_classes(job), gradient_ND.device)
         return slopes_Qn if gradient_ND.dim() == 3 else slopes_Qn[0]
 
     def describe_round(self, fleet: Fleet, job: Job, r: int, num_floats: int) -> Round:

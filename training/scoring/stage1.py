@@ -211,11 +211,16 @@ def select_methods(config: PruningConfig) -> PruningConfig:
     fitting = tuple(name for name in INFLUENCE if not load_method(name).needs_steps)
     asked = config.methods if config.methods != tuple(INFLUENCE) else fitting
     if unfit := [name for name in (config.prunes_by, *asked) if name not in (*fitting, "noprune", None)]:
-        raise UsageError(
-            f"{unfit[0]} scores trainings in steps, but --protocol {config.protocol} makes none: use cascade, which is "
-            "exact here."
-        )
+        raise UsageError(describe_missing_steps(unfit[0], config))
     return dataclasses.replace(config, methods=asked)
+
+
+def describe_missing_steps(method: str, config: PruningConfig) -> str:
+    """Return why a method does not fit an algorithm without local steps."""
+    return (
+        f"{method} scores trainings in steps, but --protocol {config.protocol} makes none: use cascade, which is exact "
+        "here."
+    )
 
 
 def has_room_for_states(job: Job, run_dir: Path) -> bool:
@@ -246,6 +251,10 @@ def load_scores(stage1: Stage1, method: str, fold: tuple[int, int] | None = None
     """Return the scores [n] of a method and the path where they are stored. They are computed unless they were stored
     under the same settings. ``fold`` (f, F): by the f-th of F folds of the validation set."""
     run, config, folder = stage1.run, stage1.config, stage1.folder / "influence"
+    if load_method(method).needs_steps and not run.num_steps:
+        if method != "if":  # which reads only the final model, as if steps had led there
+            raise UsageError(describe_missing_steps(method, config))
+        warnings.warn(describe_missing_steps(method, config), stacklevel=2)
     settings = list_score_settings(stage1, method)
     if fold is not None:
         settings["fold"] = list(fold)
