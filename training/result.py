@@ -19,17 +19,20 @@ from decentralized.training.build import sizes_of, start_of
 from decentralized.training.finetune import finetune
 from decentralized.training.prepared import Job
 from decentralized.training.privacy import spent, steps_made
-from decentralized.training.simple_forecasts import simple_forecasts
-from decentralized.training.simple_models import score_simple_models
+from decentralized.training.simple_forecasts import predict_by_simple_forecasts
+from decentralized.training.simple_models import predict_by_simple_models
 from decentralized.utils.formats import SIMPLE_FORECASTS, SIMPLE_MODELS
 from decentralized.utils.own_code import is_own, short
 from decentralized.utils.records import write_confusion, write_json, write_predictions
+from decentralized.utils.results import Interval
+from decentralized.utils.statistics import paired_interval
 from decentralized.workers import distributed
 from decentralized.workers.evaluation import predictions
 from decentralized.workers.fleet import Fleet
 from decentralized.workers.row_layout import constants_of
 
 RESAMPLES = 100  # of the test samples
+PAIRED_RESAMPLES = 200  # for differences of metrics that are not means over samples
 
 
 def interval(task: Task, predicted_m: np.ndarray, targets_m: np.ndarray) -> list[float]:
@@ -39,6 +42,36 @@ def interval(task: Task, predicted_m: np.ndarray, targets_m: np.ndarray) -> list
     half = 1.96 * float(np.std([task.score(predicted_m[i], targets_m[i]) for i in draws], ddof=1))
     middle = task.score(predicted_m, targets_m)
     return [middle - half, middle + half]
+
+
+def measure_lead(task: Task, a_m: np.ndarray, b_m: np.ndarray, targets_m: np.ndarray) -> Interval:
+    """Return the first metric of the predictions a minus that of b, with a paired interval over the test samples."""
+    hits_m, other_hits_m = task.hits(a_m, targets_m), task.hits(b_m, targets_m)
+    if hits_m is not None and other_hits_m is not None:
+        return paired_interval(hits_m, other_hits_m)
+    draws = np.random.default_rng(0).integers(len(targets_m), size=(PAIRED_RESAMPLES, len(targets_m)))
+    changes = [task.score(a_m[i], targets_m[i]) - task.score(b_m[i], targets_m[i]) for i in draws]
+    mean, half = task.score(a_m, targets_m) - task.score(b_m, targets_m), 1.96 * float(np.std(changes, ddof=1))
+    return mean, mean - half, mean + half
+
+
+def compare_with_simple_models(job: Job, predicted_m: np.ndarray | None) -> dict[str, Any]:
+    """Return what summary.json says of simple models that learn from the same samples, and of the lead over them that
+    the model with these predictions has (None: the result is a mean over several models)."""
+    data, targets_m = job.dataset, job.dataset.test_targets_m.numpy()
+    ids = job.train_ids[job.sample_weights_n[job.train_ids] > 0]
+    for key, since, predict in (
+        ("simple_forecasts", SIMPLE_FORECASTS, predict_by_simple_forecasts),
+        ("simple_models", SIMPLE_MODELS, predict_by_simple_models),
+    ):
+        if job.config.rules >= since and (simple := predict(data, ids)):
+            found: dict[str, Any] = {key: {name: data.task.score(one, targets_m) for name, one in simple.items()}}
+            if predicted_m is not None:
+                found["leads"] = {
+                    name: list(measure_lead(data.task, predicted_m, one, targets_m)) for name, one in simple.items()
+                }
+            return found
+    return {}
 
 
 def figures_of(task: Task, predicted_m: np.ndarray, targets_m: np.ndarray) -> dict[str, Any]:
@@ -85,9 +118,8 @@ def save_result(job: Job, fleet: Fleet, model_1D: Tensor, run_dir: Path, summary
         return summary
     data, task = job.dataset, job.dataset.task
     targets_m = data.test_targets_m.numpy()
+    predicted_m = predictions(fleet.engine, model_1D, job.test_samples, torch.arange(len(targets_m)))[0].cpu().numpy()
     if has_consensus:
-        test_ids = torch.arange(len(targets_m))
-        predicted_m = predictions(fleet.engine, model_1D, job.test_samples, test_ids)[0].cpu().numpy()
         write_predictions(run_dir, targets_m, predicted_m)
         summary |= figures_of(task, predicted_m, targets_m)
         if task.hits(predicted_m, targets_m) is None:  # an accuracy's follows from its figure
@@ -97,10 +129,7 @@ def save_result(job: Job, fleet: Fleet, model_1D: Tensor, run_dir: Path, summary
             write_confusion(run_dir, counts_CC, task.names)
     if (commonest := task.commonest(targets_m)) is not None:
         summary["commonest"] = commonest
-    if job.config.rules >= SIMPLE_FORECASTS and (to_beat := simple_forecasts(data, job.train_ids)):
-        summary["simple_forecasts"] = to_beat
-    if job.config.rules >= SIMPLE_MODELS and (to_beat := score_simple_models(data, job.train_ids)):
-        summary["simple_models"] = to_beat
+    summary |= compare_with_simple_models(job, predicted_m if has_consensus else None)
     samples = job.samples if job.frozen is None else job.frozen.samples
     about = {"mean": samples.mean_C.tolist(), "std": samples.std_C.tolist(), "task": task.record()}
     about |= {"reading": dict(data.reading)} if data.reading else {}

@@ -11,6 +11,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
+import numpy as np
+
 from decentralized.training.adoption import check_same_run
 from decentralized.training.build import build
 from decentralized.training.data_split import resolve_workers
@@ -148,6 +150,9 @@ def summarize_seeds(summaries: list[dict[str, Any]]) -> dict[str, Any]:
     for kind in ("simple_forecasts", "simple_models"):
         if all(kind in one for one in summaries):
             summary[kind] = {name: statistics.mean(one[kind][name] for one in summaries) for name in first[kind]}
+    if all("leads" in one for one in summaries):  # seeds share the test samples, so their intervals hardly shrink
+        leads = {name: np.array([one["leads"][name] for one in summaries], dtype=float) for name in first["leads"]}
+        summary["leads"] = {name: leads_S3.mean(0).tolist() for name, leads_S3 in leads.items()}
     if private := [one["privacy"] for one in summaries if "privacy" in one]:
         summary["privacy"] = max(private, key=lambda found: found["epsilon"] or 0)
     return summary

@@ -18,12 +18,16 @@ BLOCK = 8192
 
 def simple_forecasts(data: Dataset, train_ids: Tensor) -> dict[str, float]:
     """The RMSE of both on the test samples, in the unit of the data; empty where samples are no series."""
+    found = predict_by_simple_forecasts(data, train_ids)
+    return {name: data.task.score(forecast_mH, data.test_targets_m.numpy()) for name, forecast_mH in found.items()}
+
+
+def predict_by_simple_forecasts(data: Dataset, train_ids: Tensor) -> dict[str, np.ndarray]:
+    """Return both forecasts [m, H] for the test samples; nothing where samples are not series."""
     if not isinstance(data.task, Regression) or data.order_n is None or data.pictures:
         return {}
-    values_mH, stays_mH = data.test_targets_m.double().unbind(1)
-    linear_mH = linear_regression(data, train_ids)
-    forecasts = {"last value": stays_mH, "linear regression": linear_mH}
-    return {name: (forecast - values_mH).square().nanmean().sqrt().item() for name, forecast in forecasts.items()}
+    stays_mH, linear_mH = data.test_targets_m[:, 1].double(), linear_regression(data, train_ids)
+    return {"last value": stays_mH.numpy(), "linear regression": linear_mH.numpy()}
 
 
 def linear_regression(data: Dataset, train_ids: Tensor) -> Tensor:

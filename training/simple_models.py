@@ -1,11 +1,12 @@
 """Fit models of scikit-learn to the samples of a run: a network for tables or texts should be better than these.
 
-Legend: n training samples, m test samples, F features, T tokens.
+Legend: n training samples, m test samples, C labels.
 """
 
 from __future__ import annotations
 
 import warnings
+from functools import partial
 from typing import Any
 
 import numpy as np
@@ -14,36 +15,47 @@ from torch import Tensor
 from decentralized.data.classification import Classification
 from decentralized.data.dataset_loader import Dataset
 from decentralized.data.multilabel import UNKNOWN, Multilabel
+from decentralized.data.shown import texts_of
 
-MOST_SAMPLES = 10_000  # of more, a part is taken: seconds on one core
-PIECES = (1, 3)  # tokens that belong together in a text
+MOST_EXACT_WORK = 4e5  # rows x features x trees of an iteration, up to which exact boosting takes a few seconds
+MOST_TERMS = 50_000  # words, and as many runs of letters
 
 
 def score_simple_models(data: Dataset, train_ids: Tensor) -> dict[str, float]:
-    """Return the first metric of each model on the test samples; empty for other data than tables and classified
-    texts."""
+    """Return the first metric of each model of :func:`predict_by_simple_models` on the test samples."""
+    found = predict_by_simple_models(data, train_ids)
+    return {name: data.task.score(predicted_m, data.test_targets_m.numpy()) for name, predicted_m in found.items()}
+
+
+def predict_by_simple_models(data: Dataset, train_ids: Tensor) -> dict[str, np.ndarray]:
+    """Fit each model to all of these samples, and return its predictions for the test samples; nothing for other data
+    than tables and classified texts. Of two models with one name the better one counts: the network must beat both."""
     is_classified, has_findings = isinstance(data.task, Classification), isinstance(data.task, Multilabel)
+    is_value, parts = not (is_classified or has_findings), (data.inputs_n[train_ids], data.test_inputs_m)
     if data.reading.get("kind") == "table":
-        models = make_table_models(is_classified or has_findings)
-    elif data.vocabulary and (is_classified or has_findings):
-        models = {"logistic regression": make_text_model(data.vocabulary)}
+        inputs_n, inputs_m = (part.flatten(1).numpy() for part in parts)
+        models = list(make_table_models(not is_value).items())
+        trees = 1 if is_classified and data.task.num_outputs == 2 else data.task.num_outputs
+        if inputs_n.size * trees <= MOST_EXACT_WORK:
+            models.append(("gradient boosting", make_exact_boosting(not is_value)))
+    elif data.vocabulary and not is_value:
+        inputs_n, inputs_m = (np.array(texts_of(data, part), dtype=object) for part in parts)
+        models = [("logistic regression", make_text_model())]
     else:
         return {}
-    ids = train_ids[:: max(1, -(-len(train_ids) // MOST_SAMPLES))]
-    is_value = not (is_classified or has_findings)
-    targets_n = data.targets_n[ids, 0, 0].numpy() if is_value else data.targets_n[ids].numpy()
+    targets_n, sign = data.targets_n[train_ids].numpy(), 1 if data.task.metric.higher_is_better else -1
     if is_classified and len(np.unique(targets_n)) < 2:
         return {}
-    inputs_n, inputs_m = (part.flatten(1).numpy() for part in (data.inputs_n[ids], data.test_inputs_m))
-    found = {}
-    for name, model in models.items():
+    found: dict[str, list[np.ndarray]] = {}
+    for name, model in models:
         with warnings.catch_warnings(action="ignore"):  # it has not converged, which does not matter here
             if has_findings:
                 predicted_m = predict_findings(model, inputs_n, targets_n, inputs_m)
             else:
-                predicted_m = model.fit(inputs_n, targets_n).predict(inputs_m)
-        found[name] = data.task.score(predicted_m[:, None] if is_value else predicted_m, data.test_targets_m.numpy())
-    return found
+                predicted_m = model.fit(inputs_n, targets_n[:, 0, 0] if is_value else targets_n).predict(inputs_m)
+        found.setdefault(name, []).append(predicted_m[:, None] if is_value else predicted_m)
+    targets_m = data.test_targets_m.numpy()
+    return {name: max(each, key=lambda one: sign * data.task.score(one, targets_m)) for name, each in found.items()}
 
 
 def predict_findings(model: Any, inputs_n: np.ndarray, targets_nC: np.ndarray, inputs_m: np.ndarray) -> np.ndarray:
@@ -74,21 +86,26 @@ def make_table_models(is_classified: bool) -> dict[str, Any]:
     if is_classified:
         linear, trees = LogisticRegression(max_iter=300), HistGradientBoostingClassifier(random_state=0)
         return {"logistic regression": make_pipeline(*prepare, linear), "gradient boosting": trees}
-    linear, trees = RidgeCV(), HistGradientBoostingRegressor(random_state=0)
+    linear, trees = RidgeCV(np.logspace(-3, 4, 15)), HistGradientBoostingRegressor(random_state=0)
     return {"linear regression": make_pipeline(*prepare, linear), "gradient boosting": trees}
 
 
-def make_text_model(vocabulary: int) -> Any:
-    """Return a logistic regression on how often tokens and short runs of them occur."""
-    from sklearn.feature_extraction.text import TfidfVectorizer
-    from sklearn.linear_model import LogisticRegression
+def make_exact_boosting(is_classified: bool) -> Any:
+    """Return scikit-learn's other kind of boosting, without histograms: slow, and often better on small tables."""
+    from sklearn.ensemble import GradientBoostingClassifier, GradientBoostingRegressor
+    from sklearn.impute import SimpleImputer
     from sklearn.pipeline import make_pipeline
 
-    def list_pieces(tokens_T: np.ndarray) -> list[tuple[int, ...]]:
-        """Return all runs of tokens of the lengths in PIECES."""
-        tokens = tokens_T[tokens_T != vocabulary - 1].tolist()
-        lengths = range(PIECES[0], PIECES[1] + 1)
-        return [tuple(tokens[i : i + length]) for length in lengths for i in range(len(tokens) - length + 1)]
+    trees = GradientBoostingClassifier if is_classified else GradientBoostingRegressor
+    return make_pipeline(SimpleImputer(), trees(random_state=0))
 
-    counts = TfidfVectorizer(analyzer=list_pieces, sublinear_tf=True, min_df=2)
-    return make_pipeline(counts, LogisticRegression(C=10, max_iter=300))
+
+def make_text_model() -> Any:
+    """Return a logistic regression on the TF-IDF of words and of runs of up to three letters."""
+    from sklearn.feature_extraction.text import TfidfVectorizer
+    from sklearn.linear_model import LogisticRegression
+    from sklearn.pipeline import make_pipeline, make_union
+
+    count = partial(TfidfVectorizer, sublinear_tf=True, max_features=MOST_TERMS)
+    terms = make_union(count(token_pattern=r"\w+|[^\w\s]"), count(analyzer="char", ngram_range=(1, 3)))
+    return make_pipeline(terms, LogisticRegression(C=30, max_iter=300))

@@ -72,6 +72,7 @@ class Result:
     others: balanced accuracy and the like, by name
     workers_N: of each worker's own model
     forecasts: the metric of simple models on the same samples, by name
+    leads: the model's metric minus each of these, with a paired interval, where that was recorded
     """
 
     metric: Metric
@@ -87,6 +88,7 @@ class Result:
     seconds: float = math.nan
     forecasts: Mapping[str, float] = field(default_factory=dict)
     privacy: Mapping[str, Any] | None = None
+    leads: Mapping[str, Interval] = field(default_factory=dict)
 
     @classmethod
     def of(cls, summary: Mapping[str, Any]) -> Result:
@@ -107,4 +109,5 @@ class Result:
             seconds=summary["seconds"],
             forecasts=summary.get("simple_forecasts") or summary.get("simple_models") or {},
             privacy=summary.get("privacy"),
+            leads={name: tuple(np.array(lead, dtype=float)) for name, lead in (summary.get("leads") or {}).items()},
         )

@@ -13,7 +13,7 @@ import numpy as np
 from decentralized.utils.results import Interval, Metric, Result, spell_metric
 
 DIFFERENT = 0.02  # of accuracy, or as a share of another metric: workers that differ by more are mentioned
-NO_DIFFERENCE = "not significantly different from"
+BETTER, WORSE, NO_DIFFERENCE = "better than", "worse than", "not significantly different from"
 FAR_APART = 0.05  # accuracies of the best and the worst worker, from which other settings are suggested
 
 # ---- a run ----------------------------------------------------------------------------------------------------------
@@ -68,17 +68,23 @@ def describe_length(result: Result) -> str:
 
 def compare_forecasts(result: Result) -> tuple[str, bool] | None:
     """Return how a model compares with simple models on the same samples, and whether it is better than all of them;
-    None where there are none."""
+    None where there are none. Without intervals there are only the values."""
     metric, own = result.metric, result.value
     if not result.forecasts or own is None:
         return None
-    sign = 1 if metric.higher_is_better else -1
-    better = [name for name, value in result.forecasts.items() if sign * own > sign * value]
-    worse = [name for name in result.forecasts if name not in better]
-    text = f"better than the {' and the '.join(better)}" if better else f"not better than the {' or the '.join(worse)}"
-    text += f", but not than the {' or the '.join(worse)}" if better and worse else ""
     values = ", ".join(f"{name} {metric.format(value, False)}" for name, value in result.forecasts.items())
-    return f"the model is {text} ({metric.words}: model {metric.format(own, False)}, {values})", not worse
+    values = f"{metric.words}: model {metric.format(own, False)}, {values}"
+    relations = relate_to_forecasts(result)
+    if not relations:
+        return f"test {values}", False
+    parts = [f"{said} the {name} ({metric.format_change(result.leads[name])})" for name, said in relations.items()]
+    text = f"the model is {' and '.join(parts)}; 95 % intervals over the test samples; {values}"
+    return text, set(relations.values()) == {BETTER}
+
+
+def relate_to_forecasts(result: Result) -> dict[str, str]:
+    """Return whether a model is better than each simple model, worse, or neither."""
+    return {name: describe_relation(lead, result.metric) for name, lead in result.leads.items()}
 
 
 def describe_old_report(folder: Path) -> str:
@@ -131,7 +137,7 @@ def describe_relation(change: Interval, metric: Metric) -> str:
     _, low, high = change
     if not low > 0 and not high < 0:
         return NO_DIFFERENCE
-    return "better than" if (low > 0) == metric.higher_is_better else "worse than"
+    return BETTER if (low > 0) == metric.higher_is_better else WORSE
 
 
 def describe_comparison(record: Mapping[str, Any]) -> str:

@@ -108,11 +108,18 @@ RMSE = Metric("rmse", higher_is_better=False)
 def test_a_model_is_compared_with_simple_forecasts(run):
     summary = load(run / "summary.json")
     assert set(summary["simple_forecasts"]) == {"last value", "linear regression"}
+    for name, (mean, low, high) in summary["leads"].items():
+        assert low < mean < high
+        assert mean == pytest.approx(summary["test_rmse"] - summary["simple_forecasts"][name], abs=1e-4)
+    simple = {"last value": 4, "linear regression": 2}
     for rmse, said, good in (
-        (1, "better than the last value and the linear regression", True),
-        (3, "better than the last value, but not than the linear regression", False),
-        (5, "not better than the last value or the linear regression", False),
+        (1, "better than the last value (-3.000 RMSE [-3.500, -2.500]) and better than the linear regression", True),
+        (1.9, "and not significantly different from the linear regression (-0.100 RMSE [-0.600, +0.400])", False),
+        (5, "is worse than the last value", False),
     ):
-        found = compare_forecasts(Result(RMSE, rmse, forecasts={"last value": 4, "linear regression": 2}))
+        leads = {name: (rmse - value, rmse - value - 0.5, rmse - value + 0.5) for name, value in simple.items()}
+        found = compare_forecasts(Result(RMSE, rmse, forecasts=simple, leads=leads))
         assert found is not None and said in found[0] and found[1] == good
+    older = compare_forecasts(Result(RMSE, 1, forecasts=simple))
+    assert older == ("test RMSE: model 1, last value 4, linear regression 2", False)
     assert compare_forecasts(Result(Metric(), 1.0)) is None

@@ -13,7 +13,7 @@ RUNS = {
     "air": "--dataset_name air --partition iid --max_rounds 2", "seeds": "--seeds 2",
 }  # fmt: skip
 ELSEWHERE = {  # of several processes, private and failing runs, and tables
-    "crossed_bytes", "processes", "privacy", "isolated", "simple_models", "averaged_after",
+    "crossed_bytes", "processes", "privacy", "isolated", "simple_models", "averaged_after", "constant_answer",
 }  # fmt: skip
 METRICS = re.compile("_(accuracy|rmse|mae|skill)(?=$|_)")
 

@@ -23,6 +23,7 @@ from torch import Tensor
 
 from decentralized.attribution.dice import score_worker_pairs, select_steps
 from decentralized.data.task import Task
+from decentralized.training.result import measure_lead
 from decentralized.training.run import prepare_run
 from decentralized.training.scoring.retrain import (
     StoredResults,
@@ -58,9 +59,7 @@ from decentralized.utils.records import (
 from decentralized.utils.results import BESIDE, Interval, Metric, Result
 from decentralized.utils.scores import describe_weights, is_outdated
 from decentralized.utils.sentences import describe_choice, describe_differences
-from decentralized.utils.statistics import mean_interval, paired_interval
-
-RESAMPLES = 200  # of the test samples, for metrics that are no means over samples
+from decentralized.utils.statistics import mean_interval
 
 
 def prune(
@@ -402,13 +401,7 @@ def measure_difference(task: Task, run_dir: Path, other_dir: Path) -> Interval |
         return None
     if not np.array_equal(targets_m, others_m, equal_nan=targets_m.dtype.kind == "f"):
         return None
-    hits_m, other_hits_m = task.hits(a_m, targets_m), task.hits(b_m, targets_m)
-    if hits_m is not None and other_hits_m is not None:
-        return paired_interval(hits_m, other_hits_m)
-    draws = np.random.default_rng(0).integers(len(targets_m), size=(RESAMPLES, len(targets_m)))
-    changes = [task.score(a_m[i], targets_m[i]) - task.score(b_m[i], targets_m[i]) for i in draws]
-    mean, half = task.score(a_m, targets_m) - task.score(b_m, targets_m), 1.96 * float(np.std(changes, ddof=1))
-    return mean, mean - half, mean + half
+    return measure_lead(task, a_m, b_m, targets_m)
 
 
 def read_sound_predictions(task: Task, run_dir: Path) -> tuple[np.ndarray, np.ndarray]:

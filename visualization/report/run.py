@@ -11,7 +11,7 @@ import numpy as np
 from decentralized.utils.own_code import is_own
 from decentralized.utils.records import read_json
 from decentralized.utils.results import Result
-from decentralized.utils.sentences import DIFFERENT, compare_forecasts, describe_privacy
+from decentralized.utils.sentences import DIFFERENT, WORSE, compare_forecasts, describe_privacy, relate_to_forecasts
 from decentralized.visualization.figures import find_pictures
 from decentralized.visualization.finals import load_final
 from decentralized.visualization.records import Records
@@ -54,7 +54,9 @@ def summarize(run: Records) -> list[Text]:
     """Return sentences on what was trained, the data that helped, and whether scores predict retraining."""
     found = [describe_training(run), *describe_state(run)]
     if run.summary and (compared := compare_forecasts(Result.of(run.summary))):
-        found.append(Text(f"{compared[0][0].upper()}{compared[0][1:]}.", "good" if compared[1] else "bad"))
+        is_worse = WORSE in relate_to_forecasts(Result.of(run.summary)).values()
+        kind = "good" if compared[1] else "bad" if is_worse else "unknown"
+        found.append(Text(f"{compared[0][0].upper()}{compared[0][1:]}.", kind))
     found += [*training.faults(run), *training.on_purpose(run)]
     if privacy := run.summary.get("privacy"):
         found.append(Text(f"{describe_privacy(privacy).capitalize()}; docs/privacy.md says for whom this holds."))
