@@ -31,9 +31,9 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.formats import RECORDED_READING
 from decentralized.utils.own_code import is_own
 from decentralized.utils.random import hash64
-from decentralized.utils.registry import DATASETS, load
+from decentralized.utils.registry import DATASETS, load, spell_dataset
 
-EMBEDDED = {"air": Path(__file__).parent.parent / "examples" / "air"}  # what the project's folder brings along
+EMBEDDED = {"air": Path(__file__).parent / "air"}  # what the package brings along
 CHANGE = "change what its reader returns (docs/api.md, \"Your own data\")"
 PACKAGED = {"elpv": ("elpv_dataset", "data")}  # an installed package, and the folder in it
 
@@ -64,7 +64,7 @@ def load_dataset(
     cache_dir: where the decoded tensors are kept, by default decentralized-learning in $XDG_CACHE_HOME or
     ~/.cache. Raises UsageError when the name is unknown, or files are missing or damaged, or a download fails.
     """
-    options = ReadOptions(**asked)
+    name, options = spell_dataset(name), ReadOptions(**asked)
     reader = load(DATASETS, name, "data set")
     if options.image_size is not None and options.image_size < 1:
         raise UsageError(f"--image_size must be at least 1 pixel, not {options.image_size}")

@@ -36,7 +36,7 @@ SECONDS_OF = {"day": 86_400.0, "year": 365.2425 * 86_400.0}
 
 def air(path: Path, options: ReadOptions) -> Arrays:
     """Daily PM10 at 70 rural stations in Germany, 1998 to 2009, half of it missing: the next days from the last ones.
-    Source: AirBase of the European Environment Agency (examples/air/SOURCE.md)."""
+    Source: AirBase of the European Environment Agency (data/air/SOURCE.md)."""
     try:
         series = read_series([path / "pm10.csv.xz"], ReadOptions(sites="columns", find_missing=False))
         places, degrees = read_places(read_table(path / "stations.csv"), series.sites, "air")

@@ -212,6 +212,11 @@ def knows(registry: Any, name: str) -> bool:
     return name in registry or any(registry is one for one in OPEN) and is_own(name)
 
 
+def spell_dataset(name: str) -> str:
+    """Return the name of a data set as it is registered, in whatever letter case it is given."""
+    return name if name in DATASETS else next((known for known in DATASETS if known.lower() == name.lower()), name)
+
+
 def also_taken(registry: Any) -> list[str]:
     """The forms of names that a registry takes beside those that it has."""
     libraries = [f"{library}:NAME" for library in LIBRARIES] if registry is NETWORKS else []

@@ -25,7 +25,7 @@ import torch
 from matplotlib import pyplot as plt
 from torch import Tensor
 
-from decentralized.data.dataset_loader import Dataset
+from decentralized.data.dataset_loader import EMBEDDED, Dataset
 from decentralized.training.scoring.stage1 import Stage1, open_stage1
 from decentralized.training.simple_forecasts import linear_regression
 from decentralized.utils.parser import parse
@@ -139,7 +139,7 @@ def table(figures: dict[str, dict[str, float]], seeds: int) -> str:
 
 def draw(stage1: Stage1, gained_N: np.ndarray, influence_N: np.ndarray, path: Path) -> None:
     """The map of stations and links twice: skill gained over being alone, and what the data of each did."""
-    text = (Path(__file__).parent / "stations.csv").read_text(encoding="utf-8")
+    text = (EMBEDDED["air"] / "stations.csv").read_text(encoding="utf-8")
     lines = [line.split(",") for line in text.split()[1:]]
     at = {name: (float(x), float(y)) for name, x, y in lines}
     x_N, y_N = np.array([at[stage1.job.dataset.owners.names[g]] for g in stage1.job.owners]).T

@@ -122,3 +122,11 @@ def test_an_installation_works_as_a_checkout_does(installed, program):
     assert module == "decentralized.training.build\n"
     code = f"from decentralized.commands import train\nfrom decentralized.main import main\nassert {TRAIN} == 0"
     assert "test accuracy" in run_python(program, code, installed)
+
+
+@pytest.mark.slow
+def test_an_installation_has_the_data_that_come_with_the_project(installed, tmp_path):
+    code = "from decentralized.data.dataset_loader import load_dataset\n"
+    code += f"print(len(load_dataset('air', cache_dir={str(tmp_path)!r}).owners.names))"
+    assert run_python(tmp_path, code, installed) == "70\n"
+    assert (installed / "decentralized" / "data" / "air" / "SOURCE.md").is_file()
