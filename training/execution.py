@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from functools import partial
+from typing import Any
 
 import torch
 from torch import nn
@@ -37,10 +38,24 @@ def configure_torch(config: Config) -> None:
         torch.use_deterministic_algorithms(True)
     undo_at_end(partial(torch.set_num_threads, torch.get_num_threads()))
     torch.set_num_threads(1)  # workers run in parallel, operators do not: two OpenMP threads spin
-    undo_at_end(partial(setattr, torch.backends.cudnn, "allow_tf32", torch.backends.cudnn.allow_tf32))
-    torch.backends.cudnn.allow_tf32 = config.tf32
+    set_tf32(config.tf32)
     undo_at_end(partial(torch.backends.mha.set_fastpath_enabled, torch.backends.mha.get_fastpath_enabled()))
     torch.backends.mha.set_fastpath_enabled(False)  # attention's kernel for evaluation has no derivative
+
+
+def set_tf32(is_allowed: bool) -> None:
+    """Allow or forbid TensorFloat-32 in cuDNN, by both of PyTorch's switches: it refuses to read the older one,
+    ``allow_tf32``, while the newer ones say something else."""
+    cudnn: Any = torch.backends.cudnn
+    for operators in (cudnn.conv, cudnn.rnn):
+        undo_at_end(partial(setattr, operators, "fp32_precision", operators.fp32_precision))
+    try:
+        was_allowed = cudnn.allow_tf32
+    except RuntimeError:  # the program has set only the newer ones
+        was_allowed = True
+    undo_at_end(partial(setattr, cudnn, "allow_tf32", was_allowed))
+    cudnn.allow_tf32 = is_allowed
+    cudnn.conv.fp32_precision = cudnn.rnn.fp32_precision = "tf32" if is_allowed else "ieee"
 
 
 def find_device(name: str) -> torch.device:

@@ -53,7 +53,8 @@ def join(device: torch.device) -> None:
             torch.cuda.set_device(device)  # else every process would work, and nccl look for it, on GPU 0
         backend = "cpu:gloo,cuda:nccl" if device.type == "cuda" else "gloo"
         dist.init_process_group(backend, store=store, rank=rank, world_size=world, timeout=JOIN)
-        dist.distributed_c10d._set_pg_timeout(WAIT)
+        set_timeout = getattr(dist, "set_timeout", None) or dist.distributed_c10d._set_pg_timeout  # before 2.14
+        set_timeout(WAIT)
 
 
 def leave() -> None:

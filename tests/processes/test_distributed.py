@@ -263,7 +263,8 @@ def test_what_a_process_may_have_of_its_own(tmp_path):
     assert (code, errors) == (0, [])
 
 
-def test_every_process_takes_a_gpu_of_its_own(monkeypatch):
+@pytest.mark.parametrize("has_public_timeout", [False, True], ids=["torch 2.13", "torch 2.14"])
+def test_every_process_takes_a_gpu_of_its_own(monkeypatch, has_public_timeout):
     """Before the group begins: NCCL looks for the process on its current GPU. Signals go over gloo, on the CPU."""
     done = []
     for name, value in {"WORLD_SIZE": "2", "RANK": "1", "LOCAL_RANK": "1"}.items():
@@ -272,9 +273,11 @@ def test_every_process_takes_a_gpu_of_its_own(monkeypatch):
     monkeypatch.setattr(torch.cuda, "set_device", lambda device: done.append(("set_device", str(device))))
     monkeypatch.setattr(torch.distributed, "rendezvous", lambda url, timeout: iter([(None, 1, 2)]))
     monkeypatch.setattr(torch.distributed, "init_process_group", lambda backend, **_: done.append(("init", backend)))
-    monkeypatch.setattr(torch.distributed.distributed_c10d, "_set_pg_timeout", lambda timeout: None)
+    monkeypatch.setattr(torch.distributed.distributed_c10d, "_set_pg_timeout", lambda timeout: done.append("private"))
+    public = (lambda timeout: done.append("public")) if has_public_timeout else None
+    monkeypatch.setattr(torch.distributed, "set_timeout", public, raising=False)
     distributed.join(find_device("cuda"))
-    assert done == [("set_device", "cuda:1"), ("init", "cpu:gloo,cuda:nccl")]
+    assert done == [("set_device", "cuda:1"), ("init", "cpu:gloo,cuda:nccl"), "public" if public else "private"]
 
 
 @pytest.mark.slow
