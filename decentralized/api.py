@@ -19,7 +19,7 @@ from decentralized.utils.args import Config
 from decentralized.utils.command import restore_settings
 from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.utils.parser import parse
-from decentralized.utils.registry import DATASETS, knows
+from decentralized.utils.registry import DATASETS, knows, spell_dataset
 
 
 def train(
@@ -88,6 +88,8 @@ def name_data(data: Any, settings: dict[str, Any]) -> tuple[GivenData | None, di
         return given, {"dataset_name": given.name}
     if knows(DATASETS, str(data)):
         return None, {"dataset_name": data}
-    if not os.path.exists(os.path.expanduser(data)):
-        raise unknown_name("data set, file or folder", str(data), DATASETS)
-    return None, {"dataset_path": data}
+    if os.path.exists(os.path.expanduser(data)):
+        return None, {"dataset_path": data}
+    if (name := spell_dataset(str(data))) not in DATASETS:
+        raise unknown_name("data set, file or folder", name, DATASETS)
+    return None, {"dataset_name": name}

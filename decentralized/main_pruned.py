@@ -1,4 +1,4 @@
-"""Train N workers without a server (stage 1), score each training sample by its effect on the validation loss, prune
+"""Train N workers without a server (stage 1), score each training sample by its effect on the trained models, prune
 those with the lowest scores, retrain (stage 2) and compare. An audit checks the scores against actual retraining.
 
     python main_pruned.py --train_ratio 0.85            prune 15 % of the samples, retrain, compare
@@ -9,9 +9,10 @@ those with the lowest scores, retrain (stage 2) and compare. An audit checks the
     python main_pruned.py --edges                       which edges of the graph helped, and when?
     python main_pruned.py --explain wrong               which samples caused wrong predictions?
 
-A positive score means that the sample lowers the validation loss. The flags of main.py configure stage 1. For images
-the defaults are --model cnn_smooth_stem --batch_size 8 --lr 0.004 --wd 0.02 --epochs 20, which make scores reliable,
-unless a flag sets another network, optimizer or number of epochs.
+A positive score means that the sample helps: it lowers the expected error on the validation samples, or their loss for
+data without classes (--objective). The flags of main.py configure stage 1. For images the defaults are --model
+cnn_smooth_stem --batch_size 8 --lr 0.004 --wd 0.02 --epochs 20, which make scores reliable, unless a flag sets another
+network, optimizer or number of epochs.
 """
 
 from __future__ import annotations

@@ -42,7 +42,8 @@ def train_baselines(config: Config, summary: dict[str, Any], run_dirs: list[Path
             rules=Execution(**stored["execution"]).rules,
         )  # fmt: skip
         try:
-            with within("each worker alone"):
+            with within("each worker alone"), warnings.catch_warnings():
+                warnings.filterwarnings("ignore", "the model always gives")  # as a worker with one class does
                 train_run(alone, run_dir.parent / "alone")
         except UsageError as error:
             warnings.warn(f"the baseline, each worker alone, was not trained: {error}", stacklevel=2)

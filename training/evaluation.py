@@ -16,6 +16,7 @@ from decentralized.training.prepared import Job
 
 LEAST_SAMPLES = 128  # of each worker, an evaluation; all, where there are fewer
 LEAST_TIMES = 10  # a run is evaluated, where that costs no more than it may
+FEWEST_TIMES = 5  # it is evaluated after its start, whatever that costs: two points are not a curve
 SHARE = 0.04  # of the training that evaluating and the test may cost together
 TEST_SHARE = 0.25  # of that, the test's; but the run's own model sees all of the test set, and each worker its least
 SHARE_OF_SHORT_RUNS = 0.5  # where the time is a few seconds points matter more
@@ -35,14 +36,14 @@ class EvaluationPlan:
 
 
 def plan_evaluations(
-    job: Job, rounds: int, workers: int, every: int | None, has_consensus: bool = True
+    job: Job, rounds: int, workers: int, every: int | None, has_consensus: bool = True, fewest: int = 1
 ) -> EvaluationPlan:
     """The plan of a run of ``rounds`` rounds whose evaluation measures one model and ``workers`` more (0: they are
     all the same). ``every``: the number of rounds that a user or a protocol asks for. Without a consensus the
     workers' own models are the result, so they are tested on all samples, whatever that costs.
 
     Unasked it is an epoch, or a tenth of a shorter run; where that would cost more than its share of the training,
-    first workers see fewer samples, then there are fewer evaluations.
+    first workers see fewer samples, then there are fewer evaluations, down to about ``fewest``.
     """
     val, test, epochs = len(job.val_ids), len(job.test_samples.targets_n), job.config.epochs
     allowed = allowed_passes(3 * epochs * len(job.train_ids), job.sample_products)
@@ -52,7 +53,7 @@ def plan_evaluations(
     if every is None:
         wanted = min(rounds, max(epochs, LEAST_TIMES))
         affordable = allowed / (val + workers * few)
-        every = min(rounds, max(1, math.ceil(rounds / min(wanted, max(1.0, affordable)))))
+        every = min(rounds, max(1, math.ceil(rounds / min(wanted, max(fewest, affordable)))))
     times = math.ceil(rounds / every)
     of_workers = _part(allowed / times - val, workers, val)
     return EvaluationPlan(every, of_workers, of_workers_test)

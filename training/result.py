@@ -5,6 +5,7 @@ Legend: D floats a row, C outputs, m test samples.
 
 from __future__ import annotations
 
+import warnings
 from pathlib import Path
 from typing import Any
 
@@ -25,6 +26,7 @@ from decentralized.utils.formats import SIMPLE_FORECASTS, SIMPLE_MODELS
 from decentralized.utils.own_code import is_own, short
 from decentralized.utils.records import write_confusion, write_json, write_predictions
 from decentralized.utils.results import Interval
+from decentralized.utils.sentences import describe_constant_answer
 from decentralized.utils.statistics import paired_interval
 from decentralized.workers import distributed
 from decentralized.workers.evaluation import predictions
@@ -72,6 +74,18 @@ def compare_with_simple_models(job: Job, predicted_m: np.ndarray | None) -> dict
                 }
             return found
     return {}
+
+
+def find_constant_answer(job: Job, predicted_m: np.ndarray) -> str | None:
+    """Return the answer of a model that gives the same one for all test samples, although their targets differ."""
+    task, targets_m = job.dataset.task, job.dataset.test_targets_m
+    if task.kind == "language" or len(task.strata(targets_m).unique()) < 2:
+        return None
+    if not np.allclose(predicted_m, predicted_m[0], rtol=1e-6, atol=0):
+        return None
+    if task.one_class:
+        return task.names[int(predicted_m[0])]
+    return ", ".join(f"{value:.4g}" for value in np.ravel(predicted_m[0]))
 
 
 def figures_of(task: Task, predicted_m: np.ndarray, targets_m: np.ndarray) -> dict[str, Any]:
@@ -127,6 +141,8 @@ def save_result(job: Job, fleet: Fleet, model_1D: Tensor, run_dir: Path, summary
         counts_CC = task.confusion(predicted_m, targets_m)
         if counts_CC is not None:
             write_confusion(run_dir, counts_CC, task.names)
+    if (answer := find_constant_answer(job, predicted_m)) is not None:
+        summary["constant_answer"] = answer
     if (commonest := task.commonest(targets_m)) is not None:
         summary["commonest"] = commonest
     summary |= compare_with_simple_models(job, predicted_m if has_consensus else None)
@@ -151,4 +167,6 @@ def save_result(job: Job, fleet: Fleet, model_1D: Tensor, run_dir: Path, summary
         state = job.frozen.join(state)
     save_model(state, run_dir / "model.safetensors", metadata)
     write_json(run_dir / "summary.json", summary)
+    if answer is not None:
+        warnings.warn(describe_constant_answer(summary, job.config.to_json()), stacklevel=2)
     return summary

@@ -25,7 +25,7 @@ from decentralized.training import checkpoint
 from decentralized.training.adoption import check_same_run, follow_stored_rules, rename_first_tensors
 from decentralized.training.best_round import copy_state_before, is_averaged_at_best, repeat_round, restore_state_before
 from decentralized.training.build import describe
-from decentralized.training.evaluation import evenly_spread, plan_evaluations
+from decentralized.training.evaluation import FEWEST_TIMES, evenly_spread, plan_evaluations
 from decentralized.training.memory import check_memory
 from decentralized.training.observers import Observer, observers_of
 from decentralized.training.prepared import Job
@@ -37,7 +37,7 @@ from decentralized.training.split import in_words
 from decentralized.utils.early_stopping import EarlyStopping
 from decentralized.utils.effects import asks_graph
 from decentralized.utils.errors import UsageError
-from decentralized.utils.formats import ENDS_AT_BEST_ROUND, NO_FALSE_CONSENSUS
+from decentralized.utils.formats import CURVES_OF_SHORT_RUNS, ENDS_AT_BEST_ROUND, NO_FALSE_CONSENSUS
 from decentralized.utils.held_signals import HeldSignals
 from decentralized.utils.progress import Progress, bar, ignored, say, say_once
 from decentralized.utils.records import read_result, write_json, write_labels, write_partition, write_sources
@@ -120,7 +120,8 @@ class Trainer:
         self.has_consensus = self.config.rules < NO_FALSE_CONSENSUS or self.protocol.has_consensus(job)
         every = self.config.eval_every or self.protocol.evaluate_every
         workers = 0 if self.shared else self.config.num_workers
-        self.evaluations = plan_evaluations(job, self.rounds, workers, every, self.has_consensus)
+        fewest = FEWEST_TIMES if self.config.rules >= CURVES_OF_SHORT_RUNS else 1
+        self.evaluations = plan_evaluations(job, self.rounds, workers, every, self.has_consensus, fewest)
         self.task = job.dataset.task
         self.observers = [] if self.is_finished else observers_of(self)
         self.totals = Totals()

@@ -45,6 +45,7 @@ from decentralized.utils.registry import (
     PROTOCOLS,
     SCHEDULERS,
     TOPOLOGIES,
+    spell_dataset,
 )
 
 
@@ -591,6 +592,7 @@ class Config:
     def __post_init__(self) -> None:
         if self.num_workers is None and self.partition != "natural":
             object.__setattr__(self, "num_workers", 8)
+        object.__setattr__(self, "dataset_name", spell_dataset(str(self.dataset_name)))
         check_fields(self)
         if self.local_epochs == int(self.local_epochs):  # as runs recorded it when it was a whole number
             object.__setattr__(self, "local_epochs", int(self.local_epochs))

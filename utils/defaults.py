@@ -8,6 +8,7 @@ from typing import Any
 
 from decentralized.utils.errors import UsageError
 from decentralized.utils.formats import (
+    ADAM_FOR_SQUEEZENET,
     DEFAULTS_BY_DATA,
     FORMAT,
     HEAD_ON_MAP,
@@ -33,6 +34,7 @@ OF_NETWORKS: dict[str, dict[str, Any]] = {  # with which scores predict retraini
     "resnet18_smooth": {"lr": 0.1, "batch_size": 32},
     "gpt_smooth": {"optimizer": "adamw", "lr": 0.02, "eps": 0.01},
 }
+SQUEEZENET = {"optimizer": "adamw", "lr": 0.002, "batch_size": 8}  # without BatchNorm it stays near chance under SGD
 LORA = {"optimizer": "adamw", "lr": 0.01, "eps": 0.01}  # with which scores predict retraining
 RIDGE = {"trainable": "head", "mode": "base", "epochs": 1}  # one pass over the data, and averages that are exact
 RECIPES: dict[str, dict[str, Any]] = {  # measured in docs/algorithms-results.md
@@ -69,9 +71,21 @@ def find_defaults(given: Mapping[str, Any]) -> tuple[dict[str, Any], dict[str, A
         if name == "text":
             suitable |= {"trainable": "lora", "tokenizer": model}
     suitable |= OF_NETWORKS.get(resolve_network(scored or model, rules), {})
+    if (scored or model) == "squeezenet" and rules >= ADAM_FOR_SQUEEZENET and may_use_adam({**needed, **given}):
+        suitable |= SQUEEZENET
     if {**suitable, **needed, **given}.get("trainable") == "lora":  # --lr alone means the usual AdamW
         suitable |= {"optimizer": "adamw"} if "lr" in given else LORA
     return needed, suitable
+
+
+def may_use_adam(flags: Mapping[str, Any]) -> bool:
+    """Return whether Adam suits a whole network under these flags: they ask for it, or nothing in them needs SGD or was
+    chosen for it."""
+    if flags.get("trainable", "all") != "all":
+        return False
+    if "optimizer" in flags:
+        return flags["optimizer"] in ("adam", "adamw")
+    return not flags.keys() & {"lr", "momentum"} and flags.get("protocol") not in ("qg", "scaffold")
 
 
 def describe_recipe(given: Mapping[str, Any]) -> str | None:

@@ -68,6 +68,9 @@ ALL_ROUGH_LAYERS = 7  # --smooth_layers also replaces Hardsigmoid, 1D and adapti
 AVERAGE_AT_ANY_END = 8  # --final_average also where --max_rounds or --patience ends a run
 RIDGE_FOLLOWS_FLAGS = 8  # ridge counts --class_weights, and solves and differentiates at --max_rounds
 RELATIVE_CONSTANTS = 8  # ridge takes a feature for constant where its variance is the rounding of its sums
+DEFAULTS_OF_RECOGNIZED = 8  # main_pruned.py leaves out its defaults for images where it has recognized other data
+ADAM_FOR_SQUEEZENET = 8  # the command line trains squeezenet with AdamW; before, with SGD, which stays near chance
+CURVES_OF_SHORT_RUNS = 8  # a run is evaluated a few times, whatever that costs; before, at least at its end
 
 
 def resolve_network(name: str, rules: int) -> str:

@@ -22,7 +22,7 @@ from decentralized.utils.flags import GROUPS, declared, read_type_hints
 from decentralized.utils.own_code import allow, is_own
 from decentralized.utils.progress import say_once
 from decentralized.utils.recorded import read_recorded, recorded_fields, recorded_files, stage1_at
-from decentralized.utils.registry import also_taken
+from decentralized.utils.registry import also_taken, spell_dataset
 
 if TYPE_CHECKING:
     from decentralized.utils.args import Config
@@ -229,6 +229,8 @@ def parse(config_class: type[C], argv: Sequence[str] | None, description: str, v
     not known yet. Raises :class:`UsageError` on unknown flags and bad values, and where flags contradict each other;
     warns of flags that do nothing."""
     given = vars(make_parser(config_class, description).parse_args(argv))
+    if "dataset_name" in given:  # defaults follow from it
+        given["dataset_name"] = spell_dataset(given["dataset_name"])
     for value in filter(is_own, given.values()):
         allow(value)
     source = given.get("config") or _stage1_record(given)

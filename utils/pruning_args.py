@@ -11,7 +11,7 @@ from decentralized.utils.args import Config
 from decentralized.utils.defaults import OF_DATA
 from decentralized.utils.errors import UsageError
 from decentralized.utils.flags import FRACTION, NOT_NEGATIVE, POSITIVE, SHARE, Check, flag, where
-from decentralized.utils.formats import FORMAT, IMAGE_DEFAULTS_TO_SCORE
+from decentralized.utils.formats import DEFAULTS_OF_RECOGNIZED, FORMAT, IMAGE_DEFAULTS_TO_SCORE
 from decentralized.utils.registry import INFLUENCE, NETWORKS
 
 # How the command main_pruned.py trains on images: scores predict this training (docs/influence.md). All of it, or
@@ -208,10 +208,12 @@ class PruningCommand(PruningConfig):
     @classmethod
     def choose_defaults(cls, given: Mapping[str, Any]) -> dict[str, Any]:
         """Also the defaults for images, where no flag that they would not fit is ``given``."""
-        is_older = (given.get("rules") or FORMAT) < IMAGE_DEFAULTS_TO_SCORE
-        if is_older or given.keys() & EXCLUDING or given.get("dataset_name") in NOT_IMAGES:
-            return super().choose_defaults(given)
-        return super().choose_defaults(given) | IMAGE_DEFAULTS
+        rules, defaults = given.get("rules") or FORMAT, super().choose_defaults(given)
+        recognized = defaults.get("dataset_name") if rules >= DEFAULTS_OF_RECOGNIZED else None
+        is_other_data = given.get("dataset_name", recognized) in NOT_IMAGES
+        if rules < IMAGE_DEFAULTS_TO_SCORE or given.keys() & EXCLUDING or is_other_data:
+            return defaults
+        return defaults | IMAGE_DEFAULTS
 
 
 def check_target(target: str, num_workers: int | None) -> None:

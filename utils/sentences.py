@@ -14,6 +14,7 @@ from decentralized.utils.results import Interval, Metric, Result, spell_metric
 
 DIFFERENT = 0.02  # of accuracy, or as a share of another metric: workers that differ by more are mentioned
 BETTER, WORSE, NO_DIFFERENCE = "better than", "worse than", "not significantly different from"
+COMMON = 0.6  # share of the test samples from which a class may drown out the others
 FAR_APART = 0.05  # accuracies of the best and the worst worker, from which other settings are suggested
 
 # ---- a run ----------------------------------------------------------------------------------------------------------
@@ -57,6 +58,19 @@ def advise_on_workers(result: Result) -> str:
     if np.nanmax(result.workers_N) - np.nanmin(result.workers_N) < FAR_APART:
         return ""
     return "workers differ much: --recipe skewed usually brings them together (other ways: docs/algorithms.md)"
+
+
+def describe_constant_answer(summary: Mapping[str, Any], config: Mapping[str, Any]) -> str:
+    """Return that a model gives one answer whatever the sample is, and which flags may help."""
+    tries = ["more --epochs", "a smaller --lr"]
+    if config.get("optimizer") in ("sgd", "nesterov"):
+        tries.append("--optimizer adamw with --lr 0.001")
+    if config.get("protocol") == "ridge":
+        tries = ["a pretrained --model"]
+    commonest = summary.get("commonest") or {}
+    if commonest.get("name") == summary["constant_answer"] and commonest["share"] > COMMON:
+        tries = ["--class_weights balanced"] * (not config.get("class_weights")) + tries
+    return f"the model always gives the same answer ({summary['constant_answer']}): try {', or '.join(tries)}"
 
 
 def describe_length(result: Result) -> str:

@@ -144,7 +144,7 @@ FIGURES: dict[str, Plot] = {
     ),
     "audit": Plot(
         section="Scores compared with retraining",
-        alt="Predicted against actual change of the validation loss, for each method",
+        alt="Predicted against actual change of the validation error or loss, for each method",
         needs=("audit.json", "metrics.jsonl"),
         draw=lambda run: draw_audit(run.audit, run.shown.loss),
         of="run",

@@ -211,7 +211,7 @@ def select_methods(config: PruningConfig) -> PruningConfig:
     fitting = tuple(name for name in INFLUENCE if not load_method(name).needs_steps)
     asked = config.methods if config.methods != tuple(INFLUENCE) else fitting
     if unfit := [name for name in (config.prunes_by, *asked) if name not in (*fitting, "noprune", None)]:
-        raise UsageError(describe_missing_steps(unfit[0], config))
+        raise UsageError(describe_missing_steps(str(unfit[0]), config))
     return dataclasses.replace(config, methods=asked)
 
 

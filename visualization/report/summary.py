@@ -15,6 +15,7 @@ from decentralized.utils.scores import EDGES, describe_weights, is_outdated, rea
 from decentralized.utils.sentences import (
     FAIR_LDS,
     GOOD_LDS,
+    describe_constant_answer,
     describe_edge_scores,
     describe_metasmoothness,
     describe_pruning_method,
@@ -82,7 +83,10 @@ def describe_state(run: Records) -> list[Text]:
     value = run.results.get(f"test_{run.metric.name}")
     if value is None or not np.isfinite(value):
         return [Text("The test metric is not finite: the training diverged.", "bad")]
-    return describe_other_metrics(run.metric, value, run.results["beside"], run.results["commonest"])
+    found = describe_other_metrics(run.metric, value, run.results["beside"], run.results["commonest"])
+    if "constant_answer" in run.summary:
+        found.insert(0, Text(f"T{describe_constant_answer(run.summary, run.config)[1:]}.", "bad"))
+    return found
 
 
 def describe_other_metrics(
