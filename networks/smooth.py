@@ -142,9 +142,9 @@ def has_batch_norm(model: nn.Module) -> bool:
 
 
 def enlarge_weights(model: nn.Module, inputs: Tensor) -> None:
-    """Multiply the initial weights of convolutions whose outputs go to BatchNorm, in place. The network computes the
-    same, because BatchNorm cancels the factor, but each step of training turns its weights less. ``inputs``: any
-    samples."""
+    """Multiply the initial weights of convolutions whose outputs go to BatchNorm, in place. Each step of training
+    then turns them less. BatchNorm cancels the factor only where its eps is small beside the variance, so the initial
+    outputs may change. ``inputs``: any samples."""
     made: list[tuple[Tensor, _ConvNd]] = []
     pairs: dict[_ConvNd, _BatchNorm] = {}
 
