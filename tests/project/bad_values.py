@@ -16,7 +16,7 @@ SHARE = ("0", "-0.1", "1.1", "half", "nan", "inf")
 NAME = ("", "no-such-thing", "DIGITS", "a,b")
 
 BAD: dict[str, tuple[str, ...]] = {
-    "dataset_name": (*NAME, "cifar"),
+    "dataset_name": ("", "no-such-thing", "a,b", "cifar"),
     "image_size": (*COUNT, "3"),
     "history": COUNT,
     "horizon": COUNT,

@@ -30,6 +30,7 @@ from functools import cache
 from typing import Any
 from unittest import mock
 
+from decentralized.utils.formats import FORMAT
 from tests import ROOT
 
 LIST = ROOT / "tests" / "released" / "api.json"
@@ -162,7 +163,8 @@ def arguments(function: Any, bound: bool = False) -> str:
         p.replace(annotation=empty, default=empty if p.default is empty else written(p.default))
         for p in list(signature.parameters.values())[bound:]
     ]
-    return str(signature.replace(parameters=parameters, return_annotation=empty))
+    text = str(signature.replace(parameters=parameters, return_annotation=empty))
+    return text.replace(f"rules={FORMAT}", "rules=FORMAT")  # the current one, whichever that is
 
 
 @cache

@@ -13,6 +13,8 @@ from decentralized.utils.args import Config
 from decentralized.utils.command import restore_settings
 from decentralized.utils.parser import parse
 from decentralized.utils.pruning_args import PruningCommand
+from decentralized.utils.registry import NETWORKS
+from decentralized.visualization.report import write_report
 from tests import ROOT
 from tests.command import load, metrics, train
 from tests.own_process import in_own_process
@@ -62,8 +64,8 @@ def test_squeezenet_learns_the_digits(tmp_path):
     assert run.summary["test_accuracy"] > 0.93 and len(run.history) >= 5
 
 
-def test_a_constant_answer_is_said(tmp_path, capsys):
-    """Of classes and of values, but not of the baseline whose workers have one class each."""
+def test_a_constant_answer_is_said(tmp_path, capsys, monkeypatch):
+    """Of classes and of values, but not of the baseline, whose workers may have one class each."""
     dead = nn.Sequential(nn.Linear(3, 4), nn.Threshold(1e9, 0.0), nn.Linear(4, 2))
     nn.init.zeros_(dead[2].bias)
     inputs = np.random.default_rng(0).normal(size=(200, 3))
@@ -73,9 +75,11 @@ def test_a_constant_answer_is_said(tmp_path, capsys):
     assert "always gives the same answer (usual): try class_weights balanced, or more" in capsys.readouterr().err
     run = dl.train((inputs, inputs[:, 0]), nn.Sequential(*dead[:2], nn.Linear(4, 1)), **flags)
     assert "optimizer adamw" in capsys.readouterr().err and "constant_answer" in run.summary
-    words = "--partition shards --shards_per_worker 1 --num_workers 20 --mode all --epochs 20 --compare_alone"
-    run_dir = train(tmp_path, *words.split())
-    assert "same answer" not in capsys.readouterr().err and "constant_answer" in load(run_dir / "../alone/summary.json")
+    monkeypatch.setitem(NETWORKS, "dead", lambda *_: nn.Sequential(nn.Flatten(), dead[1], nn.Linear(64, 10)))
+    run_dir = train(tmp_path, "--model", "dead", "--compare_alone")
+    assert capsys.readouterr().err.count("same answer") == 1
+    assert "constant_answer" in load(run_dir / "../alone/summary.json")
+    assert "The model always gives the same answer" in write_report(run_dir).read_text()
 
 
 @pytest.mark.parametrize(("rules", "rounds"), [(7, [0, 20]), (8, [0, 4, 8, 12, 16, 20])])
