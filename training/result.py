@@ -34,6 +34,7 @@ from decentralized.workers.fleet import Fleet
 from decentralized.workers.row_layout import constants_of
 
 RESAMPLES = 100  # of the test samples
+FEWEST_TO_COMPARE = 20  # test samples: intervals over fewer are far too narrow
 PAIRED_RESAMPLES = 200  # for differences of metrics that are not means over samples
 
 
@@ -68,7 +69,7 @@ def compare_with_simple_models(job: Job, predicted_m: np.ndarray | None) -> dict
     ):
         if job.config.rules >= since and (simple := predict(data, ids)):
             found: dict[str, Any] = {key: {name: data.task.score(one, targets_m) for name, one in simple.items()}}
-            if predicted_m is not None:
+            if predicted_m is not None and len(targets_m) >= FEWEST_TO_COMPARE:
                 found["leads"] = {
                     name: list(measure_lead(data.task, predicted_m, one, targets_m)) for name, one in simple.items()
                 }

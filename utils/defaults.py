@@ -6,6 +6,7 @@ import contextlib
 from collections.abc import Mapping
 from typing import Any
 
+from decentralized.utils.effects import BUILT_IN
 from decentralized.utils.errors import UsageError
 from decentralized.utils.formats import (
     ADAM_FOR_SQUEEZENET,
@@ -35,6 +36,7 @@ OF_NETWORKS: dict[str, dict[str, Any]] = {  # with which scores predict retraini
     "gpt_smooth": {"optimizer": "adamw", "lr": 0.02, "eps": 0.01},
 }
 SQUEEZENET = {"optimizer": "adamw", "lr": 0.002, "batch_size": 8}  # without BatchNorm it stays near chance under SGD
+TAKE_ADAMW = set(BUILT_IN) - {"qg", "fedprox", "scaffold"}  # algorithms; nothing is known of a user's own
 LORA = {"optimizer": "adamw", "lr": 0.01, "eps": 0.01}  # with which scores predict retraining
 RIDGE = {"trainable": "head", "mode": "base", "epochs": 1}  # one pass over the data, and averages that are exact
 RECIPES: dict[str, dict[str, Any]] = {  # measured in docs/algorithms-results.md
@@ -85,7 +87,7 @@ def may_use_adam(flags: Mapping[str, Any]) -> bool:
         return False
     if "optimizer" in flags:
         return flags["optimizer"] in ("adam", "adamw")
-    return not flags.keys() & {"lr", "momentum"} and flags.get("protocol") not in ("qg", "scaffold")
+    return not flags.keys() & {"lr", "momentum"} and flags.get("protocol", "gossip") in TAKE_ADAMW
 
 
 def describe_recipe(given: Mapping[str, Any]) -> str | None:

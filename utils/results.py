@@ -73,6 +73,7 @@ class Result:
     workers_N: of each worker's own model
     forecasts: the metric of simple models on the same samples, by name
     leads: the model's metric minus each of these, with a paired interval, where that was recorded
+    is_constant: the model, or that of a seed, gives one answer for all test samples
     """
 
     metric: Metric
@@ -89,6 +90,7 @@ class Result:
     forecasts: Mapping[str, float] = field(default_factory=dict)
     privacy: Mapping[str, Any] | None = None
     leads: Mapping[str, Interval] = field(default_factory=dict)
+    is_constant: bool = False
 
     @classmethod
     def of(cls, summary: Mapping[str, Any]) -> Result:
@@ -109,5 +111,6 @@ class Result:
             seconds=summary["seconds"],
             forecasts=summary.get("simple_forecasts") or summary.get("simple_models") or {},
             privacy=summary.get("privacy"),
+            is_constant="constant_answer" in summary,
             leads={name: tuple(np.array(lead, dtype=float)) for name, lead in (summary.get("leads") or {}).items()},
         )

@@ -77,16 +77,17 @@ def read_scores(
 
 def describe_weights(config: Mapping[str, Any], method: str | None = None) -> dict[str, bool]:
     """Return the entry by which scores, and records made from them, say that they count the weights of the samples:
-    nothing where the configuration gives all samples weight 1, and for random scores."""
+    nothing where the configuration gives all samples weight 1, and for methods that estimate nothing."""
     is_by_size = config.get("worker_weights") == "samples" and WITHOUT_SERVER.counts(SimpleNamespace(**config))
-    return {"has_weights": True} if method != "random" and (is_by_size or config.get("drop_samples")) else {}
+    has_weights = method not in ("random", "noprune") and bool(is_by_size or config.get("drop_samples"))
+    return {"has_weights": True} if has_weights else {}
 
 
 def is_outdated(record: Mapping[str, Any], config: Mapping[str, Any]) -> bool:
     """Return whether the settings of scores, or a record made from scores, are of a version that ignored the weights of
     this run's samples."""
     method = record.get("method", record.get("algorithm"))
-    return bool(describe_weights(config, method)) and not record.get("has_weights")
+    return bool(describe_weights(config, method)) and not record.get("has_weights") and record.get("ratio") != 1
 
 
 def _kinds(scores: Sequence[str], whose: Sequence[str]) -> dict[str, type]:

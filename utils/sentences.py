@@ -32,7 +32,8 @@ def describe_result(result: Result) -> str:
     whose = "averaged model" if result.has_consensus else "mean of the workers' own models"
     others = [f"{spell_metric(name)} {Metric(name).format(other)}" for name, other in result.others.items()]
     seeds = f"mean and standard deviation of {result.seeds} seeds" if result.deviation is not None else ""
-    details = "; ".join(filter(None, (whose, ", ".join(others), seeds)))
+    constant = f"one answer for all samples{' in some seeds' * (result.seeds > 1)}" if result.is_constant else ""
+    details = "; ".join(filter(None, (whose, ", ".join(others), seeds, constant)))
     return f"test {result.metric.words} {format_value(result.metric, result.value, result.deviation)} ({details})"
 
 

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass
+from typing import Any
 
 from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError
@@ -83,6 +85,11 @@ class ValuationConfig(Config):
         if self.num_workers is None and self.partition != "natural":
             object.__setattr__(self, "num_workers", 4)
         super().__post_init__()
+
+    @classmethod
+    def choose_defaults(cls, given: Mapping[str, Any]) -> dict[str, Any]:
+        """Return the defaults as if SGD's momentum were given: several methods differentiate only SGD."""
+        return super().choose_defaults({"momentum": cls.momentum, **given})
 
     def training(self) -> Config:
         """The federated run of all institutions."""

@@ -100,6 +100,13 @@ def test_stored_scores_are_computed_again_and_read_everywhere(stored):
     assert read_files(stored) == before and "ignore the weights" not in write_report(stored).read_text()
 
 
+def test_an_audit_over_seeds_gives_way_too(tmp_path):
+    seed = shutil.copytree(STORED, tmp_path / "seed-0")
+    (tmp_path / "audit.json").write_text("{}")
+    dl.open(seed).scores("random")
+    assert (tmp_path / "outdated" / "audit.json").is_file() and not (tmp_path / "audit.json").exists()
+
+
 def test_readers_of_records_say_that_scores_are_outdated(stored, capsys):
     assert samples.main([str(stored)]) == 0 and "ignores the weights" in capsys.readouterr().err
     assert "ignore the weights" in write_report(stored).read_text()
@@ -118,7 +125,7 @@ def test_a_stored_pruning_stays_until_it_is_overwritten(stored, capsys):
     before = read_files(pruned)
     assert main_pruned.main([*words, "--resume"]) == 0 and "--overwrite prunes it again" in capsys.readouterr().err
     assert dl.open(stored).prune(keep=0.6, prune_scope="global", quiet=True).folder == pruned
-    assert read_files(pruned) == before
+    assert read_files(pruned) == before and f"of the samples: {pruned.name}" in write_report(stored).read_text()
     assert main_pruned.main([*words, "--overwrite"]) == 0
     assert (pruned / "kept_samples.txt").read_bytes() != before[pruned / "kept_samples.txt"]
     capsys.readouterr()

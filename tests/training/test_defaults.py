@@ -14,6 +14,7 @@ from decentralized.utils.command import restore_settings
 from decentralized.utils.parser import parse
 from decentralized.utils.pruning_args import PruningCommand
 from decentralized.utils.registry import NETWORKS
+from decentralized.valuation.args import ValuationConfig
 from decentralized.visualization.report import write_report
 from tests import ROOT
 from tests.command import load, metrics, train
@@ -50,11 +51,12 @@ ADAMW, SGD = ("adamw", 0.002, 8), ("sgd", 0.05, 32)
 @pytest.mark.parametrize(("words", "expected"), [
     ("", ADAMW), ("--protocol fedavg", ADAMW), ("--optimizer adamw", ADAMW), ("--batch_size 4", ("adamw", 0.002, 4)),
     ("--lr 0.01", ("sgd", 0.01, 32)), ("--optimizer sgd", SGD), ("--protocol scaffold", SGD), ("--rules 7", SGD),
-    ("--trainable head", SGD), ("--recipe skewed", ("sgd", 0.2, 16)),
+    ("--protocol fedprox", SGD), ("--trainable head", SGD), ("--recipe skewed", ("sgd", 0.2, 16)),
 ])  # fmt: skip
 def test_squeezenet_trains_with_adamw_unless_flags_are_for_sgd(words, expected):
     config = parse(Config, ["--model", "squeezenet", *words.split()], "")
     assert (config.optimizer, config.lr, config.batch_size) == expected
+    assert parse(ValuationConfig, ["--model", "squeezenet"], "").optimizer == "sgd"
 
 
 @pytest.mark.slow
@@ -64,6 +66,7 @@ def test_squeezenet_learns_the_digits(tmp_path):
     assert run.summary["test_accuracy"] > 0.93 and len(run.history) >= 5
 
 
+@pytest.mark.slow
 def test_a_constant_answer_is_said(tmp_path, capsys, monkeypatch):
     """Of classes and of values, but not of the baseline, whose workers may have one class each."""
     dead = nn.Sequential(nn.Linear(3, 4), nn.Threshold(1e9, 0.0), nn.Linear(4, 2))
@@ -80,6 +83,10 @@ def test_a_constant_answer_is_said(tmp_path, capsys, monkeypatch):
     assert capsys.readouterr().err.count("same answer") == 1
     assert "constant_answer" in load(run_dir / "../alone/summary.json")
     assert "The model always gives the same answer" in write_report(run_dir).read_text()
+    for _ in range(2):  # also when it has ended already
+        folder = train(tmp_path, "--model", "dead", "--seeds", 2, "--resume", name="seeds").parent
+        assert "one answer for all samples in some seeds" in capsys.readouterr().out
+    assert "seed-1: The model always gives" in write_report(folder).read_text()
 
 
 @pytest.mark.parametrize(("rules", "rounds"), [(7, [0, 20]), (8, [0, 4, 8, 12, 16, 20])])

@@ -58,7 +58,7 @@ def test_texts_are_compared_whatever_the_tokenizer(tmp_path):
     flags = dict(layers=1, heads=1, width=8, workers=2, epochs=1, context=32, results_dir=tmp_path, quiet=True)
     run = dl.train(texts, **flags, min_shard=2)
     assert run.summary["simple_models"] == {"logistic regression": 1.0}
-    assert run.summary["leads"]["logistic regression"][0] == pytest.approx(run.summary["test_accuracy"] - 1)
+    assert run.summary["test_samples"] == 12 and "leads" not in run.summary  # too few for an interval
 
 
 @pytest.mark.slow

@@ -31,16 +31,23 @@ def set_outdated_scores_aside(folder: Path, config: Config) -> None:
     scores = list_outdated_scores(folder, config)
     patterns = [f"{kind}_{path.stem}.*" for path in scores for kind in ("node_view", "scores", "extremes")]
     paths += [path for pattern in (*patterns, *["audit.*"] * bool(scores)) for path in folder.glob(pattern)]
+    if scores and folder.name.startswith("seed-") and (over_seeds := folder.parent / "audit.json").is_file():
+        move_aside(over_seeds, folder.parent)
     for path in (*paths, *scores):  # scores last: after a kill they show that something is left to move
-        target = folder / FOLDER / path.relative_to(folder)
-        target.parent.mkdir(parents=True, exist_ok=True)
-        shutil.rmtree(target, ignore_errors=True)
-        path.replace(target)
+        move_aside(path, folder)
     if paths or scores:
         say(
             "the stored scores ignored the weights of the samples: they are computed again when they are needed, and "
             f"the old ones are kept in {folder / FOLDER}"
         )
+
+
+def move_aside(path: Path, folder: Path) -> None:
+    """Move a file or scores in a folder to the same place in its folder of outdated ones."""
+    target = folder / FOLDER / path.relative_to(folder)
+    target.parent.mkdir(parents=True, exist_ok=True)
+    shutil.rmtree(target, ignore_errors=True)
+    path.replace(target)
 
 
 def list_outdated_scores(folder: Path, config: Config) -> list[Path]:

@@ -143,7 +143,7 @@ def run_stage2(stage1: Stage1, method: str, ratio: float, reuse: bool = False) -
     run_dir = find_stage2(stage1.folder, method, ratio, **how)
     is_stored = (run_dir / "config.json").exists()
     stored = read_json(run_dir / "config.json").get("pruning") if is_stored else None
-    weights = describe_weights(vars(stage1.config), method) if method != "noprune" and ratio < 1 else {}
+    weights = describe_weights(vars(stage1.config), method) if ratio < 1 else {}
     is_by_old_scores = weights and isinstance(stored, dict) and is_outdated(stored, vars(stage1.config))
     if is_by_old_scores and not stage1.config.overwrite:
         say(f"{run_dir} was pruned by scores that ignored the weights of the samples: --overwrite prunes it again")

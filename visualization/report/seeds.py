@@ -20,7 +20,13 @@ from decentralized.visualization.measures import Measure
 from decentralized.visualization.records import Records
 from decentralized.visualization.report.influence import pruned
 from decentralized.visualization.report.parts import Cell, Commands, Headline, Report, Section, Table, Text, number
-from decentralized.visualization.report.summary import describe_other_metrics, describe_prunings, describe_training
+from decentralized.visualization.report.summary import (
+    describe_answers,
+    describe_other_metrics,
+    describe_outdated_scores,
+    describe_prunings,
+    describe_training,
+)
 from decentralized.visualization.report.training import faults
 from decentralized.visualization.report.wrong_labels import detected, say_detected_over_seeds
 from decentralized.visualization.run_folders import first_stage
@@ -38,7 +44,9 @@ def report_of_seeds(folder: Path, seeds: Sequence[Path]) -> Report:
     values_S = np.array([_figure(run, metric) for run in runs])
     said = say_detected_over_seeds([detected(run) for run in runs])
     said += [describe_training(runs[0]), *_result(metric, values_S, runs)]
-    said += [Text(f"{run.folder.name}: {fault.text}", fault.kind) for run in runs for fault in faults(run)]
+    for run in runs:
+        doubts = (*faults(run), *describe_answers(run), *describe_outdated_scores(run))
+        said += [Text(f"{run.folder.name}: {doubt.text}", doubt.kind) for doubt in doubts]
     said += describe_prunings(above.comparisons)
     if not lds and (folder / "audit.json").is_file():
         said.append(Text("The audit belongs to other seeds: run --audit again.", "unknown"))

@@ -10,6 +10,7 @@ from typing import Any
 
 import numpy as np
 
+from decentralized.utils.records import read_json
 from decentralized.utils.results import spell_metric
 from decentralized.utils.scores import EDGES, describe_weights, is_outdated, read_scores
 from decentralized.utils.sentences import (
@@ -83,10 +84,15 @@ def describe_state(run: Records) -> list[Text]:
     value = run.results.get(f"test_{run.metric.name}")
     if value is None or not np.isfinite(value):
         return [Text("The test metric is not finite: the training diverged.", "bad")]
-    found = describe_other_metrics(run.metric, value, run.results["beside"], run.results["commonest"])
-    if "constant_answer" in run.summary:
-        found.insert(0, Text(f"T{describe_constant_answer(run.summary, run.config)[1:]}.", "bad"))
-    return found
+    others = describe_other_metrics(run.metric, value, run.results["beside"], run.results["commonest"])
+    return [*describe_answers(run), *others]
+
+
+def describe_answers(run: Records) -> list[Text]:
+    """Return a line where the model gives one answer for all samples."""
+    if "constant_answer" not in run.summary:
+        return []
+    return [Text(f"T{describe_constant_answer(run.summary, run.config)[1:]}.", "bad")]
 
 
 def describe_other_metrics(
@@ -172,11 +178,16 @@ def describe_edges(run: Records) -> list[Text]:
 
 
 def describe_outdated_scores(run: Records) -> list[Text]:
-    """Return a line where an older version computed scores without the weights of the samples."""
-    paths = [run.folder / "influence" / f"{name}.zarr" for name in run.scored if describe_weights(run.config)]
-    if not any(is_outdated(read_scores(path)["settings"], run.config) for path in paths):
+    """Return lines where an older version computed scores, or pruned by scores, without the weights of the samples."""
+    if not describe_weights(run.config):
         return []
-    return [Text("These scores ignore the weights of the samples: main_pruned.py computes them again.", "bad")]
+    found, paths = [], [run.folder / "influence" / f"{name}.zarr" for name in run.scored]
+    if any(is_outdated(read_scores(path)["settings"], run.config) for path in paths):
+        found.append(Text("These scores ignore the weights of the samples: main_pruned.py computes them again.", "bad"))
+    prunings = {path.parent.name: read_json(path).get("pruning") for path in run.folder.glob("stage2_*/config.json")}
+    if names := sorted(name for name, one in prunings.items() if one and is_outdated(one, run.config)):
+        found.append(Text(f"Pruned by scores that ignored the weights of the samples: {', '.join(names)}.", "note"))
+    return found
 
 
 def describe_audit(run: Records) -> Text:
