@@ -99,19 +99,25 @@ class Totals:
         return cls(**{field.name: state[field.name] for field in dataclasses.fields(cls)})
 
 
+def is_run_finished(run_dir: Path, rounds: int) -> bool:
+    """Return whether the folder holds a run that has ended, and that a job of this many rounds would add nothing to."""
+    if not all((run_dir / name).exists() for name in ("config.json", "summary.json")):
+        return False
+    summary = read_result(run_dir)
+    return bool(summary["stopped_early"] or summary.get("rounds_trained", rounds) >= rounds)
+
+
 class Trainer:
     """One run in one directory. ``observers``: told what happens."""
 
     def __init__(self, job: Job, run_dir: Path, snapshots: bool = False, notes: dict | None = None):
         job = follow_stored_rules(job, run_dir)
-        self.is_finished = distributed.run_on_rank_0(
-            lambda: all((run_dir / name).exists() for name in ("config.json", "summary.json"))
-        )
         self.job, self.config, self.run_dir, self.notes = job, job.config, run_dir, notes or {}
         self.lead = distributed.rank() == 0  # of several processes one writes what all have measured
         self.protocol = load_protocol(job.config.protocol)
         self.rounds = self.protocol.rounds(job)
         self.stop_after = min(self.rounds, self.config.max_rounds or self.rounds)
+        self.is_finished = distributed.run_on_rank_0(lambda: is_run_finished(run_dir, self.stop_after))
         self.snapshot_every = checkpoint.snapshot_interval(self.rounds) if snapshots else None
         check_memory(job)
         self.fleet: Fleet = job.make_fleet()
