@@ -67,7 +67,7 @@ def test_squeezenet_learns_the_digits(tmp_path):
 
 
 @pytest.mark.slow
-def test_a_constant_answer_is_said(tmp_path, capsys, monkeypatch):
+def test_a_constant_answer_gets_a_warning(tmp_path, capsys, monkeypatch):
     """Of classes and of values, but not of the baseline, whose workers may have one class each."""
     dead = nn.Sequential(nn.Linear(3, 4), nn.Threshold(1e9, 0.0), nn.Linear(4, 2))
     nn.init.zeros_(dead[2].bias)
@@ -131,3 +131,11 @@ def test_a_programs_settings_of_precision_are_taken_and_restored(tmp_path):
             assert read_settings() == before
     run = dl.train("digits", "mlp", epochs=1, max_train=100, workers=2, results_dir=tmp_path, quiet=True)
     assert run.summary["rounds"] == 2 and read_settings() == before
+
+
+def test_the_help_names_the_objective_of_scores(capsys):
+    with pytest.raises(SystemExit):
+        main_pruned.main(["--help"])
+    text = " ".join(capsys.readouterr().out.split())
+    assert "lowers the expected error on the validation samples" in text
+    assert "lowers the validation loss" not in text and "effect on the validation loss" not in text
