@@ -6,7 +6,6 @@ import contextlib
 from collections.abc import Mapping
 from typing import Any
 
-from decentralized.utils.effects import BUILT_IN
 from decentralized.utils.errors import UsageError
 from decentralized.utils.formats import (
     ADAM_FOR_SQUEEZENET,
@@ -17,7 +16,7 @@ from decentralized.utils.formats import (
     RECOGNIZED_DATA,
     resolve_network,
 )
-from decentralized.utils.registry import NETWORKS, RECOGNITION, knows, load
+from decentralized.utils.registry import BUILT_IN, NETWORKS, RECOGNITION, knows, load
 
 SERIES = {
     "partition": "natural", "model": "lstm_ar", "mode": "exponential", "neighbors": 8, "epochs": 10, "batch_size": 8,

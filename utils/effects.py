@@ -12,31 +12,10 @@ import warnings
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from decentralized.utils.errors import UsageError
 from decentralized.utils.flags import When, declared
-from decentralized.utils.registry import PROTOCOLS, load
+from decentralized.utils.registry import NEIGHBOURS, SERVERLESS, SERVERS, find_built_in
 
 # ---- algorithms --------------------------------------------------------------------------------------------
-
-# What flags need to know of the built-in ones before PyTorch is loaded. All else stands in their classes. An algorithm
-# that derives from one of them is not listed: it takes the flags of that one.
-NEIGHBOURS = ("gossip", "qg", "d2", "tracking", "choco", "relay", "pushsum")  # average in a graph
-SERVERS = ("fedavg", "fedprox", "scaffold")  # whose server averages
-BUILT_IN = (*NEIGHBOURS, "local", "diloco", *SERVERS, "fedasync", "chained", "ridge")
-
-
-def find_built_in(protocol: str) -> str | None:
-    """Return the built-in algorithm whose flags an algorithm takes: itself, or the one that its class derives from.
-    None: it derives from none, or its class is not here, as in a report on a run of another program."""
-    if protocol in BUILT_IN:
-        return protocol
-    try:
-        algorithm = load(PROTOCOLS, protocol, "protocol")
-    except UsageError:
-        return None
-    names = {PROTOCOLS[name]: name for name in BUILT_IN}
-    places = [f"{base.__module__}:{base.__name__}" for base in getattr(algorithm, "__mro__", ())]
-    return next((names[place] for place in places if place in names), None)
 
 
 def has_flags_of(c: Any, *protocols: str) -> bool:
@@ -107,7 +86,7 @@ IN_EPOCHS = When(
     lambda c: has_flags_of(c, *SERVERS, "fedasync", "chained"),
     "it needs --protocol fedavg, fedprox, scaffold, fedasync or chained; --protocol {protocol} uses --local_steps",
 )
-WITHOUT_SERVER = only("protocol", *NEIGHBOURS, "diloco")
+WITHOUT_SERVER = only("protocol", *SERVERLESS)
 EXCHANGED = only("protocol", "gossip", "qg", "d2", "tracking")
 SERVER, CHOCO, ASYNC = only("protocol", *SERVERS), only("protocol", "choco"), only("protocol", "fedasync")
 SHARE_SENT = When(

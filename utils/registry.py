@@ -10,7 +10,7 @@ import importlib
 from collections.abc import Mapping
 from typing import Any
 
-from decentralized.utils.errors import choose
+from decentralized.utils.errors import UsageError, choose
 from decentralized.utils.own_code import is_own, load_own
 
 DATASETS: dict[str, Any] = {  # a reader (path, options) -> Arrays: data/dataset_loader.py
@@ -167,6 +167,12 @@ PROTOCOLS: dict[str, Any] = {  # a subclass of training.protocols.Protocol
     "chained": "decentralized.training.protocols.chained:Chained",
     "ridge": "decentralized.training.protocols.ridge:Ridge",
 }
+# What must be known of them before PyTorch is loaded. All else stands in their classes. An algorithm that derives from
+# one of them is not listed: it takes the flags of that one.
+NEIGHBOURS = ("gossip", "qg", "d2", "tracking", "choco", "relay", "pushsum")  # average in a graph
+SERVERLESS = (*NEIGHBOURS, "diloco")  # average without a server that could weight the workers
+SERVERS = ("fedavg", "fedprox", "scaffold")  # whose server averages
+BUILT_IN = (*SERVERLESS, "local", *SERVERS, "fedasync", "chained", "ridge")
 
 JOBS = {  # (Job, work) -> JSON: training/recipe.py
     "coalitions": "decentralized.valuation.truth:coalitions",
@@ -233,3 +239,17 @@ def load(registry: Mapping[str, Any], name: str, kind: str) -> Any:
         return place
     module, _, attribute = place.partition(":")
     return getattr(importlib.import_module(module), attribute)
+
+
+def find_built_in(protocol: str) -> str | None:
+    """Return the built-in algorithm whose flags an algorithm takes: itself, or the one that its class derives from.
+    None: it derives from none, or its class is not here, as in a report on a run of another program."""
+    if protocol in BUILT_IN:
+        return protocol
+    try:
+        algorithm = load(PROTOCOLS, protocol, "protocol")
+    except UsageError:
+        return None
+    names = {PROTOCOLS[name]: name for name in BUILT_IN}
+    places = [f"{base.__module__}:{base.__name__}" for base in getattr(algorithm, "__mro__", ())]
+    return next((names[place] for place in places if place in names), None)

@@ -9,14 +9,13 @@ from __future__ import annotations
 import shutil
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
 import numpy as np
 
-from decentralized.utils.effects import WITHOUT_SERVER
 from decentralized.utils.errors import UsageError
 from decentralized.utils.formats import FORMAT, check_format
+from decentralized.utils.registry import SERVERLESS, find_built_in
 
 SAMPLES = ("sample_id", "worker")  # whose scores they are: int64, each [m]; scores are float64, and positive ones help
 EDGES = ("receiver", "sender")  # of scores of edges, [rounds, edges]
@@ -78,7 +77,7 @@ def read_scores(
 def describe_weights(config: Mapping[str, Any], method: str | None = None) -> dict[str, bool]:
     """Return the entry by which scores, and records made from them, say that they count the weights of the samples:
     nothing where the configuration gives all samples weight 1, and for methods that estimate nothing."""
-    is_by_size = config.get("worker_weights") == "samples" and WITHOUT_SERVER.counts(SimpleNamespace(**config))
+    is_by_size = config.get("worker_weights") == "samples" and find_built_in(config["protocol"]) in (*SERVERLESS, None)
     has_weights = method not in ("random", "noprune") and bool(is_by_size or config.get("drop_samples"))
     return {"has_weights": True} if has_weights else {}
 

@@ -12,8 +12,9 @@ from typing import Any
 
 import numpy as np
 
-from decentralized.utils.effects import SERVERS, asks_graph, has_flags_of
+from decentralized.utils.effects import asks_graph, has_flags_of
 from decentralized.utils.records import read_json, read_partition
+from decentralized.utils.registry import SERVERS
 from decentralized.visualization.checked import (
     load_audit,
     load_comparison,
