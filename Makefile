@@ -82,7 +82,7 @@ $(VENV)/slurm: $(VENV)/core requirements/slurm.txt
 	@touch $@
 
 test-slurm: $(VENV)/dev $(VENV)/slurm  ## coalitions as jobs of a SLURM of one node (Debian: slurmctld slurmd slurm-client munge)
-	$(RUN) -m pytest tests/processes/test_slurm.py -m slurm -rs
+	$(RUN) -m pytest tests/training/remote/test_slurm.py -m slurm -rs
 
 ANVIL := $(VENV)/anvil/node_modules/.bin
 
@@ -94,14 +94,14 @@ test-anvil: $(VENV)/dev $(VENV)/ledger $(ANVIL)/anvil  ## the contracts' tests o
 	PATH="$(CURDIR)/$(ANVIL):$$PATH" $(RUN) -m pytest tests/ledger -m anvil
 
 test-split: $(VENV)/dev  ## meshes of pipelines, and stages that are killed, stopped and restarted; five minutes
-	$(RUN) -m pytest tests/processes/test_split_processes.py -n auto -m mesh
+	$(RUN) -m pytest tests/workers/parallel/test_split_processes.py -n auto -m mesh
 
 $(VENV)/browser: $(VENV)/dev requirements/browser.txt
 	$(VENV)/bin/pip install --quiet -r requirements/browser.txt -c requirements/constraints.txt
 	@touch $@
 
 test-report: $(VENV)/browser  ## reports in headless Chromium, which must be installed (Debian: apt install chromium); a minute
-	$(RUN) -m pytest tests/results/test_report_browser.py -m browser -rs
+	$(RUN) -m pytest tests/visualization/report/test_report_browser.py -m browser -rs
 
 test-federated: $(VENV)/dev $(VENV)-federated/done  ## the Flower deployment on loopback, about five minutes
 	$(RUN) -m pytest tests/federated/test_federated.py -m deployment

@@ -1,4 +1,4 @@
-"""Data attribution: what every training sample did to the trained models.
+"""Data attribution: what every training sample did to the trained models. A new scoring method belongs here.
 
 Start with ``method.py``, which has the interface and an example, and ``trajectory.py``, what a method sees of a run.
 

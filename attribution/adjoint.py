@@ -6,8 +6,8 @@ With lambda the adjoint of the rows after the step and nu that of the momentum, 
     rho   = nu - lr mu                    (adjoint of the gradient; Nesterov: nu - lr (1 + beta) mu)
     lambda <- mu + H rho + wd rho,  nu <- beta rho        (Nesterov: nu <- beta (rho + lr mu))
 
-Other lines at the end of a round (:mod:`utils.linear`) give other mu and nu, and adjoints of the protocol's own
-matrices. The adjoint of a drift, which is added to all gradients of a round, is the sum of their rho.
+Other lines at the end of a round (:mod:`communication.linear_round`) give other mu and nu, and adjoints of the
+protocol's own matrices. The adjoint of a drift, which is added to all gradients of a round, is the sum of their rho.
 
 Adam, with t the steps that a worker has made, this one included, c1 = 1 - b1^t, c2 = 1 - b2^t and r = sqrt(v' / c2), is
 
@@ -39,8 +39,8 @@ from scipy import sparse
 from torch import Tensor
 
 from decentralized.attribution.trajectory import AdamStep, Step, StepAdjoint, Trajectory
-from decentralized.utils.devices import send
-from decentralized.utils.linear import KEPT, Coefficient, Line, transposed
+from decentralized.communication.linear_round import KEPT, Coefficient, Line, transposed
+from decentralized.utils.process.devices import send
 
 # PyTorch warns about its sparse tensors, whose matrices here are valid by construction.
 warnings.filterwarnings("ignore", "Sparse (CSR tensor support|invariant checks)", UserWarning)
@@ -64,8 +64,8 @@ class Adjoint:
 
 
 def multiply_transposed(coefficient: Coefficient | None, adjoint_ND: Tensor) -> Tensor:
-    """Return the product of a transposed coefficient (see :class:`utils.linear.Line`; None: the identity) with an
-    adjoint."""
+    """Return the product of a transposed coefficient (see :class:`communication.linear_round.Line`; None: the identity)
+    with an adjoint."""
     device, dtype = adjoint_ND.device, adjoint_ND.dtype
     if coefficient is None:
         return adjoint_ND

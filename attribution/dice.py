@@ -22,7 +22,7 @@ from decentralized.attribution.adjoint import Adjoint, backpropagate_step, compu
 from decentralized.attribution.method import Method, Options, compute_objective
 from decentralized.attribution.trajectory import Trajectory
 from decentralized.utils.errors import UsageError
-from decentralized.utils.progress import Progress, ignored
+from decentralized.utils.process.progress import Progress, ignored
 
 
 def select_steps(num_steps: int, hops: int, rounds: int) -> list[tuple[int, float]]:

@@ -53,7 +53,7 @@ from torch import Tensor, nn
 from decentralized.attribution.method import Method, Options, weigh_workers
 from decentralized.attribution.trajectory import LastLayer, Trajectory
 from decentralized.utils.errors import UsageError
-from decentralized.utils.progress import Progress
+from decentralized.utils.process.progress import Progress
 
 DAMPING = 0.1  # default delta as a share of G's mean eigenvalue, Grosse et al., arXiv 2308.03296
 UNRELIABLE = 0.08  # gradient ratio from which on scores predicted retraining badly (benchmarks.trust)

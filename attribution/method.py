@@ -35,9 +35,9 @@ import torch
 from torch import Tensor
 
 from decentralized.attribution.trajectory import Trajectory
-from decentralized.utils.devices import send
-from decentralized.utils.progress import Progress, ignored
-from decentralized.utils.pruning_args import check_target
+from decentralized.utils.config.pruning_flags import check_target
+from decentralized.utils.process.devices import send
+from decentralized.utils.process.progress import Progress, ignored
 from decentralized.utils.random import uniform
 from decentralized.utils.registry import INFLUENCE, load
 

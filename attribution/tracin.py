@@ -17,7 +17,7 @@ from torch import Tensor
 from decentralized.attribution.dice import weigh_samples
 from decentralized.attribution.method import Method, Options, weigh_workers
 from decentralized.attribution.trajectory import Trajectory
-from decentralized.utils.progress import Progress
+from decentralized.utils.process.progress import Progress
 
 
 def score_by_tracin(trajectory: Trajectory, options: Options, progress: Progress) -> Tensor:

@@ -1,7 +1,7 @@
 """The interface to a training run: its states, its steps and their derivatives.
 
-``training.scoring.trajectory`` implements it. Attribution methods know neither networks nor data sets, and take every
-algorithm whose rounds are local steps and linear maps (:mod:`utils.linear`).
+``training.scoring.recorded_run`` implements it. Attribution methods know neither networks nor data sets, and take every
+algorithm whose rounds are local steps and linear maps (:mod:`communication.linear_round`).
 
 Legend: N workers, P trainable floats, D floats a row (parameters, then BatchNorm statistics), S = D - P, B batch,
 n samples of the data set, T local steps of the run, Q objectives, R models.
@@ -16,9 +16,9 @@ from typing import Protocol
 from scipy import sparse
 from torch import Tensor, nn
 
-from decentralized.utils.linear import LinearRound
-from decentralized.utils.progress import Progress, ignored
-from decentralized.utils.unfinished import Unfinished
+from decentralized.communication.linear_round import LinearRound
+from decentralized.utils.process.progress import Progress, ignored
+from decentralized.utils.stored.tensor_files import Unfinished
 
 
 @dataclass(frozen=True)

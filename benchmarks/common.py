@@ -18,9 +18,9 @@ from typing import Any, TypeVar
 import psutil
 import torch
 
-from decentralized.utils.machine import cores, memory
-from decentralized.utils.provenance import provenance
+from decentralized.utils.process.machine import cores, memory
 from decentralized.utils.statistics import mean_interval
+from decentralized.utils.stored.provenance import provenance
 
 T = TypeVar("T")
 MIB = 2**20

@@ -14,9 +14,9 @@ import torch
 from safetensors import SafetensorError, safe_open
 from safetensors.torch import save_file
 
-from decentralized.data.arrays import Arrays, Owners
-from decentralized.data.pictures import files_under
-from decentralized.data.task import task_of
+from decentralized.data.core.arrays import Arrays, Owners
+from decentralized.data.core.file_search import files_under
+from decentralized.data.tasks.task import task_of
 from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError
 from decentralized.utils.files import replaced

@@ -37,13 +37,13 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from decentralized.data.picture_work import LeftOut, given_folder, in_threads, parser_of, run, say
-from decentralized.utils.command import command, leave
+from decentralized.data.preparation.folder_command import LeftOut, given_folder, in_threads, parser_of, run, say
+from decentralized.utils.config.parser import Parser
 from decentralized.utils.errors import UsageError, unknown_name
-from decentralized.utils.parser import Parser
+from decentralized.utils.process.command import command, leave
 
 if TYPE_CHECKING:
-    from decentralized.data.medical_tables import Entry, Listing
+    from decentralized.data.preparation.chest_xrays import Entry, Listing
 
 LAYOUTS = ("auto", "folders", "nih", "chexpert", "mimic")
 FRACTIONS = {"val": 0.1, "test": 0.2}  # of the patients, unless asked for others
@@ -98,9 +98,9 @@ def _parser() -> Parser:
 
 def index(arguments: argparse.Namespace) -> int:
     """From the arguments to the table."""
-    from decentralized.data.manifest_table import MANIFEST, write_table
-    from decentralized.data.medical_tables import Listing
-    from decentralized.data.splits import split
+    from decentralized.data.labelling.manifest_table import MANIFEST, write_table
+    from decentralized.data.preparation.chest_xrays import Listing
+    from decentralized.data.preparation.patient_split import split
 
     folder = given_folder(arguments.folder)
     out = Path(os.path.expanduser(arguments.out)) if arguments.out else folder / MANIFEST
@@ -133,7 +133,7 @@ def index(arguments: argparse.Namespace) -> int:
 
 def _readers() -> dict[str, tuple[Callable, Callable]]:
     """Of each layout with tables: whether it is there, and its reader."""
-    from decentralized.data import medical_tables as tables
+    from decentralized.data.preparation import chest_xrays as tables
 
     return {
         "nih": (tables.has_nih, tables.read_nih),
@@ -174,8 +174,8 @@ def _entries(layout: str, listing: Listing, left_out: LeftOut, column: str | Non
 
 def read_class_folders(listing: Listing, left_out: LeftOut) -> list[Entry]:
     """<class>/..., or <part>/<class>/... where one of the folders is called train."""
-    from decentralized.data.layouts import PARTS
-    from decentralized.data.medical_tables import Entry
+    from decentralized.data.labelling.sample_list import PARTS
+    from decentralized.data.preparation.chest_xrays import Entry
 
     places = [file.split(os.sep)[:-1] for file in listing.pictures]
     while places and all(len(place) > 1 for place in places) and len({place[0] for place in places}) == 1:
@@ -253,7 +253,7 @@ def _writable(entries: list[Entry], left_out: LeftOut) -> list[Entry]:
     """Those whose names a table can hold, and main.py reads back as they are."""
 
     def readable(text: str) -> bool:
-        from decentralized.data.pictures import displayable
+        from decentralized.data.core.file_search import displayable
 
         return text == text.strip() == displayable(text) and "\0" not in text and "\ufffd" not in text
 
@@ -330,8 +330,8 @@ def _examined(
     """Every picture read as main.py will read it; the damaged ones are left out."""
     import hashlib
 
-    from decentralized.data.pictures import read_picture
-    from decentralized.utils.progress import bar
+    from decentralized.data.readers.image_files import read_picture
+    from decentralized.utils.process.progress import bar
 
     def examine(pair: tuple[Entry, str]) -> Indexed | str:
         entry, part = pair
@@ -371,7 +371,7 @@ def _learnable(layout: str, rows: list[Indexed], left_out: LeftOut) -> list[Inde
 
 
 def _cells(row: Indexed) -> tuple[str | int, ...]:
-    """As COLUMNS of :mod:`data.manifest` has them."""
+    """As COLUMNS of :mod:`data.labelling.manifest` has them."""
     labels = "|".join([*row.entry.labels, *(f"?{label}" for label in row.entry.unknown)])
     return row.entry.file, labels, row.entry.group, row.part, row.sha256, row.width, row.height
 
@@ -401,7 +401,7 @@ def _notes(layout: str, rows: list[Indexed]) -> list[str]:
 
 
 def _summary(rows: list[Indexed], out: Path) -> str:
-    from decentralized.data.pictures import displayable
+    from decentralized.data.core.file_search import displayable
 
     count = Counter(row.part for row in rows)
     parts = ", ".join(f"{part} {count[part]:,}" for part in ("train", "val", "test") if count[part])

@@ -15,21 +15,22 @@ from pathlib import Path
 import numpy as np
 import pandas as pd
 
-from decentralized.data.layouts import OUTCOMES, Kind, count_endings, get_stem, labelled_files
-from decentralized.data.manifest_table import MANIFEST
-from decentralized.data.picture_folders import IMAGES
-from decentralized.data.pictures import displayable, files_under, listed
-from decentralized.data.plain_numbers import remove_units
-from decentralized.data.series import POSITIONS
-from decentralized.data.series_files import is_measured
-from decentralized.data.sound import AUDIO
-from decentralized.data.text_files import FILES, TABLES, is_about, text_column_of
-from decentralized.data.time_columns import TIME_NAMES, Timed, with_times
-from decentralized.utils.columns import numbers
+from decentralized.data.core.file_search import displayable, files_under, is_about, listed
+from decentralized.data.labelling.folder_layouts import count_endings, labelled_files
+from decentralized.data.labelling.manifest_table import MANIFEST
+from decentralized.data.labelling.sample_list import OUTCOMES, Kind, get_stem
+from decentralized.data.readers.audio import AUDIO
+from decentralized.data.readers.image_folders import IMAGES
+from decentralized.data.readers.text_files import FILES, TABLES, text_column_of
+from decentralized.data.readers.time_series.series_files import is_measured
+from decentralized.data.readers.time_series.windows import POSITIONS
+from decentralized.data.tables.cell_values import numbers
+from decentralized.data.tables.plain_numbers import remove_units
+from decentralized.data.tables.table_files import SAMPLE, Table, is_table, plain_name, read_table, suffix_of, text_of
+from decentralized.data.tables.time_columns import TIME_NAMES, Timed, with_times
 from decentralized.utils.errors import UsageError
-from decentralized.utils.formats import FORMAT
-from decentralized.utils.progress import say_once
-from decentralized.utils.tables import SAMPLE, Table, is_table, plain_name, read_table, suffix_of, text_of
+from decentralized.utils.process.progress import say_once
+from decentralized.utils.stored.formats import FORMAT
 
 IDX = ("train-images-idx3-ubyte.gz", "train-images-idx3-ubyte")
 PUBLISHED = {  # files or folders, one of which is there

@@ -32,15 +32,15 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from decentralized.data.picture_work import LeftOut, given_folder, in_threads, parser_of, run, say
-from decentralized.utils.command import command, leave
+from decentralized.data.preparation.folder_command import LeftOut, given_folder, in_threads, parser_of, run, say
+from decentralized.utils.config.parser import Parser
 from decentralized.utils.errors import UsageError
-from decentralized.utils.parser import Parser
+from decentralized.utils.process.command import command, leave
 
 if TYPE_CHECKING:
     from PIL import Image
 
-    from decentralized.data.pictures import Reading
+    from decentralized.data.readers.image_files import Reading
 
 FORMATS = {
     ".jpg": "JPEG", ".jpeg": "JPEG", ".png": "PNG", ".bmp": "BMP", ".tif": "TIFF", ".tiff": "TIFF", ".webp": "WEBP",
@@ -78,15 +78,9 @@ def _parser() -> Parser:
 
 def resize(arguments: argparse.Namespace) -> int:
     """From the arguments to the folder."""
-    from decentralized.data.pictures import (
-        Reading,
-        common_ground,
-        common_levels,
-        displayable,
-        find_pictures,
-        say_levels,
-    )
-    from decentralized.utils.lock import locked
+    from decentralized.data.core.file_search import displayable
+    from decentralized.data.readers.image_files import Reading, common_ground, common_levels, find_pictures, say_levels
+    from decentralized.utils.process.lock import locked
 
     if arguments.side < 1:
         raise UsageError(f"--side {arguments.side}: the side needs at least one pixel.")
@@ -140,8 +134,8 @@ def _out(name: str, folder: Path) -> Path:
 def _claim(out: Path, settings: dict[str, object]) -> None:
     """Bind the folder to the command; what a kill has left half written goes. Raises UsageError where the folder holds
     anything else than what this very command has made."""
-    from decentralized.utils.lock import NAME
-    from decentralized.utils.records import read_json, write_json
+    from decentralized.utils.process.lock import NAME
+    from decentralized.utils.stored.run_files import read_json, write_json
 
     if (out / SETTINGS).exists():
         then = read_json(out / SETTINGS)
@@ -169,7 +163,7 @@ def _targets(files: list[str], form: str) -> dict[str, str]:
             suffix = ASKED.get(form, ".png")
         targets[file] = stem + suffix
         if (other := source_of.setdefault(stem + suffix, file)) != file:
-            from decentralized.data.pictures import displayable
+            from decentralized.data.core.file_search import displayable
 
             raise UsageError(
                 f"{displayable(other)} and {displayable(file)} would both be written to {displayable(stem + suffix)}: "
@@ -186,7 +180,7 @@ def _store(
     left_out: LeftOut, stored: dict[str, Stored], measured: Callable[[str], bool],
 ) -> None:  # fmt: skip
     """Make what is not there, into ``stored``. ``measured``: whether a file's sha256 and size are wanted."""
-    from decentralized.utils.progress import bar
+    from decentralized.utils.process.progress import bar
 
     def work(file: str) -> Stored | str:
         return store(folder / file, out / targets[file], arguments.side, reading, measured(file))
@@ -206,7 +200,7 @@ def store(source: Path, target: Path, side: int, reading: Reading, measured: boo
     A finished one has the time of its original. (Older ones than this command may take its place, from an archive say:
     so a later time says nothing.)
     """
-    from decentralized.data.pictures import read_picture
+    from decentralized.data.readers.image_files import read_picture
     from decentralized.utils.files import replaced
 
     try:
@@ -258,7 +252,7 @@ def _encoded(image: Image.Image, form: str) -> bytes:
 
 def _measured(how: str, content: bytes) -> Stored:
     """Of the file's own header: what is copied may lie on its side."""
-    from decentralized.data.pictures import upright_size
+    from decentralized.data.readers.image_files import upright_size
 
     return Stored(how, hashlib.sha256(content).hexdigest(), *upright_size(content))
 
@@ -278,7 +272,7 @@ class _Table:
     @classmethod
     def of(cls, folder: Path) -> _Table:
         """Read it. Raises UsageError where it is damaged, or names what lies elsewhere."""
-        from decentralized.data.manifest_table import MANIFEST, checked_rows, manifest_of
+        from decentralized.data.labelling.manifest_table import MANIFEST, checked_rows, manifest_of
 
         if not os.path.lexists(folder / MANIFEST):
             return cls([], [])
@@ -300,7 +294,7 @@ class _Table:
 
     def write(self, out: Path, targets: dict[str, str], stored: dict[str, Stored], left_out: LeftOut) -> None:
         """The table of what is stored."""
-        from decentralized.data.manifest_table import MANIFEST, write_table
+        from decentralized.data.labelling.manifest_table import MANIFEST, write_table
 
         rows = []
         for row in self.rows:

@@ -25,17 +25,19 @@ install_finder()
 if sys.argv[:1] == ["-m"]:  # python looks for the module that it will run: one of this project?
     _words = getattr(sys, "orig_argv", ["-m", PACKAGE])  # Python 3.9, which begin() refuses, has no orig_argv
     if "-m" in _words and _words[_words.index("-m") + 1].split(".")[0] in (PACKAGE, *TOP_LEVEL):
-        from decentralized.utils.command import begin
+        from decentralized.utils.process.command import begin
 
         begin()
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:  # for editors
-    from decentralized.api import open_run as open  # noqa: F401
-    from decentralized.api import train as train
-    from decentralized.run import Run as Run
+    from decentralized.api import (
+        open_run as open,  # noqa: F401
+        train as train,
+    )
+    from decentralized.api.run_object import Run as Run
 
-_FUNCTIONS = {"train": "api:train", "open": "api:open_run", "Run": "run:Run"}
+_FUNCTIONS = {"train": "api:train", "open": "api:open_run", "Run": "api.run_object:Run"}
 
 
 def __getattr__(name: str) -> object:
@@ -44,7 +46,7 @@ def __getattr__(name: str) -> object:
         raise AttributeError(f"module 'decentralized' has no attribute {name!r}")
     import importlib
 
-    from decentralized.utils.command import use_one_thread
+    from decentralized.utils.process.command import use_one_thread
 
     use_one_thread()
     module, _, function = _FUNCTIONS[name].partition(":")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import importlib
 from collections.abc import Callable
 
-from decentralized.utils.command import begin
+from decentralized.utils.process.command import begin
 
 
 def make_command(module: str) -> Callable[[], int]:

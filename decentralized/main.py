@@ -15,26 +15,26 @@ import dataclasses
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from decentralized.utils.command import command, explain_interrupt
+from decentralized.utils.process.command import command, explain_interrupt
 
 if TYPE_CHECKING:
-    from decentralized.utils.args import Config
+    from decentralized.utils.config.training_flags import Config
 
 
 @command
 def main(argv: list[str]) -> None:
     """Parse, train, report."""
-    from decentralized.utils.args import Config
-    from decentralized.utils.parser import parse
+    from decentralized.utils.config.parser import parse
+    from decentralized.utils.config.training_flags import Config
 
     config = parse(Config, argv, __doc__)
-    from decentralized.training.baseline import train_baselines
-    from decentralized.training.data_split import resolve_workers
-    from decentralized.training.execution import find_device
-    from decentralized.training.run import check_same_command, train_seeds
-    from decentralized.training.run_folder import describe_progress, find_run_folder, lock_run_folder, name_run
-    from decentralized.training.stored_run import use_stored_defaults
-    from decentralized.workers import distributed
+    from decentralized.training.core.data_split import resolve_workers
+    from decentralized.training.runner import check_same_command, train_seeds
+    from decentralized.training.setup.execution import find_device
+    from decentralized.training.storage.run_folder import describe_progress, find_run_folder, lock_run_folder, name_run
+    from decentralized.training.storage.stored_run import use_stored_defaults
+    from decentralized.training.train_alone import train_baselines
+    from decentralized.workers.parallel import distributed
 
     config = resolve_workers(use_stored_defaults(config, argv, find_run_folder))
     distributed.join(find_device(config.device))
@@ -57,9 +57,9 @@ def main(argv: list[str]) -> None:
 
 def report(config: Config, summary: dict[str, Any], folder: Path) -> None:
     """Print the result of a run, its length, and where its report is."""
-    from decentralized.training.baseline import read_baseline
-    from decentralized.utils import sentences
-    from decentralized.utils.results import Result
+    from decentralized.training.train_alone import read_baseline
+    from decentralized.utils.stored import sentences
+    from decentralized.utils.stored.run_result import Result
 
     result = Result.of(summary)
     lines = [sentences.describe_result(result), sentences.describe_workers(result, read_baseline(folder))]

@@ -20,24 +20,24 @@ from __future__ import annotations
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from decentralized.utils.command import command, explain_interrupt
+from decentralized.utils.process.command import command, explain_interrupt
 
 if TYPE_CHECKING:
     from decentralized.training.scoring.stage1 import Stage1
-    from decentralized.utils.pruning_args import PruningConfig
+    from decentralized.utils.config.pruning_flags import PruningConfig
 
 
 @command
 def main(argv: list[str]) -> None:
     """Train, score, prune and compare as the command line says."""
-    from decentralized.utils.awaited import run_each
-    from decentralized.utils.parser import parse
-    from decentralized.utils.pruning_args import PruningCommand
+    from decentralized.utils.config.parser import parse
+    from decentralized.utils.config.pruning_flags import PruningCommand
+    from decentralized.utils.process.pending_results import run_each
 
     config = parse(PruningCommand, argv, __doc__)
-    from decentralized.training.run import each_seed
-    from decentralized.training.run_folder import describe_progress, lock_run_folder
+    from decentralized.training.runner import each_seed
     from decentralized.training.scoring.stage1 import find_pruning_folder, resolve_command
+    from decentralized.training.storage.run_folder import describe_progress, lock_run_folder
 
     config = resolve_command(config, argv)
     folder = find_pruning_folder(config)
@@ -50,12 +50,12 @@ def main(argv: list[str]) -> None:
 def run(config: PruningConfig) -> dict[str, Any]:
     """Do all that the flags ask for with one seed. Return what its audit.json, sweep.json and comparison.json hold, by
     name."""
-    from decentralized.training.baseline import train_baselines
     from decentralized.training.scoring import audit, edges, explain, prune, reliability
     from decentralized.training.scoring.stage1 import open_stage1, run_stage1
-    from decentralized.utils import sentences
-    from decentralized.utils.results import Result
-    from decentralized.visualization.explanations import plot_explanations
+    from decentralized.training.train_alone import train_baselines
+    from decentralized.utils.stored import sentences
+    from decentralized.utils.stored.run_result import Result
+    from decentralized.visualization.plots.explanations import plot_explanations
 
     if config.stage == 1:
         print(f"stage 1: {sentences.describe_result(Result.of(run_stage1(config)))}")
@@ -106,7 +106,7 @@ def run(config: PruningConfig) -> dict[str, Any]:
 def summarize(folder: Path, results: list[dict[str, Any]], plots: bool) -> None:
     """Write and print the summaries of several seeds, in the folder above them."""
     from decentralized.training.scoring.across_seeds import SUMMARIES
-    from decentralized.utils.sentences import describe_old_report
+    from decentralized.utils.stored.sentences import describe_old_report
 
     for name in [name for name in SUMMARIES if all(name in one for one in results)]:
         print(SUMMARIES[name](folder, [one[name] for one in results]))
@@ -125,8 +125,8 @@ def draw(stage1: Stage1, results: dict[str, Any], method: str | None, run_dir: P
     lowest scores."""
     from decentralized.training.scoring.prune import comparison_name
     from decentralized.training.scoring.stage1 import sheet_of
-    from decentralized.visualization.contact_sheet import plot_contact_sheet
-    from decentralized.visualization.figures import plot_folder, plot_run
+    from decentralized.visualization.plots.contact_sheet import plot_contact_sheet
+    from decentralized.visualization.plots.figures import plot_folder, plot_run
 
     folder, job = stage1.folder, stage1.job
     written = [folder / f"{name}.json" for name in results]

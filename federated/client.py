@@ -12,10 +12,10 @@ import torch
 from flwr.app import Array, ArrayRecord, ConfigRecord, Context, Message, MetricRecord, RecordDict
 from flwr.clientapp import ClientApp
 
-from decentralized.federated.identity import Question, introduction, read_private_key, sign, training
-from decentralized.federated.rounds import check_worker, client_round, configuration, execution, fingerprint
-from decentralized.training.build import build
-from decentralized.training.prepared import Job
+from decentralized.federated.exchange import check_worker, client_round, configuration, execution, fingerprint
+from decentralized.federated.node_keys import Question, introduction, read_private_key, sign, training
+from decentralized.training.core.prepared_job import Job
+from decentralized.training.setup.build import build
 
 app = ClientApp()
 

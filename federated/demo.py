@@ -18,9 +18,9 @@ from pathlib import Path
 
 os.environ.setdefault("OMP_NUM_THREADS", "1")
 
+from decentralized.federated.exchange import configuration
 from decentralized.federated.processes import HOST, ROOT, Loopback
-from decentralized.federated.rounds import configuration
-from decentralized.training.run_folder import find_run_folder
+from decentralized.training.storage.run_folder import find_run_folder
 from decentralized.utils.errors import UsageError
 
 DEFAULTS = ["--num_workers", "2", "--model", "mlp", "--epochs", "3"]

@@ -13,9 +13,9 @@ from collections.abc import Iterator
 from flwr.app import Array, ArrayRecord, ConfigRecord, Message, MessageType, RecordDict
 from flwr.serverapp import Grid
 
-from decentralized.federated.identity import PublicKey, Question, introduction, is_listed, is_signed, training
-from decentralized.federated.rounds import Arrays, Reply, fingerprint
-from decentralized.training.prepared import Job
+from decentralized.federated.exchange import Arrays, Reply, fingerprint
+from decentralized.federated.node_keys import PublicKey, Question, introduction, is_listed, is_signed, training
+from decentralized.training.core.prepared_job import Job
 from decentralized.utils.errors import UsageError
 
 AGAIN = "then run the command again, with --resume if at least one round is complete"

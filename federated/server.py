@@ -13,16 +13,16 @@ from pathlib import Path
 from flwr.app import Context
 from flwr.serverapp import Grid, ServerApp
 
-from decentralized.federated.identity import PublicKey, read_allow_list
+from decentralized.federated.exchange import DeployedFedAvg, execution, follow_stored_run
+from decentralized.federated.node_keys import PublicKey, read_allow_list
 from decentralized.federated.nodes import Nodes
-from decentralized.federated.rounds import DeployedFedAvg, execution, follow_stored_run
-from decentralized.training.run import prepare_run
-from decentralized.training.run_folder import find_run_folder, lock_run_folder
+from decentralized.training.runner import prepare_run
+from decentralized.training.storage.run_folder import find_run_folder, lock_run_folder
 from decentralized.training.trainer import Trainer
-from decentralized.utils.args import Config
+from decentralized.utils.config.training_flags import Config
 from decentralized.utils.errors import UsageError
-from decentralized.utils.results import Result
-from decentralized.utils.sentences import describe_result
+from decentralized.utils.stored.run_result import Result
+from decentralized.utils.stored.sentences import describe_result
 
 app = ServerApp()
 

@@ -11,17 +11,17 @@ The flags of main.py for data, network, training and machine work here, too. Res
 
 from __future__ import annotations
 
-from decentralized.utils.command import command, leave
+from decentralized.utils.process.command import command, leave
 
 
 @command
 def main(argv: list[str]) -> None:
     """Compare the policies as the command line says."""
     from decentralized.homogeneous.args import config_class
-    from decentralized.utils.parser import parse
+    from decentralized.utils.config.parser import parse
 
     config = parse(config_class(argv), argv, __doc__)
-    from decentralized.homogeneous.run import run  # it loads PyTorch, which --help does not need
+    from decentralized.homogeneous.experiment import run  # it loads PyTorch, which --help does not need
 
     run(config, argv)
 

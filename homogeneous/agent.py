@@ -22,9 +22,9 @@ from decentralized.homogeneous.paper import PaperAgent, read_agent
 from decentralized.homogeneous.world import Rules, Walking, World
 from decentralized.utils.errors import UsageError
 from decentralized.utils.files import read_bytes
-from decentralized.utils.formats import FORMAT, check_format
 from decentralized.utils.random import derive_seed
-from decentralized.utils.records import write_atomically
+from decentralized.utils.stored.formats import FORMAT, check_format
+from decentralized.utils.stored.run_files import write_atomically
 
 HIDDEN = 64
 CLOSED = -1e6  # the value of a node without a link

@@ -6,9 +6,9 @@ import dataclasses
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from decentralized.utils.args import Config
+from decentralized.utils.config.fields import NOT_NEGATIVE, POSITIVE, When, flag
+from decentralized.utils.config.training_flags import Config
 from decentralized.utils.errors import UsageError
-from decentralized.utils.flags import NOT_NEGATIVE, POSITIVE, When, flag
 from decentralized.utils.registry import NETWORKS, PARTITIONS, SCHEDULERS, TOPOLOGIES
 
 AGENTS = ("dqn", "none")

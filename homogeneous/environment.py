@@ -5,8 +5,8 @@ An action is the next node. The reward of a hop is what it brought the metric ne
     r = 2 (gap before - gamma gap after) - (1 + w distance) / most hops - [the walk ends here and has not arrived]
 
 The first part is potential-based shaping (Ng, Harada and Russell 1999) with the potential -2 gap, kept at the end of a
-walk. Not arriving costs as much as all hops, which is how policies are compared (:mod:`homogeneous.evaluation`). An
-episode is ``terminated`` at the goal and ``truncated`` at the last hop.
+walk. Not arriving costs as much as all hops, which is how policies are compared (:mod:`homogeneous.policy_comparison`).
+An episode is ``terminated`` at the goal and ``truncated`` at the last hop.
 
 Legend: M walks, N nodes, F features.
 """

@@ -11,10 +11,10 @@ from pathlib import Path
 
 from decentralized.homogeneous.agent import Agent, load_agent
 from decentralized.homogeneous.world import Walking, World
-from decentralized.training.prepared import Job
+from decentralized.training.core.prepared_job import Job
 from decentralized.utils.errors import UsageError
-from decentralized.workers import distributed
 from decentralized.workers.fleet import Fleet
+from decentralized.workers.parallel import distributed
 
 
 class Seen(dict):

@@ -33,15 +33,15 @@ import torch
 from safetensors.torch import save
 from torch import Tensor, nn
 
-from decentralized.data.batches import Batches
+from decentralized.data.core.batches import Batches
 from decentralized.homogeneous.args import PaperConfig
 from decentralized.homogeneous.world import Rules, Walking, World, distances
-from decentralized.training.build import build
-from decentralized.training.prepared import Job
+from decentralized.training.core.prepared_job import Job
+from decentralized.training.setup.build import build
 from decentralized.utils.errors import UsageError
-from decentralized.utils.formats import FORMAT
 from decentralized.utils.random import derive_seed, integers, numpy_rng
-from decentralized.utils.records import write_atomically
+from decentralized.utils.stored.formats import FORMAT
+from decentralized.utils.stored.run_files import write_atomically
 
 MAIN, OTHERS = 400, 100
 COMPONENTS = 10

@@ -24,13 +24,13 @@ import numpy as np
 
 from decentralized.attribution.adjoint import Adjoint, backpropagate_step, compute_gradient_adjoint
 from decentralized.attribution.method import compute_objective
-from decentralized.data.batches import Batches
-from decentralized.homogeneous.evaluation import record
+from decentralized.data.core.batches import Batches
 from decentralized.homogeneous.policies import FIXED, POLICIES, run
+from decentralized.homogeneous.policy_comparison import record
 from decentralized.homogeneous.world import Walking, World
-from decentralized.training.build import make_network
-from decentralized.training.prepared import Job
-from decentralized.training.scoring.trajectory import RecordedRun
+from decentralized.training.core.prepared_job import Job
+from decentralized.training.scoring.recorded_run import RecordedRun
+from decentralized.training.setup.build import make_network
 from decentralized.utils.random import derive_seed
 
 ROUNDS = 16  # of improvement

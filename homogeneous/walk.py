@@ -15,15 +15,15 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from decentralized.data.batches import Visits
-from decentralized.training.build import make_network
-from decentralized.training.prepared import Job
+from decentralized.data.core.batches import Visits
+from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import local_epoch_steps
+from decentralized.training.setup.build import make_network
 from decentralized.utils.random import derive_seed
-from decentralized.workers.batch import Batch
-from decentralized.workers.engine import Engine
+from decentralized.workers.engines.engine import Engine
+from decentralized.workers.engines.row_layout import GPU_ALIGNMENT, RowLayout
+from decentralized.workers.engines.step_batch import Batch
 from decentralized.workers.fleet import Fleet
-from decentralized.workers.row_layout import GPU_ALIGNMENT, RowLayout
 
 
 class WalkingFleet(Fleet):

@@ -29,8 +29,8 @@ from scipy.sparse.csgraph import shortest_path
 
 from decentralized.homogeneous.args import WalkConfig
 from decentralized.homogeneous.walk import Walks
-from decentralized.training.build import build
-from decentralized.training.prepared import Job
+from decentralized.training.core.prepared_job import Job
+from decentralized.training.setup.build import build
 from decentralized.utils.errors import UsageError
 from decentralized.utils.files import read_lines
 
@@ -61,8 +61,8 @@ class Rules:
 
 
 class World:
-    """Nodes with their data (a chained :class:`training.build.Job`), rules, and who may follow whom ``open_NN``: a
-    model may stay. Raises :class:`UsageError` where some nodes cannot be reached.
+    """Nodes with their data (a chained :class:`training.setup.build.Job`), rules, and who may follow whom ``open_NN``:
+    a model may stay. Raises :class:`UsageError` where some nodes cannot be reached.
 
     ``published``: walks are those of :mod:`homogeneous.paper`. They begin with a visit of node ``first``, nodes keep
     their optimizer's state, and of a model its metric, its loss and how far its last visit moved it are measured.

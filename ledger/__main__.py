@@ -20,7 +20,7 @@ from __future__ import annotations
 
 import argparse
 
-from decentralized.utils.command import command, explain_interrupt, leave
+from decentralized.utils.process.command import command, explain_interrupt, leave
 
 
 @command
@@ -37,7 +37,7 @@ def main(argv: list[str]) -> int:
 
 
 def _parser() -> argparse.ArgumentParser:
-    from decentralized.utils.parser import Parser
+    from decentralized.utils.config.parser import Parser
 
     parser = Parser(prog="python -m ledger", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     commands = parser.add_subparsers(required=True, dest="command", metavar="COMMAND", parser_class=Parser)

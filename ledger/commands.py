@@ -7,20 +7,20 @@ import os
 import sys
 from pathlib import Path
 
-from decentralized.ledger import paying
-from decentralized.ledger.amounts import MAX_BUDGET
-from decentralized.ledger.audited import METHODS, audited
+from decentralized.ledger.checking.dispute import judge, most_comparisons
+from decentralized.ledger.checking.opening import judge_opening, open_round, read_opening
+from decentralized.ledger.checking.replay import CannotJudge, Replay, anchors_of, chosen, job_of, shards_fit
+from decentralized.ledger.checking.verify import Wrong, check_store, read_anchors, verify
 from decentralized.ledger.demo import demo
-from decentralized.ledger.dispute import judge, most_comparisons
-from decentralized.ledger.keys import make_keys, read_keys, read_public
-from decentralized.ledger.opening import judge_opening, open_round, read_opening
-from decentralized.ledger.paying import claim
-from decentralized.ledger.replay import CannotJudge, Replay, anchors_of, chosen, job_of, shards_fit
-from decentralized.ledger.verify import Wrong, check_store, read_anchors, verify
+from decentralized.ledger.payment import paying
+from decentralized.ledger.payment.amounts import MAX_BUDGET
+from decentralized.ledger.payment.audited_values import METHODS, audited
+from decentralized.ledger.payment.paying import claim
+from decentralized.ledger.signing.keys import make_keys, read_keys, read_public
 from decentralized.utils.errors import UsageError, unknown_name
-from decentralized.utils.progress import bar
-from decentralized.utils.records import write_json
-from decentralized.visualization.ledger import plot_payout
+from decentralized.utils.process.progress import bar
+from decentralized.utils.stored.run_files import write_json
+from decentralized.visualization.applications.payout_plot import plot_payout
 from decentralized.visualization.report import write_report
 
 WRONG = 1
@@ -47,12 +47,12 @@ def check_ledger(arguments: argparse.Namespace) -> int:
         ]
         said.append(f"all {check_store(folder)} stored objects are intact")
         job = job_of(checked, arguments.dataset_path) if arguments.replay or arguments.private else None
-        if arguments.private:
+        if job is not None and arguments.private:
             N = range(checked.workers)
             keys = read_keys(Path(arguments.private), N, os.environ.get("LEDGER_PASSPHRASE"))
             shards_fit(checked, job, {k: keys.salt(k) for k in N})
             said.append("the commitments of all workers match the samples of their shards")
-        if arguments.replay:
+        if job is not None and arguments.replay:
             rounds = chosen(arguments.replay, checked)
             replay = Replay(checked, job)
             with bar(len(rounds), "replay", "round", arguments.quiet) as ticks:

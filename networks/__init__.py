@@ -1,6 +1,6 @@
 """The networks: ``load_model`` builds, pretrains or reads one; ``head`` and ``features`` cut it in two.
 
-To add a network, write a function ``(num_outputs, input_shape) -> nn.Module`` whose last layer is an
+To add a network, write a function ``(num_outputs, input_shape) -> nn.Module`` in architectures/ whose last layer is an
 ``nn.Linear``, and add one line to ``utils.registry.NETWORKS``. It takes pictures, unless its attribute ``takes`` says
 'sequences', 'texts' or 'anything'. Its dropout draws by the seed of the run (:mod:`networks.randomness`).
 
@@ -23,14 +23,14 @@ import torch
 from torch import Tensor, nn
 from torch.nn.parameter import is_lazy
 
+from decentralized.networks.frozen_parts import share_frozen_parts
 from decentralized.networks.pretrained import PRETRAINED, is_counter, load_pretrained
-from decentralized.networks.shared import share_frozen_parts
 from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError, in_short
 from decentralized.utils.files import parse_json, replaced
-from decentralized.utils.formats import FORMAT, check_format, resolve_network
-from decentralized.utils.own_code import is_own
 from decentralized.utils.registry import NETWORKS, load
+from decentralized.utils.stored.formats import FORMAT, check_format, resolve_network
+from decentralized.utils.user_code import is_own
 
 SHOWN_LAYERS = 24  # of a network that lacks the one that was asked for
 SMALLEST_IMAGE = 8  # pixels a side: the deepest networks shrink a small image eightfold
@@ -58,7 +58,8 @@ def load_model(
     the network loads where it has an argument ``pretrained``. See :mod:`networks.pretrained`.
 
     ``sizes``: further arguments of the function that builds it, by name; others are left out. ``smooth``: replace ReLU
-    and max-pooling (:func:`networks.smooth.smooth_layers`). ``rules``: build the network as this format did.
+    and max-pooling (:func:`networks.architectures.smooth.smooth_layers`). ``rules``: build the network as this format
+    did.
 
     Raises UsageError: unknown name, impossible shape, weights that cannot be had, a damaged file.
     """
@@ -113,7 +114,7 @@ def load_model(
     if pretrained and published:
         load_pretrained(model, published, find_head(model)[0])
     if smooth:
-        from decentralized.networks.smooth import smooth_layers
+        from decentralized.networks.architectures.smooth import smooth_layers
 
         smooth_layers(model, rules)
     return SequenceAsPicture(model) if len(shape) > len(input_shape) else model

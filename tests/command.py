@@ -10,7 +10,7 @@ import safetensors.torch
 import torch
 
 from decentralized import main, main_pruned
-from decentralized.training import round_losses as training_round_losses
+from decentralized.training.measuring import round_losses as training_round_losses
 
 SMALL = ("--model", "mlp", "--engine", "vmap", "--num_workers", "4", "--max_train", "300", "--epochs", "2",
          "--no-plots", "--quiet")  # fmt: skip
@@ -95,7 +95,7 @@ def summary(run_dir: Path) -> dict:
 
 def confusion(run_dir: Path) -> tuple:
     """Counts [C, C] and class names of confusion.npz."""
-    from decentralized.utils.records import read_confusion
+    from decentralized.utils.stored.run_files import read_confusion
 
     return read_confusion(run_dir)
 

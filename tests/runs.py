@@ -7,14 +7,14 @@ import torch.nn.functional as F
 from torch import Tensor, nn
 from torch.func import functional_call
 
-from decentralized.training.build import build
-from decentralized.training.prepared import Job
+from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import load_protocol
+from decentralized.training.scoring.recorded_run import RecordedRun
 from decentralized.training.scoring.retrain import retrain
-from decentralized.training.scoring.trajectory import RecordedRun
-from decentralized.utils.args import Config
-from decentralized.workers.engine import Engine
-from decentralized.workers.row_layout import RowLayout
+from decentralized.training.setup.build import build
+from decentralized.utils.config.training_flags import Config
+from decentralized.workers.engines.engine import Engine
+from decentralized.workers.engines.row_layout import RowLayout
 
 
 def digits_job(network: nn.Module | None = None, **settings) -> Job:

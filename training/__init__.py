@@ -1,4 +1,5 @@
-"""From a configuration to a trained run, its scores and what pruning by them is worth."""
+"""From a configuration to a trained run: the loop of rounds (trainer.py), the runs of a command (runner.py), and the
+commands `training.grid`, `training.job` and `training.predict`. Their parts lie in the folders below."""
 
 if __name__ == "training":  # imported by its former name
     from decentralized.former_names import replace_package

@@ -24,14 +24,14 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from decentralized.utils.args import Config
-from decentralized.utils.command import command, explain_interrupt, leave
+from decentralized.utils.config.fields import flag, marked, where
+from decentralized.utils.config.from_record import absolute, rules_begun
+from decentralized.utils.config.parser import make_parser, parse
+from decentralized.utils.config.training_flags import Config
 from decentralized.utils.errors import UsageError
-from decentralized.utils.flags import flag, marked, where
-from decentralized.utils.formats import FORMAT
-from decentralized.utils.parser import make_parser, parse
-from decentralized.utils.recorded import absolute, rules_begun
+from decentralized.utils.process.command import command, explain_interrupt, leave
 from decentralized.utils.registry import PICTURES, load
+from decentralized.utils.stored.formats import FORMAT
 
 MOST_RUNS = 10_000
 
@@ -175,12 +175,12 @@ def command_of(cell: Cell) -> str:
 
 def train_all(cells: Sequence[Cell]) -> dict[str, str]:
     """Train all cells, here or elsewhere; returns why some could not be."""
-    from decentralized.utils.progress import bar, within
+    from decentralized.utils.process.progress import bar, within
 
     config, failed = cells[0].config, {}
     with bar(len(cells), "grid", "run", config.quiet) as ticks:
         if config.cluster:
-            from decentralized.training.cluster import texts
+            from decentralized.training.remote.cluster import texts
 
             tasks = [json.dumps(_elsewhere(cell)) for cell in cells]
             for k, error in texts(where(config.cluster, config.cluster_options), tasks, train_text):
@@ -200,9 +200,9 @@ def train_all(cells: Sequence[Cell]) -> dict[str, str]:
 
 def train_cell(config: Config) -> None:
     """Train one run, unless it has ended, and draw it."""
-    from decentralized.training.data_split import resolve_workers
-    from decentralized.training.run import train_seeds
-    from decentralized.training.run_folder import find_run_folder, lock_run_folder
+    from decentralized.training.core.data_split import resolve_workers
+    from decentralized.training.runner import train_seeds
+    from decentralized.training.storage.run_folder import find_run_folder, lock_run_folder
 
     config = resolve_workers(config)
     folder = find_run_folder(config)
@@ -240,7 +240,7 @@ def train_text(text: str) -> str:
 
 def finish(axes: dict[str, list[str]], cells: Sequence[Cell]) -> None:
     """grid.json, the table, the picture, the page."""
-    from decentralized.utils.records import write_json
+    from decentralized.utils.stored.run_files import write_json
 
     folder = Path(cells[0].config.results_dir)
     folder.mkdir(parents=True, exist_ok=True)

@@ -20,10 +20,10 @@ import re
 from collections.abc import Iterable
 from pathlib import Path
 
-from decentralized.utils.command import command, explain_interrupt, leave
+from decentralized.utils.config.parser import Help, Parser
 from decentralized.utils.errors import UsageError
-from decentralized.utils.own_code import CODE, allow_all
-from decentralized.utils.parser import Help, Parser
+from decentralized.utils.process.command import command, explain_interrupt, leave
+from decentralized.utils.user_code import CODE, allow_all
 
 
 @command
@@ -45,9 +45,9 @@ def main(argv: list[str]) -> None:
 def run(asked: argparse.Namespace) -> None:
     """All recipes are read before the first is run, so that what is wrong with one is said at once."""
     part = part_of(asked.part)
-    from decentralized.training.recipe import read_recipe, result_path, result_there
-    from decentralized.utils.progress import bar
-    from decentralized.utils.records import write_json
+    from decentralized.training.remote.job_files import read_recipe, result_path, result_there
+    from decentralized.utils.process.progress import bar
+    from decentralized.utils.stored.run_files import write_json
 
     files = recipe_files(asked.recipes)[part]
     recipes = {path: read_recipe(path) for path in files}
@@ -82,7 +82,7 @@ def part_of(text: str | None) -> slice:
 
 def recipe_files(names: Iterable[str]) -> list[Path]:
     """The files that are named and those in the folders that are named, each once; files of results are no recipes."""
-    from decentralized.training.recipe import RESULT, recipes_in
+    from decentralized.training.remote.job_files import RESULT, recipes_in
     from decentralized.utils.files import check_text
 
     files: dict[Path, None] = {}

@@ -18,33 +18,38 @@ from typing import Any
 import torch
 from torch import Tensor
 
-from decentralized.data.batches import Samples
-from decentralized.data.shown import texts_of
-from decentralized.networks.shared import list_shared_tensors
-from decentralized.training import checkpoint
-from decentralized.training.adoption import check_same_run, follow_stored_rules, rename_first_tensors
-from decentralized.training.best_round import copy_state_before, is_averaged_at_best, repeat_round, restore_state_before
-from decentralized.training.build import describe
-from decentralized.training.evaluation import FEWEST_TIMES, evenly_spread, plan_evaluations
-from decentralized.training.memory import check_memory
-from decentralized.training.observers import Observer, observers_of
-from decentralized.training.prepared import Job
+from decentralized.data.core.batches import Samples
+from decentralized.data.display import texts_of
+from decentralized.networks.frozen_parts import list_shared_tensors
+from decentralized.training.core.prepared_job import Job
+from decentralized.training.measuring.best_round import (
+    copy_state_before,
+    is_averaged_at_best,
+    repeat_round,
+    restore_state_before,
+)
+from decentralized.training.measuring.evaluation_plan import FEWEST_TIMES, evenly_spread, plan_evaluations
+from decentralized.training.measuring.final_result import save_result
+from decentralized.training.measuring.observers import Observer, observers_of
+from decentralized.training.measuring.round_losses import LateLosses, WorkerFailed
 from decentralized.training.protocols import Round, load_protocol
 from decentralized.training.protocols.links import BEST_ROUND
-from decentralized.training.result import save_result
-from decentralized.training.round_losses import LateLosses, WorkerFailed
-from decentralized.training.split import in_words
+from decentralized.training.setup.build import describe
+from decentralized.training.setup.memory_check import check_memory
+from decentralized.training.setup.stage_plan import in_words
+from decentralized.training.storage import checkpoint
+from decentralized.training.storage.same_run import check_same_run, follow_stored_rules, rename_first_tensors
+from decentralized.utils.config.conditions import asks_graph
 from decentralized.utils.early_stopping import EarlyStopping
-from decentralized.utils.effects import asks_graph
 from decentralized.utils.errors import UsageError
-from decentralized.utils.formats import CURVES_OF_SHORT_RUNS, ENDS_AT_BEST_ROUND, NO_FALSE_CONSENSUS
-from decentralized.utils.held_signals import HeldSignals
-from decentralized.utils.progress import Progress, bar, ignored, say, say_once
-from decentralized.utils.records import read_result, write_json, write_labels, write_partition, write_sources
-from decentralized.workers import distributed
+from decentralized.utils.process.held_signals import HeldSignals
+from decentralized.utils.process.progress import Progress, bar, ignored, say, say_once
+from decentralized.utils.stored.formats import CURVES_OF_SHORT_RUNS, ENDS_AT_BEST_ROUND, NO_FALSE_CONSENSUS
+from decentralized.utils.stored.run_files import read_result, write_json, write_labels, write_partition, write_sources
 from decentralized.workers.fleet import Fleet
+from decentralized.workers.parallel import distributed
+from decentralized.workers.parallel.stages import bytes_a_sample
 from decentralized.workers.robust import exposed
-from decentralized.workers.stages import bytes_a_sample
 
 SECONDS_BETWEEN_CHECKPOINTS = 60.0
 LONGEST_END = 5.0  # seconds that an interrupted run may take to end its round and to write a checkpoint

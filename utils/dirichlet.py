@@ -8,7 +8,6 @@ from __future__ import annotations
 import numpy as np
 
 from decentralized.utils.errors import UsageError
-from decentralized.utils.partition import checked
 
 MAX_DRAWS = 10_000  # flwr-datasets gives up after 11, which refuses usual skews; each takes a fraction of a millisecond
 MOST_SHARES = 5 * 10**7  # numbers drawn in all, some seconds: fewer draws where there are many classes and workers
@@ -130,3 +129,19 @@ def equal_dirichlet_partition(labels_n: np.ndarray, num_workers: int, alpha: flo
     labels_n = checked(labels_n, num_workers)
     shards = dirichlet_partition(labels_n, num_workers, alpha, seed, min_shard=0)
     return np.array_split(np.concatenate([s[np.argsort(labels_n[s], kind="stable")] for s in shards]), num_workers)
+
+
+
+
+def checked(labels_n: np.ndarray, num_workers: int) -> np.ndarray:
+    """The labels as an array. Raises UsageError where there are fewer of them than workers."""
+    labels_n = np.asarray(labels_n)
+    if labels_n.ndim != 1:
+        raise ValueError(f"labels must be one-dimensional, not {labels_n.shape}")
+    if num_workers < 1:
+        raise UsageError(f"--num_workers must be 1 or more, not {num_workers}.")
+    if num_workers > len(labels_n):
+        raise UsageError(
+            f"--num_workers is {num_workers}, but there are only {len(labels_n)} training samples: lower --num_workers."
+        )
+    return labels_n

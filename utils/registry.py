@@ -11,24 +11,24 @@ from collections.abc import Mapping
 from typing import Any
 
 from decentralized.utils.errors import UsageError, choose
-from decentralized.utils.own_code import is_own, load_own
+from decentralized.utils.user_code import is_own, load_own
 
 DATASETS: dict[str, Any] = {  # a reader (path, options) -> Arrays: data/dataset_loader.py
-    "digits": "decentralized.data.sources:digits",
-    "svhn": "decentralized.data.sources:svhn",
-    "cifar10": "decentralized.data.sources:cifar10",
-    "cifar100": "decentralized.data.sources:cifar100",
-    "tinyimagenet": "decentralized.data.picture_folders:tinyimagenet",
-    "mnist": "decentralized.data.sources:mnist",
-    "fashionmnist": "decentralized.data.sources:fashionmnist",
-    "kmnist": "decentralized.data.sources:kmnist",
-    "imagefolder": "decentralized.data.picture_folders:imagefolder",
-    "audiofolder": "decentralized.data.sound:audiofolder",
-    "elpv": "decentralized.data.elpv:elpv",
-    "air": "decentralized.data.series:air",
-    "timeseries": "decentralized.data.series:timeseries",
-    "table": "decentralized.data.table:table",
-    "text": "decentralized.data.text:text",
+    "digits": "decentralized.data.readers.published:digits",
+    "svhn": "decentralized.data.readers.published:svhn",
+    "cifar10": "decentralized.data.readers.published:cifar10",
+    "cifar100": "decentralized.data.readers.published:cifar100",
+    "tinyimagenet": "decentralized.data.readers.image_folders:tinyimagenet",
+    "mnist": "decentralized.data.readers.published:mnist",
+    "fashionmnist": "decentralized.data.readers.published:fashionmnist",
+    "kmnist": "decentralized.data.readers.published:kmnist",
+    "imagefolder": "decentralized.data.readers.image_folders:imagefolder",
+    "audiofolder": "decentralized.data.readers.audio:audiofolder",
+    "elpv": "decentralized.data.readers.elpv:elpv",
+    "air": "decentralized.data.readers.time_series.windows:air",
+    "timeseries": "decentralized.data.readers.time_series.windows:timeseries",
+    "table": "decentralized.data.readers.feature_table:table",
+    "text": "decentralized.data.readers.text_dataset:text",
 }
 
 RECOGNITION = {  # (path, column with texts) -> a name of DATASETS: what --dataset_path holds, where no name is given
@@ -36,87 +36,87 @@ RECOGNITION = {  # (path, column with texts) -> a name of DATASETS: what --datas
 }
 
 OBSERVERS = {  # a subclass of training.observers.Observer: of a package above training, or what --log names
-    "ledger": "decentralized.ledger.observer:LedgerObserver",
-    "tensorboard": "decentralized.training.logs:TensorBoard",
-    "wandb": "decentralized.training.logs:WeightsAndBiases",
+    "ledger": "decentralized.ledger.signing.observer:LedgerObserver",
+    "tensorboard": "decentralized.training.measuring.dashboards:TensorBoard",
+    "wandb": "decentralized.training.measuring.dashboards:WeightsAndBiases",
 }
 
 PICTURES = {  # what a command of training draws when it has ended; their package is above training
     "run": "decentralized.visualization.report:draw_run",
-    "figures": "decentralized.visualization.figures:draw_figures",
-    "grid": "decentralized.visualization.grid:sum_up",
-    "forecast": "decentralized.visualization.forecast_plot:draw",
+    "figures": "decentralized.visualization.plots.figures:draw_figures",
+    "grid": "decentralized.visualization.grid_summary:sum_up",
+    "forecast": "decentralized.visualization.plots.prediction_plots:draw",
 }
 
 PREDICTIONS = {  # (TrainedModel, arguments) -> exit code: python -m training.predict, by the 'kind' in Arrays.reading
-    "images": "decentralized.training.predict:classify",
-    "audio": "decentralized.training.predict:classify",
-    "series": "decentralized.training.forecast:forecast",
-    "text": "decentralized.training.write:read_or_write",
-    "table": "decentralized.training.predict_table:print_predictions",
+    "images": "decentralized.training.prediction.classify:classify",
+    "audio": "decentralized.training.prediction.classify:classify",
+    "series": "decentralized.training.prediction.forecast:forecast",
+    "text": "decentralized.training.prediction.text_output:read_or_write",
+    "table": "decentralized.training.prediction.table_rows:print_predictions",
 }
 
 TASKS = {  # a subclass of data.task.Task
-    "classification": "decentralized.data.classification:Classification",
-    "multilabel": "decentralized.data.multilabel:Multilabel",
-    "regression": "decentralized.data.regression:Regression",
-    "language": "decentralized.data.language:Language",
+    "classification": "decentralized.data.tasks.classification:Classification",
+    "multilabel": "decentralized.data.tasks.multilabel:Multilabel",
+    "regression": "decentralized.data.tasks.regression:Regression",
+    "language": "decentralized.data.tasks.language:Language",
 }
 
 NETWORKS: dict[str, Any] = {  # (outputs, input shape) -> nn.Module: networks/__init__.py
-    "squeezenet": "decentralized.networks.squeezenet:squeezenet",
-    "shufflenet": "decentralized.networks.shufflenet:shufflenet",
-    "resnet18": "decentralized.networks.resnet:resnet18",
-    "resnet34": "decentralized.networks.resnet:resnet34",
-    "resnet50": "decentralized.networks.resnet:resnet50",
-    "densenet121": "decentralized.networks.densenet:densenet121",
-    "vgg11": "decentralized.networks.vgg:vgg11",
-    "cnn": "decentralized.networks.cnn:cnn",
-    "cnn_smooth": "decentralized.networks.cnn:cnn_smooth",
-    "cnn_smooth_group": "decentralized.networks.cnn:cnn_smooth_group",
-    "cnn_smooth_direct": "decentralized.networks.cnn:cnn_smooth_direct",
-    "cnn_smooth_stem": "decentralized.networks.cnn:cnn_smooth_stem",
-    "resnet9_smooth": "decentralized.networks.smooth:resnet9_smooth",
-    "resnet9_pooled": "decentralized.networks.smooth:resnet9_pooled",
-    "resnet18_smooth": "decentralized.networks.smooth:resnet18_smooth",
-    "cnn_group": "decentralized.networks.cnn:cnn_group",
-    "cnn_20_50": "decentralized.networks.cnn:cnn_20_50",
-    "mlp": "decentralized.networks.mlp:mlp",
-    "mlp_smooth": "decentralized.networks.mlp:mlp_smooth",
-    "mlp_deep": "decentralized.networks.mlp:mlp_deep",
-    "lstm": "decentralized.networks.recurrent:lstm",
-    "lstm_ar": "decentralized.networks.recurrent:lstm_ar",
-    "lstm_mean": "decentralized.networks.recurrent:lstm_mean",
-    "gru": "decentralized.networks.recurrent:gru",
-    "transformer": "decentralized.networks.transformer:transformer",
-    "gpt": "decentralized.networks.transformer:gpt",
-    "gpt_smooth": "decentralized.networks.smooth_gpt:gpt_smooth",
+    "squeezenet": "decentralized.networks.architectures.torchvision_models:squeezenet",
+    "shufflenet": "decentralized.networks.architectures.torchvision_models:shufflenet",
+    "resnet18": "decentralized.networks.architectures.torchvision_models:resnet18",
+    "resnet34": "decentralized.networks.architectures.torchvision_models:resnet34",
+    "resnet50": "decentralized.networks.architectures.torchvision_models:resnet50",
+    "densenet121": "decentralized.networks.architectures.torchvision_models:densenet121",
+    "vgg11": "decentralized.networks.architectures.torchvision_models:vgg11",
+    "cnn": "decentralized.networks.architectures.cnn:cnn",
+    "cnn_smooth": "decentralized.networks.architectures.cnn:cnn_smooth",
+    "cnn_smooth_group": "decentralized.networks.architectures.cnn:cnn_smooth_group",
+    "cnn_smooth_direct": "decentralized.networks.architectures.cnn:cnn_smooth_direct",
+    "cnn_smooth_stem": "decentralized.networks.architectures.cnn:cnn_smooth_stem",
+    "resnet9_smooth": "decentralized.networks.architectures.smooth:resnet9_smooth",
+    "resnet9_pooled": "decentralized.networks.architectures.smooth:resnet9_pooled",
+    "resnet18_smooth": "decentralized.networks.architectures.smooth:resnet18_smooth",
+    "cnn_group": "decentralized.networks.architectures.cnn:cnn_group",
+    "cnn_20_50": "decentralized.networks.architectures.cnn:cnn_20_50",
+    "mlp": "decentralized.networks.architectures.mlp:mlp",
+    "mlp_smooth": "decentralized.networks.architectures.mlp:mlp_smooth",
+    "mlp_deep": "decentralized.networks.architectures.mlp:mlp_deep",
+    "lstm": "decentralized.networks.architectures.recurrent:lstm",
+    "lstm_ar": "decentralized.networks.architectures.recurrent:lstm_ar",
+    "lstm_mean": "decentralized.networks.architectures.recurrent:lstm_mean",
+    "gru": "decentralized.networks.architectures.recurrent:gru",
+    "transformer": "decentralized.networks.architectures.transformer:transformer",
+    "gpt": "decentralized.networks.architectures.transformer:gpt",
+    "gpt_smooth": "decentralized.networks.architectures.smooth_gpt:gpt_smooth",
 }
 
-PARTITIONS = {  # (strata, workers, seed, **options) -> shards: utils/partition.py
+PARTITIONS = {  # (strata, workers, seed, **options) -> shards: data/partition.py
     "dirichlet": "decentralized.utils.dirichlet:dirichlet_partition",
     "dirichlet_equal": "decentralized.utils.dirichlet:equal_dirichlet_partition",
-    "preference": "decentralized.utils.partition:class_preference_partition",
-    "shards": "decentralized.utils.partition:label_shards_partition",
-    "iid": "decentralized.utils.partition:iid_partition",
-    "sizes": "decentralized.utils.partition:sizes_partition",
-    "natural": "decentralized.utils.partition:natural_partition",
+    "preference": "decentralized.data.partition:class_preference_partition",
+    "shards": "decentralized.data.partition:label_shards_partition",
+    "iid": "decentralized.data.partition:iid_partition",
+    "sizes": "decentralized.data.partition:sizes_partition",
+    "natural": "decentralized.data.partition:natural_partition",
 }
 
-TOPOLOGIES: dict[str, Any] = {  # (num_workers, **options) -> mixing matrices: utils/topologies.py
-    "ring": "decentralized.utils.topologies:ring",
-    "all": "decentralized.utils.topologies:complete",
-    "exponential": "decentralized.utils.topologies:exponential",
-    "exponential_one_peer": "decentralized.utils.topologies:exponential_one_peer",
-    "base": "decentralized.utils.topologies:base",
-    "grid": "decentralized.utils.topologies:grid",
-    "torus": "decentralized.utils.topologies:torus",
-    "line": "decentralized.utils.topologies:line",
-    "tree": "decentralized.utils.topologies:tree",
-    "star": "decentralized.utils.topologies:star",
-    "random": "decentralized.utils.topologies:random",
-    "nearest": "decentralized.utils.topologies:nearest",
-    "file": "decentralized.utils.topologies:from_file",
+TOPOLOGIES: dict[str, Any] = {  # (num_workers, **options) -> mixing matrices: communication/named_graphs.py
+    "ring": "decentralized.communication.named_graphs:ring",
+    "all": "decentralized.communication.named_graphs:complete",
+    "exponential": "decentralized.communication.named_graphs:exponential",
+    "exponential_one_peer": "decentralized.communication.named_graphs:exponential_one_peer",
+    "base": "decentralized.communication.named_graphs:base",
+    "grid": "decentralized.communication.named_graphs:grid",
+    "torus": "decentralized.communication.named_graphs:torus",
+    "line": "decentralized.communication.named_graphs:line",
+    "tree": "decentralized.communication.named_graphs:tree",
+    "star": "decentralized.communication.named_graphs:star",
+    "random": "decentralized.communication.named_graphs:random",
+    "nearest": "decentralized.communication.named_graphs:nearest",
+    "file": "decentralized.communication.named_graphs:from_file",
 }
 
 CHAIN_ORDERS = {  # who trains a walking model next: training/protocols/chained.py
@@ -147,7 +147,7 @@ AGGREGATIONS = {  # (target row, rows, weights, own row): workers/robust.py
     "clipped": "decentralized.workers.robust:clipped",
 }
 
-ENGINES = ("auto", "measure", "threads", "loop", "vmap", "graph")  # workers/engine.py
+ENGINES = ("auto", "measure", "threads", "loop", "vmap", "graph")  # workers/engines/engine.py
 COMPRESSIONS = ("none", "top_k", "random_k", "sign", "quantize")  # workers/compression.py
 
 PROTOCOLS: dict[str, Any] = {  # a subclass of training.protocols.Protocol
@@ -174,7 +174,7 @@ SERVERLESS = (*NEIGHBOURS, "diloco")  # average without a server that could weig
 SERVERS = ("fedavg", "fedprox", "scaffold")  # whose server averages
 BUILT_IN = (*SERVERLESS, "local", *SERVERS, "fedasync", "chained", "ridge")
 
-JOBS = {  # (Job, work) -> JSON: training/recipe.py
+JOBS = {  # (Job, work) -> JSON: training/remote/job_files.py
     "coalitions": "decentralized.valuation.truth:coalitions",
     "retrainings": "decentralized.training.scoring.retrain:run_retrainings",
     "smoothness": "decentralized.training.scoring.reliability:run_smoothness",
@@ -202,13 +202,13 @@ INFLUENCE = {  # an attribution.method.Method; colours of plots and the default 
 }
 
 
-LIBRARIES = {  # (name there) -> (outputs, shape) -> network: networks/library.py, networks/hugging_face.py
-    "torchvision": "decentralized.networks.library:of_torchvision",
-    "timm": "decentralized.networks.library:of_timm",
-    "hf": "decentralized.networks.hugging_face:load_network",
+LIBRARIES = {  # (name there) -> (outputs, shape) -> network: networks/architectures/
+    "torchvision": "decentralized.networks.architectures.by_library_name:of_torchvision",
+    "timm": "decentralized.networks.architectures.by_library_name:of_timm",
+    "hf": "decentralized.networks.architectures.hugging_face:load_network",
 }
 
-OPEN = (DATASETS, NETWORKS, PROTOCOLS, TOPOLOGIES)  # also take FILE.py:FUNCTION: utils/own_code.py
+OPEN = (DATASETS, NETWORKS, PROTOCOLS, TOPOLOGIES)  # also take FILE.py:FUNCTION: utils/user_code.py
 
 
 def knows(registry: Any, name: str) -> bool:

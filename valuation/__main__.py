@@ -12,17 +12,17 @@ The flags of main.py for data, network, training and machine work here, too. Res
 
 from __future__ import annotations
 
-from decentralized.utils.command import command, leave
+from decentralized.utils.process.command import command, leave
 
 
 @command
 def main(argv: list[str]) -> None:
     """Value the data as the command line says."""
-    from decentralized.utils.parser import parse
+    from decentralized.utils.config.parser import parse
     from decentralized.valuation.args import ValuationConfig
 
     config = parse(ValuationConfig, argv, __doc__)
-    from decentralized.valuation.run import run  # it loads PyTorch, which --help does not need
+    from decentralized.valuation.study import run  # it loads PyTorch, which --help does not need
 
     run(config, argv)
 

@@ -20,15 +20,15 @@ import torch
 from scipy import sparse
 from torch import Tensor
 
-from decentralized.data.batches import Batches
-from decentralized.training.build import check_batch_norm
-from decentralized.training.prepared import Job
-from decentralized.training.privacy import by_chance
+from decentralized.data.core.batches import Batches
+from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import RoundPlan, load_protocol, local_epoch_steps, train_round
 from decentralized.training.protocols.ridge import Ridge
+from decentralized.training.setup.build import check_batch_norm
+from decentralized.training.setup.privacy import by_chance
 from decentralized.utils.early_stopping import EarlyStopping
 from decentralized.utils.errors import UsageError
-from decentralized.utils.progress import Progress, ignored
+from decentralized.utils.process.progress import Progress, ignored
 from decentralized.utils.random import derive_seed
 from decentralized.workers.fleet import Fleet
 

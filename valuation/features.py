@@ -10,11 +10,11 @@ import copy
 import torch
 from torch import Tensor, nn
 
-from decentralized.data.batches import Samples
+from decentralized.data.core.batches import Samples
 from decentralized.networks import features
-from decentralized.training.prepared import Job
+from decentralized.training.core.prepared_job import Job
 from decentralized.utils.errors import UsageError
-from decentralized.utils.machine import memory
+from decentralized.utils.process.machine import memory
 from decentralized.workers.derivatives import piece_size
 
 PIECE = 256  # samples whose features are computed at once, at most

@@ -9,8 +9,8 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from decentralized.training.data_split import load_data
-from decentralized.training.prepared import Job
+from decentralized.training.core.data_split import load_data
+from decentralized.training.core.prepared_job import Job
 from decentralized.utils.errors import UsageError
 from decentralized.utils.random import hash64
 from decentralized.workers.evaluation import evaluate_rows

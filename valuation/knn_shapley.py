@@ -30,10 +30,10 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from decentralized.data.multilabel import UNKNOWN
+from decentralized.data.tasks.multilabel import UNKNOWN
 from decentralized.utils.errors import UsageError
-from decentralized.utils.machine import cores
-from decentralized.utils.progress import Progress, ignored
+from decentralized.utils.process.machine import cores
+from decentralized.utils.process.progress import Progress, ignored
 from decentralized.utils.random import permutations
 
 BLOCK = 1 << 26  # bytes of distances that a thread holds at a time
@@ -60,9 +60,9 @@ def knn_shapley(
 ) -> Tensor:
     """Values [n] in float64 of the training samples for the k-NN classifier; ``by_finding``: [n, L].
 
-    Targets are integer labels, [n] and [m], or findings, [n, L] and [m, L], as :mod:`data.multilabel` has them: 0, 1,
-    or 255 where unknown. ``counted`` [m], or [m, L] with a test set for each finding, says which test samples count
-    (where the finding is known; all by default): see :func:`balanced_tests`.
+    Targets are integer labels, [n] and [m], or findings, [n, L] and [m, L], as :mod:`data.tasks.multilabel` has them:
+    0, 1, or 255 where unknown. ``counted`` [m], or [m, L] with a test set for each finding, says which test samples
+    count (where the finding is known; all by default): see :func:`balanced_tests`.
 
     Features of any scale; the product of test and training features is taken in float64. ``block_bytes`` bounds the
     distances that each of ``threads`` threads (one a core by default) holds at a time; beside them stands one chunk of
@@ -91,8 +91,8 @@ def knn_shapley_regression(
     """Values [n] in float64, in squared units of the targets, for k-NN regression; ``by_finding``: [n, L].
 
     Targets are float, [n] and [m], or several outputs [n, L] and [m, L], NaN where unknown: standardized ones, since a
-    neighbour that is missing counts as 0. (Of a :class:`data.regression.Regression`: ``task.encoded(targets)[:, 0]``.)
-    All else as in :func:`knn_shapley`.
+    neighbour that is missing counts as 0. (Of a :class:`data.tasks.regression.Regression`: ``task.encoded(targets)[:,
+    0]``.) All else as in :func:`knn_shapley`.
     """
     columns = _outputs(train_values, "training"), _outputs(test_values, "test")
     return _values(train_nF, columns, test_mF, counted, k, _averaging, by_finding, block_bytes, threads, progress)

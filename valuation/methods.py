@@ -18,11 +18,11 @@ import torch
 from torch import Tensor
 
 from decentralized.attribution.method import Options, score_samples
-from decentralized.data.multilabel import Multilabel
-from decentralized.data.regression import Regression
-from decentralized.training.prepared import Job
+from decentralized.data.tasks.multilabel import Multilabel
+from decentralized.data.tasks.regression import Regression
+from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import load_protocol
-from decentralized.training.scoring.trajectory import RecordedRun
+from decentralized.training.scoring.recorded_run import RecordedRun
 from decentralized.utils.errors import UsageError
 from decentralized.utils.random import derive_seed, normals
 from decentralized.valuation.args import MOST_EXACT

@@ -20,13 +20,13 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from decentralized.training.cluster import completed
-from decentralized.training.prepared import Job
-from decentralized.training.recipe import Recipe
+from decentralized.training.core.prepared_job import Job
+from decentralized.training.remote.cluster import completed
+from decentralized.training.remote.job_files import Recipe
 from decentralized.utils.errors import UsageError
-from decentralized.utils.progress import Progress, bar, ignored
+from decentralized.utils.process.progress import Progress, bar, ignored
 from decentralized.utils.random import permutations
-from decentralized.utils.records import MetricsLog
+from decentralized.utils.stored.run_files import MetricsLog
 from decentralized.valuation.coalitions import Coalition, Trained, train_coalitions
 from decentralized.valuation.institutions import institution_tests, utilities
 

@@ -12,9 +12,9 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from decentralized.utils.errors import UsageError
-from decentralized.utils.records import write_atomically
-from decentralized.utils.results import spell_metric
-from decentralized.visualization.grid import spell_flag
+from decentralized.utils.stored.run_files import write_atomically
+from decentralized.utils.stored.run_result import spell_metric
+from decentralized.visualization.grid_summary import spell_flag
 from decentralized.visualization.runs import Row, differing, find_best, spell_setting
 
 DIGITS = 4  # significant ones of the largest result; accuracies have two decimals of a percentage

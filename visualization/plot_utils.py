@@ -11,14 +11,15 @@ from pathlib import Path
 
 from matplotlib.figure import Figure
 
-from decentralized.utils.command import command, leave
+from decentralized.utils.config.parser import Parser
 from decentralized.utils.errors import UsageError, unknown_name
-from decentralized.utils.parser import Parser
-from decentralized.utils.records import PathLike
-from decentralized.visualization.figures import FIGURES, list_figures, plot_folder, plot_run
-from decentralized.visualization.paper_figure import fit_figure
-from decentralized.visualization.run_folders import first_stage, is_stage, no_run, seeds_of, stages_of, stages_of_seeds
-from decentralized.visualization.several_runs import (
+from decentralized.utils.process.command import command, leave
+from decentralized.utils.stored.run_files import PathLike
+from decentralized.utils.stored.stage_folders import first_stage, is_stage, no_run, seeds_of, stages_of, stages_of_seeds
+from decentralized.visualization.drawing.paper_figure import fit_figure
+from decentralized.visualization.drawing.style import FORMATS, save
+from decentralized.visualization.plots.figures import FIGURES, list_figures, plot_folder, plot_run
+from decentralized.visualization.plots.several_runs import (
     compare_path,
     draw_runs,
     draw_runs_of_seeds,
@@ -26,7 +27,6 @@ from decentralized.visualization.several_runs import (
     plot_seeds,
     seeds_path,
 )
-from decentralized.visualization.style import FORMATS, save
 
 __all__ = ["draw", "main", "plot_compare", "plot_folder", "plot_run", "plot_seeds"]
 

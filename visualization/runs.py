@@ -17,16 +17,16 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from decentralized.utils.checked import Record, damaged
-from decentralized.utils.command import command, leave
+from decentralized.utils.config.parser import Parser
+from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
-from decentralized.utils.parser import Parser
-from decentralized.utils.pruning_args import PruningConfig
-from decentralized.utils.records import PathLike, read_json
-from decentralized.utils.results import Metric, spell_metric
-from decentralized.visualization.letters import measure_text
-from decentralized.visualization.measures import bytes_text, setting_text
-from decentralized.visualization.run_folders import seeds_of, stages_of
+from decentralized.utils.process.command import command, leave
+from decentralized.utils.stored.checked_json import Record, damaged
+from decentralized.utils.stored.run_files import PathLike, read_json
+from decentralized.utils.stored.run_result import Metric, spell_metric
+from decentralized.utils.stored.stage_folders import seeds_of, stages_of
+from decentralized.visualization.drawing.fonts import measure_text
+from decentralized.visualization.drawing.measures import bytes_text, setting_text
 from decentralized.visualization.spreadsheet import write_table
 
 DEEPEST = 6  # folders below the one that is named
@@ -314,7 +314,7 @@ def write_csv(path: PathLike, rows: Sequence[Row]) -> None:
 
 def write_index(path: PathLike, rows: Sequence[Row], title: str, picture: Path | None = None) -> Path:
     """Write a page with all runs, which sorts, and links to their reports; ``picture``: a plot of them, a PNG file."""
-    from decentralized.visualization.report.parts import Cell, Picture, Report, Section, Table, Text, address, write
+    from decentralized.visualization.report.html_page import Cell, Picture, Report, Section, Table, Text, address, write
 
     settings, lines, best = differing(rows), [], find_best(rows) if len(rows) > 1 else []
     columns = columns_of(rows, settings)

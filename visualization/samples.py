@@ -7,23 +7,20 @@ Legend: n training samples, m scored ones.
 from __future__ import annotations
 
 import argparse
-import warnings
 from collections.abc import Sequence
-from dataclasses import astuple, dataclass, fields
+from dataclasses import astuple, fields
 from pathlib import Path
 from typing import Any
 
 import numpy as np
 
-from decentralized.utils.checked import Record, damaged
-from decentralized.utils.command import command, leave
-from decentralized.utils.errors import UsageError, unknown_name
-from decentralized.utils.parser import Parser
-from decentralized.utils.records import PathLike, read_json, read_sources
-from decentralized.utils.registry import INFLUENCE
-from decentralized.utils.scores import is_outdated, read_scores
-from decentralized.visualization.checked import load_labels, load_partition
-from decentralized.visualization.run_folders import no_run, seeds_of, stages_of
+from decentralized.utils.config.parser import Parser
+from decentralized.utils.process.command import command, leave
+from decentralized.utils.stored.run_files import PathLike
+from decentralized.visualization.reading.sample_scores import (
+    Row,
+    load_rows,
+)
 from decentralized.visualization.spreadsheet import write_table
 
 SHOWN = 20  # rows, unless asked for others
@@ -52,78 +49,7 @@ Scores come from
 """
 
 
-@dataclass(frozen=True)
-class Row:
-    """A sample, as it is printed and exported; the names are those of the columns."""
-
-    id: int
-    score: float
-    owner: str
-    label: str
-    source: str
-    text: str = ""
-
-
 COLUMNS = tuple(field.name for field in fields(Row))
-
-
-def load_rows(run: PathLike, method: str | None = None) -> list[Row]:
-    """All scored samples of a run, by sample id. ``method``: whose scores; None: of the only one that there is,
-    beside a random control.
-
-    Raises UsageError where something is missing, damaged, or of another run.
-    """
-    stage = _stage(run)
-    for name in ("labels.npz", "partition.npz"):
-        if not (stage / name).is_file():
-            raise UsageError(f"there is no {stage / name}, which holds owners or labels: start the run again")
-    path = find_scores(stage, method)
-    record, (labels_n, names) = read_scores(path), load_labels(stage)
-    config = read_json(stage / "config.json").get("config") if (stage / "config.json").is_file() else None
-    if isinstance(config, dict) and is_outdated(record["settings"], config):
-        warnings.warn(f"{path} ignores the weights of the samples; {_how_to_score(stage, path.stem)}", stacklevel=2)
-    worker_n = np.full(len(labels_n), -1)
-    for k, ids in enumerate(load_partition(stage, len(labels_n))):
-        worker_n[ids] = k
-    ids_m, scores_m = record["sample_id"], record["scores"]
-    inside = len(ids_m) == 0 or (ids_m.min() >= 0 and ids_m.max() < len(labels_n))
-    if not inside or not np.array_equal(worker_n[ids_m], record["worker"]):
-        raise UsageError(f"{path} is of other samples than {stage}; {_how_to_score(stage, method or 'cascade')}")
-    sources, owners = read_sources(stage), owners_of(stage, int(record["worker"].max(initial=0)) + 1)
-    if sources is not None and len(sources) not in (1, len(labels_n)):  # 1: an empty file, the data set does not say
-        raise damaged(stage / "sources.txt", f"it has {len(sources)} lines for {len(labels_n)} samples")
-    if sources is None or len(sources) < len(labels_n):
-        sources = [""] * len(labels_n)
-    texts = read_sources(stage, "texts.txt") or [""] * len(labels_n)
-    if len(texts) != len(labels_n):
-        raise damaged(stage / "texts.txt", f"it has {len(texts)} lines for {len(labels_n)} samples")
-    return [
-        Row(int(i), float(scores_m[at]), owners[record["worker"][at]], names[labels_n[i]], sources[i], texts[i])
-        for at, i in sorted(enumerate(ids_m.tolist()), key=lambda pair: pair[1])
-    ]
-
-
-def find_scores(stage: Path, method: str | None) -> Path:
-    """The scores of a method, beside the stage or in it; those under the default options, where there are others."""
-    folders = (stage.parent / "influence", stage / "influence")
-    files = (path for folder in reversed(folders) for path in sorted(folder.glob("*.zarr")))
-    there = {path.stem: path for path in files if path.stem != "edges"}  # which are no samples'
-    named = ", ".join(sorted(there))
-    if not there:
-        raise UsageError(f"{stage} has no scores; {_how_to_score(stage, method or 'cascade')}")
-    if method is None:
-        meant = [name for name in there if name.partition("-")[0] != "random"]
-        if not meant:
-            raise UsageError(f"{stage} has scores of the random control only; {_how_to_score(stage, 'cascade')}")
-        meant = [name for name in meant if "-" not in name] or meant
-        if len(meant) > 1:
-            raise UsageError(f"{stage} has several scores: choose one with --method ({', '.join(sorted(meant))})")
-        return there[meant[0]]
-    if method not in there:
-        if method.partition("-")[0] not in INFLUENCE:
-            raise unknown_name("method", method, INFLUENCE)
-        raise UsageError(f"{stage} has no scores of {method}, only of {named}; {_how_to_score(stage, method)}")
-    return there[method]
 
 
 def choose(rows: Sequence[Row], lowest: int | None, highest: int | None) -> list[Row]:
@@ -164,35 +90,6 @@ def write_csv(path: PathLike, rows: Sequence[Row]) -> None:
     """The rows with a line of names; scores to the last bit."""
     names = columns_of(rows)
     write_table(path, [names, *(astuple(row)[: len(names)] for row in rows)])
-
-
-def _stage(run: PathLike) -> Path:
-    """The stage that was scored: the directory itself, or stage1 in the folder."""
-    stages = stages_of(run)
-    if stages:
-        return stages[0]
-    if seeds := seeds_of(run):
-        raise UsageError(f"{run} holds several seeds, each with its own scores: name one, such as {seeds[0]}")
-    raise no_run(run)
-
-
-def owners_of(stage: Path, workers: int) -> list[str]:
-    """What each worker is called: its number, and whose data it has where config.json says so."""
-    path = stage / "config.json"
-    record = Record(path, read_json(path)) if path.is_file() else None
-    if record is None or not record.has("owners"):
-        return [str(k) for k in range(workers)]
-    names = record.texts("owners")
-    if len(names) < workers:
-        raise damaged(path, f"it names {len(names)} owners of {workers} workers")
-    return [f"{k} {name}" for k, name in enumerate(names)]
-
-
-def _how_to_score(stage: Path, method: str) -> str:
-    return (
-        f"compute them: python main_pruned.py --config {stage / 'config.json'} --stage1_dir {stage} "
-        f"--pruning_algorithm {method.partition('-')[0]}"
-    )
 
 
 def _count(text: str) -> int:

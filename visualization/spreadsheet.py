@@ -11,7 +11,7 @@ import io
 import unicodedata
 from collections.abc import Iterable, Sequence
 
-from decentralized.utils.records import PathLike, write_atomically
+from decentralized.utils.stored.run_files import PathLike, write_atomically
 
 
 def write_table(path: PathLike, rows: Iterable[Sequence[object]]) -> None:

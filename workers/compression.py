@@ -20,7 +20,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from decentralized.utils.devices import send
+from decentralized.utils.process.devices import send
 from decentralized.utils.random import derive_seed
 from decentralized.utils.registry import COMPRESSIONS as KINDS  # noqa: F401, programs read it here
 from decentralized.workers.fleet import Fleet

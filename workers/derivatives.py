@@ -27,17 +27,17 @@ from torch.autograd import forward_ad
 from torch.func import functional_call
 from torch.nn.utils.rnn import pad_sequence
 
-from decentralized.data.batches import PADDING, Samples
-from decentralized.data.task import Task
+from decentralized.data.core.batches import PADDING, Samples
+from decentralized.data.tasks.task import Task
 from decentralized.networks.kernels import differentiable_kernels
-from decentralized.utils import devices
-from decentralized.utils.devices import send
 from decentralized.utils.errors import UsageError
-from decentralized.workers.batch import Batch
-from decentralized.workers.engine import DEVICE_ERRORS, Engine
+from decentralized.utils.process import devices
+from decentralized.utils.process.devices import send
+from decentralized.workers.engines.engine import DEVICE_ERRORS, Engine
+from decentralized.workers.engines.step_batch import Batch
+from decentralized.workers.engines.step_graph import FixedBatch, record
 from decentralized.workers.fleet import Fleet
-from decentralized.workers.open_modules import opened
-from decentralized.workers.step_graph import FixedBatch, record
+from decentralized.workers.stateless_layers import opened
 
 R = TypeVar("R")
 

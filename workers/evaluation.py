@@ -11,11 +11,11 @@ from collections.abc import Callable
 import torch
 from torch import Tensor
 
-from decentralized.data.batches import Samples
-from decentralized.utils import devices
-from decentralized.utils.devices import send
-from decentralized.utils.progress import Progress, ignored
-from decentralized.workers.engine import Engine
+from decentralized.data.core.batches import Samples
+from decentralized.utils.process import devices
+from decentralized.utils.process.devices import send
+from decentralized.utils.process.progress import Progress, ignored
+from decentralized.workers.engines.engine import Engine
 
 # Samples evaluated at once: larger batches cost the CNN 1.8 times as much a sample on a CPU (freshly mapped memory),
 # while a GPU idles at small ones.

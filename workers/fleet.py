@@ -22,19 +22,19 @@ import torch
 from scipy import sparse
 from torch import Tensor, nn
 
-from decentralized.data.batches import PADDING, Batches, Samples, augmentation_keys
-from decentralized.utils import devices
-from decentralized.utils.devices import send
+from decentralized.data.core.batches import PADDING, Batches, Samples, augmentation_keys
 from decentralized.utils.errors import UsageError
-from decentralized.utils.progress import Progress, ignored
-from decentralized.workers.batch import Batch, Gradients, added
-from decentralized.workers.engine import Engine
+from decentralized.utils.process import devices
+from decentralized.utils.process.devices import send
+from decentralized.utils.process.progress import Progress, ignored
+from decentralized.workers.engines.engine import Engine
+from decentralized.workers.engines.step_batch import Batch, Gradients, added
+from decentralized.workers.engines.step_graph import StepGraph
 from decentralized.workers.evaluation import evaluate_rows
 from decentralized.workers.mixing import mix_replicas, mix_rows, without_workers
 from decentralized.workers.optimizers import SGD, Optimizer, descend, state_size
-from decentralized.workers.private import Privacy
+from decentralized.workers.private_step import Privacy
 from decentralized.workers.robust import Byzantine, robust_mix, sent_rows
-from decentralized.workers.step_graph import StepGraph
 
 PLAIN = SGD()
 COLUMNS = 1 << 16  # floats of a sum over rows that stay in a CPU's cache
@@ -54,8 +54,8 @@ class Fleet:
 
     ``initial_ND``: a row to start from, [D] for a common start or [N, D]. ``weights_Mn``: weight of
     every sample of the data set in each replica (default: one replica, all ones). ``owned``: the workers
-    whose rows live here (default: all; :mod:`workers.distributed` gives each process a part). ``privacy``: how much of
-    a sample local steps may show (default: all of it; :mod:`workers.private`).
+    whose rows live here (default: all; :mod:`workers.parallel.distributed` gives each process a part). ``privacy``: how
+    much of a sample local steps may show (default: all of it; :mod:`workers.private_step`).
     """
 
     def __init__(

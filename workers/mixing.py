@@ -19,9 +19,9 @@ import torch
 from scipy import sparse
 from torch import Tensor
 
-from decentralized.utils import devices
-from decentralized.utils.devices import send
-from decentralized.workers.engine import Engine
+from decentralized.utils.process import devices
+from decentralized.utils.process.devices import send
+from decentralized.workers.engines.engine import Engine
 
 COLUMNS = 131_072  # columns added at a time: 512 KiB of float32 stay in the second-level cache
 SHORT_ROW = 32_768  # rows shorter than this are mixed many at a time: the cost is in calls, not in bytes

@@ -14,8 +14,8 @@ from typing import Any, Protocol
 import torch
 from torch import Tensor
 
-from decentralized.workers.engine import Engine
-from decentralized.workers.row_layout import Entry, RowLayout
+from decentralized.workers.engines.engine import Engine
+from decentralized.workers.engines.row_layout import Entry, RowLayout
 
 
 class Optimizer(Protocol):

@@ -28,12 +28,12 @@ import torch.nn.functional as F
 from scipy import sparse
 from torch import Tensor
 
-from decentralized.utils import devices
-from decentralized.utils.bad_workers import bad_workers
-from decentralized.utils.devices import send
+from decentralized.utils.config.bad_workers import bad_workers
+from decentralized.utils.process import devices
+from decentralized.utils.process.devices import send
 from decentralized.utils.random import derive_seed
 from decentralized.utils.registry import AGGREGATIONS, load
-from decentralized.workers.engine import Engine
+from decentralized.workers.engines.engine import Engine
 from decentralized.workers.mixing import mix_rows
 
 NETWORK_LIMIT = 64  # rows up to which a sorting network beats torch.sort (4 to 8 times)

@@ -1,4 +1,4 @@
-"""What precedes and follows the local steps of a round (:mod:`utils.linear`), computed on a fleet.
+"""What precedes and follows the local steps of a round (:mod:`communication.linear_round`), computed on a fleet.
 
 Legend: R rows of the fleet, A, B rows of two matrices here, P trainable floats, D floats a row.
 """
@@ -12,9 +12,9 @@ import torch
 from scipy import sparse
 from torch import Tensor
 
-from decentralized.utils import devices
-from decentralized.utils.devices import send
-from decentralized.utils.linear import KEPT, Line, LinearRound, Lines, Nonlinear
+from decentralized.communication.linear_round import KEPT, Line, LinearRound, Lines, Nonlinear
+from decentralized.utils.process import devices
+from decentralized.utils.process.devices import send
 from decentralized.workers.fleet import Fleet
 
 CACHED = 1 << 18  # floats that stay in a CPU's cache between the terms of a sum

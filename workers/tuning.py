@@ -1,6 +1,6 @@
 """Which execution a run gets: by rule, so that the same command gives the same bits on a busy machine too.
 
-The rule reads shapes, device and the number of workers, never a clock; ``benchmarks.rule`` compares it
+The rule reads shapes, device and the number of workers, never a clock; ``benchmarks.speed.rule`` compares it
 with the fastest. Only ``--engine measure`` times the candidates. Whatever was chosen is recorded, and reused by resume,
 replay, audit and stage 2.
 """
@@ -17,14 +17,14 @@ import torch
 from scipy import sparse
 from torch import Tensor, nn
 
-from decentralized.data.batches import Batches, Samples
+from decentralized.data.core.batches import Batches, Samples
 from decentralized.networks import blank
 from decentralized.utils.errors import UsageError
-from decentralized.workers.engine import DEVICE_ERRORS, Engine, cuts_batches
+from decentralized.workers.engines.engine import DEVICE_ERRORS, Engine, cuts_batches
+from decentralized.workers.engines.row_layout import RowLayout
+from decentralized.workers.engines.step_graph import RecordingFailed
 from decentralized.workers.fleet import Fleet
 from decentralized.workers.optimizers import SGD, Optimizer
-from decentralized.workers.row_layout import RowLayout
-from decentralized.workers.step_graph import RecordingFailed
 
 # Linear layers of all workers as one batched product: measured on MLPs of 5 thousand to 2 million parameters and
 # 1 to 64 workers, two threads. With 8 workers 2.5 x one by one at 5 thousand, 1.25 x at 100 thousand, 0.8 x at 200.
@@ -58,7 +58,7 @@ def choose_execution(
     """The engine's name and whether convolutions are laid out channels_last.
 
     ``engine`` 'auto' and ``channels_last`` None follow the rule; 'measure' times local steps of a part of the fleet.
-    ``private``: whether steps are (:mod:`workers.private`).
+    ``private``: whether steps are (:mod:`workers.private_step`).
     """
     if private and engine in ("graph", "measure"):
         raise UsageError(f"--engine {engine} does not support --dp_noise: use --engine auto.")

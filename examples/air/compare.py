@@ -26,11 +26,11 @@ from matplotlib import pyplot as plt
 from torch import Tensor
 
 from decentralized.data.dataset_loader import EMBEDDED, Dataset
+from decentralized.training.measuring.simple_models import linear_regression
 from decentralized.training.scoring.stage1 import Stage1, open_stage1
-from decentralized.training.simple_forecasts import linear_regression
-from decentralized.utils.parser import parse
-from decentralized.utils.pruning_args import PruningConfig
-from decentralized.utils.records import write_json
+from decentralized.utils.config.parser import parse
+from decentralized.utils.config.pruning_flags import PruningConfig
+from decentralized.utils.stored.run_files import write_json
 from decentralized.workers.evaluation import predictions
 
 # Rates and epochs were chosen for each way by the validation windows of seed 10, which is none of those reported.

@@ -12,12 +12,12 @@ from decentralized import main_pruned
 from decentralized.attribution.cascade import score_edges
 from decentralized.training.protocols import load_protocol
 from decentralized.training.scoring.retrain import compute_objective
-from decentralized.utils.scores import EDGES, read_scores
+from decentralized.utils.stored.score_files import EDGES, read_scores
 from decentralized.visualization.plot_utils import plot_folder
-from decentralized.visualization.samples import find_scores
+from decentralized.visualization.reading.sample_scores import find_scores
 from tests.command import refused
 from tests.runs import recorded
-from tests.training.test_algorithms import CASES, job_of
+from tests.training.protocols.test_algorithms import CASES, job_of
 
 MIXED = {
     "adapt, then combine": dict(local_steps=2),

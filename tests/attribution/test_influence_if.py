@@ -13,8 +13,7 @@ from types import SimpleNamespace
 import numpy as np
 import pytest
 import torch
-from hypothesis import given, settings
-from hypothesis import strategies as st
+from hypothesis import given, settings, strategies as st
 from scipy.stats import spearmanr
 from sklearn.datasets import load_digits
 from sklearn.metrics import roc_auc_score
@@ -23,12 +22,12 @@ from torch import Tensor, nn
 from decentralized import main_pruned
 from decentralized.attribution.last_layer import DAMPING, compute_gradient_ratio, score_with_ekfac, score_with_pydvl
 from decentralized.attribution.trajectory import LastLayer
-from decentralized.benchmarks.influence_if_part import FrozenNetwork, features_of, fit_head
+from decentralized.benchmarks.scores.influence_if_part import FrozenNetwork, features_of, fit_head
 from decentralized.networks import head, load_model
 from decentralized.training.scoring.stage1 import Stage1, list_score_settings, open_stage1
+from decentralized.utils.config.parser import parse
+from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
-from decentralized.utils.parser import parse
-from decentralized.utils.pruning_args import PruningConfig
 from tests.command import arguments, refused
 
 pytestmark = pytest.mark.numpy1  # also runs with NumPy 1

@@ -7,13 +7,13 @@ import pytest
 import torch
 
 from decentralized.attribution.method import score_samples
-from decentralized.benchmarks.mislabel import flip_everywhere, read_flipped
-from decentralized.data.classification import Classification
-from decentralized.data.sources import digits
+from decentralized.benchmarks.scores.mislabel import flip_everywhere, read_flipped
+from decentralized.data.readers.published import digits
+from decentralized.data.tasks.classification import Classification
 from decentralized.training.scoring.stage1 import open_stage1
+from decentralized.utils.config.parser import parse
+from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
-from decentralized.utils.parser import parse
-from decentralized.utils.pruning_args import PruningConfig
 from decentralized.utils.registry import DATASETS
 from decentralized.utils.statistics import measure_detection
 from tests.runs import digits_job, finite_difference, recorded

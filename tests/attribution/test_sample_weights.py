@@ -13,8 +13,8 @@ from decentralized.attribution.method import Options, score_samples
 from decentralized.training.scoring.explain import score_queries, select_test_samples
 from decentralized.training.scoring.retrain import mask_samples, retrain
 from decentralized.training.scoring.stage1 import open_stage1
-from decentralized.utils.pruning_args import PruningConfig
-from decentralized.utils.scores import read_scores
+from decentralized.utils.config.pruning_flags import PruningConfig
+from decentralized.utils.stored.score_files import read_scores
 from decentralized.visualization import samples
 from decentralized.visualization.report import write_report
 from tests import ROOT
@@ -114,7 +114,7 @@ def test_readers_of_records_say_that_scores_are_outdated(stored, capsys):
 
 def test_nothing_is_paid_by_outdated_scores(stored):
     pytest.importorskip("securesystemslib", reason="pip install -r requirements/ledger.txt")
-    from decentralized.ledger.audited import audited
+    from decentralized.ledger.payment.audited_values import audited
 
     assert any("ignore the weights" in doubt for doubt in audited(stored, "cascade", force=True).doubts)
 

@@ -4,7 +4,9 @@ import json
 
 import pytest
 
-from decentralized.benchmarks import algorithms, algorithms_lds, rounds
+from decentralized.benchmarks.learning import algorithms
+from decentralized.benchmarks.scores import algorithms_lds
+from decentralized.benchmarks.speed import rounds
 
 LITTLE = ["--num_workers", "4", "--max_train", "120", "--model", "mlp"]
 

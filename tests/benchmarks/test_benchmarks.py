@@ -16,17 +16,20 @@ import pytest
 import torch
 
 from decentralized.attribution.method import Options, score_samples
-from decentralized.benchmarks import gpu, gpu_probes
-from decentralized.benchmarks.bars import check_bars, describe, judged
 from decentralized.benchmarks.common import Probe, Stopwatch, median_ratio, repeat_for, take_turns
-from decentralized.benchmarks.gpu_checks import CHECKS, Check, Task, figure, finish, pair_figure, reason
-from decentralized.benchmarks.influence import PARTS, ratios
-from decentralized.benchmarks.influence import describe as describe_influence
-from decentralized.benchmarks.influence import main as influence_main
-from decentralized.benchmarks.influence_probes import Case, ScoredRun, naive_dice
-from decentralized.benchmarks.rule import main as rule_main
-from decentralized.benchmarks.training import main
-from decentralized.benchmarks.training_probes import Setting, bare_loop, build_model, fleet_rounds
+from decentralized.benchmarks.device import gpu, gpu_probes
+from decentralized.benchmarks.device.gpu_checks import CHECKS, Check, Task, figure, finish, pair_figure, reason
+from decentralized.benchmarks.scores.influence import (
+    PARTS,
+    describe as describe_influence,
+    main as influence_main,
+    ratios,
+)
+from decentralized.benchmarks.scores.influence_probes import Case, ScoredRun, naive_dice
+from decentralized.benchmarks.speed.bars import check_bars, describe, judged
+from decentralized.benchmarks.speed.rule import main as rule_main
+from decentralized.benchmarks.speed.training import main
+from decentralized.benchmarks.speed.training_probes import Setting, bare_loop, build_model, fleet_rounds
 from decentralized.networks import load_model
 from decentralized.training import trainer as training_trainer
 from decentralized.workers.tuning import rule
@@ -132,7 +135,7 @@ def test_bad_flags(flags, message, capsys):
 @pytest.mark.slow
 def test_the_command(tmp_path):
     out = tmp_path / "training.json"
-    command = [sys.executable, "-m", "benchmarks.training", "--quick", "--models", "mlp", "--threads", "1"]
+    command = [sys.executable, "-m", "benchmarks.speed.training", "--quick", "--models", "mlp", "--threads", "1"]
     command += ["--executions", "vmap/nchw", "--out", str(out)]
     done = subprocess.run(
         command,

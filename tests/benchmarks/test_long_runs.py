@@ -1,11 +1,11 @@
-"""What ``python -m benchmarks.rounds --long`` measures, on little."""
+"""What ``python -m benchmarks.speed.rounds --long`` measures, on little."""
 
 import dataclasses
 
 import pytest
 
-from decentralized.benchmarks import rounds, rounds_long
-from decentralized.utils.args import Config
+from decentralized.benchmarks.speed import rounds, rounds_long
+from decentralized.utils.config.training_flags import Config
 from decentralized.utils.registry import PROTOCOLS
 
 LITTLE = Config(num_workers=4, max_train=120, quiet=True)

@@ -2,7 +2,8 @@
 
 import pytest
 
-from decentralized.benchmarks import coalitions, homogeneous, privacy
+from decentralized.benchmarks.applications import coalitions, homogeneous
+from decentralized.benchmarks.speed import privacy
 
 
 @pytest.mark.slow

@@ -8,11 +8,10 @@ import sys
 
 import numpy as np
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
+from hypothesis import given, strategies as st
 
-from decentralized.benchmarks import removals, trust
-from decentralized.benchmarks.trust_plot import GOOD, plot_trust, threshold, together
+from decentralized.benchmarks.scores import removals, trust
+from decentralized.benchmarks.scores.trust_plot import GOOD, plot_trust, threshold, together
 from decentralized.training.scoring import retrain
 from tests import ROOT
 
@@ -67,7 +66,7 @@ def test_what_is_there_is_not_measured_again(tmp_path):
     """In a process of its own: flags take the names of networks when they are imported."""
     words = ["--settings", "MLP", "smooth, GELU", "--seeds", "1", "--out", str(tmp_path / "trust.jsonl"), "--epochs",
              "2", "--max_train", "200", "--num_workers", "4", "--audit_groups", "4"]  # fmt: skip
-    command = [sys.executable, "-m", "benchmarks.trust", *words]
+    command = [sys.executable, "-m", "benchmarks.scores.trust", *words]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True)
     first = (tmp_path / "trust.jsonl").read_text()
     again = subprocess.run(command, cwd=ROOT, capture_output=True, text=True)

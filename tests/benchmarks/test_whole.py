@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from decentralized.benchmarks.training import main
-from decentralized.benchmarks.whole import timed
+from decentralized.benchmarks.speed.training import main
+from decentralized.benchmarks.speed.whole import timed
 
 
 def test_a_command_is_stopped_while_the_bare_loops_run(tmp_path):

@@ -5,9 +5,9 @@ from __future__ import annotations
 import numpy as np
 import torch
 
-from decentralized.data.arrays import Arrays, Owners
-from decentralized.data.multilabel import UNKNOWN, Multilabel
-from decentralized.data.regression import Regression
+from decentralized.data.core.arrays import Arrays, Owners
+from decentralized.data.tasks.multilabel import UNKNOWN, Multilabel
+from decentralized.data.tasks.regression import Regression
 
 FINDINGS = ("bright", "left", "rare")
 

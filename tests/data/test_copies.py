@@ -9,10 +9,10 @@ import pytest
 import torch
 
 from decentralized import main
-from decentralized.data.arrays import Arrays
-from decentralized.data.classification import Classification
-from decentralized.data.copies import say_copies
+from decentralized.data.core.arrays import Arrays
 from decentralized.data.dataset_loader import load_dataset
+from decentralized.data.duplicates import say_copies
+from decentralized.data.tasks.classification import Classification
 from tests.command import arguments
 from tests.data.picture_files import picture_folder
 from tests.data.sound_files import sound_folder

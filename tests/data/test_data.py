@@ -5,12 +5,12 @@ import hashlib
 
 import pytest
 import torch
-from hypothesis import given, settings
-from hypothesis import strategies as st
+from hypothesis import given, settings, strategies as st
 
-from decentralized.data.classification import Classification
+from decentralized.data.core.holdout import split_validation, subset
 from decentralized.data.corruption import corrupt
-from decentralized.data.dataset_loader import load_dataset, split_validation, subset
+from decentralized.data.dataset_loader import load_dataset
+from decentralized.data.tasks.classification import Classification
 from decentralized.utils.errors import UsageError
 
 pytestmark = pytest.mark.numpy1  # also runs with NumPy 1

@@ -12,9 +12,9 @@ from safetensors import safe_open
 from safetensors.torch import load_file, save_file
 
 from decentralized.data import cache, dataset_loader
-from decentralized.data.arrays import Arrays
-from decentralized.data.classification import Classification
+from decentralized.data.core.arrays import Arrays
 from decentralized.data.dataset_loader import data_differences, load_dataset
+from decentralized.data.tasks.classification import Classification
 from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import DATASETS

@@ -7,11 +7,11 @@ import pytest
 import torch
 
 from decentralized import main
-from decentralized.data.arrays import Arrays
-from decentralized.data.classification import Classification
+from decentralized.data.core.arrays import Arrays
 from decentralized.data.dataset_loader import load_dataset
-from decentralized.data.multilabel import Multilabel
-from decentralized.data.regression import Regression
+from decentralized.data.tasks.classification import Classification
+from decentralized.data.tasks.multilabel import Multilabel
+from decentralized.data.tasks.regression import Regression
 from decentralized.utils import registry
 from decentralized.utils.errors import UsageError
 from tests.command import arguments, refused

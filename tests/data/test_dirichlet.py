@@ -6,12 +6,9 @@ import warnings
 
 import numpy as np
 import pytest
-from hypothesis import given, settings
-from hypothesis import strategies as st
+from hypothesis import given, settings, strategies as st
 
-from decentralized.utils.dirichlet import dirichlet_partition, equal_dirichlet_partition
-from decentralized.utils.errors import UsageError
-from decentralized.utils.partition import (
+from decentralized.data.partition import (
     class_preference_partition,
     iid_partition,
     label_shards_partition,
@@ -20,6 +17,8 @@ from decentralized.utils.partition import (
     partition,
     sizes_partition,
 )
+from decentralized.utils.dirichlet import dirichlet_partition, equal_dirichlet_partition
+from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import PARTITIONS
 
 pytestmark = pytest.mark.numpy1  # also runs with NumPy 1

@@ -5,7 +5,7 @@ import pytest
 import torch
 from PIL import Image, ImageOps
 
-from decentralized.data.transforms import augment, normalize, resize
+from decentralized.data.core.transforms import augment, normalize, resize
 from decentralized.utils.random import integers
 
 BILINEAR = Image.Resampling.BILINEAR

@@ -16,8 +16,7 @@ import pytest
 import torch
 from safetensors.torch import load_file
 
-from decentralized.federated.processes import HOST, ROOT, Loopback, descendants, free_port, running
-from decentralized.federated.rounds import (
+from decentralized.federated.exchange import (
     DeployedFedAvg,
     check_worker,
     client_round,
@@ -27,12 +26,13 @@ from decentralized.federated.rounds import (
     read_row,
     write_row,
 )
+from decentralized.federated.processes import HOST, ROOT, Loopback, descendants, free_port, running
 from decentralized.federated.superlink import fenced
-from decentralized.training.build import build
 from decentralized.training.protocols.server import FedAvg
-from decentralized.training.run import train_run
+from decentralized.training.runner import train_run
+from decentralized.training.setup.build import build
 from decentralized.utils.errors import UsageError
-from decentralized.utils.records import read_metrics, read_summary
+from decentralized.utils.stored.run_files import read_metrics, read_summary
 
 FLAGS = "--model mlp --epochs 2 --quiet --no-plots"
 ENVIRONMENT = ROOT / ".venv-federated"

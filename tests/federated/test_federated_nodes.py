@@ -22,7 +22,8 @@ from flwr.proto.node_pb2 import NodeInfo
 from flwr.supercore.task_identity import TaskIdentity
 
 from decentralized.federated import client, nodes, superlink
-from decentralized.federated.identity import (
+from decentralized.federated.exchange import Reply, client_round, configuration, execution, write_row
+from decentralized.federated.node_keys import (
     Question,
     introduction,
     is_signed,
@@ -32,9 +33,8 @@ from decentralized.federated.identity import (
     training,
 )
 from decentralized.federated.nodes import Nodes
-from decentralized.federated.rounds import Reply, client_round, configuration, execution, write_row
 from decentralized.federated.server import allow_list
-from decentralized.training.build import build
+from decentralized.training.setup.build import build
 from decentralized.utils.errors import UsageError
 
 RUN = 7

@@ -8,9 +8,9 @@ from unittest import mock
 import torch
 from torch import Tensor, nn
 
-from decentralized.training.prepared import Job
+from decentralized.training.core.prepared_job import Job
+from decentralized.training.measuring.round_losses import mean_loss
 from decentralized.training.protocols import load_protocol
-from decentralized.training.round_losses import mean_loss
 from decentralized.workers.evaluation import predictions
 from decentralized.workers.fleet import Fleet
 from tests.gpu.stand_in import Log, stand_in, unlogged
@@ -57,7 +57,7 @@ def trained(job: Job) -> dict[str, Tensor]:
 
 def same_on_both(compute: Callable[[Job], dict[str, Tensor]], **settings) -> Log:
     """``compute(job)`` gives the same bits on the device and on a CPU that goes the way of devices."""
-    with mock.patch("utils.devices.is_accelerator", return_value=True):
+    with mock.patch("utils.process.devices.is_accelerator", return_value=True):
         expected = compute(a_job("cpu", **settings))
     with stand_in() as log:
         result = compute(a_job("cuda", **settings))

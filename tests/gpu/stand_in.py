@@ -392,7 +392,7 @@ def stand_in() -> Iterator[Log]:
             _library.extend(_register())
         except (AttributeError, RuntimeError) as error:  # names of PyTorch's that are not promised
             pytest.skip(f"this PyTorch has no place for a stand-in accelerator: {error}")
-    from decentralized.workers import engine as workers_engine
+    from decentralized.workers.engines import engine as workers_engine
 
     LOG.clear()
     STREAMS.clear()

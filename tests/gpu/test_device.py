@@ -17,17 +17,17 @@ from torch import Tensor
 
 from decentralized.attribution.dice import score_worker_pairs
 from decentralized.attribution.method import Options, score_samples
-from decentralized.training.prepared import Job
+from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import load_protocol
 from decentralized.training.scoring.retrain import retrain
 from decentralized.training.trainer import train
 from decentralized.utils.errors import UsageError
-from decentralized.utils.records import read_json
-from decentralized.workers.batch import Batch
+from decentralized.utils.stored.run_files import read_json
 from decentralized.workers.derivatives import Derivatives
-from decentralized.workers.engine import Engine
+from decentralized.workers.engines.engine import Engine
+from decentralized.workers.engines.step_batch import Batch
+from decentralized.workers.engines.step_graph import STREAMS, StepGraph, Streams, streams_of
 from decentralized.workers.fleet import Fleet
-from decentralized.workers.step_graph import STREAMS, StepGraph, Streams, streams_of
 from tests.gpu.device_runs import a_job, assert_within, measure, same_on_both, trained
 from tests.gpu.stand_in import DeviceError, stand_in
 from tests.own_process import in_own_process
@@ -77,7 +77,7 @@ def test_the_way_of_devices_leads_to_the_same_place(name):
     settings = TRAININGS[name] | dict(dtype="float64")
     job = a_job("cpu", **settings)
     expected = trained(job)
-    with mock.patch("utils.devices.is_accelerator", return_value=True):
+    with mock.patch("utils.process.devices.is_accelerator", return_value=True):
         padded = a_job("cpu", **settings)
         result = trained(padded)
     assert padded.engine.layout.D % 32 == 0 or settings["model"] == "normed"  # made by hand
@@ -182,7 +182,7 @@ def on_branches(fork: bool, join: bool):
             if join:
                 own.wait_stream(stream)
 
-    return mock.patch("workers.step_graph._on_branches", run)
+    return mock.patch("workers.engines.step_graph._on_branches", run)
 
 
 def a_cpu_tensor_in_an_operator():
@@ -315,7 +315,7 @@ def a_learning_rate_baked_into_the_graph():
 
 
 def a_batch_that_the_graph_does_not_see():
-    with mock.patch("workers.step_graph.dataclasses.fields", lambda batch: []):
+    with mock.patch("workers.engines.step_graph.dataclasses.fields", lambda batch: []):
         same_on_both(trained, **TRAININGS["cnn"])
 
 

@@ -10,11 +10,11 @@ import pytest
 import torch
 
 from decentralized.attribution.method import Options, score_samples
-from decentralized.training import checkpoint
-from decentralized.training.prepared import Job
+from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import load_protocol
+from decentralized.training.storage import checkpoint
 from decentralized.training.trainer import Trainer
-from decentralized.workers.distributed import ShardedFleet
+from decentralized.workers.parallel.distributed import ShardedFleet
 from decentralized.workers.robust import ATTACKS, sent_rows
 from tests.gpu.device_runs import a_job, assert_within, measure
 from tests.gpu.stand_in import Log, stand_in
@@ -97,7 +97,7 @@ def parts_of(log: Log, job: Job, folder) -> dict[str, tuple[tuple[int, int], str
 @pytest.mark.slow
 @pytest.mark.parametrize("model,engine,workers", BUDGETS)
 @in_own_process
-@mock.patch("workers.step_graph.GRAPHED_ROWS", 16)
+@mock.patch("workers.engines.step_graph.GRAPHED_ROWS", 16)
 def test_training_and_evaluation_are_in_the_budget(model, engine, workers, tmp_path):
     size = dict(num_workers=workers, dirichlet=False, batch_size=2, max_train=min(1280, 8 * workers))
     with stand_in() as log:
@@ -174,7 +174,7 @@ def test_bad_workers_do_not_wait(attack):
 @in_own_process
 def test_an_exchange_between_processes_does_not_wait(mode):
     """Half of the workers are another process's; what it sends does not arrive."""
-    processes = mock.patch.multiple("workers.distributed", rank=lambda: 0, world=lambda: 2)
+    processes = mock.patch.multiple("workers.parallel.distributed", rank=lambda: 0, world=lambda: 2)
     network = mock.patch.multiple("torch.distributed", P2POp=mock.Mock(), batch_isend_irecv=lambda operations: [])
     with stand_in() as log, processes, network:
         job = a_job("cuda", model="mlp", num_workers=16, mode=mode, dirichlet=False)

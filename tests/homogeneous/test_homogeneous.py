@@ -8,23 +8,22 @@ from pathlib import Path
 import numpy as np
 import pytest
 import torch
-from hypothesis import given, settings
-from hypothesis import strategies as st
+from hypothesis import given, settings, strategies as st
 
 from decentralized import main as main_py
 from decentralized.homogeneous.__main__ import main
 from decentralized.homogeneous.args import WalkConfig, config_class
-from decentralized.homogeneous.evaluation import record, reduction, verdict
 from decentralized.homogeneous.policies import ORACLES, POLICIES, run
+from decentralized.homogeneous.policy_comparison import record, reduction, verdict
 from decentralized.homogeneous.walk import Walks
 from decentralized.homogeneous.world import Rules, World, distances
-from decentralized.training import checkpoint
-from decentralized.training.build import build
 from decentralized.training.protocols import load_protocol
-from decentralized.utils.args import Config
+from decentralized.training.setup.build import build
+from decentralized.training.storage import checkpoint
+from decentralized.utils.config.parser import parse
+from decentralized.utils.config.training_flags import Config
 from decentralized.utils.errors import UsageError
-from decentralized.utils.parser import parse
-from decentralized.utils.progress import ignored
+from decentralized.utils.process.progress import ignored
 from tests import ROOT, command
 from tests.command import refused
 from tests.runs import digits_job

@@ -30,9 +30,9 @@ from decentralized.homogeneous.schedule import Schedule, exchanged, improved, ju
 from decentralized.homogeneous.world import World
 from decentralized.networks import load_model
 from decentralized.training.protocols import load_protocol
-from decentralized.training.scoring.trajectory import RecordedRun
+from decentralized.training.scoring.recorded_run import RecordedRun
 from decentralized.utils.errors import UsageError
-from decentralized.utils.progress import ignored
+from decentralized.utils.process.progress import ignored
 from decentralized.workers.rounds import begin_round
 from tests.command import refused
 

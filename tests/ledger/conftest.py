@@ -17,7 +17,7 @@ CHAINS = ("embedded", pytest.param("anvil", marks=pytest.mark.anvil))
 @pytest.fixture(scope="module", params=CHAINS)
 def new_chain(request):
     """Makes chains of one kind: those who meet a game in another part of it have a chain of their own."""
-    from decentralized.ledger.chain import Chain
+    from decentralized.ledger.payment.chain import Chain
     from tests.ledger.ledger_game import anvil
 
     with contextlib.ExitStack() as running:

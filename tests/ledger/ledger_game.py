@@ -19,8 +19,8 @@ import pytest
 if not all(map(find_spec, ("web3", "vyper", "eth_tester", "eth"))):  # importing them raises the recursion limit
     pytest.skip("pip install -r requirements/ledger.txt", allow_module_level=True)
 
-from decentralized.ledger.chain import MNEMONIC, Chain, Refused  # noqa: E402
-from decentralized.ledger.payout import STAKE, Payout, Periods, Posting, Run, commitment, run_id  # noqa: E402
+from decentralized.ledger.payment.chain import MNEMONIC, Chain, Refused  # noqa: E402
+from decentralized.ledger.payment.payout import STAKE, Payout, Periods, Posting, Run, commitment, run_id  # noqa: E402
 
 BOND = 10**18
 BUDGET = 1_000_003

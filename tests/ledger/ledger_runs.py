@@ -11,12 +11,19 @@ import pytest
 pytest.importorskip("securesystemslib", reason="pip install -r requirements/ledger.txt")
 pytest.importorskip("multiformats", reason="pip install -r requirements/ledger.txt")
 
-from decentralized.data.batches import Batches  # noqa: E402
-from decentralized.ledger import observer  # noqa: E402
-from decentralized.ledger.keys import Keys, make_keys  # noqa: E402
-from decentralized.ledger.records import NO_RECORD, Ledger, closed, enveloped, record_payload, sent_message  # noqa: E402
-from decentralized.ledger.replay import Replay, job_of  # noqa: E402
-from decentralized.ledger.verify import Wrong, verify  # noqa: E402
+from decentralized.data.core.batches import Batches  # noqa: E402
+from decentralized.ledger.checking.replay import Replay, job_of  # noqa: E402
+from decentralized.ledger.checking.verify import Wrong, verify  # noqa: E402
+from decentralized.ledger.signing import observer  # noqa: E402
+from decentralized.ledger.signing.keys import Keys, make_keys  # noqa: E402
+from decentralized.ledger.signing.signed_records import (  # noqa: E402
+    NO_RECORD,
+    Ledger,
+    closed,
+    enveloped,
+    record_payload,
+    sent_message,
+)
 from decentralized.utils import registry as utils_registry  # noqa: E402
 from tests.command import train  # noqa: E402
 

@@ -14,10 +14,10 @@ import pytest
 
 from decentralized import main as main_py
 from decentralized.ledger.__main__ import main as ledger_main
-from decentralized.ledger.keys import make_keys, read_keys
-from decentralized.ledger.replay import Replay, job_of, shards_fit
-from decentralized.ledger.verify import Wrong, verify
-from decentralized.training import checkpoint
+from decentralized.ledger.checking.replay import Replay, job_of, shards_fit
+from decentralized.ledger.checking.verify import Wrong, verify
+from decentralized.ledger.signing.keys import make_keys, read_keys
+from decentralized.training.storage import checkpoint
 from tests import ROOT
 from tests.command import arguments, refused, train
 from tests.ledger.ledger_runs import (

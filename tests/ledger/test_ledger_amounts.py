@@ -8,12 +8,11 @@ from fractions import Fraction
 
 import numpy as np
 import pytest
-from hypothesis import given, settings
-from hypothesis import strategies as st
+from hypothesis import given, settings, strategies as st
 
-from decentralized.ledger.amounts import MAX_BUDGET, MAX_WEIGHT, fixed_point, lower_median, share, split, weight
-from decentralized.ledger.keccak import keccak256
-from decentralized.ledger.trees import Tree, hashed, leaves, root_of, roster_leaves, value_leaves
+from decentralized.ledger.payment.amounts import MAX_BUDGET, MAX_WEIGHT, fixed_point, lower_median, share, split, weight
+from decentralized.ledger.payment.contract_trees import Tree, hashed, leaves, root_of, roster_leaves, value_leaves
+from decentralized.ledger.payment.keccak import keccak256
 from decentralized.utils.errors import UsageError
 
 BUDGETS = st.integers(1, MAX_BUDGET)

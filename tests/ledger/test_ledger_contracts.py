@@ -6,9 +6,9 @@ import dataclasses
 
 import pytest
 
-from decentralized.ledger.amounts import MAX_WEIGHT
-from decentralized.ledger.payout import Leaf, Payout, commitment, run_id
-from decentralized.ledger.trees import root_of
+from decentralized.ledger.payment.amounts import MAX_WEIGHT
+from decentralized.ledger.payment.contract_trees import root_of
+from decentralized.ledger.payment.payout import Leaf, Payout, commitment, run_id
 from tests.ledger.ledger_game import (
     BOND,
     BUDGET,

@@ -8,9 +8,9 @@ import random
 
 import pytest
 
-from decentralized.ledger.amounts import Split
-from decentralized.ledger.payout import Payout
-from decentralized.ledger.watch import next_leaf, wrong_leaf
+from decentralized.ledger.payment.amounts import Split
+from decentralized.ledger.payment.payout import Payout
+from decentralized.ledger.payment.watch import next_leaf, wrong_leaf
 from tests.ledger.ledger_game import BOND, BUDGET, PERIODS, STAKE, WORKERS, Game, refused, tampered, with_leaves
 
 

@@ -7,16 +7,15 @@ import shutil
 from pathlib import Path
 
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
+from hypothesis import given, strategies as st
 
 from decentralized.ledger.__main__ import main as ledger_main
-from decentralized.ledger.dispute import first_difference, judge, most_comparisons
-from decentralized.ledger.keys import make_keys, read_keys
-from decentralized.ledger.opening import _message, judge_opening, open_round
-from decentralized.ledger.records import sent_message
-from decentralized.ledger.replay import CannotJudge, Replay, job_of
-from decentralized.ledger.verify import Wrong, verify
+from decentralized.ledger.checking.dispute import first_difference, judge, most_comparisons
+from decentralized.ledger.checking.opening import _message, judge_opening, open_round
+from decentralized.ledger.checking.replay import CannotJudge, Replay, job_of
+from decentralized.ledger.checking.verify import Wrong, verify
+from decentralized.ledger.signing.keys import make_keys, read_keys
+from decentralized.ledger.signing.signed_records import sent_message
 from decentralized.utils.errors import UsageError
 from tests.ledger.ledger_runs import Between, Cheater, dishonest, received, replayed, resigned, signed_run
 

@@ -16,10 +16,10 @@ if not all(map(find_spec, ("securesystemslib", "multiformats", "web3", "vyper", 
     pytest.skip("pip install -r requirements/ledger.txt", allow_module_level=True)
 
 from decentralized.ledger.__main__ import main as ledger_main  # noqa: E402
-from decentralized.ledger.audited import NotAudited, audited  # noqa: E402
+from decentralized.ledger.payment.audited_values import NotAudited, audited  # noqa: E402
 from decentralized.utils.errors import UsageError  # noqa: E402
-from decentralized.utils.records import write_json  # noqa: E402
-from decentralized.utils.scores import read_scores, write_scores  # noqa: E402
+from decentralized.utils.stored.run_files import write_json  # noqa: E402
+from decentralized.utils.stored.score_files import read_scores, write_scores  # noqa: E402
 from tests.command import prune, refused  # noqa: E402
 
 
@@ -46,7 +46,7 @@ def change(path: Path, **changes) -> None:
 
 def test_a_chain_in_this_process_leaves_the_recursion_limit_as_it_is():
     """Where it is raised, JSON that is nested 100,000 deep ends the process instead of being refused."""
-    from decentralized.ledger.chain import Chain
+    from decentralized.ledger.payment.chain import Chain
     from decentralized.utils.files import parse_json
 
     limit = sys.getrecursionlimit()
@@ -229,7 +229,7 @@ def test_a_simulated_payment_cannot_be_claimed_elsewhere(run, capsys):
 @pytest.fixture
 def node(monkeypatch):
     """What --rpc connects to: a chain in this process."""
-    from decentralized.ledger.chain import Chain
+    from decentralized.ledger.payment.chain import Chain
 
     chain = Chain.embedded(3)
     monkeypatch.setattr(Chain, "connect", lambda url, keys: chain)
@@ -324,11 +324,11 @@ def test_a_payment_that_was_stopped_for_too_long_gives_the_deposit_back(run, nod
 
 def test_transactions_of_a_command_that_was_stopped_are_waited_for(monkeypatch, capsys):
     """What is on the chain then says what is left to do."""
-    from decentralized.ledger.chain import Chain
+    from decentralized.ledger.payment.chain import Chain
 
     chain, counts = Chain.embedded(1), {"latest": 3, "pending": 5}
     monkeypatch.setattr(chain.web3.eth, "get_transaction_count", lambda account, block: counts[block])
-    monkeypatch.setattr("ledger.chain.time.sleep", lambda seconds: counts.update(latest=counts["latest"] + 1))
+    monkeypatch.setattr("ledger.payment.chain.time.sleep", lambda seconds: counts.update(latest=counts["latest"] + 1))
     chain.settle()
     assert counts["latest"] == 5
     [line] = capsys.readouterr().err.splitlines()
@@ -348,7 +348,7 @@ def test_the_demonstration(tmp_path, capsys):
 
 
 def test_keys_of_accounts_that_are_none():
-    from decentralized.ledger.chain import Chain, _account
+    from decentralized.ledger.payment.chain import Chain, _account
 
     web3 = Chain.embedded(1).web3
     for key in ("0x12", "no key", "0" * 64):
@@ -358,7 +358,7 @@ def test_keys_of_accounts_that_are_none():
 
 
 def test_time_that_nobody_can_move_is_waited_for(monkeypatch, capsys):
-    from decentralized.ledger.chain import Chain
+    from decentralized.ledger.payment.chain import Chain
 
     chain = Chain.embedded(1)
     travel, moment = chain._travel, chain.now + 100
@@ -369,6 +369,6 @@ def test_time_that_nobody_can_move_is_waited_for(monkeypatch, capsys):
         travel(min(chain.now + 60, moment))
         chain.web3.provider.ethereum_tester.mine_block()
 
-    monkeypatch.setattr("ledger.chain.time.sleep", sleep)
+    monkeypatch.setattr("ledger.payment.chain.time.sleep", sleep)
     chain.wait_until(moment)
     assert chain.now >= moment and capsys.readouterr().err == "waiting 100 s for the time of the chain\n"

@@ -7,10 +7,10 @@ import sys
 
 import pytest
 
-from decentralized.benchmarks import gas
-from decentralized.ledger.chain import Chain, Refused
-from decentralized.ledger.compiler import compiled
-from decentralized.ledger.payout import Payout, claim, claim_all, deploy, pay
+from decentralized.benchmarks.applications import gas
+from decentralized.ledger.payment.chain import Chain, Refused
+from decentralized.ledger.payment.compiler import compiled
+from decentralized.ledger.payment.payout import Payout, claim, claim_all, deploy, pay
 from decentralized.utils.errors import UsageError
 from tests.ledger.ledger_game import BOND, PERIODS, TOKENS, anvil
 

@@ -8,19 +8,18 @@ import shutil
 
 import pytest
 import torch
-from hypothesis import given
-from hypothesis import strategies as st
+from hypothesis import given, strategies as st
 
 from decentralized import main as main_py
-from decentralized.ledger import merkle
 from decentralized.ledger.__main__ import main as ledger_main
-from decentralized.ledger.audited import held
-from decentralized.ledger.dispute import judge
-from decentralized.ledger.keys import make_keys, read_keys
-from decentralized.ledger.records import enveloped, payload_of, sent_message
-from decentralized.ledger.replay import job_of
-from decentralized.ledger.store import Store, cid, tensor_of
-from decentralized.ledger.verify import Wrong, check_store, verify
+from decentralized.ledger.checking.dispute import judge
+from decentralized.ledger.checking.replay import job_of
+from decentralized.ledger.checking.verify import Wrong, check_store, verify
+from decentralized.ledger.payment.audited_values import held
+from decentralized.ledger.signing import merkle
+from decentralized.ledger.signing.keys import make_keys, read_keys
+from decentralized.ledger.signing.signed_records import enveloped, payload_of, sent_message
+from decentralized.ledger.signing.store import Store, cid, tensor_of
 from decentralized.utils.digest import digest_tensors
 from decentralized.utils.errors import UsageError
 from tests.command import arguments, refused

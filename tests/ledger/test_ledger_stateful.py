@@ -5,12 +5,11 @@ from __future__ import annotations
 import functools
 
 import pytest
-from hypothesis import HealthCheck, settings
-from hypothesis import strategies as st
+from hypothesis import HealthCheck, settings, strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule, run_state_machine_as_test
 
-from decentralized.ledger.chain import Chain, Refused
-from decentralized.ledger.payout import Payout
+from decentralized.ledger.payment.chain import Chain, Refused
+from decentralized.ledger.payment.payout import Payout
 from tests.ledger.ledger_game import BOND, BUDGET, PERIODS, STAKE, VALUES_EN, WORKERS, Game, with_leaves
 
 RUN, INDEX, SEAT = st.integers(0, 1), st.integers(0, len(WORKERS) - 1), st.integers(0, 2)

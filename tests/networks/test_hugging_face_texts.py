@@ -9,7 +9,7 @@ import torch
 import decentralized as dl
 from decentralized import main
 from decentralized.networks import load_model
-from decentralized.networks.hugging_face import read_text_ends
+from decentralized.networks.architectures.hugging_face import read_text_ends
 from decentralized.networks.lora import add_lora
 from decentralized.utils.torchvision_shim import torchvision  # noqa: F401, transformers and peft import it
 from tests.command import refused

@@ -11,23 +11,17 @@ import safetensors.torch
 import torch
 from torch import nn
 
-from decentralized.data.arrays import Arrays
-from decentralized.data.classification import Classification
-from decentralized.networks import (
-    PRETRAINED,
-    load_model,
-    load_trained,
-    model_metadata,
-    save_model,
-)
-from decentralized.training.build import build
-from decentralized.training.predict import open_model
+from decentralized.data.core.arrays import Arrays
+from decentralized.data.tasks.classification import Classification
+from decentralized.networks import PRETRAINED, load_model, load_trained, model_metadata, save_model
+from decentralized.training.prediction.trained_model import open_model
+from decentralized.training.setup.build import build
 from decentralized.training.trainer import train
-from decentralized.utils.args import Config
+from decentralized.utils.config.training_flags import Config
 from decentralized.utils.errors import UsageError
-from decentralized.utils.formats import FORMAT
-from decentralized.utils.records import read_predictions
 from decentralized.utils.registry import DATASETS
+from decentralized.utils.stored.formats import FORMAT
+from decentralized.utils.stored.run_files import read_predictions
 from decentralized.utils.torchvision_shim import torchvision
 from tests.networks.test_networks import states_equal
 

@@ -3,19 +3,14 @@
 
 import pytest
 import torch
-from hypothesis import given, settings
-from hypothesis import strategies as st
+from hypothesis import given, settings, strategies as st
 from torch import nn
 from torch.func import functional_call
 
-from decentralized.networks import (
-    features,
-    head,
-    load_model,
-)
-from decentralized.networks.cnn import smooth_variant
-from decentralized.networks.mlp import mlp
-from decentralized.networks.recurrent import Recurrent
+from decentralized.networks import features, head, load_model
+from decentralized.networks.architectures.cnn import smooth_variant
+from decentralized.networks.architectures.mlp import mlp
+from decentralized.networks.architectures.recurrent import Recurrent
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import NETWORKS
 

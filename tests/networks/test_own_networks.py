@@ -13,15 +13,15 @@ from torch import nn
 
 from decentralized import main
 from decentralized.networks import load_model
-from decentralized.networks.vgg import vgg11
+from decentralized.networks.architectures.torchvision_models import vgg11
 from decentralized.training import predict
-from decentralized.training.build import build
-from decentralized.training.observers import Observer
-from decentralized.training.predict import open_model
+from decentralized.training.measuring.observers import Observer
+from decentralized.training.prediction.trained_model import open_model
 from decentralized.training.scoring.stage1 import open_stage1
+from decentralized.training.setup.build import build
 from decentralized.training.trainer import train
-from decentralized.utils import own_code
-from decentralized.utils.pruning_args import PruningConfig
+from decentralized.utils import user_code as own_code
+from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.registry import NETWORKS
 from decentralized.workers.derivatives import Derivatives
 from tests import keep_fast
@@ -108,8 +108,8 @@ def softmax(outputs, shape):
 FEW = '''
 from sklearn.datasets import load_digits
 import torch
-from decentralized.data.arrays import Arrays
-from decentralized.data.classification import Classification
+from decentralized.data.core.arrays import Arrays
+from decentralized.data.tasks.classification import Classification
 
 def few(path, options):
     """A hundred digits, large enough for networks that halve an image five times."""
@@ -210,8 +210,8 @@ def test_own_data_algorithms_and_graphs(own, capsys):
     own.write_text('''
 import scipy.sparse as sp
 import torch
-from decentralized.data.arrays import Arrays
-from decentralized.data.classification import Classification
+from decentralized.data.core.arrays import Arrays
+from decentralized.data.tasks.classification import Classification
 from decentralized.training.protocols.gossip import Gossip
 
 def load(path, options):

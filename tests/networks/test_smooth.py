@@ -11,11 +11,11 @@ from torch import nn
 
 import decentralized as dl
 from decentralized import main, main_pruned
-from decentralized.data.task import task_of
+from decentralized.data.tasks.task import task_of
 from decentralized.networks import load_model, load_trained
-from decentralized.networks.smooth import ENLARGED, SCALE, ResidualBlock, enlarge_weights, smooth_layers
-from decentralized.training.build import make_network, warn_of_large_rate
-from decentralized.utils.args import Config
+from decentralized.networks.architectures.smooth import ENLARGED, SCALE, ResidualBlock, enlarge_weights, smooth_layers
+from decentralized.training.setup.build import make_network, warn_of_large_rate
+from decentralized.utils.config.training_flags import Config
 from decentralized.utils.errors import UsageError
 from tests.command import refused
 

@@ -30,7 +30,7 @@ from functools import cache
 from typing import Any
 from unittest import mock
 
-from decentralized.utils.formats import FORMAT
+from decentralized.utils.stored.formats import FORMAT
 from tests import ROOT
 
 LIST = ROOT / "tests" / "released" / "api.json"
@@ -94,7 +94,7 @@ def flags_of(parser: argparse.ArgumentParser) -> dict[str, Flag]:
 
 def settings_of(parser: argparse.ArgumentParser) -> dict[str, Flag]:
     """Defaults and choices where flags are the fields of a configuration, whose parser does not know them."""
-    from decentralized.utils.args import Config
+    from decentralized.utils.config.training_flags import Config
 
     kinds = [Config]
     for kind in kinds:

@@ -3,45 +3,43 @@
 from __future__ import annotations
 
 import ast
+import tomllib
+from collections import Counter
 from functools import cache
 from pathlib import Path
 
 import pytest
 
+from decentralized.former_names import find_present_name
 from tests import ROOT
 
-ROOMS = (
-    "utils", "attribution", "networks", "data", "workers", "training", "visualization", "federated", "homogeneous",
-    "valuation", "ledger", "benchmarks",
-)  # fmt: skip
-ENTRIES = sorted(path.stem for path in (ROOT / "decentralized").glob("[a-z]*.py") if path.stem != "former_names")
+# From the bottom up. A folder imports only itself and folders that come before it.
+FOLDERS = """
+    utils utils/process utils/stored utils/config
+    data/tasks data/core data/tables data/labelling data/readers data/readers/time_series data/preparation data
+    communication attribution networks/architectures networks workers/engines workers workers/parallel
+    training/core training/protocols training/setup training/storage training/measuring training/remote
+    training/prediction training training/scoring
+    visualization/drawing visualization/reading visualization/plots visualization/applications visualization/report
+    visualization valuation homogeneous ledger/signing ledger/checking ledger/payment ledger federated federated/app
+    decentralized/api decentralized
+    benchmarks benchmarks/learning benchmarks/scores benchmarks/speed benchmarks/device benchmarks/simulators
+    benchmarks/applications
+""".split()
+PACKAGES = {folder.split("/")[0] for folder in FOLDERS}
+SEES_ONLY = {  # packages that see less than all that is below them
+    "communication": ("utils/", "data/tables/"),
+    "attribution": ("utils/", "communication/"),
+    "networks": ("utils/",),
+    "visualization": ("utils/",),
+}
+APPLICATIONS = ("valuation", "homogeneous", "ledger", "federated")  # they do not import each other
+SIGNPOSTS = {"utils/args.py", "utils/influence.py", "workers/worker_vision.py"}  # for readers; former names come first
+MAY_REPEAT = {"__init__", "__main__", "legacy", "args", "commands", "demo", "server"}  # the folder says which one
+MOST_FILES = 13  # in a folder, beside __init__.py
 
-# room -> the rooms it may see besides itself
-SEES = {
-    "utils": set(),
-    "attribution": {"utils"},
-    "networks": {"utils"},
-    "data": {"utils"},
-    "workers": {"utils", "networks", "data"},
-    "training": {"utils", "attribution", "networks", "data", "workers"},
-    "visualization": {"utils"},
-    "federated": {"utils", "networks", "data", "workers", "training", "visualization"},
-    "homogeneous": {"utils", "attribution", "networks", "data", "workers", "training", "visualization"},
-    "valuation": {"utils", "attribution", "networks", "data", "workers", "training", "visualization"},
-    "ledger": {"utils", "networks", "data", "workers", "training", "visualization"},
-    "decentralized": {"former_names", "utils"},
-    "former_names": set(),
-    "benchmarks": {*ROOMS, *ENTRIES},
-    **{name: {*ROOMS, *ENTRIES} - {"benchmarks"} for name in ENTRIES},
-}  # fmt: skip
-
-SEEN_BY_VISUALIZATION = (
-    "utils.checked", "utils.records", "utils.results", "utils.sentences", "utils.scores", "utils.errors",
-    "utils.command", "utils.registry",
-    "utils.statistics", "utils.effects", "utils.pruning_args", "utils.own_code", "utils.parser",
-)  # fmt: skip
-
-FILES = sorted(p for room in ROOMS for p in (ROOT / room).rglob("*.py")) + sorted((ROOT / "decentralized").glob("*.py"))
+FILES = sorted(path for package in PACKAGES for path in (ROOT / package).rglob("*.py"))
+FILES = [path for path in FILES if path.relative_to(ROOT).as_posix() not in SIGNPOSTS]
 
 
 @cache
@@ -70,7 +68,7 @@ def module_of(path: Path) -> str:
 
 
 REGISTRY = ROOT / "utils" / "registry.py"
-MODULES = {module_of(path) for path in FILES}
+MODULES = {module_of(path): path.relative_to(ROOT) for path in FILES}
 
 
 def for_types_only(tree: ast.AST) -> set[ast.AST]:
@@ -106,21 +104,62 @@ def imports(path: Path, at_start: bool = False, types: bool = False) -> set[str]
             if module in MODULES and "." in module:
                 found.add(module)
     found = {name.removeprefix("decentralized.") for name in found - {"decentralized"} if "former_names" not in name}
-    return {name for name in found if name.split(".")[0] in (*SEES, "tests")}
+    return {name for name in found if name.split(".")[0] in (*PACKAGES, *MODULES, "tests")}
+
+
+def may_import(user: Path, used: Path) -> bool:
+    """Return whether one file may import another, by their paths in the repository."""
+    package, other = user.parts[0], used.parts[0]
+    if package != other and package in APPLICATIONS and other in APPLICATIONS:
+        return False
+    if package != other and not used.as_posix().startswith(SEES_ONLY.get(package, "")):
+        return False
+    return FOLDERS.index(used.parent.as_posix()) <= FOLDERS.index(user.parent.as_posix())
 
 
 def test_imports_flow_one_way():
-    """Nothing sees the tests, and only benchmarks see the files of decentralized/."""
+    """Also in functions and for types. Nothing sees the tests, and nothing uses a former name."""
     wrong = []
     for path in FILES:
-        room = module_of(path).split(".")[0]
-        for name in sorted(imports(path)):
-            other = name.split(".")[0]
-            if other != room and other not in SEES[room] or (
-                room == "visualization" and other == "utils" and not name.startswith(SEEN_BY_VISUALIZATION)
-            ):
-                wrong.append(f"{path.relative_to(ROOT)} imports {name}")
+        if path == ROOT / "decentralized" / "__init__.py":  # runs before every other file
+            continue
+        user = path.relative_to(ROOT)
+        for name in sorted(imports(path, types=True)):
+            is_former = find_present_name(name) != f"decentralized.{name}" and name.rpartition(".")[0] not in MODULES
+            if name.startswith("tests") or is_former or (name in MODULES and not may_import(user, MODULES[name])):
+                wrong.append(f"{user} imports {name}")
     assert not wrong, "\n".join(wrong)
+
+
+def test_folders_are_small_and_say_what_belongs_there():
+    folders = Counter(path.parent.relative_to(ROOT).as_posix() for path in FILES if path.stem != "__init__")
+    assert set(folders) == set(FOLDERS)
+    assert not {folder: count for folder, count in folders.items() if count > MOST_FILES}, "split these by subject"
+    assert all(ast.get_docstring(tree_of(ROOT / folder / "__init__.py")) for folder in set(FOLDERS) - {"federated/app"})
+
+
+def test_a_name_means_one_file():
+    stems = Counter(path.stem for path in FILES if not path.is_relative_to(ROOT / "benchmarks"))
+    assert not {stem for stem, count in stems.items() if count > 1} - MAY_REPEAT
+
+
+def test_no_former_name_hides_a_file():
+    assert not [name for name in MODULES if find_present_name(name) not in (name, f"decentralized.{name}")]
+
+
+def test_tests_lie_in_the_folders_of_their_subjects():
+    folders = {path.parent.relative_to(ROOT / "tests").as_posix() for path in ROOT.glob("tests/**/test_*.py")}
+    assert folders - set(FOLDERS) == {"api", "gpu", "project"}
+
+
+def test_the_settings_name_the_folders_and_files_that_are_there():
+    settings = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]
+    packages = [name for name, path in MODULES.items() if path.stem == "__init__"]
+    shipped = {find_present_name(name) for name in packages if not name.startswith(("benchmarks", "federated"))}
+    assert set(settings["setuptools"]["packages"]) == shipped
+    assert settings["mypy"]["files"] == ["typings/decentralized"]
+    [unchecked] = settings["mypy"]["overrides"]
+    assert {name.removeprefix("decentralized.") for name in unchecked["module"]} <= set(MODULES)
 
 
 def test_no_cycles():
@@ -203,7 +242,9 @@ def test_text_files_say_their_encoding():
     assert not wrong, "\n".join(wrong)
 
 
-KNOW_ENGINES = {"workers/engine.py", "workers/tuning.py", "utils/effects.py", "utils/recorded.py"}
+KNOW_ENGINES = {
+    "workers/engines/engine.py", "workers/tuning.py", "utils/config/conditions.py", "utils/config/from_record.py",
+}  # fmt: skip
 
 
 def engine_names(tree: ast.AST) -> list[int]:
@@ -228,12 +269,11 @@ def test_one_file_knows_how_engines_work():
     assert not wrong, "ask the engine for what is needed (batched, recorded, ...):\n" + "\n".join(wrong)
 
 
-def test_the_rooms_of_the_plan_are_there():
+def test_the_fixed_file_names_are_there():
     for name in """
-        main.py main_pruned.py requirements.txt workers/fleet.py networks/__init__.py training/trainer.py
-        training/build.py data/dataset_loader.py visualization/plot_utils.py utils/args.py utils/scheduler.py
-        utils/random.py utils/dirichlet.py utils/early_stopping.py utils/topology.py utils/records.py
-        attribution/__init__.py
+        main.py main_pruned.py requirements.txt workers/worker_vision.py networks/__init__.py training/trainer.py
+        data/dataset_loader.py visualization/plot_utils.py utils/args.py utils/scheduler.py utils/random.py
+        utils/dirichlet.py utils/early_stopping.py utils/influence.py
     """.split():
         assert (ROOT / name).is_file(), name
     commands = (ROOT / "decentralized" / name for name in ("main.py", "main_pruned.py"))
@@ -241,6 +281,15 @@ def test_the_rooms_of_the_plan_are_there():
 
 
 # ---- the test itself can fail -----------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("user, used, is_allowed", [
+    ("training/trainer.py", "workers/fleet.py", True), ("workers/fleet.py", "training/trainer.py", False),
+    ("data/core/arrays.py", "data/dataset_loader.py", False), ("visualization/runs.py", "data/cache.py", False),
+    ("ledger/demo.py", "valuation/study.py", False), ("communication/topology.py", "data/tables/table_files.py", True),
+])  # fmt: skip
+def test_wrong_directions_are_found(user, used, is_allowed):
+    assert may_import(Path(user), Path(used)) == is_allowed
 
 
 def test_comparisons_of_engines_are_found():
@@ -262,10 +311,10 @@ def test_unpickling_and_default_encodings_are_found():
 def test_imports_are_found(tmp_path):
     path = tmp_path / "x.py"
     path.write_text(
-        "import decentralized.utils.args\nfrom decentralized.training import build\n"
+        "import decentralized.utils.files\nfrom decentralized.training import grid\n"
         "if TYPE_CHECKING:\n    import data\n"
-        "def f():\n    from workers.engine import Engine\nLAZY = {'a': 'training.protocols.gossip:Gossip'}\n"
+        "def f():\n    from workers.fleet import Fleet\nLAZY = {'a': 'training.protocols.gossip:Gossip'}\n"
     )
-    assert imports(path) >= {"utils.args", "training.build", "workers.engine", "training.protocols.gossip"}
-    assert imports(path, at_start=True) == {"utils.args", "training", "training.build"}
+    assert imports(path) >= {"utils.files", "training.grid", "workers.fleet", "training.protocols.gossip"}
+    assert imports(path, at_start=True) == {"utils.files", "training", "training.grid"}
     assert "data" in imports(path, at_start=True, types=True)

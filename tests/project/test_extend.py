@@ -15,11 +15,11 @@ import pytest
 
 from tests import ROOT
 
-ROOMS = ("decentralized", "attribution", "utils", "networks", "data", "workers", "training", "visualization")
+ROOMS = "decentralized attribution communication utils networks data workers training visualization".split()
 
 PIECES = {  # registry: the file of a new entry, what it holds, and its line
     "TOPOLOGIES": (
-        "utils/pairs.py",
+        "communication/pairs.py",
         '''"""A topology: neighbours in pairs."""
 
 import scipy.sparse as sp
@@ -31,7 +31,7 @@ def pairs(num_workers, **_):
     order = [(k + 1) % num_workers for k in range(num_workers)]
     return even, even[order][:, order]
 ''',
-        '"toy": "utils.pairs:pairs",',
+        '"toy": "decentralized.communication.pairs:pairs",',
     ),
     "PROTOCOLS": (
         "training/protocols/seldom.py",
@@ -52,13 +52,13 @@ class Seldom(Gossip):
         '"toy": "training.protocols.seldom:Seldom",',
     ),
     "TASKS": (
-        "data/counts.py",
+        "data/tasks/counts.py",
         '''"""A task: how often something happens (Poisson regression)."""
 
 import numpy as np
 import torch
 
-from decentralized.data.task import Metric, Task, wide
+from decentralized.data.tasks.task import Metric, Task, wide
 
 
 class Counts(Task):
@@ -99,16 +99,16 @@ class Counts(Task):
     def curvatures(self, outputs_mC, targets_m):
         return outputs_mC.exp()
 ''',
-        '"toy": "data.counts:Counts",',
+        '"toy": "data.tasks.counts:Counts",',
     ),
     "DATASETS": (
-        "data/dots.py",
+        "data/readers/dots.py",
         '''"""A data set: pictures of dots, which are to be counted."""
 
 import torch
 
-from decentralized.data.arrays import Arrays
-from decentralized.data.counts import Counts
+from decentralized.data.core.arrays import Arrays
+from decentralized.data.tasks.counts import Counts
 
 
 def dots(path, options):
@@ -119,10 +119,10 @@ def dots(path, options):
     images = ((rank < counts[:, None]) * 255).to(torch.uint8).view(-1, 1, 8, 8)
     return Arrays(images[:200], counts[:200], images[200:], counts[200:], Counts(["events"]))
 ''',
-        '"toy": "data.dots:dots",',
+        '"toy": "data.readers.dots:dots",',
     ),
     "NETWORKS": (
-        "networks/single.py",
+        "networks/architectures/single.py",
         '''"""A network: one linear layer."""
 
 import math
@@ -134,7 +134,7 @@ def single(num_outputs, input_shape):
     """All pixels at once."""
     return nn.Sequential(nn.Flatten(), nn.Linear(math.prod(input_shape), num_outputs))
 ''',
-        '"toy": "networks.single:single",',
+        '"toy": "networks.architectures.single:single",',
     ),
     "INFLUENCE": (
         "attribution/at_the_end.py",
@@ -174,7 +174,7 @@ def extended(tmp_path_factory) -> Path:
         entries, end, rest = entries.partition("\n}\n")
         assert start and end, name
         registry.write_text(f"{head}{start}{entries}\n    {line}{end}{rest}")
-    flags = copy / "utils" / "args.py"
+    flags = copy / "utils" / "config" / "training_flags.py"
     flags.write_text(flags.read_text().replace("\n    def __post_init__", f"{FLAG}\n    def __post_init__", 1))
     return copy
 
@@ -214,7 +214,8 @@ def places(extended: Path) -> dict[str, int]:
 
 def test_each_takes_one_file_and_one_line(extended):
     files = {file for file, _, _ in PIECES.values()}
-    assert places(extended) == {**dict.fromkeys(files, -1), "utils/registry.py": len(PIECES), "utils/args.py": 1}
+    edited = {"utils/registry.py": len(PIECES), "utils/config/training_flags.py": 1}
+    assert places(extended) == {**dict.fromkeys(files, -1), **edited}
 
 
 @pytest.mark.slow

@@ -91,7 +91,7 @@ def test_processes_fight_for_a_lock_there_too(tmp_path):
     """Never two at a time inside, although a file that is open keeps its name."""
     fight = """
 import os
-from decentralized.utils.lock import locked
+from decentralized.utils.process.lock import locked
 won = 0
 while won < 20:
     try:

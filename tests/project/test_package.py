@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import importlib
+import importlib.util
 import os
 import shutil
 import subprocess
@@ -13,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from decentralized.attribution.method import load_method
+from decentralized.former_names import TOP_LEVEL, find_present_name
 from decentralized.utils.registry import NETWORKS, load
 from tests import ROOT
 from tests.command import SMALL
@@ -40,6 +42,37 @@ def test_former_names_are_the_same_modules():
         assert importlib.import_module(former) is importlib.import_module(present)
 
 
+RELEASED = (ROOT / "tests" / "released" / "modules.txt").read_text().split()
+
+
+def test_every_released_module_is_found():
+    for name in RELEASED:
+        assert Path(importlib.util.find_spec(find_present_name(name)).origin).is_file(), name
+
+
+@pytest.mark.slow
+def test_every_released_module_is_imported_by_both_of_its_names():
+    """But those that run when they are imported, or need Flower or pfl."""
+    elsewhere = ("federated.", "benchmarks.peers_flower", "benchmarks.peers_pfl")
+    names = [name for name in RELEASED if not name.startswith(elsewhere) and not name.endswith("__main__")]
+    code = f"""import importlib, decentralized
+for name in {names}:
+    try:
+        module = importlib.import_module("decentralized." + name)
+    except ModuleNotFoundError as error:
+        assert not error.name.startswith("decentralized"), name  # a package of an application may be missing
+        continue
+    if name.split(".")[0] in {sorted(TOP_LEVEL - {"main", "main_pruned"})}:
+        assert importlib.import_module(name) is module, name"""
+    assert run_python(ROOT, code, ROOT) == ""
+
+
+@pytest.mark.slow
+def test_a_benchmark_that_moved_runs_by_its_former_name():
+    words = [sys.executable, "-m", "benchmarks.mislabel", "--help"]
+    assert "--folds" in subprocess.run(words, cwd=ROOT, check=True, capture_output=True, text=True).stdout
+
+
 def test_modules_are_reloaded_by_either_name():
     """On which %autoreload relies."""
     for name in "utils.errors", "decentralized.utils.errors":
@@ -63,7 +96,7 @@ def test_registries_take_former_names():
 def test_type_checkers_and_editors_see_all_modules():
     """By links, since the packages lie beside decentralized/ and not in it. A missing one would make mypy see Any."""
     links = ROOT / "typings" / "decentralized"
-    own = {path.name for path in (ROOT / "decentralized").glob("*.py")}
+    own = {path.name for path in (ROOT / "decentralized").iterdir()} - {"__pycache__"}
     packages = {path.parent.name for path in ROOT.glob("*/__init__.py")} - {"decentralized", "tests"}
     assert {path.name for path in links.iterdir()} == own | packages
     assert all(path.is_symlink() and path.exists() for path in links.iterdir())
@@ -119,7 +152,7 @@ def test_a_wheel_holds_the_package_and_nothing_else(installed):
 def test_an_installation_works_as_a_checkout_does(installed, program):
     former = "import decentralized.commands\nfrom main import main\nfrom training.build import build\n"
     module = run_python(installed.parent, f"{former}print(build.__module__)", installed)
-    assert module == "decentralized.training.build\n"
+    assert module == "decentralized.training.setup.build\n"
     code = f"from decentralized.commands import train\nfrom decentralized.main import main\nassert {TRAIN} == 0"
     assert "test accuracy" in run_python(program, code, installed)
 

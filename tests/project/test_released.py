@@ -14,23 +14,23 @@ import torch
 from torch import nn
 
 from decentralized import main, main_pruned
-from decentralized.data.task import task_of
+from decentralized.data.tasks.task import task_of
 from decentralized.homogeneous.__main__ import main as homogeneous
 from decentralized.homogeneous.agent import load_agent
 from decentralized.networks import load_trained
-from decentralized.training.build import make_network
-from decentralized.training.data_split import load_data
+from decentralized.training.core.data_split import load_data
 from decentralized.training.grid import cells_of
 from decentralized.training.job import main as job
-from decentralized.training.predict import open_model
-from decentralized.training.results_folder import use_stored_rules
-from decentralized.utils.args import Config
+from decentralized.training.prediction.trained_model import open_model
+from decentralized.training.setup.build import make_network
+from decentralized.training.storage.application_folder import use_stored_rules
+from decentralized.utils.config.parser import parse
+from decentralized.utils.config.training_flags import Config
 from decentralized.utils.errors import UsageError
-from decentralized.utils.formats import FORMAT
-from decentralized.utils.parser import parse
 from decentralized.utils.random import derive_seed
-from decentralized.utils.records import write_json
-from decentralized.utils.scores import read_scores
+from decentralized.utils.stored.formats import FORMAT
+from decentralized.utils.stored.run_files import write_json
+from decentralized.utils.stored.score_files import read_scores
 from decentralized.valuation.__main__ import main as valuation
 from decentralized.valuation.args import ValuationConfig
 from decentralized.visualization import plot_utils, report, runs
@@ -289,8 +289,9 @@ def test_an_agent_walks(copied):
 def test_a_ledger_is_verified_and_computed_again(copied, capsys):
     """To rounding: only the processor that signed the records gives their bits."""
     pytest.importorskip("securesystemslib", reason="pip install -r requirements/ledger.txt")
-    from decentralized.ledger import replay, state, verify
     from decentralized.ledger.__main__ import main as ledger
+    from decentralized.ledger.checking import replay, verify
+    from decentralized.ledger.signing import state_digests as state
 
     run, _ = copied("4877c18/ledger")
     assert ledger(["verify", str(run / "signed")]) == 0, capsys.readouterr()

@@ -15,7 +15,7 @@ import pytest
 import torch
 
 from decentralized.utils import registry
-from decentralized.utils.args import Config
+from decentralized.utils.config.training_flags import Config
 from tests.project.released_api import Flag, is_command, now, released
 
 
@@ -125,11 +125,11 @@ def arguments_of(text: str) -> dict[str, tuple[int | None, str | None]]:
 
 def test_what_a_program_registers_is_given_what_it_was():
     """Functions as programs wrote them, which take all that they were offered."""
-    from decentralized.data.arrays import Arrays
-    from decentralized.data.classification import Classification
+    from decentralized.communication.topology import metropolis_hastings
+    from decentralized.data.core.arrays import Arrays
+    from decentralized.data.tasks.classification import Classification
     from decentralized.networks import load_model
-    from decentralized.training.build import build
-    from decentralized.utils.topology import metropolis_hastings
+    from decentralized.training.setup.build import build
     from decentralized.workers.optimizers import SGD
 
     given = {}

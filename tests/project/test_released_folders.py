@@ -8,18 +8,18 @@ import safetensors.torch
 import torch
 
 from decentralized import main, main_pruned
-from decentralized.training.baseline import train_baselines
-from decentralized.training.build import build
-from decentralized.training.observers import Observer
+from decentralized.training.measuring.observers import Observer
 from decentralized.training.scoring.prune import run_stage2
 from decentralized.training.scoring.stage1 import open_stage1
+from decentralized.training.setup.build import build
+from decentralized.training.train_alone import train_baselines
 from decentralized.training.trainer import Trainer, train
-from decentralized.utils.args import Config
+from decentralized.utils.config.parser import parse
+from decentralized.utils.config.pruning_flags import PruningConfig
+from decentralized.utils.config.training_flags import Config
 from decentralized.utils.errors import UsageError
-from decentralized.utils.formats import FORMAT
-from decentralized.utils.own_code import is_own
-from decentralized.utils.parser import parse
-from decentralized.utils.pruning_args import PruningConfig
+from decentralized.utils.stored.formats import FORMAT
+from decentralized.utils.user_code import is_own
 from tests import ROOT, keep_fast
 from tests.command import load, read_files
 

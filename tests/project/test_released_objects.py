@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 import decentralized as dl
-from decentralized.utils.scores import read_scores
+from decentralized.utils.stored.score_files import read_scores
 from tests import ROOT
 from tests.command import load, read_files
 from tests.released.objects import FLAGS, PROGRAMS

@@ -6,14 +6,15 @@ import torch
 from decentralized import main
 from decentralized.attribution.cascade import score_edges
 from decentralized.attribution.method import score_samples
-from decentralized.training import checkpoint, trainer
+from decentralized.training import trainer
 from decentralized.training.protocols import load_protocol
 from decentralized.training.scoring.explain import score_queries, select_test_samples
+from decentralized.training.scoring.recorded_run import RecordedRun
 from decentralized.training.scoring.retrain import train_replicas
 from decentralized.training.scoring.stage1 import open_stage1
-from decentralized.training.scoring.trajectory import RecordedRun
-from decentralized.utils.parser import parse
-from decentralized.utils.pruning_args import PruningConfig
+from decentralized.training.storage import checkpoint
+from decentralized.utils.config.parser import parse
+from decentralized.utils.config.pruning_flags import PruningConfig
 from tests import keep_fast
 from tests.command import Killed, arguments, metrics, refused, summary, train
 from tests.runs import digits_job, finite_difference, recorded

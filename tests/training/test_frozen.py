@@ -10,11 +10,11 @@ import torch
 import decentralized as dl
 from decentralized import main, main_pruned
 from decentralized.networks import find_head, load_model, load_trained
-from decentralized.training.build import build
-from decentralized.training.frozen import FrozenNetwork
-from decentralized.training.predict import open_model
-from decentralized.utils.args import Config
-from decentralized.utils.records import read_predictions
+from decentralized.training.core.frozen_features import FrozenNetwork
+from decentralized.training.prediction.trained_model import open_model
+from decentralized.training.setup.build import build
+from decentralized.utils.config.training_flags import Config
+from decentralized.utils.stored.run_files import read_predictions
 
 FLAGS = "--max_train 200 --num_workers 3 --epochs 3 --model cnn --trainable head --quiet --no-plots"
 

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 import pytest
 
-from decentralized.training.build import build
 from decentralized.training.protocols import load_protocol
-from decentralized.utils.args import Config
+from decentralized.training.setup.build import build
+from decentralized.utils.config.training_flags import Config
 
 pytestmark = pytest.mark.numpy1  # also runs with NumPy 1
 

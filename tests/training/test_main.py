@@ -14,17 +14,17 @@ import torch
 import decentralized
 from decentralized import main, networks
 from decentralized.attribution.method import Method
-from decentralized.data.batches import Samples
+from decentralized.data.core.batches import Samples
 from decentralized.data.dataset_loader import load_dataset
 from decentralized.homogeneous.args import PaperConfig, WalkConfig
-from decentralized.training import execution as training_execution
 from decentralized.training.grid import GridConfig
+from decentralized.training.setup import execution as training_execution
 from decentralized.utils import registry
-from decentralized.utils.args import Config
-from decentralized.utils.flags import GROUPS
-from decentralized.utils.parser import parse
-from decentralized.utils.pruning_args import PruningConfig
-from decentralized.utils.records import read_labels, read_partition, read_topology
+from decentralized.utils.config.fields import GROUPS
+from decentralized.utils.config.parser import parse
+from decentralized.utils.config.pruning_flags import PruningConfig
+from decentralized.utils.config.training_flags import Config
+from decentralized.utils.stored.run_files import read_labels, read_partition, read_topology
 from decentralized.valuation.args import ValuationConfig
 from tests import ROOT, command
 from tests.command import arguments, metrics, refused, same_tensors, summary, train
@@ -348,7 +348,7 @@ def interrupt(*_, **__):
 @pytest.mark.parametrize(
     ("where", "words", "what"),
     [
-        ("training.run.build", "", "the training had not started: run the same command again"),
+        ("training.runner.build", "", "the training had not started: run the same command again"),
         ("training.trainer.Trainer.run", "", "run/stage1 has no checkpoint yet: --resume restarts"),
         ("training.trainer.Trainer.finish", "", "--resume continues .*run/stage1 from .* round 6"),
         ("training.trainer.Trainer.finish", "--resume", "--resume continues .* round 6"),

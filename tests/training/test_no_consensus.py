@@ -10,10 +10,10 @@ import torch
 from scipy import sparse
 
 from decentralized import main
-from decentralized.training import checkpoint
-from decentralized.training.predict import open_model
+from decentralized.communication.topology import Topology
+from decentralized.training.prediction.trained_model import open_model
+from decentralized.training.storage import checkpoint
 from decentralized.training.trainer import train as train_job
-from decentralized.utils.topology import Topology
 from decentralized.visualization.report import write_report
 from decentralized.workers.evaluation import predictions
 from tests.command import arguments, load, metrics, prune, summary, train

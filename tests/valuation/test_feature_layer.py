@@ -9,7 +9,7 @@ from torch import nn
 
 from decentralized.data import index, resize
 from decentralized.networks import features, load_model
-from decentralized.training.build import build
+from decentralized.training.setup.build import build
 from decentralized.utils.errors import UsageError
 from decentralized.valuation import features as valuation_features
 from decentralized.valuation.__main__ import main

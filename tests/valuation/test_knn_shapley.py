@@ -11,13 +11,12 @@ from math import comb
 
 import pytest
 import torch
-from hypothesis import given, settings
-from hypothesis import strategies as st
+from hypothesis import given, settings, strategies as st
 from torch import Tensor
 
-from decentralized.benchmarks.knn_shapley import blocks, loop, main, order, recursive_values
-from decentralized.data.multilabel import UNKNOWN
-from decentralized.data.regression import Regression
+from decentralized.benchmarks.applications.knn_shapley import blocks, loop, main, order, recursive_values
+from decentralized.data.tasks.multilabel import UNKNOWN
+from decentralized.data.tasks.regression import Regression
 from decentralized.utils.errors import UsageError
 from decentralized.valuation.knn_shapley import (
     balanced_tests,

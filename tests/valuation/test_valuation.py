@@ -7,15 +7,14 @@ from itertools import permutations
 import numpy as np
 import pytest
 import torch
-from hypothesis import given
-from hypothesis import strategies as st
+from hypothesis import given, strategies as st
 from sklearn.linear_model import LogisticRegression
 
-from decentralized.training.build import build
-from decentralized.training.scoring.trajectory import RecordedRun
+from decentralized.training.scoring.recorded_run import RecordedRun
+from decentralized.training.setup.build import build
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import VALUATIONS
-from decentralized.utils.scores import read_scores
+from decentralized.utils.stored.score_files import read_scores
 from decentralized.valuation import truth as valuation_truth
 from decentralized.valuation.__main__ import main
 from decentralized.valuation.args import ValuationConfig
@@ -23,7 +22,7 @@ from decentralized.valuation.coalitions import all_coalitions
 from decentralized.valuation.comparison import judged, over_seeds, table, table_over_seeds
 from decentralized.valuation.institutions import empty_utility, institution_tests, utilities, worth_metric
 from decentralized.valuation.methods import HEAD_DECAY, fitted_head, knn_game, reconstruction, why_not
-from decentralized.valuation.run import train_together
+from decentralized.valuation.study import train_together
 from decentralized.valuation.truth import of_orders, prefixes, random_orders, shapley, trained
 from tests.command import refused
 
@@ -156,7 +155,7 @@ def test_the_command(tmp_path, capsys, monkeypatch):
             raise KeyboardInterrupt
         return original(job, coalitions, *rest)
 
-    monkeypatch.setattr("workers.engine.Engine.busy_rows", property(lambda self: 4))
+    monkeypatch.setattr("workers.engines.engine.Engine.busy_rows", property(lambda self: 4))
     with monkeypatch.context() as patch:
         patch.setattr(valuation_truth, "train_coalitions", dies)
         assert main(flags) == 130

@@ -5,11 +5,10 @@ import json
 import numpy as np
 import pytest
 import torch
-from hypothesis import given
-from hypothesis import strategies as st
+from hypothesis import given, strategies as st
 from sklearn.metrics import f1_score
 
-from decentralized.benchmarks import valuation
+from decentralized.benchmarks.applications import valuation
 from decentralized.utils.statistics import f1, lower_cluster
 from decentralized.valuation.args import ValuationConfig
 from decentralized.valuation.coalitions import train_coalitions

@@ -31,15 +31,15 @@ from scipy import sparse
 from torch import Tensor
 
 from decentralized.attribution.trajectory import Step
-from decentralized.training.prepared import Job
+from decentralized.communication.linear_round import LinearRound, Lines
+from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols.links import average_without, is_final_average
-from decentralized.utils.args import Config, is_robust
-from decentralized.utils.devices import send
-from decentralized.utils.effects import asks_graph
+from decentralized.utils.config.conditions import asks_graph
+from decentralized.utils.config.training_flags import Config, is_robust
 from decentralized.utils.errors import UsageError
-from decentralized.utils.formats import AVERAGE_AT_ANY_END
-from decentralized.utils.linear import LinearRound, Lines
+from decentralized.utils.process.devices import send
 from decentralized.utils.registry import PROTOCOLS, load
+from decentralized.utils.stored.formats import AVERAGE_AT_ANY_END
 from decentralized.workers.fleet import Fleet
 from decentralized.workers.mixing import without_workers
 from decentralized.workers.rounds import begin_round, end_round
@@ -66,9 +66,9 @@ def check_algorithm(job: Job) -> None:
 class RoundPlan:
     """The plan of one round: preparations, local steps, and what workers exchange.
 
-    First the optimizers of the workers ``reset`` forget, and the lines of ``begin`` (:mod:`utils.linear`) say what is
-    added to the gradients. Then worker k makes ``steps_N[k]`` local steps at learning rate ``lr``, numbered from
-    ``first_N[k]``: its own count, which selects its batches. In the end workers average, X <- ``mixing`` X, with
+    First the optimizers of the workers ``reset`` forget, and the lines of ``begin`` (:mod:`communication.linear_round`)
+    say what is added to the gradients. Then worker k makes ``steps_N[k]`` local steps at learning rate ``lr``, numbered
+    from ``first_N[k]``: its own count, which selects its batches. In the end workers average, X <- ``mixing`` X, with
     ``mix_momentum`` also what their optimizers remember. Without ``mixing`` everybody keeps its own. Lines of ``end``
     take the place of the average of the parameters; the statistics of BatchNorm are averaged all the same.
 
@@ -129,7 +129,7 @@ class Protocol(ABC):
     ``job.decisions``): resume, replay and the influence methods ask for any round in any order.
 
     The flags that an algorithm takes are those of the built-in one that its class derives from
-    (:func:`utils.effects.find_built_in`).
+    (:func:`utils.config.conditions.find_built_in`).
     """
 
     # All rows are equal after a round, so that one evaluation serves all workers.
@@ -145,7 +145,7 @@ class Protocol(ABC):
     has_steps = True
 
     # Memory of a worker in rows of parameters, at most, beside its row, the row's twin, the optimizer's state and room
-    # for a gradient, which the end of a round may use. tests/training/test_memory.py measures it.
+    # for a gradient, which the end of a round may use. tests/training/protocols/test_memory.py measures it.
     further_rows = 0
 
     # Workers send and mix their rows and nothing else. A ledger records these alone, and stages in processes of their

@@ -12,10 +12,10 @@ import torch
 from scipy import sparse
 from scipy.sparse.csgraph import shortest_path
 
-from decentralized.training.prepared import Job
+from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import Protocol, RoundPlan, local_epoch_steps
-from decentralized.utils.args import Config
-from decentralized.utils.carried import Carried
+from decentralized.training.protocols.recurrence import Carried
+from decentralized.utils.config.training_flags import Config
 from decentralized.utils.random import permutations
 from decentralized.utils.registry import CHAIN_ORDERS, load
 from decentralized.workers.fleet import Fleet

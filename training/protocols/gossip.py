@@ -1,9 +1,9 @@
 """Algorithms without a server: every worker trains, then combines its parameters with its neighbours'.
 
 A class is an algorithm. Its docstring has the equations of its paper, and ``after`` has the same lines as data, from
-which rounds, messages between processes and derivatives follow (:mod:`utils.linear`). X is the matrix of all workers'
-parameters, X' what it is after the local steps and X+ after the round, G the gradients with weight decay, M the
-momentum, lr the learning rate, and W the mixing matrix of the graph (row = receiver).
+which rounds, messages between processes and derivatives follow (:mod:`communication.linear_round`). X is the matrix of
+all workers' parameters, X' what it is after the local steps and X+ after the round, G the gradients with weight decay,
+M the momentum, lr the learning rate, and W the mixing matrix of the graph (row = receiver).
 
 Legend: N workers, P trainable floats, E messages.
 """
@@ -20,17 +20,16 @@ import torch
 from scipy import sparse
 from torch import Tensor
 
-from decentralized.training.execution import resolve_rules
-from decentralized.training.prepared import Job
+from decentralized.communication.graph_files import ROW_SUM_TOLERANCE
+from decentralized.communication.linear_round import Line, Lines, Nonlinear, averaging
+from decentralized.communication.topology import metropolis_hastings
+from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import Protocol, RoundPlan
 from decentralized.training.protocols.links import choose_exchange, is_final_average
-from decentralized.utils.args import Config
-from decentralized.utils.carried import Carried
+from decentralized.training.protocols.recurrence import Carried
+from decentralized.utils.config.training_flags import Config, resolve_rules
 from decentralized.utils.errors import UsageError
-from decentralized.utils.formats import SMALL_SHARE_IN_D2
-from decentralized.utils.linear import Line, Lines, Nonlinear, averaging
-from decentralized.utils.topology import metropolis_hastings
-from decentralized.utils.topology_file import ROW_SUM_TOLERANCE
+from decentralized.utils.stored.formats import SMALL_SHARE_IN_D2
 from decentralized.workers.compression import Compressor
 from decentralized.workers.fleet import Fleet
 

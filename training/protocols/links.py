@@ -15,11 +15,11 @@ import numpy as np
 import torch
 from scipy import sparse
 
-from decentralized.training.prepared import Job
+from decentralized.communication.graph_files import ROW_SUM_TOLERANCE
+from decentralized.training.core.prepared_job import Job
 from decentralized.utils.errors import UsageError
-from decentralized.utils.formats import AVERAGE_AT_ANY_END
 from decentralized.utils.random import uniform
-from decentralized.utils.topology_file import ROW_SUM_TOLERANCE
+from decentralized.utils.stored.formats import AVERAGE_AT_ANY_END
 
 BEST_ROUND = "averaged_after"  # in job.decisions: the round at which --patience has ended a run with --final_average
 

@@ -21,11 +21,11 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from decentralized.training.prepared import Job
+from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import Protocol, Round, RoundPlan
-from decentralized.utils.devices import send
 from decentralized.utils.errors import UsageError
-from decentralized.utils.formats import RELATIVE_CONSTANTS, RIDGE_FOLLOWS_FLAGS
+from decentralized.utils.process.devices import send
+from decentralized.utils.stored.formats import RELATIVE_CONSTANTS, RIDGE_FOLLOWS_FLAGS
 from decentralized.workers.fleet import Fleet
 
 PENALTIES = torch.logspace(-7, 2, 46, dtype=torch.float64)  # for features of variance 1
@@ -203,7 +203,7 @@ class Ridge(Protocol):
             raise UsageError("--protocol ridge needs all values of each sample, but some are missing: use another one.")
         if job.config.patience:
             raise UsageError("--protocol ridge solves the last layer, so there is nothing to stop: remove --patience.")
-        from decentralized.training.memory import check_room  # which imports this package
+        from decentralized.training.core.free_memory import check_room  # which imports this package
 
         G, C = job.samples.shape[0] + 1, job.dataset.task.num_outputs
         sums = 8 * (G * G + G * C + C)

@@ -1,7 +1,7 @@
 """Algorithms with a server: it sends its model to workers, which train it for some epochs and send theirs back.
 
 A class is an algorithm. Its docstring has the equations of its paper, and ``before`` and ``after`` have the same lines
-as data (:mod:`utils.linear`), but for :class:`FedAsync`, whose rounds are no such lines.
+as data (:mod:`communication.linear_round`), but for :class:`FedAsync`, whose rounds are no such lines.
 
 Legend: N workers, T rounds, B of them, M replicas, D floats a row.
 """
@@ -18,15 +18,15 @@ import torch
 from scipy import sparse
 from torch import Tensor
 
-from decentralized.training.prepared import Job
+from decentralized.communication.linear_round import Line, Lines, averaging
+from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import Protocol, Round, RoundPlan, finished, local_epoch_steps, train_round
 from decentralized.training.protocols.gossip import per_rate
-from decentralized.utils.args import Config
-from decentralized.utils.carried import Carried
+from decentralized.training.protocols.recurrence import Carried
+from decentralized.utils.config.training_flags import Config
 from decentralized.utils.errors import UsageError
-from decentralized.utils.formats import FORMAT, SERVER_KEEPS_STATISTICS, WEIGHTED_VARIATES
-from decentralized.utils.linear import Line, Lines, averaging
 from decentralized.utils.random import permutations
+from decentralized.utils.stored.formats import FORMAT, SERVER_KEEPS_STATISTICS, WEIGHTED_VARIATES
 from decentralized.workers.fleet import Fleet
 
 

@@ -12,16 +12,16 @@ from typing import Any
 
 from decentralized.training.scoring.audit import Detection
 from decentralized.training.scoring.prune import find_stage2, write_comparison
-from decentralized.utils.records import write_json
-from decentralized.utils.results import BESIDE, Metric
-from decentralized.utils.sentences import (
+from decentralized.utils.statistics import mean_interval
+from decentralized.utils.stored.run_files import write_json
+from decentralized.utils.stored.run_result import BESIDE, Metric
+from decentralized.utils.stored.sentences import (
     align_columns,
     describe_comparison,
     describe_differences,
     describe_sweep,
     name_method,
 )
-from decentralized.utils.statistics import mean_interval
 
 STAGES = ("stage2", "control", "stage1")
 

@@ -37,14 +37,14 @@ from decentralized.training.scoring.retrain import (
     train_replicas,
 )
 from decentralized.training.scoring.stage1 import Stage1, describe_objective, select_options
-from decentralized.utils.awaited import run_each
 from decentralized.utils.digest import digest_tensors
 from decentralized.utils.errors import UsageError
-from decentralized.utils.progress import bar
+from decentralized.utils.process.pending_results import run_each
+from decentralized.utils.process.progress import bar
 from decentralized.utils.random import permutations
-from decentralized.utils.records import write_json
-from decentralized.utils.sentences import describe_flipped_labels
 from decentralized.utils.statistics import lds, mean_interval, measure_detection, spearman
+from decentralized.utils.stored.run_files import write_json
+from decentralized.utils.stored.sentences import describe_flipped_labels
 from decentralized.workers.evaluation import losses_of_each
 
 GOOD = 0.8  # a correlation from which one may rely on the scores of a query

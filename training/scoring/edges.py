@@ -9,8 +9,8 @@ from pathlib import Path
 
 from decentralized.attribution.cascade import Edges, count_ticks, score_edges
 from decentralized.training.scoring.stage1 import Stage1, read_sound_scores
-from decentralized.utils.progress import bar
-from decentralized.utils.scores import EDGES, write_scores
+from decentralized.utils.process.progress import bar
+from decentralized.utils.stored.score_files import EDGES, write_scores
 
 
 def load_edges(stage1: Stage1) -> tuple[Edges, Path]:

@@ -23,18 +23,18 @@ import torch
 from torch import Tensor
 
 from decentralized.attribution.cascade import count_ticks, differentiate_run
-from decentralized.data.batches import Samples
+from decentralized.data.core.batches import Samples
 from decentralized.data.dataset_loader import Dataset
-from decentralized.data.language import NOTHING
-from decentralized.data.shown import as_plotted, texts_of
-from decentralized.training.predict import TrainedModel, open_model
-from decentralized.training.prepared import Job
+from decentralized.data.display import as_plotted, texts_of
+from decentralized.data.tables import table_files as tables
+from decentralized.data.tasks.language import NOTHING
+from decentralized.training.core.prepared_job import Job
+from decentralized.training.prediction.trained_model import TrainedModel, open_model
 from decentralized.training.scoring.stage1 import Stage1
-from decentralized.utils import tables
 from decentralized.utils.errors import UsageError
-from decentralized.utils.progress import bar
-from decentralized.utils.records import write_json
-from decentralized.utils.scores import describe_weights
+from decentralized.utils.process.progress import bar
+from decentralized.utils.stored.run_files import write_json
+from decentralized.utils.stored.score_files import describe_weights
 
 NAMED = 5  # training samples that are named for each query, of those that helped and of those that harmed
 LONGEST_TEXT = 200  # letters of a text that are recorded
@@ -215,8 +215,8 @@ def read_files(job: Job, model: TrainedModel, files: Sequence[str]) -> Queries:
 
 def read_texts(job: Job, model: TrainedModel, files: Sequence[str]) -> Queries:
     """Return the pieces of texts as queries: what made the model expect, or not, what comes next in them?"""
-    from decentralized.data.text import named_pieces, pieces
-    from decentralized.data.tokens import Tokenizer
+    from decentralized.data.readers.text_dataset import named_pieces, pieces
+    from decentralized.data.readers.tokens import Tokenizer
 
     tokenizer, [T] = Tokenizer(model.reading["tokenizer"]), model.input_shape
     tokens = tokenizer.encoded([tables.text_of(Path(file))[0].rstrip() for file in files])

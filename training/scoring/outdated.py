@@ -11,11 +11,11 @@ import contextlib
 import shutil
 from pathlib import Path
 
-from decentralized.utils.args import Config
+from decentralized.utils.config.training_flags import Config
 from decentralized.utils.errors import UsageError
-from decentralized.utils.progress import say
-from decentralized.utils.records import read_json
-from decentralized.utils.scores import describe_weights, is_outdated, read_scores
+from decentralized.utils.process.progress import say
+from decentralized.utils.stored.run_files import read_json
+from decentralized.utils.stored.score_files import describe_weights, is_outdated, read_scores
 
 FOLDER = "outdated"
 

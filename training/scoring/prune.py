@@ -22,9 +22,9 @@ import torch
 from torch import Tensor
 
 from decentralized.attribution.dice import score_worker_pairs, select_steps
-from decentralized.data.task import Task
-from decentralized.training.result import measure_lead
-from decentralized.training.run import prepare_run
+from decentralized.data.tasks.task import Task
+from decentralized.training.measuring.final_result import measure_lead
+from decentralized.training.runner import prepare_run
 from decentralized.training.scoring.retrain import (
     StoredResults,
     choose_fleet_size,
@@ -42,13 +42,19 @@ from decentralized.training.scoring.stage1 import (
     load_scores_by_fold,
     select_fold,
 )
-from decentralized.training.stored_run import compare_settings, is_continued, list_other_settings, read_run_record
+from decentralized.training.storage.stored_run import (
+    compare_settings,
+    is_continued,
+    list_other_settings,
+    read_run_record,
+)
 from decentralized.training.trainer import train
+from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.digest import digest_tensors
 from decentralized.utils.errors import UsageError
-from decentralized.utils.progress import bar, say, within
-from decentralized.utils.pruning_args import PruningConfig
-from decentralized.utils.records import (
+from decentralized.utils.process.progress import bar, say, within
+from decentralized.utils.statistics import mean_interval
+from decentralized.utils.stored.run_files import (
     read_json,
     read_partition,
     read_predictions,
@@ -56,10 +62,9 @@ from decentralized.utils.records import (
     write_atomically,
     write_json,
 )
-from decentralized.utils.results import BESIDE, Interval, Metric, Result
-from decentralized.utils.scores import describe_weights, is_outdated
-from decentralized.utils.sentences import describe_choice, describe_differences
-from decentralized.utils.statistics import mean_interval
+from decentralized.utils.stored.run_result import BESIDE, Interval, Metric, Result
+from decentralized.utils.stored.score_files import describe_weights, is_outdated
+from decentralized.utils.stored.sentences import describe_choice, describe_differences
 
 
 def prune(

@@ -31,8 +31,8 @@ import torch
 from torch import Tensor, nn
 from torch.utils._python_dispatch import TorchDispatchMode
 
-from decentralized.networks.smooth import ENLARGED, has_batch_norm
-from decentralized.training.prepared import Job
+from decentralized.networks.architectures.smooth import ENLARGED, has_batch_norm
+from decentralized.training.core.prepared_job import Job
 from decentralized.training.scoring.retrain import (
     StoredResults,
     choose_fleet_size,
@@ -43,13 +43,13 @@ from decentralized.training.scoring.retrain import (
     train_replicas,
 )
 from decentralized.training.scoring.stage1 import FEW_VALIDATION_SAMPLES, Stage1, describe_objective
-from decentralized.utils.defaults import OF_NETWORKS
+from decentralized.utils.config.defaults import OF_NETWORKS
 from decentralized.utils.digest import digest_tensors
 from decentralized.utils.errors import UsageError
-from decentralized.utils.formats import ENLARGED_WEIGHTS
-from decentralized.utils.progress import Progress, bar, ignored
-from decentralized.utils.records import read_json, write_json
+from decentralized.utils.process.progress import Progress, bar, ignored
 from decentralized.utils.statistics import mean_interval
+from decentralized.utils.stored.formats import ENLARGED_WEIGHTS
+from decentralized.utils.stored.run_files import read_json, write_json
 
 SMOOTH = 0.3  # below it the LDS of cascade was mostly below 0.8, above it mostly above
 DIRECTIONS = 4  # random groups along which smoothness is measured; each adds two retrainings

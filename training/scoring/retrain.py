@@ -19,18 +19,18 @@ import torch
 from torch import Tensor
 
 from decentralized.attribution.method import weigh_workers
-from decentralized.training.cluster import completed
-from decentralized.training.prepared import Job
+from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import load_protocol
-from decentralized.training.recipe import Recipe
+from decentralized.training.remote.cluster import completed
+from decentralized.training.remote.job_files import Recipe
 from decentralized.training.scoring.stage1 import Stage1
+from decentralized.utils.config.fields import where
+from decentralized.utils.config.pruning_flags import check_target
 from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError
-from decentralized.utils.flags import where
-from decentralized.utils.progress import Progress, bar, ignored
-from decentralized.utils.pruning_args import check_target
+from decentralized.utils.process.progress import Progress, bar, ignored
 from decentralized.utils.random import permutations
-from decentralized.utils.records import read_record, write_json
+from decentralized.utils.stored.run_files import read_record, write_json
 from decentralized.workers.fleet import Fleet
 from decentralized.workers.optimizers import state_size
 

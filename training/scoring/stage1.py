@@ -24,32 +24,32 @@ from torch import Tensor
 
 from decentralized.attribution.last_layer import load_ekfac
 from decentralized.attribution.method import Options, load_method, score_samples
-from decentralized.data.shown import as_plotted
-from decentralized.training import checkpoint
-from decentralized.training.adoption import check_same_run
-from decentralized.training.build import build
-from decentralized.training.data_split import resolve_workers
-from decentralized.training.prepared import Job
+from decentralized.data.display import as_plotted
+from decentralized.training.core.data_split import resolve_workers
+from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import check_differentiable, load_protocol
-from decentralized.training.run import check_packages, prepare_run
-from decentralized.training.run_folder import find_run_folder
+from decentralized.training.runner import check_packages, prepare_run
 from decentralized.training.scoring.outdated import set_outdated_scores_aside
-from decentralized.training.scoring.trajectory import RecordedRun
-from decentralized.training.stored_run import StoredRun, read_stored_run, use_stored_defaults
+from decentralized.training.scoring.recorded_run import RecordedRun
+from decentralized.training.setup.build import build
+from decentralized.training.storage import checkpoint
+from decentralized.training.storage.run_folder import find_run_folder
+from decentralized.training.storage.same_run import check_same_run
+from decentralized.training.storage.stored_run import StoredRun, read_stored_run, use_stored_defaults
 from decentralized.training.trainer import train
-from decentralized.utils import effects as on
+from decentralized.utils.config import conditions as on
+from decentralized.utils.config.from_record import read_recorded, recorded_fields, stage1_at
+from decentralized.utils.config.parser import make_parser, parse
+from decentralized.utils.config.pruning_flags import EXCLUDING, IMAGE_DEFAULTS, PruningCommand, PruningConfig
 from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError
-from decentralized.utils.formats import IMAGE_DEFAULTS_TO_SCORE, JUDGED_BY_ERROR, NewerFormat
-from decentralized.utils.parser import make_parser, parse
-from decentralized.utils.progress import bar, say, within
-from decentralized.utils.pruning_args import EXCLUDING, IMAGE_DEFAULTS, PruningCommand, PruningConfig
+from decentralized.utils.process.progress import bar, say, within
 from decentralized.utils.random import permutations
-from decentralized.utils.recorded import read_recorded, recorded_fields, stage1_at
-from decentralized.utils.records import read_result
 from decentralized.utils.registry import INFLUENCE
-from decentralized.utils.scores import describe_weights, read_scores, write_scores
-from decentralized.utils.unfinished import Unfinished
+from decentralized.utils.stored.formats import IMAGE_DEFAULTS_TO_SCORE, JUDGED_BY_ERROR, NewerFormat
+from decentralized.utils.stored.run_files import read_result
+from decentralized.utils.stored.score_files import describe_weights, read_scores, write_scores
+from decentralized.utils.stored.tensor_files import Unfinished
 from decentralized.workers.optimizers import state_size
 
 FEW_VALIDATION_SAMPLES = 30

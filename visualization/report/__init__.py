@@ -1,4 +1,5 @@
-"""One page for every run: report.html beside its stages, which opens from disk, in any browser, without a network."""
+"""One page for every run: report.html beside its stages, which opens from disk, in any browser, without a network. A
+file here writes one section of it, or one kind of page."""
 
 from __future__ import annotations
 
@@ -6,16 +7,17 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from decentralized.utils.records import PathLike
-from decentralized.visualization.run_folders import no_run, seeds_of, stages_of
+from decentralized.utils.stored.run_files import PathLike
+from decentralized.utils.stored.stage_folders import no_run, seeds_of, stages_of
 
 if TYPE_CHECKING:
-    from decentralized.visualization.report.parts import Report
+    from decentralized.visualization.report.html_page import Report
 
 
 def draw_run(run_dirs: Sequence[PathLike], folder: PathLike) -> Path:
     """The plots of each run (a seed each), one of all seeds, and the report, whose path is returned."""
-    from decentralized.visualization.plot_utils import plot_run, plot_seeds
+    from decentralized.visualization.plots.figures import plot_run
+    from decentralized.visualization.plots.several_runs import plot_seeds
 
     for run_dir in run_dirs:
         plot_run(run_dir)
@@ -31,7 +33,7 @@ def write_report(folder: PathLike, stage1: PathLike | None = None) -> Path:
     ``stage1``: the stage that was scored, where it lies elsewhere. Raises UsageError where there is no run, a record
     is damaged, or the disk refuses.
     """
-    from decentralized.visualization.report.parts import write
+    from decentralized.visualization.report.html_page import write
 
     folder = Path(folder)
     if (folder / "metrics.jsonl").is_file():  # a stage
@@ -41,9 +43,13 @@ def write_report(folder: PathLike, stage1: PathLike | None = None) -> Path:
 
 def _report_of(folder: Path, stage1: Path | None) -> Report:
     """The report of the kind of folder that this is."""
-    from decentralized.visualization.report.rooms import report_of_valuation, report_of_valuations, report_of_walks
-    from decentralized.visualization.report.run import report_of
-    from decentralized.visualization.report.seeds import report_of_seeds
+    from decentralized.visualization.report.application_pages import (
+        report_of_valuation,
+        report_of_valuations,
+        report_of_walks,
+    )
+    from decentralized.visualization.report.run_page import report_of
+    from decentralized.visualization.report.seeds_page import report_of_seeds
 
     if (folder / "valuation.json").is_file():
         return report_of_valuation(folder)

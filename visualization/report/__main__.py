@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from decentralized.utils.command import command, leave
-from decentralized.utils.parser import Parser
+from decentralized.utils.config.parser import Parser
+from decentralized.utils.process.command import command, leave
 
 
 @command

@@ -8,15 +8,15 @@ from typing import Any
 
 import numpy as np
 
-from decentralized.utils.checked import Record
-from decentralized.utils.records import read_json, read_record
-from decentralized.visualization.checked import load_sweep
-from decentralized.visualization.comparison_plots import prunings
-from decentralized.visualization.ledger import said
-from decentralized.visualization.measures import Measure
-from decentralized.visualization.records import Records
-from decentralized.visualization.report.parts import Cell, Picture, Table, Text, number
-from decentralized.visualization.samples import load_rows
+from decentralized.utils.stored.checked_json import Record
+from decentralized.utils.stored.run_files import read_json, read_record
+from decentralized.visualization.applications.payout_plot import said
+from decentralized.visualization.drawing.measures import Measure
+from decentralized.visualization.plots.pruning_plots import prunings
+from decentralized.visualization.reading.loaders import load_sweep
+from decentralized.visualization.reading.run_records import Records
+from decentralized.visualization.reading.sample_scores import load_rows
+from decentralized.visualization.report.html_page import Cell, Picture, Table, Text, number
 
 EXTREMES = 12  # samples of each end in a table
 LETTERS = 40  # of a text that is quoted

@@ -10,10 +10,10 @@ from typing import Any
 
 import numpy as np
 
-from decentralized.utils.records import read_json
-from decentralized.utils.results import spell_metric
-from decentralized.utils.scores import EDGES, describe_weights, is_outdated, read_scores
-from decentralized.utils.sentences import (
+from decentralized.utils.stored.run_files import read_json
+from decentralized.utils.stored.run_result import spell_metric
+from decentralized.utils.stored.score_files import EDGES, describe_weights, is_outdated, read_scores
+from decentralized.utils.stored.sentences import (
     FAIR_LDS,
     GOOD_LDS,
     describe_constant_answer,
@@ -23,9 +23,9 @@ from decentralized.utils.sentences import (
     judge_correlation,
     name_method,
 )
-from decentralized.visualization.measures import Measure, bytes_text
-from decentralized.visualization.records import Records
-from decentralized.visualization.report.parts import Headline, Text
+from decentralized.visualization.drawing.measures import Measure, bytes_text
+from decentralized.visualization.reading.run_records import Records
+from decentralized.visualization.report.html_page import Headline, Text
 
 COMMON = 0.3  # share of the most frequent class from which on accuracy alone is misleading
 

@@ -7,13 +7,13 @@ from __future__ import annotations
 
 import numpy as np
 
-from decentralized.utils.results import spell_metric
-from decentralized.visualization.class_plots import MOST_NAMED_CLASSES
-from decentralized.visualization.measures import bytes_text, setting_text
-from decentralized.visualization.records import Records
+from decentralized.utils.stored.run_result import spell_metric
+from decentralized.visualization.drawing.measures import bytes_text, setting_text
+from decentralized.visualization.drawing.style import series
+from decentralized.visualization.plots.class_plots import MOST_NAMED_CLASSES
+from decentralized.visualization.reading.run_records import Records
 from decentralized.visualization.report.curves import Line, Panel
-from decentralized.visualization.report.parts import Cell, Table, Text, number
-from decentralized.visualization.style import series
+from decentralized.visualization.report.html_page import Cell, Table, Text, number
 
 
 def curves(run: Records) -> list[Panel]:

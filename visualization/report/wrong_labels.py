@@ -6,11 +6,11 @@ from collections.abc import Mapping, Sequence
 
 import numpy as np
 
-from decentralized.utils.scores import read_scores
 from decentralized.utils.statistics import mean_interval, measure_detection
-from decentralized.visualization.records import Records
-from decentralized.visualization.report.parts import Cell, Table, Text, number
-from decentralized.visualization.samples import find_scores
+from decentralized.utils.stored.score_files import read_scores
+from decentralized.visualization.reading.run_records import Records
+from decentralized.visualization.reading.sample_scores import find_scores
+from decentralized.visualization.report.html_page import Cell, Table, Text, number
 
 Found = Mapping[str, Mapping[str, float]]  # of each method: see measure_detection
 GOOD = 0.8  # an AUROC

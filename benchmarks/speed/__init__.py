@@ -1,0 +1,1 @@
+"""The speed and memory of training on a CPU: steps, rounds, whole commands, privacy and pipelines."""

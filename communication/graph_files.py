@@ -1,0 +1,195 @@
+"""Read a user's communication graph: an edge list or a square matrix.
+
+- ``.npy``, ``.csv``: a square matrix. Other text: a matrix if it has N rows of N numbers (or more than
+  three columns), else an edge list, one ``i j`` or ``i j weight`` a line. Numbers are separated by
+  blanks, commas or semicolons (then commas may be decimal); ``#`` starts a comment; workers count from 0. Edges
+  may have a header such as ``source,target``, and be as ``networkx.write_edgelist`` writes them.
+  Row = receiver: worker i receives from worker j. Spreadsheets and Parquet files are read like text.
+- Entries that are all 0 or 1, and edges without weights: an undirected graph that is yet to be weighted.
+- Anything else: the mixing weights themselves, the diagonal included.
+
+Legend: N workers.
+"""
+
+from __future__ import annotations
+
+import io
+import re
+import reprlib
+import warnings
+from pathlib import Path
+
+import numpy as np
+import scipy.sparse as sp
+from numpy.lib.format import read_array_header_1_0, read_array_header_2_0, read_magic
+
+from decentralized.utils.errors import UsageError
+from decentralized.utils.files import read_bytes
+from decentralized.utils.stored.formats import FORMAT
+
+SEPARATOR = re.compile(r"\s*[,;]\s*|\s+")
+EDGE_DATA = re.compile(r"\s*\{(?:'weight': ([\d.e+-]+))?\}$")  # what networkx.write_edgelist writes behind an edge
+ENDS = (("source", "target"), ("from", "to"), ("i", "j"), ("u", "v"))  # columns of tables of edges
+ROW_SUM_TOLERANCE = 1e-5  # weights printed with six digits pass: three times 0.333333 is off by 1e-6
+
+
+def read_topology_file(path: str | Path, num_workers: int, rules: int = FORMAT) -> tuple[sp.csr_array, bool]:
+    """(matrix, weighted): the N x N mixing weights, or the symmetric 0/1 adjacency (its diagonal as given).
+
+    Weights are nonnegative and their rows are rescaled to sum to 1 to full precision. Raises UsageError
+    for a file that cannot be read, is not square, has not ``num_workers`` workers, has negative weights
+    or rows that do not sum to 1 (to 1e-5), or has 0/1 entries that are not symmetric. Whether the graph
+    is connected is for the caller to check. ``rules``: the format whose rules the run follows.
+    """
+    path = Path(path)
+    if path.suffix == ".npy":
+        matrix = sp.csr_array(_load_npy(path, num_workers))
+    else:
+        rows, has_ends = _read_numbers(path, rules)
+        widths = {len(row) for _, row in rows}
+        is_square = path.suffix == ".csv" or max(widths) > 3 or widths == {len(rows)} == {num_workers}
+        is_matrix = is_square and not has_ends
+        if is_matrix:
+            if len(widths) > 1:
+                raise UsageError(f"topology file {path}: its rows have different lengths ({_few(widths)}).")
+            check_square(f"topology file {path}", (len(rows), *widths), num_workers)
+            matrix = sp.csr_array(np.array([row for _, row in rows]))
+        else:
+            matrix = _from_edges(path, rows, num_workers)
+    return check_entries(f"topology file {path}", matrix)
+
+
+def _load_npy(path: Path, num_workers: int) -> np.ndarray:
+    """The header is judged before anything is read by it: it may claim a matrix of terabytes."""
+    data = read_bytes(path, "topology file")
+    file = io.BytesIO(data)
+    try:
+        header = {(1, 0): read_array_header_1_0, (2, 0): read_array_header_2_0}[read_magic(file)]
+        shape, fortran_order, dtype = header(file)
+    except Exception as error:  # damaged headers are parsed as Python, and raise what Python raises
+        raise UsageError(f"cannot read topology file {path}: it has no valid .npy header.") from error
+    if dtype.kind not in "biuf":
+        raise UsageError(f"topology file {path}: entries must be real numbers, not {dtype.name}.")
+    check_square(f"topology file {path}", shape, num_workers)
+    if len(data) - file.tell() < num_workers**2 * dtype.itemsize:
+        raise UsageError(
+            f"topology file {path} is incomplete: it has fewer than {num_workers} x {num_workers} numbers."
+        )
+    entries = np.frombuffer(data, dtype, num_workers**2, file.tell()).astype(np.float64)
+    return entries.reshape(num_workers, num_workers, order="F" if fortran_order else "C")
+
+
+def _read_numbers(path: Path, rules: int) -> tuple[list[tuple[int, list[float]]], bool]:
+    """(line number, numbers) of every line that has any, without the names around the matrix of a data frame; and
+    whether the first line calls the columns as the two ends of an edge."""
+    rows = _read_words(path, rules)
+    if not rows:
+        raise UsageError(f"topology file {path} is empty: write an edge list ('i j' per line) or a square matrix.")
+    names = rows[0][1]
+    if names[0] == "" and names == ["", *(words[0] for _, words in rows[1:])]:
+        rows = [(number, words[1:]) for number, words in rows[1:]]
+    has_ends = tuple(word.lower() for word in names[:2]) in ENDS
+    rows = rows[has_ends:]
+    return [(number, [_number(word, path, number) for word in words]) for number, words in rows], has_ends
+
+
+def _read_words(path: Path, rules: int) -> list[tuple[int, list[str]]]:
+    from decentralized.data.tables.table_files import (  # pandas, which most runs need not load
+        SHEETS,
+        read_table,
+        text_of,
+    )
+
+    if path.suffix.lower() in (*SHEETS, ".parquet"):
+        table = read_table(path, rules=rules)
+        for note in table.notes:  # which sheet it is
+            warnings.warn(f"topology file {path}: {note}", stacklevel=2)
+        return list(zip(table.line_R.tolist(), table.cells.to_numpy(dtype=object).tolist(), strict=True))
+    try:
+        text, _ = text_of(path)
+    except UsageError as error:
+        raise UsageError(f"cannot read topology file: {error}") from error
+    lines = [(k, line.partition("#")[0].strip()) for k, line in enumerate(text.split("\n"), start=1)]
+    lines = [(number, EDGE_DATA.sub(r" \1", line.replace('"', "")).strip()) for number, line in lines if line]
+    if all(";" in line for _, line in lines) and any("," in line for _, line in lines):  # decimal commas
+        return [(number, re.split(r"\s*;\s*", line.replace(",", "."))) for number, line in lines]
+    return [(number, SEPARATOR.split(line)) for number, line in lines]
+
+
+def _number(word: str, path: Path, line: int) -> float:
+    """As ``float`` reads it, but for underscores and the digits of other scripts, which are likelier an accident."""
+    try:
+        if word.isascii() and "_" not in word:
+            return float(word)
+    except ValueError:
+        pass
+    raise UsageError(f"topology file {path}, line {line}: {reprlib.repr(word)} is not a number.")
+
+
+def check_square(name: str, shape: tuple[int, ...], num_workers: int) -> None:
+    """Refuse a matrix that is not one of N x N. ``name``: what the error calls it."""
+    if len(shape) != 2 or shape[0] != shape[1]:
+        size = " x ".join(map(str, shape)) or "one number"
+        raise UsageError(f"{name}: the matrix is {size}, but must be square, with one row per worker.")
+    if shape[0] != num_workers:
+        raise UsageError(f"{name} has {shape[0]} workers, but --num_workers is {num_workers}: make them equal.")
+
+
+def check_entries(name: str, matrix: sp.csr_array) -> tuple[sp.csr_array, bool]:
+    """Return (matrix, weighted) as :func:`read_topology_file` does. Refuse entries that are neither those of a graph
+    nor mixing weights. ``name``: what the error calls the matrix."""
+    if not np.isfinite(matrix.data).all():
+        raise UsageError(f"{name}: entries must be finite numbers.")
+    matrix.eliminate_zeros()
+
+    if (matrix.data == 1).all():
+        if (matrix != matrix.T).nnz:
+            raise UsageError(
+                f"{name}: a matrix of zeros and ones is an undirected graph and must be symmetric; for directed edges "
+                "use weights whose rows sum to 1."
+            )
+        return matrix, False
+    return _row_stochastic(name, matrix), True
+
+
+def _from_edges(path: Path, rows: list[tuple[int, list[float]]], num_workers: int) -> sp.csr_array:
+    seen: dict[tuple[int, int], float] = {}
+    if len({len(row) for _, row in rows}) > 1:
+        raise UsageError(f"topology file {path}: give a weight for every edge or for none ('i j' or 'i j weight').")
+    unweighted = all(len(row) < 3 or row[2] == 1 for _, row in rows)
+    for number, row in rows:
+        where = f"topology file {path}, line {number}"
+        if len(row) == 1 or not all(x.is_integer() and x >= 0 for x in row[:2]):
+            raise UsageError(f"{where}: write an edge as 'i j' or 'i j weight', with worker numbers from 0.")
+        i, j = int(row[0]), int(row[1])
+        if max(i, j) >= num_workers:
+            raise UsageError(
+                f"{where}: worker {max(i, j):.15g} does not exist: --num_workers is {num_workers}, and numbers begin "
+                "at 0."
+            )
+        if unweighted:
+            seen[i, j] = seen[j, i] = 1.0
+        elif (i, j) in seen:
+            raise UsageError(f"{where}: the edge {i} {j} is duplicated.")
+        else:
+            seen[i, j] = row[2]
+    receivers, senders = zip(*seen, strict=True)
+    return sp.csr_array((list(seen.values()), (receivers, senders)), shape=(num_workers, num_workers))
+
+
+def _row_stochastic(name: str, matrix: sp.csr_array) -> sp.csr_array:
+    if (matrix.data < 0).any():
+        raise UsageError(f"{name}: mixing weights must not be negative.")
+    with np.errstate(over="ignore"):  # an infinite sum is refused like any other
+        sums_N = matrix.sum(axis=1)
+    worst = int(np.abs(sums_N - 1).argmax())
+    if abs(sums_N[worst] - 1) > ROW_SUM_TOLERANCE:
+        raise UsageError(
+            f"{name}: the weights of row {worst} sum to {sums_N[worst]:.9g} instead of 1 (row = receiver, including "
+            "its own weight). Use only 0 and 1 for an unweighted graph."
+        )
+    return sp.csr_array(sp.diags_array(1 / sums_N) @ matrix)
+
+
+def _few(values: set[int]) -> str:
+    return ", ".join(map(str, sorted(values)[:5]))

@@ -1,0 +1,269 @@
+"""The label and the part (train, val, test) of each file in a folder, for images and audio alike.
+
+Labels are the names of class folders; where files lie in none, a table names them, or the names of the files begin with
+them. Parts are folders (train, val, test), lists of files (testing_list.txt), or a column of the table; else a fifth of
+each class is drawn for the test, always the same. What was decided is in ``notes``, what was not used in ``skipped``.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import unicodedata
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from decentralized.data.core.file_search import displayable, find_files, listed, say_skipped, visible
+from decentralized.utils.errors import UsageError
+from decentralized.utils.files import read_bytes
+from decentralized.utils.stored.formats import FURTHER_PARTS, LABELS_AS_VALUES
+
+if TYPE_CHECKING:
+    pass
+from decentralized.data.labelling.sample_list import (
+    PARTS,
+    Found,
+    Kind,
+    Sample,
+    get_stem,
+)
+
+TEST_SHARE = 0.2  # of each class, where nothing says which files are for testing
+NO_CLASS = re.compile(r"_.*_")  # folders that are none: the _background_noise_ of Speech Commands
+
+
+def labelled_files(path: Path, kind: Kind, rules: int, label_column: str | None = None) -> Found:
+    """The files of ``path`` with their labels and parts: those for training (and validation) first, then those for
+    testing, each by label and path. ``label_column``: of a table that names them. Raises UsageError where that is not
+    clear, with what to do."""
+    if not path.is_dir():
+        raise UsageError(f"{kind.dataset}: the folder {path} does not exist; {_expected(path, kind)}")
+    found = _walk(path, kind, rules)
+    if rules >= LABELS_AS_VALUES:
+        found.samples = [replace(one, label=unicodedata.normalize("NFC", one.label)) for one in found.samples]
+    if not found.samples:
+        there = f", but {count_endings(found.others)}: {kind.convert}" if found.others else ""
+        raise UsageError(f"{kind.dataset}: {path} contains no {kind.many}{there}; {_expected(path, kind)}")
+    folders = {sample.label for sample in found.samples if sample.label}
+    alike = len({re.sub(r"\d+$", "", name) for name in folders}) == 1  # fold1, fold2: a table may know the classes
+    if (folders and not alike and label_column is None) or not _label_by_tables(path, found, kind, rules, label_column):
+        if folders:
+            loose = [sample.file for sample in found.samples if not sample.label]
+            found.skipped += say_skipped(loose, "not in a class folder", f"{kind.many} outside class folders")
+            found.samples = [sample for sample in found.samples if sample.label]
+        else:
+            _label_by_name(found, path, kind)
+    divide(path, found, kind)
+    found.skipped += kind.say_others(found.others)
+    found.samples.sort(key=lambda sample: (sample.part == "test", sample.label, sample.file.replace(os.sep, "/")))
+    return found
+
+
+def _expected(path: Path, kind: Kind) -> str:
+    return (
+        f"expected are {kind.many} in {path}/train/<class>/ and {path}/test/<class>/, in {path}/<class>/, or a "
+        "manifest.csv (--dataset_path sets the folder; there is no download)"
+    )
+
+
+def count_endings(files: list[str]) -> str:
+    """Say how many files have which ending: '12 .m4a, 1 .txt'."""
+    counts = Counter(os.path.splitext(file)[1].lower() or "without extension" for file in files)
+    return displayable(", ".join(f"{count:,} {ending}" for ending, count in counts.most_common(3)))
+
+
+# ---- folders -----------------------------------------------------------------------------------------------------
+
+
+def _walk(path: Path, kind: Kind, rules: int) -> Found:
+    """All files, with the labels and parts that folders name."""
+    folders, others = entries(path)
+    parts = [(folder, PARTS[folder.name.lower()]) for folder in folders if folder.name.lower() in PARTS]
+    if all(part != "train" for _, part in parts):
+        return _classes(path, "", kind)
+    if rules < FURTHER_PARTS:
+        parts = [(folder, part) for folder, part in parts if folder.name in ("train", "test")]
+    found = Found([], others)
+    for folder, part in parts:
+        inner = _classes(folder, part, kind)
+        found.samples += inner.samples
+        found.others += inner.others
+        found.skipped += inner.skipped
+        found.notes += [note for note in inner.notes if note not in found.notes]
+    beside = []
+    for folder in folders:
+        if folder not in dict(parts):
+            with contextlib.suppress(UsageError):  # it may not be meant for us: lost+found
+                files, rest = find_files(folder, kind.suffixes)
+                beside += files
+                found.others += rest
+    found.skipped += say_skipped(beside, "beside train and test", f"{kind.many} beside train and test", path)
+    return found
+
+
+def _classes(path: Path, part: str, kind: Kind) -> Found:
+    """The files in the class folders of ``path``, and those beside them. A single folder that holds all files is no
+    class but what an archive was packed in: its folders are looked at instead."""
+    folders, beside = entries(path)
+    loose = [file for file in beside if os.path.splitext(file)[1].lower() in kind.suffixes and os.path.isfile(file)]
+    within = {folder: find_files(folder, kind.suffixes) for folder in folders}
+    holding = [folder for folder, (files, _) in within.items() if files]
+    others = [file for file in beside if file not in loose]
+    notes = _say_without(within, kind)
+    if not part and len(holding) == 1 and not loose:
+        inner = _walk(holding[0], kind, FURTHER_PARTS)
+        rest = [file for folder, (_, rest) in within.items() if folder != holding[0] for file in rest]
+        notes = [f"{note}; only {displayable(holding[0].name)} is read" for note in notes]
+        return replace(inner, others=inner.others + others + rest, notes=notes + inner.notes)
+    samples = [Sample(file, part=part) for file in loose]
+    skipped: list[str] = []
+    for folder, (files, rest) in within.items():
+        others += rest
+        if NO_CLASS.fullmatch(folder.name):
+            where = f"in {folder.name}, which is not a class"
+            skipped += say_skipped(files, where, f"{kind.many} {where}")
+        else:
+            samples += [Sample(file, folder.name, part) for file in files]
+    return Found(samples, others, skipped, notes)
+
+
+def _say_without(within: Mapping[Path, tuple[list[str], list[str]]], kind: Kind) -> list[str]:
+    """A note on folders that may be meant as classes and hold nothing that can be read: they are empty, or their files
+    are in another format. Those with tables are about the others."""
+    empty = {f.name: rest for f, (files, rest) in within.items() if not files and not NO_CLASS.fullmatch(f.name)}
+    if not empty:
+        return []
+    from decentralized.data.tables.table_files import is_table  # loads pandas
+
+    without = [name for name, rest in empty.items() if not any(is_table(Path(file)) for file in rest)]
+    return [f"folders without {kind.many} are not used as classes: {listed(without, most=3)}"] if without else []
+
+
+def entries(folder: Path) -> tuple[list[Path], list[str]]:
+    """The folders in it, sorted by name, and the other files; hidden ones left out."""
+    found = sorted((e for e in folder.iterdir() if visible(e.name)), key=lambda e: e.name)
+    return [e for e in found if e.is_dir()], [str(e) for e in found if not e.is_dir()]
+
+
+# ---- labels of files that lie in no class folder -----------------------------------------------------------------
+
+
+def _label_by_tables(path: Path, found: Found, kind: Kind, rules: int, label_column: str | None) -> bool:
+    """Label the files by tables among the others, and return whether these name the labels."""
+    if not found.others:
+        return False
+    from decentralized.data.labelling.label_tables import label_by_tables  # loads pandas
+
+    return label_by_tables(path, found, kind, rules, label_column)
+
+
+def _label_by_name(found: Found, path: Path, kind: Kind) -> None:
+    """Labels are what the names of files begin with: 7_anna_2.wav, cat.12.jpg, dog-3.png."""
+    names = [re.match(r"\d+(?=[\W_])|[^\W\d_]+", get_stem(sample.file)) for sample in found.samples]
+    counts = Counter(name.group() if name else "" for name in names)
+    if "" in counts or not 2 <= len(counts) <= len(found.samples) / 2 or min(counts.values()) < 2:
+        raise UsageError(
+            f"{kind.dataset}: no labels found for the {kind.many} in {path}: there are no folders of two or more "
+            f"classes, no table of labels and no labels in the file names; {kind.advice}"
+        )
+    found.samples = [replace(s, label=name.group()) for s, name in zip(found.samples, names, strict=True) if name]
+    found.notes.append(f"labels are taken from the beginnings of the file names ({listed(sorted(counts), most=3)})")
+
+
+# ---- parts -------------------------------------------------------------------------------------------------------
+
+
+def divide(path: Path, found: Found, kind: Kind, by_hand: bool = True, in_order: bool = False) -> None:
+    """See to it that each sample has a part and that there are tests, and leave out classes that nothing is learned of.
+    ``by_hand``: parts are folders that people fill, so that other classes in one of them may be a slip. ``in_order``: a
+    test set is drawn by the order of the samples and not by their names."""
+    found.notes += say_alike({sample.label for sample in found.samples})
+    tested = any(sample.part == "test" for sample in found.samples)
+    if not any(sample.part for sample in found.samples):
+        if not _part_by_lists(found, kind):
+            _draw(found, kind, in_order)
+    elif not tested:
+        _without_test(found, kind, in_order)
+    _check_classes(path, found, kind, tested and by_hand)
+
+
+def _part_by_lists(found: Found, kind: Kind) -> bool:
+    """Whether text files beside the classes list the files for testing (and validation), as testing_list.txt does."""
+    parts: dict[str, str] = {}
+    lists = []
+    for file in [file for file in found.others if file.lower().endswith(".txt")]:
+        part = PARTS.get(re.split(r"[\W_]", os.path.basename(file).lower())[0])
+        if part in ("val", "test"):
+            lists.append(file)
+            lines = read_bytes(file).decode("utf-8-sig", "replace").splitlines()
+            parts |= {_end(line.strip()): part for line in lines if line.strip()}
+    ends = [_end(sample.file) for sample in found.samples]
+    if "test" not in {parts.get(end) for end in ends}:
+        return False
+    found.samples = [replace(s, part=parts.get(end, "train")) for s, end in zip(found.samples, ends, strict=True)]
+    found.others = [file for file in found.others if file not in lists]
+    found.notes.append(f"the test set is listed in {listed(list(map(os.path.basename, lists)), most=2)}")
+    return True
+
+
+def _end(file: str) -> str:
+    """'class/name' of a file, as lists have it."""
+    return os.path.splitext("/".join(file.replace(os.sep, "/").split("/")[-2:]))[0]
+
+
+def _draw(found: Found, kind: Kind, in_order: bool) -> None:
+    """Keep a fifth of each class for testing."""
+    import torch
+
+    from decentralized.data.core.holdout import split_validation
+
+    found.samples.sort(key=lambda sample: (sample.label, "" if in_order else sample.file.replace(os.sep, "/")))
+    number = {label: i for i, label in enumerate(sorted({sample.label for sample in found.samples}))}
+    labels = torch.tensor([number[sample.label] for sample in found.samples])
+    test = set(split_validation(labels, TEST_SHARE, seed=0)[1].tolist())
+    found.samples = [replace(s, part="test" if i in test else "train") for i, s in enumerate(found.samples)]
+    found.notes.append(
+        f"there is no test set: {len(test):,} of {len(found.samples):,} {kind.many} are drawn at random, the same in "
+        "every run; use folders train/ and test/ to choose them"
+    )
+
+
+def _without_test(found: Found, kind: Kind, in_order: bool) -> None:
+    """Validation files are the test set where there is no other; else one is drawn."""
+    if any(sample.part == "val" for sample in found.samples):
+        found.samples = [replace(s, part="test" if s.part == "val" else s.part) for s in found.samples]
+        found.notes.append(f"there is no test folder: the validation {kind.many} are also the test set")
+    else:
+        _draw(found, kind, in_order)
+
+
+def say_alike(names: Iterable[str]) -> list[str]:
+    """A note on labels that differ in their spelling alone."""
+    first: dict[str, str] = {}
+    same = []
+    for name in sorted(names):
+        other = first.setdefault(unicodedata.normalize("NFKC", name).casefold().rstrip(". "), name)
+        if other != name:
+            same.append(f"{other!r} and {name!r}")
+    return [f"labels that differ only in spelling are separate classes: {listed(same, most=3)}"] if same else []
+
+
+def _check_classes(path: Path, found: Found, kind: Kind, in_folders: bool) -> None:
+    """Leave out files of classes that nothing is learned of, and say which classes are not tested. Raises UsageError
+    where the folders of the parts name other classes: it may be a slip."""
+    train, val, test = ({s.label for s in found.samples if s.part == part} for part in ("train", "val", "test"))
+    if in_folders and not test | val <= train:  # the name of a class may be misspelled in one of them
+        odd = sorted((train ^ test) | (val - train))
+        raise UsageError(
+            f"{kind.dataset}: these classes are missing in train or test of {path}: {listed(odd, most=10)}; "
+            f"{kind.advice}"
+        )
+    unlearned = [sample.file for sample in found.samples if sample.label not in train]
+    found.skipped += say_skipped(unlearned, "of a class without training files", f"{kind.many} of untrained classes")
+    found.samples = [sample for sample in found.samples if sample.label in train]
+    if untested := sorted(train - test):
+        found.notes.append(f"classes without test {kind.many}: {listed(untested, most=3)}")

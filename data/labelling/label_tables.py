@@ -1,0 +1,196 @@
+"""Labels of files by tables that lie beside them: one column has the labels, or each label has a column of 1 and 0."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+from collections.abc import Sequence
+from dataclasses import replace
+from pathlib import Path
+
+import numpy as np
+import pandas as pd
+
+from decentralized.data.core.file_search import displayable, listed, say_skipped
+from decentralized.data.labelling.label_columns import find_label_columns, normalize_labels
+from decentralized.data.labelling.label_targets import (
+    has_one_each,
+    list_findings,
+    name_rarest,
+    read_findings,
+    read_flags,
+)
+from decentralized.data.labelling.sample_list import (
+    LABEL_COLUMNS,
+    PART_COLUMNS,
+    PARTS,
+    SUBMISSION,
+    Findings,
+    Found,
+    Kind,
+    Sample,
+    get_stem,
+)
+from decentralized.data.tables.cell_values import numbers
+from decentralized.data.tables.table_files import LINES, Table, is_table, plain_name, read_table, suffix_of
+from decentralized.utils.errors import UsageError
+from decentralized.utils.stored.formats import LABELS_AS_VALUES, NAMES_BELOW_TITLES
+
+
+def label_by_tables(path: Path, found: Found, kind: Kind, rules: int, label_column: str | None) -> bool:
+    """Label the files where tables among the others do so for half of them, and return whether they do. Raises
+    UsageError where a table names the files, but not clearly their labels."""
+    stems = {get_stem(sample.file) for sample in found.samples}
+    submissions = [file for file in found.others if SUBMISSION.match(os.path.basename(file))]
+    found.skipped += say_skipped(submissions, "its labels are examples", "tables with examples of labels")
+    found.others = [file for file in found.others if file not in submissions]
+    tables: dict[str, dict[str, Sample]] = {}
+    notes, errors = [], []
+    for file in found.others:
+        if not is_table(Path(file)) and suffix_of(Path(file)) not in LINES:
+            continue
+        with contextlib.suppress(UsageError):  # it may be about anything
+            table = read_table(Path(file), rules=rules)
+            try:
+                of_table = read_rows_of_files(table, stems, rules, label_column)
+            except UsageError as error:
+                errors.append(error)
+                continue
+            if of_table:
+                tables[file] = of_table
+                place = displayable(os.path.relpath(file, path))
+                notes += [f"{place}: {note}" for note in table.notes if not table.separator]
+    rows = {stem: row for table in tables.values() for stem, row in table.items()}
+    if 2 * len(rows) < len(stems) or len(stems) < len(found.samples):  # several files may have one name
+        if errors and (label_column is not None or not any(sample.label for sample in found.samples)):
+            raise errors[0]
+        return False
+    names = listed([os.path.relpath(file, path) for file in tables], most=3)
+    several = sorted({label for row in rows.values() if row.findings for label in row.findings.labels})
+    of_columns = f" ({listed(several, most=6)}: each {kind.one} may have several)" if several else ""
+    found.notes += [f"labels are read from {names}{of_columns}", *notes]
+    unknown = [sample.file for sample in found.samples if get_stem(sample.file) not in rows]
+    found.skipped += say_skipped(unknown, f"not in {names}", f"{kind.many} that are not in {names}")
+    if rules >= LABELS_AS_VALUES:
+        labelled = normalize_rows(rows)
+        without = [sample.file for sample in found.samples if get_stem(sample.file) in rows.keys() - labelled.keys()]
+        found.skipped += say_skipped(without, "without a label", f"{kind.many} without a label")
+        rows = labelled
+    known = [sample for sample in found.samples if get_stem(sample.file) in rows]
+    found.samples = choose_parts_of_files(known, rows, names, found.notes)
+    found.others = [file for file in found.others if file not in tables]
+    return True
+
+
+def normalize_rows(rows: dict[str, Sample]) -> dict[str, Sample]:
+    """Return the rows that have a label, with labels that compare as values."""
+    single = [stem for stem, row in rows.items() if row.findings is None]
+    labels = dict(zip(single, normalize_labels([rows[stem].label for stem in single]), strict=True))
+    normal = {stem: replace(row, label=labels.get(stem, row.label)) for stem, row in rows.items()}
+    return {stem: row for stem, row in normal.items() if row.label}
+
+
+def choose_parts_of_files(
+    samples: Sequence[Sample], rows: dict[str, Sample], names: str, notes: list[str]
+) -> list[Sample]:
+    """Return the files with their labels, and with the parts of the tables where these say which are for testing."""
+    labelled = [replace(rows[get_stem(sample.file)], file=sample.file) for sample in samples]
+    parts = {sample.part.lower() for sample in labelled}
+    if parts <= PARTS.keys() and "train" in map(PARTS.get, parts):
+        return [replace(sample, part=PARTS[sample.part.lower()]) for sample in labelled]
+    if len(parts) > 1 and all(part.isdecimal() for part in parts):
+        last = max(parts, key=int)
+        notes.append(f"fold {last} of {names} is the test set")
+        return [replace(sample, part="test" if sample.part == last else "train") for sample in labelled]
+    return [replace(sample, part=old.part) for sample, old in zip(labelled, samples, strict=True)]
+
+
+def read_rows_of_files(table: Table, stems: set[str], rules: int, label_column: str | None) -> dict[str, Sample]:
+    """Return the label and the part ('': none) of each file that a table names, by the stem of its name; nothing where
+    it names none, or one with several labels. Raises UsageError where it is not clear which column has the labels."""
+    cells = table.cells
+    files = max((cells[k].map(get_stem) for k in cells), key=lambda column: len(stems & set(column)), default=None)
+    if files is None or not stems & set(files):
+        return {}
+    is_named_R = files.isin(stems)
+    first = int(is_named_R.to_numpy().argmax())
+    above = first - 1 if rules >= NAMES_BELOW_TITLES else 0
+    header = [str(cell) for cell in cells.iloc[above]] if first else [f"column {k + 1}" for k in cells]
+    plain = list(map(plain_name, header))
+    named = cells[is_named_R]
+    parts = next((cells.columns[plain.index(name)] for name in PART_COLUMNS if name in plain), None)
+    others = [k for k in cells if k != parts and not files.equals(cells[k].map(get_stem))]
+    part = PARTS.get(re.split(r"[\W_]", table.file.name.lower())[0], "")  # train.csv
+    part_R = [part] * len(named) if parts is None else named[parts].tolist()
+    titled = named[others].set_axis([header[k] for k in others], axis=1)
+    if label_column is not None:
+        asked = find_label_columns(titled, label_column, ())
+        labels = cells.columns[header.index(asked[0])] if len(asked) == 1 else None
+    else:
+        asked = []
+        labels = next((cells.columns[plain.index(name)] for name in LABEL_COLUMNS if name in plain), None)
+    if labels is None and rules >= LABELS_AS_VALUES:
+        if found := read_label_columns(titled, asked):
+            pairs = zip(files[is_named_R], found, part_R, strict=True)
+            return {stem: replace(sample, part=of) for stem, sample, of in pairs if sample.label}
+    if labels is None:
+        labels = find_fitting_column(named[others], header if rules >= LABELS_AS_VALUES else None, table.file)
+    if labels is None:
+        return {}
+    rows: dict[str, Sample] = {}
+    for stem, label, of in zip(files[is_named_R], named[labels], part_R, strict=True):
+        sample = Sample("", label, of)
+        if label and rows.setdefault(stem, sample) != sample:
+            return {}
+    return rows
+
+
+def find_fitting_column(cells: pd.DataFrame, names: Sequence[str] | None, file: Path) -> int | None:
+    """Return the only column that has as few different cells as labels have; None where there is none. Raises
+    UsageError where there are several. ``names``: None in older formats, which left out such tables and took
+    measurements for labels."""
+    fitting = [k for k in cells if 2 <= cells[k].nunique() <= len(cells) / 2]
+    if names is not None:
+        fitting = [k for k in fitting if not has_fractions(cells[k])]
+        in_words = [k for k in fitting if has_words(cells[k])]
+        fitting = in_words if len(in_words) == 1 and len(read_flags(cells[fitting]).columns) < 2 else fitting
+        if len(fitting) > 1:
+            raise UsageError(
+                f"{file} names the files, but several of its columns may have the labels "
+                f"({listed([names[k] for k in fitting], most=6)}): choose one with --label_column, or several of 1 and "
+                "0 with commas between them"
+            )
+    return fitting[0] if len(fitting) == 1 else None
+
+
+def has_words(column: pd.Series) -> bool:
+    """Return whether no cell of a column is a number."""
+    return not any(np.isfinite(numbers(column, mark)[0]).any() for mark in ".,")
+
+
+def has_fractions(column: pd.Series) -> bool:
+    """Return whether a column is of numbers, and some are not whole: they measure something."""
+    values_R = min((numbers(column, mark)[0] for mark in ".,"), key=lambda values: (~np.isfinite(values)).sum())
+    known_R = values_R[np.isfinite(values_R)]
+    return len(known_R) > len(column) / 2 and bool((known_R != known_R.round()).any())
+
+
+def read_label_columns(cells: pd.DataFrame, asked: Sequence[str] = ()) -> list[Sample]:
+    """Return the labels of each row ('': unknown) where each label has a column of 1 and 0, and no column of words may
+    have them instead; else nothing. ``asked``: the columns that the user names."""
+    if asked:
+        return name_samples(read_findings(cells[list(asked)]))
+    flags = read_flags(cells) if cells.columns.is_unique else pd.DataFrame()
+    others = [cells[name] for name in cells if name not in flags and 2 <= cells[name].nunique() <= len(cells) / 2]
+    if len(flags.columns) < 2 or any(map(has_words, others)):
+        return []
+    if has_one_each(flags):
+        return [Sample("", str(label)) for label in flags.eq(1).idxmax(axis=1)]
+    return name_samples(list_findings(flags))
+
+
+def name_samples(findings: Sequence[Findings | None]) -> list[Sample]:
+    """Return samples with these labels, whose files are not known yet."""
+    labels = iter(name_rarest(one for one in findings if one is not None))
+    return [Sample("") if one is None else Sample("", next(labels), findings=one) for one in findings]

@@ -1,0 +1,102 @@
+"""Labels as targets: one a sample, or several where a table has a column of 1 and 0 for each.
+
+Legend: R rows, C labels.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
+
+import numpy as np
+import pandas as pd
+import torch
+from torch import Tensor
+
+from decentralized.data.core.file_search import displayable, listed
+from decentralized.data.labelling.sample_list import Findings, Sample
+from decentralized.data.tables.table_files import shortened
+from decentralized.data.tasks.classification import Classification
+from decentralized.data.tasks.multilabel import UNKNOWN, Multilabel
+from decentralized.data.tasks.task import Task
+from decentralized.utils.errors import UsageError
+
+FLAGS = {"1": 1, "true": 1, "yes": 1, "0": 0, "false": 0, "no": 0, "-1": -1, "": UNKNOWN, "nan": UNKNOWN}
+NONE = "none"  # what samples without any label are called
+
+
+def read_flags(cells: pd.DataFrame) -> pd.DataFrame:
+    """Return the columns that hold nothing but 1 and 0, and both of them, as 1, 0 and UNKNOWN. True and yes are 1, and
+    so on; -1 is unknown beside 0, and else means 0."""
+    flags: dict[str, np.ndarray] = {}
+    for name, column in cells.items():
+        distinct = {cell: FLAGS.get(cell.lower().removesuffix(".0")) for cell in pd.unique(column)}
+        values = set(distinct.values())
+        if None not in values and 1 in values and values & {0, -1}:
+            flags[str(name)] = column.map(distinct).to_numpy(int)
+    has_zeros = any((flags_R == 0).any() for flags_R in flags.values())
+    of_minus = UNKNOWN if has_zeros else 0
+    return pd.DataFrame(
+        {name: np.where(flags_R == -1, of_minus, flags_R) for name, flags_R in flags.items()}, index=cells.index
+    )
+
+
+def has_one_each(flags: pd.DataFrame) -> bool:
+    """Return whether the columns are classes: each row has exactly one."""
+    return bool(((flags == 1).sum(axis=1) == 1).all() and not (flags == UNKNOWN).to_numpy().any())
+
+
+def list_findings(flags: pd.DataFrame) -> list[Findings | None]:
+    """Return the labels of each row; None where nothing is known."""
+    names = np.array(flags.columns, dtype=object)
+    found: list[Findings | None] = []
+    for flags_C in flags.to_numpy():
+        unknown = frozenset(names[flags_C == UNKNOWN])
+        found.append(None if len(unknown) == len(names) else Findings(frozenset(names[flags_C == 1]), unknown))
+    return found
+
+
+def read_findings(cells: pd.DataFrame) -> list[Findings | None]:
+    """Return the labels of each row, where the user says that each column is one. Raises UsageError of a column that
+    has not only 1 and 0."""
+    flags = read_flags(cells)
+    if odd := [str(name) for name in cells if name not in flags]:
+        distinct = shortened(", ".join(cells[odd[0]].unique()[:4]))
+        raise UsageError(
+            f"--label_column names several columns, so each must have 1 and 0, but {odd[0]!r} has {distinct}"
+        )
+    return list_findings(flags)
+
+
+def name_rarest(findings: Iterable[Findings]) -> list[str]:
+    """Return the rarest label of each sample, by which they are divided into parts."""
+    findings = list(findings)
+    counts = Counter(label for one in findings for label in one.labels)
+    return [min(one.labels, key=lambda label: (counts[label], label), default=NONE) for one in findings]
+
+
+def encode_findings(
+    findings: Sequence[Findings], is_train: Sequence[bool]
+) -> tuple[Multilabel, Tensor, tuple[str, ...]]:
+    """Return the task, the targets, uint8 [R, C], and a note on labels that no training sample has: nothing is learned
+    of them."""
+    learned = {label for one, train in zip(findings, is_train, strict=True) if train for label in one.labels}
+    left_out = sorted(set().union(*(one.labels | one.unknown for one in findings)) - learned)
+    column = {name: c for c, name in enumerate(sorted(learned))}
+    targets_RC = torch.zeros(len(findings), len(column), dtype=torch.uint8)
+    for targets_C, one in zip(targets_RC, findings, strict=True):
+        targets_C[[column[name] for name in one.labels & learned]] = 1
+        targets_C[[column[name] for name in one.unknown & learned]] = UNKNOWN
+    notes = (f"labels that no training sample has are left out: {listed(left_out, most=3)}",) if left_out else ()
+    return Multilabel(list(map(displayable, column))), targets_RC, notes
+
+
+def encode_labels(samples: Sequence[Sample], names: Mapping[str, str]) -> tuple[Task, Tensor, tuple[str, ...]]:
+    """Return the task, the targets and notes: several labels a sample where a table has a column for each, else one.
+    ``names``: what each label is called, in the order of the classes."""
+    if any(sample.findings for sample in samples):
+        nothing = frozenset[str]()
+        findings = [sample.findings or Findings(frozenset({sample.label}), nothing) for sample in samples]
+        return encode_findings(findings, [sample.part != "test" for sample in samples])
+    number = {label: i for i, label in enumerate(names)}
+    return Classification(tuple(names.values())), torch.tensor([number[sample.label] for sample in samples]), ()

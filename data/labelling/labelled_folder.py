@@ -1,0 +1,57 @@
+"""A folder of the user's own images or audio files as a data set.
+
+Legend: n train samples, k train and test samples.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+import torch
+
+from decentralized.data.core.arrays import Arrays, ReadOptions
+from decentralized.data.core.decoded import Decoded
+from decentralized.data.core.file_search import displayable
+from decentralized.data.labelling.folder_layouts import labelled_files
+from decentralized.data.labelling.label_targets import encode_labels
+from decentralized.data.labelling.manifest import read_manifest
+from decentralized.data.labelling.manifest_table import MANIFEST
+from decentralized.data.labelling.sample_list import Kind, Sample
+from decentralized.utils.errors import UsageError
+
+
+def read_folder(path: Path, options: ReadOptions, kind: Kind) -> Arrays:
+    """The files that ``path``/manifest.csv names, or else those that have a label by where they lie or what they are
+    called (:mod:`data.labelling.folder_layouts`)."""
+    if os.path.lexists(path / MANIFEST):
+        return read_manifest(path, options, kind)
+    found = labelled_files(path, kind, options.rules, options.label_column)
+    files = [sample.file for sample in found.samples]
+    decoded = kind.read(files, options)
+    samples, names = decoded.kept(found.samples), sorted({sample.label for sample in found.samples})
+    for part in ("train", "test"):
+        before, after = ({s.label for s in some if s.part == part} for some in (found.samples, samples))
+        if lost := before - after:
+            error = next(iter(decoded.damaged.values()))
+            raise UsageError(f"no {kind.many} of class {displayable(min(lost))!r} are left for the {part} set: {error}")
+    skipped = (*found.skipped, *kind.say_damaged(path, files, decoded))
+    return arrays_of(path, samples, {name: displayable(name) for name in names}, decoded, skipped, found.notes)
+
+
+def arrays_of(
+    path: Path, samples: Sequence[Sample], names: Mapping[str, str], decoded: Decoded, skipped: Sequence[str] = (),
+    notes: Sequence[str] = (),
+) -> Arrays:  # fmt: skip
+    """The data set of these samples, those for testing last. ``names``: what each label is called, in the order of the
+    classes."""
+    task, targets_k, of_labels = encode_labels(samples, names)
+    train = [sample for sample in samples if sample.part != "test"]
+    n, val_n = len(train), torch.tensor([sample.part == "val" for sample in train])
+    return Arrays(
+        decoded.inputs[:n], targets_k[:n], decoded.inputs[n:], targets_k[n:], task,
+        skipped=tuple(skipped),
+        sources=tuple(displayable(sample.file.removeprefix(f"{path}{os.sep}")) for sample in train),
+        notes=(*notes, *of_labels, *decoded.notes), val_n=val_n if val_n.any() else None, reading=decoded.reading,
+    )  # fmt: skip

@@ -1,0 +1,93 @@
+"""The files of a folder with their labels and parts, and the names of the columns that hold these in tables."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from decentralized.data.core.file_search import say_skipped
+from decentralized.utils.errors import UsageError
+
+if TYPE_CHECKING:
+    from decentralized.data.core.arrays import ReadOptions
+    from decentralized.data.core.decoded import Decoded
+
+
+PARTS = {
+    "train": "train", "training": "train", "val": "val", "valid": "val", "validation": "val", "dev": "val",
+    "test": "test", "testing": "test",
+}  # fmt: skip
+SUBMISSION = re.compile(r"(sample|example)?[\W_]*submission", re.IGNORECASE)  # the form of an answer, on Kaggle
+LABEL_COLUMNS = ("category", "label", "labels", "class", "class name", "species", "genre", "emotion", "target")
+OUTCOMES = (*LABEL_COLUMNS, "outcome", "y", "diagnosis", "result", "response")  # of tables without files or texts
+PART_COLUMNS = ("split", "part", "subset", "set", "fold")
+
+
+@dataclass(frozen=True)
+class Kind:
+    """A kind of files: the data set that reads them, what one and several are called, how their names end, what decodes
+    them (None: the data set does), and what to do about a layout that is not clear and about files in other formats."""
+
+    dataset: str
+    one: str
+    many: str
+    suffixes: frozenset[str]
+    decode: Callable[[list[str], ReadOptions], Decoded] | None
+    advice: str
+    convert: str
+
+    def read(self, files: list[str], options: ReadOptions) -> Decoded:
+        """Decode files, of which some may be damaged. Raises UsageError where that is half of them or more: then
+        something else is wrong."""
+        assert self.decode is not None
+        decoded = self.decode(files, options)
+        if 2 * len(decoded.damaged) >= len(files):
+            first = next(iter(decoded.damaged.values()))
+            raise UsageError(f"{len(decoded.damaged):,} of {len(files):,} {self.many} cannot be read: {first}")
+        return decoded
+
+    def say_others(self, files: list[str]) -> tuple[str, ...]:
+        """A note on files of other kinds; no note where there are none."""
+        return say_skipped(files, f"not an {self.one}", f"files that are not {self.many}")
+
+    def say_damaged(self, path: Path, files: list[str], decoded: Decoded) -> tuple[str, ...]:
+        """A note on the files that could not be read; no note where there are none."""
+        return say_skipped([files[place] for place in decoded.damaged], "damaged", f"damaged {self.many}", path)
+
+
+@dataclass(frozen=True)
+class Findings:
+    """Hold the labels of a sample, and the labels of which it is unknown whether it has them."""
+
+    labels: frozenset[str]
+    unknown: frozenset[str]
+
+
+@dataclass(frozen=True)
+class Sample:
+    """A file, its label ('': not known yet) and its part ('': not known yet). ``findings``: its labels, where a table
+    has a column for each; then ``label`` is the rarest of them."""
+
+    file: str
+    label: str = ""
+    part: str = ""
+    findings: Findings | None = None
+
+
+@dataclass
+class Found:
+    """What a folder holds: samples in the order of their ids, and what a run should print."""
+
+    samples: list[Sample]
+    others: list[str]
+    skipped: list[str] = field(default_factory=list)
+    notes: list[str] = field(default_factory=list)
+
+
+def get_stem(file: str) -> str:
+    """Return a file's name without folders and ending: tables leave out the one or the other."""
+    return os.path.splitext(os.path.basename(file))[0]

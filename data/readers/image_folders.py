@@ -1,0 +1,158 @@
+"""Data sets that are folders of images: your own, and TinyImageNet."""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import os
+import tempfile
+import urllib.request
+import zipfile
+from http.client import HTTPException
+from pathlib import Path
+
+from tqdm import tqdm
+
+from decentralized.data.core.arrays import Arrays, ReadOptions
+from decentralized.data.core.file_search import find_files
+from decentralized.data.labelling.labelled_folder import arrays_of, read_folder
+from decentralized.data.labelling.sample_list import Kind, Sample
+from decentralized.data.readers.image_files import find_pictures, picture_suffixes, read_pictures
+from decentralized.data.readers.pixel_table import read_pixel_tables
+from decentralized.utils.errors import UsageError
+
+TINY_IMAGENET_URL = "http://cs231n.stanford.edu/tiny-imagenet-200.zip"
+TINY_IMAGENET_MD5 = "90528d7ca1a48142e341f4ef8d21d0de"
+
+
+def imagefolder(path: Path, options: ReadOptions) -> Arrays:
+    """Images in class folders, or labelled by ``path``/manifest.csv, a table or their names
+    (:mod:`data.labelling.folder_layouts`)."""
+    has_tables = False
+    with contextlib.suppress(UsageError):  # of a folder that cannot be read, which is said below
+        has_tables = path.is_file() or (path.is_dir() and not find_files(path, IMAGES.suffixes)[0])
+    of_pixels = read_pixel_tables(path, options) if has_tables else None
+    return of_pixels or read_folder(path, options, IMAGES)
+
+
+def tinyimagenet(path: Path, options: ReadOptions) -> Arrays:
+    """TinyImageNet-200 in its original layout, in ``path`` or ``path``/tiny-imagenet-200; the val folder,
+    whose labels are public, is the test set. Names are the first word of words.txt where it is there."""
+    if options.download:
+        try:
+            return _tinyimagenet(path, options)
+        except UsageError:
+            fetch_tinyimagenet(path, TINY_IMAGENET_URL, TINY_IMAGENET_MD5, options.progress)
+    return _tinyimagenet(path, options)
+
+
+def _tinyimagenet(path: Path, options: ReadOptions) -> Arrays:
+    root = path / "tiny-imagenet-200"
+    root = root if root.is_dir() else path
+
+    def incomplete(what: Path) -> UsageError:
+        return UsageError(
+            f"tinyimagenet: {what} is missing; {root} must contain the unpacked tiny-imagenet-200.zip (wnids.txt, "
+            "train/<wnid>/images, val/images, val/val_annotations.txt); --download fetches it"
+        )
+
+    for file in (root / "wnids.txt", root / "val" / "val_annotations.txt"):
+        if not file.is_file():
+            raise incomplete(file)
+    classes = sorted(row[0] for row in _rows(root / "wnids.txt", 1))
+    if len(set(classes)) < max(1, len(classes)):
+        raise UsageError(f"tinyimagenet: {root / 'wnids.txt'} must list each class once")
+    samples, others = [], []
+    for wnid in classes:
+        folder = root / "train" / wnid / "images"
+        pictures, rest = find_pictures(folder)
+        if not pictures:
+            raise incomplete(folder)
+        boxes = folder.parent / f"{wnid}_boxes.txt"  # lists every picture of the class: tells a half unpacked one
+        named = {row[0] for row in _rows(boxes, 1)} if boxes.is_file() else set()
+        if missing := named - {os.path.basename(picture) for picture in pictures}:
+            raise incomplete(folder / min(missing))
+        samples += [Sample(picture, wnid, "train") for picture in pictures]
+        others += rest
+    present, rest = find_pictures(root / "val" / "images")
+    test = []
+    for file_name, wnid, *_ in _rows(root / "val" / "val_annotations.txt", 2):
+        if wnid not in classes:
+            raise UsageError(f"tinyimagenet: val_annotations.txt in {root / 'val'} has an unknown class: {wnid!r}")
+        test.append(Sample(str(root / "val" / "images" / file_name), wnid, "test"))
+    if missing := {sample.file for sample in test} - set(present):
+        raise incomplete(Path(min(missing)))
+    if without := set(classes) - {sample.label for sample in test}:
+        raise UsageError(
+            f"tinyimagenet: there are no images of class {min(without)!r} in {root / 'val'}; restore the original files"
+        )
+    names = {wnid: wnid for wnid in classes}
+    if (root / "words.txt").is_file():
+        names |= {wnid: words.split(",")[0] for wnid, words, *_ in _rows(root / "words.txt", 2) if wnid in names}
+    samples += test
+    decoded = read_pictures([sample.file for sample in samples], options).whole()
+    return arrays_of(path, samples, names, decoded, skipped=IMAGES.say_others(others + rest))
+
+
+def _rows(file: Path, columns: int) -> list[list[str]]:
+    """The rows of a text file of TinyImageNet, blank ones left out, in at least ``columns`` filled columns."""
+    try:
+        lines = file.read_text(encoding="utf-8").splitlines()
+    except UnicodeDecodeError as error:
+        raise UsageError(f"tinyimagenet: {file} is not a UTF-8 text file; restore the original file") from error
+    rows = [[cell.strip() for cell in line.split("\t")] for line in lines if line.strip()]
+    for row in rows:
+        if len(row) < columns or not all(row[:columns]):
+            raise UsageError(
+                f"tinyimagenet: a line of {file} has fewer than {columns} columns, {' '.join(row)[:40]!r}; restore the "
+                "original file"
+            )
+    return rows
+
+
+def fetch_tinyimagenet(path: Path, url: str, md5: str, progress: bool = True) -> None:
+    """Download the archive and unpack it to ``path``/tiny-imagenet-200.
+
+    The folder appears under its name only when everything is unpacked; an older, incomplete one is moved
+    aside to incomplete-*. Raises UsageError when the download fails or is not the original archive.
+    """
+    try:
+        path.mkdir(parents=True, exist_ok=True)
+        with tempfile.TemporaryDirectory(prefix="unpacking-", dir=path) as temporary:
+            archive = Path(temporary) / "archive.zip"
+            if _download(url, archive, progress) != md5:
+                raise OSError("the file is incomplete (its MD5 sum does not match the original)")
+            with zipfile.ZipFile(archive) as zipped:
+                for member in tqdm(zipped.infolist(), "unpacking", unit="file", disable=not progress):
+                    if not member.filename.startswith("tiny-imagenet-200/") or ".." in member.filename:
+                        raise OSError(f"the archive contains an unexpected file, {member.filename!r}")
+                    zipped.extract(member, temporary)
+            target = path / "tiny-imagenet-200"
+            if target.exists():
+                target.rename(Path(tempfile.mkdtemp(prefix="incomplete-", dir=path)) / target.name)
+            (Path(temporary) / target.name).rename(target)
+    except (OSError, zipfile.BadZipFile, HTTPException) as error:
+        raise UsageError(
+            f"could not download tinyimagenet from {url}: {error}; check the network, "
+            f"or unpack tiny-imagenet-200.zip into {path}"
+        ) from error
+
+
+def _download(url: str, target: Path, progress: bool) -> str:
+    """Copy what ``url`` delivers to ``target``; returns its MD5 sum."""
+    md5 = hashlib.md5(usedforsecurity=False)
+    with urllib.request.urlopen(url, timeout=60) as response, open(target, "wb") as file:
+        size = int(response.headers.get("Content-Length") or 0) or None
+        with tqdm(total=size, desc=target.name, unit="B", unit_scale=True, disable=not progress) as bar:
+            while chunk := response.read(1 << 18):
+                file.write(chunk)
+                md5.update(chunk)
+                bar.update(len(chunk))
+    return md5.hexdigest()
+
+
+IMAGES = Kind(
+    "imagefolder", "image", "images", picture_suffixes(), read_pictures,
+    "put them into train/<class>/ and test/<class>/, or add a table with the columns file and label",
+    "convert them to PNG or JPEG",
+)  # fmt: skip

@@ -1,0 +1,245 @@
+"""Texts as data sets: whole ones with a class, or pieces of them with what comes next.
+
+Legend: n train samples, m test samples, k = n + m of both, T tokens of a sample.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from pathlib import Path
+
+import numpy as np
+import torch
+from torch import Tensor
+
+from decentralized.data.core.arrays import Arrays, Owners, ReadOptions
+from decentralized.data.core.file_search import say_skipped
+from decentralized.data.labelling.label_targets import encode_labels
+from decentralized.data.readers.text_files import Text, read_texts
+from decentralized.data.readers.tokens import BYTES, LEARNED, Tokenizer
+from decentralized.data.tasks.language import NOTHING, Language
+from decentralized.data.tasks.task import Task
+from decentralized.utils.errors import UsageError
+from decentralized.utils.process.machine import memory
+from decentralized.utils.stored.formats import HELD_OUT_TEXTS
+
+TEST_SHARE = 0.2  # of each owner's text, where nothing says what is for testing
+
+
+def text(path: Path, options: ReadOptions) -> Arrays:
+    """Your own texts (:mod:`data.readers.text_files`): to tell their classes, or to model their language."""
+    found = read_texts(path, options)
+    texts = [sample for sample in found.samples if isinstance(sample, Text) and sample.text.strip()]
+    empty = [sample.file for sample in found.samples if isinstance(sample, Text) and not sample.text.strip()]
+    skipped = [*found.skipped, *say_skipped(empty, "empty", "empty texts")]
+    owned = [sample for sample in texts if sample.owner]
+    if owned and len(owned) < len(texts):
+        without = [sample.file for sample in texts if not sample.owner]
+        skipped += say_skipped(without, "without an owner", "texts without an owner")
+        texts = owned
+    if not texts:
+        raise UsageError(
+            f"text: {path} contains no texts to train on{''.join(f'; left out: {note}' for note in skipped)}"
+        )
+    notes: list[str] = []
+    if options.language and options.rules >= HELD_OUT_TEXTS:
+        texts, notes = _cut_for_testing(texts, options.context)
+    rules = options.tokenizer
+    if rules == LEARNED:
+        tokenizer = Tokenizer.learned(_texts_to_learn_from(texts, options.rules), options.vocabulary)
+    else:
+        tokenizer = Tokenizer(rules)
+    arrays = (_language if options.language else _classes)(texts, tokenizer, options)
+    reading = {"kind": "text", "tokenizer": tokenizer.rules}
+    return replace(
+        arrays, skipped=tuple(skipped), notes=(*found.notes, *notes, *arrays.notes), vocabulary=tokenizer.size,
+        reading=reading,
+    )  # fmt: skip
+
+
+def _texts_to_learn_from(texts: Sequence[Text], rules: int) -> Iterator[str]:
+    """Return what a tokenizer may learn from, which is neither for validation nor for testing."""
+    for one in texts:
+        if rules < HELD_OUT_TEXTS and one.part != "test":
+            yield one.text
+        elif rules >= HELD_OUT_TEXTS and one.part not in ("val", "test"):
+            yield _halves(one)[0]
+
+
+def _classes(texts: list[Text], tokenizer: Tokenizer, options: ReadOptions) -> Arrays:
+    """A sample for each text: its beginning, and its class."""
+    names = sorted({one.label for one in texts})
+    inputs_kT, lengths_k = beginnings(tokenizer, [one.text for one in texts], options.context)
+    inputs_kT = np.ascontiguousarray(inputs_kT[:, : lengths_k.max()])
+    notes = []
+    if cut := int((lengths_k > options.context).sum()):
+        lost = 1 - np.minimum(lengths_k, options.context).sum() / lengths_k.sum()
+        notes = [
+            f"{cut:,} of {len(texts):,} texts are cut after {options.context:,} tokens, which removes {100 * lost:.0f} "
+            f"% of the tokens; --context {lengths_k.max()} keeps all of them"
+        ]
+    task, targets_k, of_labels = encode_labels(texts, {name: name for name in names})
+    return _arrays(inputs_kT, targets_k, texts, [one.file for one in texts], task, [*of_labels, *notes])
+
+
+def beginnings(tokenizer: Tokenizer, texts: Sequence[str], T: int) -> tuple[np.ndarray, np.ndarray]:
+    """The first T tokens of each text [k, T], filled up where it has fewer, and how many it has."""
+    tokens = tokenizer.encoded(texts)
+    inputs_kT = _filled(len(tokens), T, tokenizer.size - 1)
+    for sample_T, one in zip(inputs_kT, tokens, strict=True):
+        sample_T[: len(one)] = one[:T]
+    return inputs_kT, np.array([len(one) for one in tokens])
+
+
+def _language(texts: list[Text], tokenizer: Tokenizer, options: ReadOptions) -> Arrays:
+    """Samples are the :func:`pieces` of the texts."""
+    tokens, cuts = _encoded(texts, tokenizer)
+    T = min(options.context, 1 + max(len(one) for one in tokens))
+    inputs_kT, targets_kT, counts = pieces(tokens, T, tokenizer.size - 1, cuts)
+    sources = named_pieces([one.file for one in texts], counts)
+    targets_k = torch.from_numpy(targets_kT)
+    if options.rules < HELD_OUT_TEXTS:
+        of, notes = _divided([one for one, count in zip(texts, counts, strict=True) for _ in range(count)])
+        judged = [k for k, one in enumerate(texts) if one.part == "test"] or range(len(texts))
+        size = sum(len(texts[k].text.encode()) for k in judged) / sum(len(tokens[k]) + 1 for k in judged)
+        return _arrays(inputs_kT, targets_k, of, sources, Language(tokenizer.size, size), notes)
+    of = []
+    for one, cut, count in zip(texts, cuts, counts, strict=True):
+        trained = count if cut is None else -(-cut // T)
+        of += [one] * trained + [replace(one, part="test")] * (count - trained)
+    tested_kT = targets_kT[[one.part == "test" for one in of]]
+    return _arrays(inputs_kT, targets_k, of, sources, _task(texts, tokenizer, tested_kT[tested_kT != NOTHING]), [])
+
+
+def _task(texts: Sequence[Text], tokenizer: Tokenizer, tested: np.ndarray) -> Language:
+    """The task, which knows how many bytes a token stands for: as many as it has letters, times what makes the tokens
+    ``tested`` as long as their text. (That is 1 unless a tokenizer changes letters or leaves out blanks.)"""
+    letters = int(tokenizer.letters_V[tested].sum())
+    size = letters if tokenizer.rules == BYTES else sum(len(_halves(one)[1].encode()) for one in texts)
+    bytes_V = tokenizer.letters_V if size == letters else (tokenizer.letters_V * (size / max(letters, 1))).round(3)
+    return Language(tokenizer.size, size / max(len(tested), 1), token_bytes=bytes_V.tolist())
+
+
+def _encoded(texts: Sequence[Text], tokenizer: Tokenizer) -> tuple[list[np.ndarray], list[int | None]]:
+    """The tokens of each text, and how many of them come before its cut."""
+    if tokenizer.rules == BYTES or all(one.cut is None for one in texts):
+        return tokenizer.encoded([one.text for one in texts]), [one.cut for one in texts]
+    halves = tokenizer.encoded([half for one in texts for half in _halves(one)])
+    tokens = [np.concatenate(pair) for pair in zip(halves[::2], halves[1::2], strict=True)]
+    cuts = [None if one.cut is None else len(half) for one, half in zip(texts, halves[::2], strict=True)]
+    return tokens, cuts
+
+
+def _halves(one: Text) -> tuple[str, str]:
+    """Split a text into what is for training (or validation) and what is for testing. A cut letter belongs to the
+    first part."""
+    if one.cut is None:
+        return ("", one.text) if one.part == "test" else (one.text, "")
+    data, cut = one.text.encode(), one.cut
+    while cut < len(data) and data[cut] & 0xC0 == 0x80:  # inside of a letter
+        cut += 1
+    return data[:cut].decode(), data[cut:].decode()
+
+
+def pieces(
+    tokens: Sequence[np.ndarray], T: int, around: int, cuts: Sequence[int | None] = ()
+) -> tuple[np.ndarray, np.ndarray, list[int]]:
+    """Texts in pieces of T tokens, one after the other: what a model sees [k, T], what comes next [k, T], and how many
+    pieces each text has. Each token is to be predicted once, and each text's end, the token ``around`` it. ``cuts``:
+    after so many tokens of a text a new piece begins."""
+    of_text = [
+        [(0, len(one) + 1)] if cut is None else [(0, cut), (cut, len(one) + 1)]
+        for one, cut in zip(tokens, cuts or [None] * len(tokens), strict=True)
+    ]
+    counts = [sum(-(-(end - start) // T) for start, end in parts) for parts in of_text]
+    inputs_kT, targets_kT = _filled(sum(counts), T, around), _filled(sum(counts), T, NOTHING)
+    first = 0
+    for own_T, parts in zip(tokens, of_text, strict=True):
+        whole_T = np.concatenate([[around], own_T, [around]])
+        for start, end in parts:
+            places = slice(first * T, first * T + end - start)
+            inputs_kT.reshape(-1)[places] = whole_T[start:end]
+            targets_kT.reshape(-1)[places] = whole_T[start + 1 : end + 1]
+            first += -(-(end - start) // T)
+    return inputs_kT, targets_kT, counts
+
+
+def named_pieces(files: Sequence[str], counts: Sequence[int]) -> list[str]:
+    """What the pieces of these texts are called."""
+    return [
+        f"{file}, part {i + 1} of {count}" if count > 1 else file
+        for file, count in zip(files, counts, strict=True)
+        for i in range(count)
+    ]
+
+
+def _filled(count: int, T: int, value: int) -> np.ndarray:
+    if 2 * 4 * count * T > memory():
+        raise UsageError(f"{count:,} texts of {T:,} tokens do not fit into memory: use a smaller --context")
+    return np.full((count, T), value, np.int32)
+
+
+def _cut_for_testing(texts: list[Text], context: int) -> tuple[list[Text], list[str]]:
+    """See to it that some text is for testing, before any tokenizer has seen it. Where it is the end of an owner's
+    texts, it begins at the same byte for all tokenizers, so that their bits a byte are of the same text."""
+    if {"val", "test"} & {one.part for one in texts}:
+        return _divided(texts)
+    sizes = [len(one.text.encode()) for one in texts]
+    T = min(context, 1 + max(sizes))
+    counts = [-(-(size + 1) // T) for size in sizes]
+    samples, notes = _divided([one for one, count in zip(texts, counts, strict=True) for _ in range(count)])
+    cut, first = [], 0
+    for one, count in zip(texts, counts, strict=True):
+        trained = sum(sample.part == "train" for sample in samples[first : first + count])
+        first += count
+        part = "train" if trained else "test"
+        cut.append(replace(one, part=part, cut=trained * T if 0 < trained < count else None))
+    return cut, notes
+
+
+def _divided(samples: list[Text]) -> tuple[list[Text], list[str]]:
+    """See to it that some samples are for testing: the end of each owner's text, where nothing says so."""
+    parts = {one.part for one in samples}
+    if "test" in parts:
+        return samples, []
+    if "val" in parts:
+        samples = [replace(one, part="test" if one.part == "val" else one.part) for one in samples]
+        return samples, ["there are no test texts: the validation texts are also the test set"]
+    places: dict[str, list[int]] = {}
+    for i, one in enumerate(samples):
+        places.setdefault(one.owner, []).append(i)
+    tests = {i for own in places.values() for i in own[len(own) - int(TEST_SHARE * len(own)) :]}
+    if not tests:
+        raise UsageError("text: no owner has enough text to hold out a test part: add text, or use a smaller --context")
+    samples = [replace(one, part="test" if i in tests else "train") for i, one in enumerate(samples)]
+    return samples, [f"there is no test set: the last {100 * TEST_SHARE:.0f} % of each owner's text is used"]
+
+
+def _arrays(
+    inputs_kT: np.ndarray, targets_k: Tensor, of: Sequence[Text], sources: list[str], task: Task, notes: list[str]
+) -> Arrays:
+    """The data set of samples ``of`` texts, those for testing last."""
+    train, test = ([i for i, one in enumerate(of) if (one.part == "test") == held] for held in (False, True))
+    if not train:
+        raise UsageError("text: all texts are marked as test data: add texts for training")
+    inputs_k = torch.from_numpy(inputs_kT)
+    owners = _owners([of[i].owner for i in train], [of[i].owner for i in test])
+    val_n = torch.tensor([of[i].part == "val" for i in train])
+    return Arrays(
+        inputs_k[train], targets_k[train], inputs_k[test], targets_k[test], task,
+        sources=tuple(sources[i] for i in train), owners=owners, notes=tuple(notes),
+        val_n=val_n if val_n.any() else None,
+    )  # fmt: skip
+
+
+def _owners(train: list[str], test: list[str]) -> Owners | None:
+    """Who owns each sample; None where nothing says so. Of tests it is known where all of them are of owners that
+    train."""
+    names = tuple(dict.fromkeys(train))
+    if names == ("",):
+        return None
+    number = {name: g for g, name in enumerate(names)}
+    known = all(name in number for name in test)
+    of_tests = torch.tensor([number[name] for name in test]) if known else None
+    return Owners(torch.tensor([number[name] for name in train]), names, test_owner_m=of_tests)

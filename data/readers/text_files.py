@@ -1,0 +1,311 @@
+"""Texts as people have them: .txt files in folders, tables with a column of texts, data sets that Hugging Face
+``datasets`` saved. Each comes with its label and its owner, where something says them.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterable
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pandas as pd
+
+from decentralized.data.core.arrays import ReadOptions
+from decentralized.data.core.file_search import ABOUT, displayable, find_files, listed, say_skipped
+from decentralized.data.labelling.folder_layouts import divide, labelled_files
+from decentralized.data.labelling.label_columns import find_column, find_label_columns, normalize_labels, read_parts
+from decentralized.data.labelling.label_tables import read_label_columns
+from decentralized.data.labelling.label_targets import read_flags
+from decentralized.data.labelling.sample_list import LABEL_COLUMNS, PARTS, SUBMISSION, Found, Kind, Sample
+from decentralized.data.tables.table_files import (
+    LINES,
+    SAMPLE,
+    SHEETS,
+    Table,
+    class_names,
+    long_cells,
+    plain_name,
+    read_table,
+    shortened,
+    suffix_of,
+    text_of,
+)
+from decentralized.utils.errors import UsageError, in_short
+from decentralized.utils.files import parse_json, read_bytes
+from decentralized.utils.stored.formats import LABELS_AS_VALUES, TEXTS_IN_ORDER
+
+TABLES = (".csv", ".tsv", ".parquet", *LINES, *SHEETS)
+TEXT_COLUMNS = (
+    "text", "sentence", "content", "document", "review", "body", "comment", "message", "tweet", "post", "article",
+    "abstract", "description", "question", "comment text", "review text", "tweet text", "full text", "review body",
+)  # fmt: skip
+OWNER_COLUMNS = ("owner", "author", "user", "user id", "user name", "username", "speaker", "writer", "client", "group")
+WRAPPED = re.compile(r"""(b|[{\[]\s*)(['"]).*['"][\]}]?""", re.DOTALL)  # bytes, lists, objects as programs print them
+WORDS = 3  # of a text: names of columns are shorter
+EXPECTED = (
+    "expected are .txt files in folders, or tables (CSV, JSON Lines, Parquet) with a text column (--dataset_path sets "
+    "the folder; there is no download)"
+)
+FILES = Kind(
+    "text", "text file", "text files", frozenset({".txt"}), None,
+    "put them into train/<class>/ and test/<class>/, or into a table with the columns text and label",
+    "save them as text",
+)  # fmt: skip
+ROWS = replace(FILES, one="text", many="texts")
+
+
+@dataclass(frozen=True)
+class Text(Sample):
+    """A text; its ``file`` says where it is from. ``cut``: after so many of its bytes it is for testing."""
+
+    text: str = ""
+    owner: str = ""
+    cut: int | None = None
+
+
+def read_texts(path: Path, options: ReadOptions) -> Found:
+    """The texts of a folder or a file: with labels and parts for classification; for language with owners, and with
+    parts where people have them. Raises UsageError where there are none, or where it is not clear what they are."""
+    if (path / "dataset_dict.json").is_file() or (path / "state.json").is_file():
+        saved, skipped = _saved(path)
+        found = _of_tables(path, saved, options)
+        found.skipped += skipped
+        return found
+    files, others = ([str(path)], []) if path.is_file() else find_files(path, FILES.suffixes)
+    if path.is_file() and suffix_of(path) in TABLES:
+        files, others = [], files
+    tables = [Path(file) for file in others if suffix_of(Path(file)) in TABLES]
+    if tables and all(ABOUT.match(os.path.basename(file)) for file in files):
+        files = []
+    if not files and not tables:
+        raise UsageError(f"text: there are no texts in {path}; {EXPECTED}")
+    if not files:
+        parts = ((file, PARTS.get(re.split(r"[\W_]", file.name.lower())[0], "")) for file in tables)
+        with long_cells():
+            named = [(_named(read_table(file, rules=options.rules), options.text_column), part) for file, part in parts]
+        return _of_tables(path, named, options)
+    if options.language:
+        found = _of_owners(path, files)
+        found.skipped += FILES.say_others(others)
+    else:
+        found = labelled_files(path, FILES, options.rules)
+    return _with_texts(path, found)
+
+
+# ---- files -------------------------------------------------------------------------------------------------------
+
+
+def _of_owners(path: Path, files: list[str]) -> Found:
+    """Files whose owners are the folders that they lie in, or the files themselves; below train and test, where there
+    is a folder of that name."""
+    places = [os.path.relpath(file, path).split(os.sep) if path.is_dir() else [path.name] for file in files]
+    while all(len(place) > 1 for place in places) and len({place[0] for place in places}) == 1:
+        if places[0][0].lower() in PARTS:
+            break
+        places = [place[1:] for place in places]  # the folder that an archive was packed in
+    in_parts = any(PARTS.get(place[0].lower()) == "train" for place in places if len(place) > 1)
+    samples, beside = [], []
+    for file, place in zip(files, places, strict=True):
+        part = PARTS.get(place[0].lower(), "") if in_parts and len(place) > 1 else ""
+        if in_parts and not part:
+            beside.append(file)
+            continue
+        inside = place[1:] if part else place
+        owner = inside[0] if len(inside) > 1 else Path(inside[0]).stem
+        samples.append(Text(file, part=part, owner=displayable(owner)))
+    return Found(list(samples), [], list(say_skipped(beside, "beside train", "text files beside train", path)))
+
+
+def _with_texts(path: Path, found: Found) -> Found:
+    """The same with what the files hold, without those that are no text. Raises UsageError where half of them are."""
+    texts: list[Sample] = []
+    damaged: dict[str, UsageError] = {}
+    for sample in found.samples:
+        try:
+            text, _ = text_of(Path(sample.file))
+        except UsageError as error:
+            damaged[sample.file] = error
+            continue
+        source = displayable(os.path.relpath(sample.file, path) if path.is_dir() else path.name)
+        owner = sample.owner if isinstance(sample, Text) else ""
+        texts.append(Text(source.replace(os.sep, "/"), displayable(sample.label), sample.part, text=text, owner=owner))
+    if 2 * len(damaged) >= len(found.samples):
+        first = next(iter(damaged.values()))
+        raise UsageError(f"{len(damaged):,} of {len(found.samples):,} text files cannot be read: {first}")
+    found.skipped += say_skipped(list(damaged), "in an unknown encoding", "files in unknown encodings", path)
+    found.samples = texts
+    return found
+
+
+# ---- tables ------------------------------------------------------------------------------------------------------
+
+
+def _of_tables(path: Path, tables: Iterable[tuple[Table, str]], options: ReadOptions) -> Found:
+    """The rows of tables, each with the part that the table is ('': its rows say, or nobody does)."""
+    found, tables = Found([], []), list(tables)
+    made_up = [table.file for table, _ in tables if SUBMISSION.match(table.file.name)]
+    found.skipped += say_skipped(list(map(str, made_up)), "its labels are examples", "tables with examples of labels")
+    tables = [(table, part) for table, part in tables if table.file not in made_up]
+    labelled = [table.file for table, _ in tables if _has_labels(table, options.label_column)]
+    if labelled and not options.language:
+        others = [str(table.file) for table, _ in tables if table.file not in labelled]
+        found.skipped += say_skipped(others, "without labels", "tables without labels")
+        tables = [(table, part) for table, part in tables if table.file in labelled]
+    for table, part in tables:
+        names = list(table.cells)
+        text = find_column(table.cells, options.text_column, TEXT_COLUMNS, "text_column")
+        if text is None and options.text_column is None and any(len(name.split()) >= WORDS for name in names):
+            raise UsageError(
+                f"text: the first row of {table.file} is a text and not the names of the columns: add a first row such "
+                "as label,text"
+            )
+        if text is None:
+            raise UsageError(
+                f"text: {table.file}{table.say_sheet()} has no column 'text' (its columns are "
+                f"{listed(names, most=6)}): set the text column with --text_column"
+            )
+        labels = find_label_columns(table.cells, options.label_column, LABEL_COLUMNS)
+        label = labels[0] if len(labels) == 1 else None
+        owner = find_column(table.cells, options.owner_column, OWNER_COLUMNS, "owner_column")
+        if label and options.language:
+            found.notes.append(f"{table.file.name}: a language model does not use the labels in the column {label!r}")
+        samples = [] if label or options.language else read_label_columns(table.cells.drop(columns=[text]), labels)
+        if label is None and not options.language and not samples:
+            raise UsageError(
+                f"text: {table.file} has no column 'label' (its columns are {listed(names, most=6)}): set the label "
+                "column with --label_column, or train a language model with --model gpt"
+            )
+        place = displayable(os.path.relpath(table.file, path) if path.is_dir() else path.name)
+        found.notes += [f"{place}: {note}" for note in table.notes if not table.separator or note.startswith("in ")]
+        filled = table.cells[text][table.cells[text] != ""].iloc[:SAMPLE]
+        if 2 * filled.str.fullmatch(WRAPPED).sum() > len(filled):
+            found.notes.append(
+                f"{place}: the column {text!r} contains bytes, lists or objects, which are read as printed "
+                f"({shortened(filled.iloc[0])}): save it as plain text, or choose another column with --text_column"
+            )
+        parts_R = read_parts(table.cells, part)
+        if not samples:
+            samples = [Sample("", name) for name in _cells(table, label)]
+        rows = zip(table.line_R.tolist(), parts_R, samples, _cells(table, text), _cells(table, owner), strict=True)
+        for line, of, row, words, who in rows:
+            source, name = f"{place}, line {line}", displayable(row.label)
+            found.samples.append(Text(source, name, of, row.findings, text=words, owner=displayable(who)))
+    if not options.language:
+        before = {sample.label for sample in found.samples}
+        if options.rules >= LABELS_AS_VALUES:
+            labels = normalize_labels([sample.label for sample in found.samples])
+            found.samples = [replace(one, label=label) for one, label in zip(found.samples, labels, strict=True)]
+        without = [sample.file for sample in found.samples if not sample.label]
+        found.samples = [sample for sample in found.samples if sample.label]
+        found.skipped += say_skipped(without, "without a label", "texts without a label")
+        if "-1" in before and len(without):
+            found.notes.append("the label -1 means that a text has no label: write a word where it is a class")
+    if not found.samples:
+        raise UsageError(f"text: {path} has no texts{' with labels' if not options.language else ''}; {EXPECTED}")
+    if not options.language:
+        order = {sample.file: i for i, sample in enumerate(found.samples)}
+        divide(path, found, ROWS, by_hand=False, in_order=options.rules >= TEXTS_IN_ORDER)
+        found.samples.sort(key=lambda sample: (sample.part == "test", order[sample.file]))
+    return found
+
+
+def _has_labels(table: Table, asked: str | None) -> bool:
+    """Return whether a table has a column of labels, or one for each label."""
+    names = {plain_name(str(name)) for name in table.cells}
+    if asked is not None:
+        return plain_name(asked) in names or set(map(plain_name, asked.split(","))) <= names
+    return bool(names & set(LABEL_COLUMNS)) or len(read_flags(table.cells).columns) > 1
+
+
+def text_column_of(table: Table, asked: str | None) -> pd.Series | None:
+    """The cells of the column that holds the texts; None where no column is called so."""
+    named = _named(table, asked)
+    column = find_column(named.cells, asked, TEXT_COLUMNS, "text_column")
+    return None if column is None else named.cells[column]
+
+
+def rows_of_text(file: Path) -> list[tuple[str, str]]:
+    """The texts of a new table, each with its place. Raises UsageError where no column is called as theirs are."""
+    with long_cells():
+        table = _named(read_table(file), None)
+    column = find_column(table.cells, None, TEXT_COLUMNS, "text_column")
+    if column is None:
+        names = listed(list(table.cells), most=6)
+        raise UsageError(
+            f"{file} has no column 'text' (its columns are {names}): rename the column with the texts to 'text'"
+        )
+    rows = zip(table.line_R.tolist(), table.cells[column], strict=True)
+    return [(f"{displayable(str(file))}, line {line}", text) for line, text in rows if text]
+
+
+def _named(table: Table, asked: str | None) -> Table:
+    """The rows below the one that names the columns: the first one, but for titles, which have fewer cells."""
+    upper = table.cells.iloc[:SAMPLE]
+    filled_R = (upper != "").sum(axis=1).to_numpy()
+    wanted = {plain_name(name) for name in ([asked] if asked else TEXT_COLUMNS)}
+    named = (row for row in range(len(upper)) if wanted & set(map(plain_name, upper.iloc[row])))
+    header = next((row for row in named if (filled_R[:row] < filled_R[row]).all()), 0)
+    names = [displayable(name) for name in table.cells.iloc[header]] if len(table.cells) else []
+    if twice := [name for name in names if name and names.count(name) > 1]:
+        raise UsageError(f"text: {table.file}: the column {twice[0]!r} is duplicated: delete one")
+    return table.below(header, names) if names else table
+
+
+def _cells(table: Table, column: str | None) -> list[str]:
+    return [""] * len(table.cells) if column is None else table.cells[column].tolist()
+
+
+# ---- what Hugging Face datasets saved ----------------------------------------------------------------------------
+
+
+def _saved(path: Path) -> tuple[list[tuple[Table, str]], list[str]]:
+    """The splits of a folder that ``save_to_disk`` wrote: Arrow files, which the package pyarrow reads; and a note on
+    those that are no part. Raises UsageError where all are none."""
+    try:
+        import pyarrow as pa
+    except ImportError as error:
+        raise UsageError(f"{path}: reading this file needs a package: pip install pyarrow") from error
+    whole, found = path / "dataset_dict.json", []
+    try:
+        splits = parse_json(read_bytes(whole))["splits"] if whole.is_file() else [""]
+        others = [split for split in splits if split and split.lower() not in PARTS]  # 'unsupervised', say
+        for split in splits:
+            if split in others:
+                continue
+            folder = path / split
+            state = parse_json(read_bytes(folder / "state.json"))
+            files = [folder / Path(one["filename"]).name for one in state["_data_files"]]
+            if split and not files:
+                continue  # it is empty
+            arrow = pa.concat_tables([pa.ipc.open_stream(read_bytes(file)).read_all() for file in files])
+            found.append((_of_arrow(folder, arrow), PARTS.get(split.lower(), "")))
+    except (pa.ArrowException, KeyError, TypeError, ValueError, AttributeError) as error:
+        what = in_short(error, 200)
+        raise UsageError(
+            f"{path} is not a complete data set of Hugging Face datasets ({what}): save it again"
+        ) from error
+    if others and not found:
+        raise UsageError(
+            f"text: {path} has the splits {listed(others, most=3)}, but none for training: give the folder of one "
+            "split with --dataset_path, or rename it to train"
+        )
+    return found, list(
+        say_skipped(others, "not a train, validation or test split", "splits other than train, validation and test")
+    )
+
+
+def _of_arrow(folder: Path, arrow: Any) -> Table:
+    """Its columns of words and numbers as text; classes by their names."""
+    cells, named = {}, class_names(arrow.schema.metadata)
+    for name in arrow.column_names:
+        values = arrow.column(name).to_pylist() if arrow.schema.field(name).type.num_fields == 0 else []
+        if not values or any(isinstance(value, bytes) for value in values[:SAMPLE]):
+            continue  # pictures, lists
+        if classes := named.get(name):
+            values = [classes[value] if value is not None and 0 <= value < len(classes) else None for value in values]
+        cells[name] = ["" if value is None else str(value).strip() for value in values]
+    return Table(folder, pd.DataFrame(cells, dtype=object), np.arange(arrow.num_rows), "")

@@ -1,0 +1,558 @@
+"""Series as people keep them: which columns say the site, which are measured, in one file or many, on one grid of time.
+
+What the columns leave no doubt of is read, and named in the notes of a run; real doubt is an error that names the flag
+to give.
+
+Legend: R rows, D steps of time, S sites, F columns of values.
+"""
+
+from __future__ import annotations
+
+import re
+import warnings
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from itertools import combinations
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pandas as pd
+
+from decentralized.data.core.arrays import ReadOptions
+from decentralized.data.readers.time_series.calendars import DAY, FIRST_MONDAY, MOST_OFF, Calendar, calendar_of
+from decentralized.data.tables.cell_values import MARKS, decimal_mark, numbers
+from decentralized.data.tables.plain_numbers import write_numbers_plainly
+from decentralized.data.tables.table_files import SAMPLE, Table, one_line, plain_name, read_table, shortened
+from decentralized.data.tables.time_columns import WRITTEN, Timed, order_of, seconds_by, with_times
+from decentralized.utils.errors import UsageError, unknown_name
+from decentralized.utils.process.machine import memory
+from decentralized.utils.stored.formats import OWN_NOTATION
+
+SITE_NAMES = {
+    "site", "station", "location", "city", "country", "region", "place", "sensor", "device", "machine", "meter",
+    "customer", "client", "household", "store", "shop", "product", "item", "series", "id", "unique id", "name",
+    "standort", "messstelle", "ort", "stadt", "land", "kunde",
+}  # fmt: skip
+CALENDAR_NAMES = {
+    "day of week", "dayofweek", "weekday", "day", "week", "month", "year", "quarter", "hour", "minute", "holiday",
+    "wochentag", "woche", "monat", "jahr",
+}  # fmt: skip
+QUANTITIES = {"parameter", "variable", "quantity", "indicator", "measure", "metric", "element", "pollutant", "unit"}
+FEW_VALUES = 10  # distinct ones: flags and codes have fewer
+MOST_KEYS = 8  # columns of which two may name a series together
+ROW_NUMBERS = {"no", "no.", "nr", "nr.", "#", "row", "index", "id", "unnamed: 0", "column 1"}
+MOST_TWICE = 0.1  # of the rows have the time of another row: clocks are set back once a year, sites share all times
+LEAST_WIDE = 3  # columns of one size are sites
+ALIKE = 3.0  # times as large the middle of a column may be as that of another, to be of one size
+UNIT = re.compile(r"[(\[]([^()\[\]]{0,12}[/%°µ²³][^()\[\]]{0,12}|[kMG]?Wh?|[kmc]?m|h?Pa|pp[mb]|[KCFVAs€$])[)\]]")
+FEWEST_STAND_INS = 3
+
+
+@dataclass(frozen=True)
+class Series:
+    """All sites on one grid: values [D, S, F], times [D], and the columns, of which the first is forecast. ``read``:
+    how the files were understood, for those to come. ``notes``: the same in words."""
+
+    sites: list[str]
+    columns: list[str]
+    values_DSF: np.ndarray
+    times_D: np.ndarray
+    calendar: Calendar
+    unit: str
+    read: dict[str, Any]
+    notes: list[str] = field(default_factory=list)
+
+
+@dataclass(frozen=True)
+class _Site:
+    """Rows of a site, of one file or several: times, values, and their number among the rows of all files."""
+
+    name: str
+    times_R: np.ndarray
+    values_RF: np.ndarray
+    row_R: np.ndarray
+
+
+def read_series(files: Sequence[Path], options: ReadOptions, known: Mapping[str, Any] | None = None) -> Series:
+    """All sites of these files. ``known``: how those were read that a model was trained on (:attr:`Series.read`).
+
+    Raises UsageError, in one line, where a cell or a layout cannot be right.
+    """
+    found = [with_times(read_table(file, rules=options.rules), options.rules) for file in files]
+    odd = next((one for one in found if one.dated != found[0].dated), None)
+    if odd is not None:
+        raise UsageError(
+            f"timeseries: {odd.table.file} and {files[0].name} differ in their times: one has dates, the other numbers"
+        )
+    order = order_of(found, options.date_order) if found[0].dated else None
+    seconds = [seconds_by(one, order or order_of([one], options.date_order)) for one in found]
+    written = None
+    if options.rules >= OWN_NOTATION:
+        found, written = write_numbers_plainly(found, None if known else options.decimal_mark)
+        found = [replace(one, table=replace(one.table, cells=spell_alike(one.table.cells))) for one in found]
+    found, names, left_out = _same_columns([_without_row_numbers(one) for one in found])
+    mark = _mark(found, names, options.decimal_mark, new=known is not None)
+    if options.rules >= OWN_NOTATION:
+        found, names = join_site_columns(found, seconds, names, known["layout"] if known else options.sites)
+    if known is None:
+        names = _target_first(found[0].table, names, options.target_column)
+        layout = _layout(found, seconds, names, mark, options)
+        names = [name for name in names if name != layout]
+        if options.rules >= OWN_NOTATION and options.target_column is None and layout != "columns":
+            names = put_measured_first(found[0].table.cells, names)
+    else:
+        layout, names = _as_known(found[0].table, names, known)
+    sites = _sites(found, seconds, names, layout, mark)
+    columns = [_name(files[0])] if layout == "columns" else names  # what is measured has no name but the file's
+    calendar = calendar_of([np.sort(site.times_R) for site in sites], order is not None)
+    if known is not None:
+        calendar = replace(Calendar.of(known["calendar"]), start=min(float(site.times_R.min()) for site in sites))
+    if calendar is None:
+        raise UsageError(f"timeseries: no file in {files[0].parent} has at least two times")
+    notes = _notes(found, order, mark, left_out, layout, names, calendar)
+    values_DSF, times_D = _on_grid(found, sites, calendar, notes)
+    stand_ins = [] if not options.find_missing else known["missing"] if known else find_stand_ins(values_DSF)
+    if options.rules >= OWN_NOTATION and 0 in stand_ins and calendar.dated and is_weekly(values_DSF, times_D):
+        stand_ins.remove(0)
+    notes += _without(values_DSF, stand_ins, columns)
+    unit = found[0].units.get(names[0], "") or next(iter(UNIT.findall(names[0])), "")
+    unit = unit.strip("()[]-– ")
+    read = {
+        "columns": columns,
+        "layout": layout,
+        "date_order": order,
+        "decimal_mark": next(word for word, own in MARKS.items() if own == (written or mark)),
+        "missing": stand_ins,
+        "calendar": calendar.record(),
+    }
+    return Series([site.name for site in sites], columns, values_DSF, times_D, calendar, unit, read, notes)
+
+
+def _as_known(table: Table, names: list[str], known: Mapping[str, Any]) -> tuple[str, list[str]]:
+    """What a site is, and the columns, as a model was trained on them. Raises UsageError where one is missing."""
+    layout, columns = known["layout"], known["columns"]
+    if layout == "columns":
+        return layout, names
+    layout = layout if layout in table.cells else "files"
+    if len(columns) == len(names) == 1:
+        return layout, names
+    by_plain = {plain_name(name): name for name in names}
+    missing = [name for name in columns if plain_name(name) not in by_plain]
+    if missing:
+        raise UsageError(f"timeseries: {table.file} has no numeric column {missing[0]!r}, which the model needs")
+    return layout, [by_plain[plain_name(name)] for name in columns]
+
+
+def join_site_columns(
+    found: list[Timed], seconds: Sequence[np.ndarray], names: list[str], asked: str | None
+) -> tuple[list[Timed], list[str]]:
+    """Return the tables with a column that names the series where two columns do so together, such as shop and product:
+    those that are ``asked`` for, or the first two by which no time is there twice. Also return the other names."""
+    cells = found[0].table.cells
+    pair = [name for part in (asked or "").split(",") for name in cells if plain_name(name) == plain_name(part)]
+    if asked is None:
+        times_R = pd.Series(seconds[0], index=cells.index)
+        if not times_R.duplicated().any():
+            return found, names
+        keys = [name for name in cells if plain_name(name) not in QUANTITIES and _counts_things(cells[name])]
+        few = [name for name in keys if 1 < cells[name].nunique() <= len(cells) / 4]
+        if any(not cells[[name]].assign(time=times_R).duplicated().any() for name in few):
+            return found, names  # one is enough
+        pairs = combinations(few[:MOST_KEYS], 2)
+        pair = next((list(two) for two in pairs if not cells[list(two)].assign(time=times_R).duplicated().any()), [])
+    if len(pair) != 2:
+        return found, names
+    together = ", ".join(pair)
+    joined = []
+    for one in found:
+        column = one.table.cells[pair[0]].str.cat(one.table.cells[pair[1]], sep=", ")
+        others = one.table.cells.drop(columns=pair)
+        joined.append(replace(one, table=replace(one.table, cells=others.assign(**{together: column}))))
+    return joined, [name for name in names if name not in pair]
+
+
+def _counts_things(column: pd.Series) -> bool:
+    """Return whether a column has words, or whole numbers, as numbers of shops are."""
+    values_R = numbers(column)[0]
+    return not np.isfinite(values_R).all() or bool((values_R == values_R.round()).all())
+
+
+def put_measured_first(cells: pd.DataFrame, names: list[str]) -> list[str]:
+    """Return the columns, beginning with the first one that seems to be measured: it has more than a few values, and
+    its name is not that of a site or a part of the date."""
+    for name in names:
+        is_named = plain_name(name) in SITE_NAMES | ROW_NUMBERS | CALENDAR_NAMES
+        if not is_named and cells[name].nunique() > min(FEW_VALUES, len(cells) / 4):
+            return [name, *(other for other in names if other != name)]
+    return names
+
+
+def is_weekly(values_DSF: np.ndarray, times_D: np.ndarray) -> bool:
+    """Return whether zeros come on the same days of the week, as of a shop that is closed on Sundays."""
+    is_zero_D = (values_DSF[:, :, 0] == 0).any(1)
+    days_D = ((times_D - FIRST_MONDAY) // DAY % 7).astype(np.int64)
+    share_7 = np.bincount(days_D, is_zero_D, minlength=7) / np.maximum(np.bincount(days_D, minlength=7), 1)
+    return bool((share_7 > 0.8).any()) and bool(((share_7 > 0.8) | (share_7 < 0.1)).all())
+
+
+def spell_alike(cells: pd.DataFrame) -> pd.DataFrame:
+    """Return the cells with one spelling for each word, the first one: Berlin and berlin are one site."""
+    cells = cells.copy()
+    for name, column in cells.items():
+        first: dict[str, str] = {}
+        spelt = {text: first.setdefault(plain_name(text), text) for text in pd.unique(column)}
+        if any(text != other for text, other in spelt.items()) and not is_measured(column):
+            cells[name] = column.map(spelt)
+    return cells
+
+
+# ---- columns -----------------------------------------------------------------------------------------------------
+
+
+def _same_columns(found: list[Timed]) -> tuple[list[Timed], list[str], list[str]]:
+    """The tables with the names of the first file, the columns of numbers that all have, and those that are left out:
+    texts, and what not all files have."""
+    measured = [[name for name in one.table.cells if is_measured(one.table.cells[name])] for one in found]
+    if not all(measured):
+        table = found[[bool(names) for names in measured].index(False)].table
+        raise UsageError(f"timeseries: {table.file} has no numeric column besides the time")
+    first = measured[0]
+    if all(len(names) == 1 for names in measured):  # some call the column as they call the site
+        own = [{names[0]: first[0]} for names in measured]
+    else:
+        by_plain = {plain_name(name): name for name in found[0].table.cells}
+        own = [{name: by_plain.get(plain_name(name), name) for name in one.table.cells} for one in found]
+    found = [
+        replace(one, table=replace(one.table, cells=one.table.cells.rename(columns=names)))
+        for one, names in zip(found, own, strict=True)
+    ]
+    sets = [{names.get(name, name) for name in part} for names, part in zip(own, measured, strict=True)]
+    common = [name for name in first if all(name in names for names in sets)]
+    if not common:
+        odd = next(k for k, names in enumerate(sets) if not names & set(first))
+        raise UsageError(
+            f"timeseries: {found[odd].table.file} has the columns {', '.join(measured[odd])}, but "
+            f"{found[0].table.file.name} has {', '.join(first)}: all files need the same columns"
+        )
+    everywhere = dict.fromkeys(name for one in found for name in one.table.cells)
+    return found, common, [name for name in everywhere if name not in common]
+
+
+def _without_row_numbers(one: Timed) -> Timed:
+    """The table without columns that count its rows, as programs write them."""
+    cells = one.table.cells
+    counted = [name for name in cells if plain_name(name) in ROW_NUMBERS and _counts(cells[name])]
+    return replace(one, table=replace(one.table, cells=cells.drop(columns=counted)))
+
+
+def _counts(column: pd.Series) -> bool:
+    values_R = numbers(column)[0]
+    return len(values_R) > 1 and bool((np.diff(values_R) == 1).all())
+
+
+def is_measured(column: pd.Series) -> bool:
+    """Whether most cells are numbers."""
+    filled = column[column != ""].iloc[:SAMPLE]
+    return len(filled) > 0 and max(int((~np.isinf(numbers(filled, mark)[0])).sum()) for mark in ".,") >= 0.5 * len(
+        filled
+    )
+
+
+def _mark(found: Sequence[Timed], names: Sequence[str], asked: str | None, new: bool) -> str:
+    """The decimal mark of all files; ``asked`` settles doubts. Raises UsageError where it may be one of thousands.
+    ``new``: what is asked is how a model's training tables were written, and these may be in another way."""
+    doubts = []
+    for one in found:
+        mark, doubt = decimal_mark((one.table.cells[name] for name in names), one.table.separator)
+        if mark == "," or not doubt:
+            return mark
+        doubts.append((one.table, doubt))
+    table, doubt = doubts[0]
+    if asked is not None:
+        if new and MARKS[asked] not in doubt:
+            warnings.warn(
+                f"{table.file}: {doubt} is read as thousands, because the decimal mark of the training tables was a "
+                f"{asked}: if it is a fraction, write it with a {asked}",
+                stacklevel=2,
+            )
+        return MARKS[asked]
+    raise UsageError(
+        f"timeseries: {table.file}: {doubt} can be a fraction or thousands: set --decimal_mark to point or comma"
+    )
+
+
+def _target_first(table: Table, names: list[str], asked: str | None) -> list[str]:
+    """The columns, beginning with the one that is forecast."""
+    if asked is None:
+        return names
+    target = next((name for name in names if plain_name(name) == plain_name(asked)), None)
+    if target is None:
+        raise unknown_name("--target_column", asked, names)
+    return [target, *(name for name in names if name != target)]
+
+
+# ---- sites -------------------------------------------------------------------------------------------------------
+
+
+def _layout(
+    found: Sequence[Timed], seconds: Sequence[np.ndarray], names: list[str], mark: str, options: ReadOptions
+) -> str:
+    """What a site is: each of the files, each of the columns, or what the column of this name says."""
+    if options.sites in ("files", "columns"):
+        return options.sites
+    cells = found[0].table.cells
+    if options.sites is not None:
+        column = next((name for name in cells if plain_name(name) == plain_name(options.sites)), None)
+        if column is None:
+            raise unknown_name("--sites", options.sites, ["files", "columns", *cells])
+        return column
+    times_R = seconds[0]
+    twice = 1 - len(np.unique(times_R)) / len(times_R)
+    texts = [name for name in cells if name not in names]
+    for name in [*texts, *(name for name in names if plain_name(name) in SITE_NAMES and len(names) > 1)]:
+        groups = cells[name].nunique()
+        named = plain_name(name) in SITE_NAMES and 1 < groups <= len(cells) / 2
+        if twice <= MOST_TWICE and not named:
+            continue
+        left = 1 - len(pd.DataFrame({"time": times_R, "site": cells[name]}).drop_duplicates()) / len(cells)
+        if 1 < groups <= len(cells) / 2 and left <= MOST_TWICE:
+            return name
+    if twice > MOST_TWICE and texts:
+        raise UsageError(
+            f"timeseries: {found[0].table.file}: several rows have the same time, and none of the columns "
+            f"{', '.join(texts[:5])} distinguishes them: use one column per measured quantity, and give the column of "
+            "the site with --sites; or predict a column of each row with --label_column"
+        )
+    wide = len(names) >= LEAST_WIDE and options.target_column is None and not _overlap(seconds)
+    return "columns" if wide and _of_one_size([numbers(cells[name], mark)[0] for name in names]) else "files"
+
+
+def _overlap(seconds: Sequence[np.ndarray]) -> bool:
+    """Whether files are about the same times: then each is of another site."""
+    spans = sorted((times_R.min(), times_R.max()) for times_R in seconds)
+    return any(later[0] <= earlier[1] for earlier, later in zip(spans, spans[1:], strict=False))
+
+
+def _of_one_size(columns: Sequence[np.ndarray]) -> bool:
+    """Whether columns seem to measure the same: the middles of their values are alike."""
+    middles = [float(np.median(values_R[np.isfinite(values_R)])) for values_R in columns if np.isfinite(values_R).any()]
+    return min(middles) > 0 and max(middles) <= ALIKE * min(middles)
+
+
+def _sites(
+    found: Sequence[Timed], seconds: Sequence[np.ndarray], names: list[str], layout: str, mark: str
+) -> list[_Site]:
+    """The rows of each site; those of one name in several files are of one site."""
+    parts: dict[str, list[_Site]] = {}
+    offset = 0
+    stems = {re.sub(r"\d+", "", one.table.file.stem) for one in found}
+    one_site = len(found) > 1 and len(stems) == 1 and stems != {""} and not _overlap(seconds)  # a file a year
+    for one, times_R in zip(found, seconds, strict=True):
+        values_RF = np.stack([_values(one.table, name, mark) for name in names], 1)
+        row_R = np.arange(offset, offset + len(times_R))
+        if layout == "files":
+            name = min(stems).strip(" _-.") if one_site else _name(one.table.file)
+            new = [_Site(name, times_R, values_RF, row_R)]
+        elif layout == "columns":
+            new = [_Site(name, times_R, values_RF[:, k : k + 1], row_R) for k, name in enumerate(names)]
+        else:
+            groups = pd.Series(np.arange(len(times_R))).groupby(one.table.cells[layout].to_numpy()).indices
+            named = ((one_line(name), rows) for name, rows in sorted(groups.items()) if name)
+            new = [_Site(name, times_R[rows], values_RF[rows], row_R[rows]) for name, rows in named]
+        for site in new:
+            parts.setdefault(site.name, []).append(site)
+        offset += len(times_R)
+    return [
+        _Site(name, *(np.concatenate([getattr(p, key) for p in same]) for key in ("times_R", "values_RF", "row_R")))
+        for name, same in parts.items()
+    ]
+
+
+def _name(file: Path) -> str:
+    """What a file is called, without what follows the first dot."""
+    return one_line(file.name.partition(".")[0])
+
+
+def _values(table: Table, name: str, mark: str) -> np.ndarray:
+    """A column as numbers."""
+    values_R, _ = numbers(table.cells[name], mark)
+    wrong = np.flatnonzero(np.isinf(values_R))
+    if len(wrong):
+        cell = shortened(table.cells[name].iloc[wrong[0]])
+        raise UsageError(
+            f"timeseries: {table.where(wrong[0])}: {cell} is not a number: leave the cell empty if the value is missing"
+        )
+    return values_R
+
+
+# ---- the grid ----------------------------------------------------------------------------------------------------
+
+
+def _where(found: Sequence[Timed], row: int) -> str:
+    """A row of all files in words."""
+    for one in found:
+        if row < len(one.table.cells):
+            return one.table.where(row)
+        row -= len(one.table.cells)
+    raise IndexError(row)
+
+
+def _on_grid(
+    found: Sequence[Timed], sites: Sequence[_Site], calendar: Calendar, notes: list[str]
+) -> tuple[np.ndarray, np.ndarray]:
+    """Values [D, S, F] and the times of the steps. Raises UsageError where a time lies between two steps, or two rows
+    of a site at one."""
+    placed = []
+    for site in sites:
+        place_R = calendar.places(site.times_R)
+        cell_R = place_R.round()
+        off = np.flatnonzero(np.abs(place_R - cell_R) > MOST_OFF)
+        if len(off):
+            unit = " seconds" if calendar.dated else ""
+            raise UsageError(
+                f"timeseries: {_where(found, site.row_R[off[0]])}: this time does not fit the most frequent step of "
+                f"{calendar.step:g}{unit}; times must be evenly spaced, with the same step in all files"
+            )
+        placed.append(cell_R.astype(np.int64))
+    first, last = min(int(c.min()) for c in placed), max(int(c.max()) for c in placed) + 1
+    check_memory("timeseries", (last - first) * len(sites) * sites[0].values_RF.shape[1])
+    times_D = calendar.times(first, last)
+    open_D = calendar.is_open(times_D)
+    step_D = np.cumsum(open_D) - 1
+    values_DSF = np.full((int(open_D.sum()), len(sites), sites[0].values_RF.shape[1]), np.nan, dtype=np.float32)
+    doubled, closed = set(), 0
+    for s, (site, cell_R) in enumerate(zip(sites, placed, strict=True)):
+        keep_R = open_D[cell_R - first]
+        closed += int((~keep_R).sum())
+        step_R, values_RF, row_R = step_D[cell_R - first][keep_R], site.values_RF[keep_R], site.row_R[keep_R]
+        times_R = site.times_R[keep_R]
+        order_R = np.argsort(step_R, kind="stable")
+        again = order_R[1:][np.diff(step_R[order_R]) == 0]  # rows at the time of another
+        if len(again):
+            _check_twice(found, step_R, values_RF, times_R, row_R, again, calendar)
+            doubled |= {str(np.datetime64(int(t), "s"))[:10] for t in times_R[again]}
+            frame = pd.DataFrame(values_RF).groupby(step_R).mean()
+            step_R, values_RF = frame.index.to_numpy(), frame.to_numpy()
+        values_DSF[step_R, s] = values_RF
+    if doubled:
+        days = ", ".join(sorted(doubled)[:3])
+        notes.append(f"duplicate times, such as when clocks are set back, are averaged ({days})")
+    if closed:
+        notes.append(f"rows on days without regular measurements are left out ({closed:,})")
+    return values_DSF, times_D[open_D]
+
+
+def _check_twice(
+    found: Sequence[Timed],
+    step_R: np.ndarray,
+    values_RF: np.ndarray,
+    times_R: np.ndarray,
+    row_R: np.ndarray,
+    again: np.ndarray,
+    calendar: Calendar,
+) -> None:
+    """Raises UsageError where a time is there twice, unless both rows are the same or clocks were set back then: in the
+    first hours of one day a year."""
+    days = np.unique(times_R[again] // DAY)
+    years = days.astype("datetime64[D]").astype("datetime64[Y]") if calendar.dated else days
+    if (
+        calendar.dated
+        and calendar.step < DAY
+        and (times_R[again] % DAY < 4 * 3600).all()
+        and len(set(years)) == len(days)
+    ):
+        return
+    for second in np.sort(again):
+        first = int(np.flatnonzero(step_R == step_R[second])[0])
+        if not np.array_equal(values_RF[first], values_RF[second], equal_nan=True):
+            line = _where(found, row_R[first]).rpartition(" ")[2]
+            raise UsageError(f"timeseries: {_where(found, row_R[second])}: the time of line {line} is duplicated")
+
+
+def check_memory(name: str, count: int) -> None:
+    """Raises UsageError where so many floats are more than the machine has: it would kill the process instead."""
+    if 4 * count > memory():
+        raise UsageError(
+            f"{name}: {count:,} numbers do not fit into memory: lower --history, or check the table for a wrong time"
+        )
+
+
+# ---- what stands for missing values ------------------------------------------------------------------------------
+
+
+def find_stand_ins(values_DSF: np.ndarray) -> list[float]:
+    """Values such as -200 and 9999 that are there many times, and in some column as far from all others as these are
+    from each other."""
+    found: set[float] = set()
+    for f in range(values_DSF.shape[2]):
+        known = values_DSF[:, :, f]
+        values, counts = np.unique(known[np.isfinite(known)], return_counts=True)
+        while len(values) > FEWEST_STAND_INS + 2:
+            gaps = values[1] - values[0], values[-1] - values[-2]
+            end = 0 if gaps[0] >= gaps[1] else -1
+            others = np.delete(values, end)
+            if counts[end] < FEWEST_STAND_INS or gaps[end] <= others[-1] - others[0]:
+                break
+            found.add(float(values[end]))
+            values, counts = others, np.delete(counts, end)
+    return sorted(found)
+
+
+def _without(values_DSF: np.ndarray, stand_ins: Sequence[float], columns: Sequence[str]) -> list[str]:
+    """Remove these values, and say how many there were in which columns."""
+    notes = []
+    for value in stand_ins:
+        there_DSF = values_DSF == np.float32(value)
+        count_F = there_DSF.sum((0, 1))
+        values_DSF[there_DSF] = np.nan
+        where = ", ".join(f"{count:,} times in {columns[f]}" for f, count in enumerate(count_F) if count)
+        if where:
+            notes.append(
+                f"{value:g} is read as missing, because it is far from all other values ({where}); --no-find_missing "
+                "keeps it"
+            )
+    return notes
+
+
+def _notes(
+    found: Sequence[Timed],
+    order: str | None,
+    mark: str,
+    left_out: Sequence[str],
+    layout: str,
+    names: Sequence[str],
+    calendar: Calendar,
+) -> list[str]:
+    """What was found in the files that could have been otherwise."""
+    read = Counter(note for one in found for note in one.table.notes)
+    said = [note for note in read]
+    if order == "":
+        said.append("dates in another order in each file")
+    elif order not in (None, "ymd") and any(len({id(a) for a in one.by_order.values()}) > 0 for one in found):
+        said.append(f"dates with the {WRITTEN[order]}")
+    if mark == ",":
+        said.append("decimal commas")
+    notes = [f"tables: {', '.join(said)}"] * bool(said)
+    used = [name for name in left_out if name != layout]
+    if used:
+        notes.append(f"columns with text, and columns that are not in all files, are left out: {', '.join(used[:5])}")
+    if layout == "columns":
+        notes.append(
+            f"each of the {len(names)} columns is a site; if they are quantities measured at one site, add --sites "
+            "files"
+        )
+    elif layout != "files":
+        notes.append(f"the column {layout!r} contains the site; --sites NAME chooses another")
+        if nowhere := sum(int((one.table.cells[layout] == "").sum()) for one in found):
+            notes.append(f"rows with an empty {layout!r} are left out ({nowhere:,})")
+    if len(names) > 1 and layout != "columns":
+        notes.append(
+            f"forecasting {names[0]} from its past and from {', '.join(names[1:6])}; --target_column chooses another"
+        )
+    if calendar.closed:
+        notes.append(f"time steps: {calendar.words} without {calendar.closed}, which have no measurements")
+    elif calendar.months:
+        notes.append(f"time steps: {calendar.words}")
+    return notes

@@ -1,0 +1,442 @@
+"""Tables as people, spreadsheets and programs save them: every reader of the project gets its cells from here, as text.
+
+A CSV file may be in UTF-8, UTF-16 or Windows-1252, separated by commas, semicolons, tabs, bars or blanks, with or
+without a byte-order mark, and packed (.gz, .xz); JSON Lines are read too. Spreadsheets and Parquet files are read where
+pandas finds the package that it needs. What cells mean is for :mod:`data.tables.cell_values`.
+
+Legend: R rows.
+"""
+
+from __future__ import annotations
+
+import csv
+import gzip
+import io
+import lzma
+import re
+import unicodedata
+import zipfile
+import zlib
+from collections import Counter
+from collections.abc import Callable, Collection, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+from functools import partial
+from itertools import islice
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pandas as pd
+
+from decentralized.utils.errors import UsageError, in_short
+from decentralized.utils.files import LARGEST_FILE, parse_json, read_bytes
+from decentralized.utils.stored.formats import FILLED_CELLS, FORMAT, PLAIN_QUOTES
+
+MOST_ROWS = 5_000_000
+FEW_COLUMNS = 100
+SEPARATORS = "\t;,|"
+BEGINNING = 2**17  # bytes of a text
+SAMPLE = 200  # rows by which separators and headers are found
+PLAIN_QUOTE = "\ue000"  # stands for a quotation mark that is a letter while a table is parsed
+SAVE = "save it in UTF-8 (in a spreadsheet: as CSV UTF-8)"
+PACKED: dict[str, Callable[..., Any]] = {".gz": gzip.open, ".xz": lzma.open}
+LINES = (".jsonl", ".ndjson")  # an object in each
+SHEETS = (".xlsx", ".xlsm", ".xls", ".ods")
+SUFFIXES = (".csv", ".tsv", ".txt", ".parquet", *SHEETS)
+HALVES = re.compile("[\ud800-\udfff]")  # of letters that programs cut in two, such as emojis: no text can hold them
+NAMED = {"\t": "tabs", ";": "semicolons", "|": "bars", " ": "blanks"}
+
+
+@dataclass(frozen=True)
+class Table:
+    """Cells as trimmed text, '' where there is nothing; the columns of ``cells`` are their names once
+    :meth:`below` or :meth:`with_names` has found them. ``line_R``: of each row in its file. ``separator``: '' where the
+    file has types of its own, so that no number is in doubt. ``notes``: what was found, in words. ``width_R``: how many
+    cells a row has, where that was asked for."""
+
+    file: Path
+    cells: pd.DataFrame
+    line_R: np.ndarray
+    separator: str
+    notes: tuple[str, ...] = ()
+    width_R: np.ndarray | None = None
+
+    def where(self, row: int) -> str:
+        """A row in words."""
+        return f"{self.file}, line {self.line_R[row]}"
+
+    def say_sheet(self) -> str:
+        """Say in brackets which sheet of several was read; nothing of other files."""
+        return "" if self.separator or not self.notes else f" ({'; '.join(self.notes)})"
+
+    def below(self, header: int, names: list[str]) -> Table:
+        """The rows below one, with names for the columns; columns without anything are left out. Raises UsageError
+        where a row has more cells than there are names."""
+        body = self.cells.iloc[header + 1 :]
+        width = max((k + 1 for k, name in enumerate(names) if name), default=0)
+        longer = np.flatnonzero((body.iloc[:, width:] != "").any(axis=1))
+        if len(longer):
+            raise UsageError(
+                f"{self.where(header + 1 + longer[0])} has more cells than the header ({width}): put numbers with a "
+                "comma in quotes, or separate columns by semicolons"
+            )
+        kept = [k for k in range(len(names)) if names[k] or (body.iloc[:, k] != "").any()]
+        body = body.iloc[:, kept].set_axis([names[k] or f"column {k + 1}" for k in kept], axis=1)
+        return replace(self, cells=body.reset_index(drop=True), line_R=self.line_R[header + 1 :])
+
+    def with_names(self, needed: Collection[str]) -> Table:
+        """The rows below the first one that has all ``needed`` names, in any order and letter case. Raises UsageError
+        where none has them, and where a row is cut off (if :func:`read_table` was asked for ``whole`` ones)."""
+        given, missing = {plain_name(name): name for name in needed}, list(needed)[:1]
+        for row in range(min(len(self.cells), SAMPLE)):
+            names = [given.get(plain_name(cell), one_line(cell)) for cell in self.cells.iloc[row]]
+            lacking = [name for name in needed if name not in names]
+            if lacking:
+                missing = lacking if len(lacking) < len(needed) else missing
+                continue
+            width = max(k + 1 for k, name in enumerate(names) if name)
+            short_R = np.zeros(1, bool) if self.width_R is None else self.width_R[row + 1 :] < width
+            if self.width_R is not None and short_R.any():
+                at = row + 1 + int(short_R.argmax())
+                raise UsageError(f"{self.where(at)} has {self.width_R[at]} cells, but there are {width} columns")
+            return self.below(row, names)
+        raise UsageError(f"{self.file} has no column {missing[0]!r}")
+
+    def rows(self) -> Iterator[tuple[int, dict[str, str]]]:
+        """Each row: the number of its line, and its cells by the names of the columns."""
+        names = list(self.cells.columns)
+        for number, cells in zip(self.line_R.tolist(), self.cells.itertuples(index=False, name=None), strict=True):
+            yield number, dict(zip(names, cells, strict=True))
+
+
+def shortened(text: str) -> str:
+    """A cell in quotes, for a message: users may have whole texts in one."""
+    return repr(text if len(text) <= 60 else f"{text[:40]}...{text[-10:]}")
+
+
+def one_line(text: str) -> str:
+    """A name as pages, tables and terminals can show it: on one line, without control characters."""
+    return " ".join("".join(letter for letter in text if letter.isprintable() or letter.isspace()).split())
+
+
+def plain_name(name: str) -> str:
+    """The name of a column as names are compared."""
+    return " ".join(re.sub(r"[\s_-]+", " ", unicodedata.normalize("NFC", name)).split()).casefold()
+
+
+def is_table(file: Path) -> bool:
+    """Whether the name is that of a table."""
+    return suffix_of(file) in SUFFIXES
+
+
+def suffix_of(file: Path) -> str:
+    """What the name ends in, in lower case, but for what packs it."""
+    return Path(file.stem if file.suffix.lower() in PACKED else file).suffix.lower()
+
+
+@contextmanager
+def long_cells() -> Iterator[None]:
+    """A cell of the tables read in here may hold a whole book; elsewhere more than 131,072 letters are an error."""
+    limit = csv.field_size_limit(LARGEST_FILE)
+    try:
+        yield
+    finally:
+        csv.field_size_limit(limit)
+
+
+def read_table(file: Path, whole: bool = False, rules: int = FORMAT, beginning: bool = False) -> Table:
+    """The cells of a file. ``whole``: its rows will be checked for missing cells. ``rules``: the format whose rules the
+    run follows. ``beginning``: the first rows are enough. Raises UsageError, in one line, for what is no table or too
+    large."""
+    suffix, rows = suffix_of(file), SAMPLE if beginning else None
+    if suffix == ".parquet" or suffix in SHEETS:
+        return _typed(file, partial(_parquet, rows=rows) if suffix == ".parquet" else partial(_sheet, rules, rows))
+    if suffix in LINES:
+        return _objects(file, beginning)
+    text, encoding = text_of(file, beginning)
+    hint = re.match(r"sep=(.)\n", text)  # for Excel
+    separator = hint[1] if hint else _separator(file, text)
+    if rules >= PLAIN_QUOTES and _has_plain_quotes(text, separator):
+        text = text.replace('"', PLAIN_QUOTE)
+    cells, line_R = _cells(file, text, separator)
+    notes = [f"columns separated by {NAMED[separator]}"] if separator in NAMED else []
+    notes += [f"in {encoding}"] if encoding != "UTF-8" else []
+    width_R = _widths(file, text, separator) if whole else None
+    first = 1 if hint else 0
+    table = Table(file, cells, line_R, separator, tuple(notes), width_R)
+    return _trimmed(table, np.arange(len(cells)) >= first)
+
+
+def _trimmed(table: Table, wanted_R: np.ndarray | None = None) -> Table:
+    """Without rows and columns that are empty."""
+    filled = (table.cells != "").to_numpy()
+    kept_R = filled.any(1) if wanted_R is None else filled.any(1) & wanted_R
+    cells = table.cells.loc[kept_R, filled.any(0)].reset_index(drop=True)
+    width_R = None if table.width_R is None else table.width_R[kept_R]
+    cells = cells.set_axis(range(cells.shape[1]), axis=1)
+    return replace(table, cells=cells, line_R=table.line_R[kept_R], width_R=width_R)
+
+
+def _too_long(file: Path, rows: int) -> UsageError:
+    return UsageError(
+        f"{file} has {rows:,} rows, more than the {MOST_ROWS:,} that can be read: split it, or use longer time steps"
+    )
+
+
+# ---- text --------------------------------------------------------------------------------------------------------
+
+
+def text_of(file: Path, beginning: bool = False) -> tuple[str, str]:
+    """The text of a file, whose lines end in \\n, and its encoding. Raises UsageError where it is none, or too long."""
+    data = _first_lines(_content(file)) if beginning else _content(file)
+    if data.count(b"\n") > MOST_ROWS:
+        raise _too_long(file, data.count(b"\n"))
+    text, encoding = _decoded(file, data)
+    return text.replace("\r\n", "\n").replace("\r", "\n"), encoding
+
+
+def _content(file: Path) -> bytes:
+    """The bytes, unpacked."""
+    data = read_bytes(file)
+    unpack = PACKED.get(file.suffix.lower())
+    if unpack is None:
+        return data
+    try:
+        with unpack(io.BytesIO(data)) as packed:
+            data = packed.read(LARGEST_FILE + 1)
+    except (OSError, EOFError, zlib.error, lzma.LZMAError) as error:
+        raise UsageError(f"{file} is damaged ({error}): get it again") from error
+    if len(data) > LARGEST_FILE:
+        raise UsageError(
+            f"{file} unpacks to more than {LARGEST_FILE:,} bytes, the limit: check that it is the right file"
+        )
+    return data
+
+
+def _first_lines(data: bytes) -> bytes:
+    """Whole lines from the beginning of a long text; no quotation is cut."""
+    end = BEGINNING
+    while len(data) > BEGINNING and (end := data.rfind(b"\n", 0, end)) > 0:
+        if data.count(b'"', 0, end) % 2 == 0:
+            half = b"\0" in data[:SAMPLE] and end % 2 == 0  # of a line break in UTF-16
+            return data[: end + 1 + half]
+    return data
+
+
+def _decoded(file: Path, data: bytes) -> tuple[str, str]:
+    """The text and the name of its encoding: what a byte-order mark says, else UTF-8, else Windows-1252 where it looks
+    like a western language."""
+    encodings = ["utf-8-sig"]
+    if data[:2] in (b"\xff\xfe", b"\xfe\xff"):
+        encodings = ["utf-16"]
+    elif data[:SAMPLE].count(b"\0") > len(data[:SAMPLE]) // 4:
+        encodings = ["utf-16-be" if data[:1] == b"\0" else "utf-16-le"]
+    for encoding in encodings:
+        try:
+            text = data.decode(encoding)
+        except UnicodeDecodeError as error:
+            line = data.count(b"\n", 0, error.start) + 1
+        else:
+            if "\0" in text:
+                raise UsageError(f"{file} is not a text file: {SAVE}")
+            return text, "UTF-8" if encoding == "utf-8-sig" else "UTF-16"
+    guessed = data.decode("cp1252", errors="replace")
+    mixed = re.search("[^\0-\x7f\ufffd]", data.decode("utf-8", errors="replace"))
+    # Western words have no three such letters in a row, and texts no control characters.
+    foreign = re.search(r"[^\W\d_\0-\x7f]{3}|[\0-\x08\x0e-\x1f\ufffd]", guessed)
+    if encodings != ["utf-8-sig"] or mixed or foreign:
+        raise UsageError(f"{file}, line {line}: not valid UTF-8: {SAVE}")
+    return guessed, "Windows-1252"
+
+
+def _separator(file: Path, text: str) -> str:
+    """By which most of the first lines have the same number of cells, of two or more; blanks where no other does."""
+    lines = [line for line in islice(io.StringIO(text), 2 * SAMPLE) if line.strip()][:SAMPLE]
+    shares, failed = dict.fromkeys(SEPARATORS + " ", 0.0), None
+    for separator in shares:
+        try:
+            widths = Counter(map(len, csv.reader(lines, delimiter=separator, skipinitialspace=True)))
+        except csv.Error as error:  # a cell would be too long
+            failed = error
+            continue
+        shares[separator] = max((count for width, count in widths.items() if width > 1), default=0)
+    if failed and not any(shares.values()):
+        raise _no_table(file, failed) from failed
+    shares[" "] /= 2
+    return max(shares, key=lambda separator: shares[separator]) if any(shares.values()) else ","
+
+
+def _cells(file: Path, text: str, separator: str) -> tuple[pd.DataFrame, np.ndarray]:
+    """All cells, and the line in which each row begins."""
+    width = _width(file, text, separator)
+    try:
+        cells = pd.read_csv(
+            io.StringIO(text), sep=separator, header=None, names=list(range(width)), index_col=False, dtype=object,
+            keep_default_na=False, na_filter=False, skip_blank_lines=False, skipinitialspace=True,
+        )  # fmt: skip
+    except pd.errors.EmptyDataError:
+        cells = pd.DataFrame(columns=range(width), dtype=object)
+    except (pd.errors.ParserError, ValueError) as error:
+        raise _no_table(file, error) from error
+    strip = _strip if PLAIN_QUOTE in text else str.strip
+    plain_RK = np.array(list(map(strip, cells.to_numpy().ravel().tolist())), dtype=object).reshape(cells.shape)
+    cells = pd.DataFrame(plain_RK, columns=cells.columns, dtype=object)
+    line_R = np.arange(1, len(cells) + 1)
+    if '"' in text:  # cells in quotes may hold line breaks
+        breaks_R = sum(column.map(lambda cell: cell.count("\n")).to_numpy() for _, column in cells.items())
+        line_R += np.cumsum(breaks_R) - breaks_R
+    return cells, line_R
+
+
+def _strip(cell: str) -> str:
+    return cell.replace(PLAIN_QUOTE, '"').strip()
+
+
+def _has_plain_quotes(text: str, separator: str) -> bool:
+    """Return whether quotation marks are letters: all lines have as many cells without any rule for quotes, by which
+    some lines would be lost in others."""
+    if text.count('"') == 0:
+        return False
+    lines = [line for line in text.split("\n") if line.strip()]
+    if len({line.count(separator) for line in lines}) > 1:
+        return False
+    try:
+        return sum(1 for _ in csv.reader(lines, delimiter=separator, skipinitialspace=True)) < len(lines)
+    except csv.Error:
+        return True
+
+
+def _width(file: Path, text: str, separator: str) -> int:
+    """The most cells of a row. Raises UsageError where one row has far more than others: each would get as many."""
+    width = max((line.count(separator) for line in io.StringIO(text)), default=0) + 1
+    if width <= FEW_COLUMNS:
+        return width
+    width_R = _widths(file, text, separator)  # separators may stand in quotes
+    longest, width = int(width_R.argmax()), int(width_R.max())
+    if width > max(FEW_COLUMNS, 2 * int(np.median(width_R))):
+        raise UsageError(
+            f"{file}, row {longest + 1} has {width:,} cells, far more than the other rows: check whether the file is "
+            "damaged"
+        )
+    return width
+
+
+def _widths(file: Path, text: str, separator: str) -> np.ndarray:
+    """How many cells each row has."""
+    lines = io.StringIO(text)
+    if '"' not in text:
+        return np.array([line.count(separator) + 1 for line in lines])
+    try:
+        return np.array([len(row) for row in csv.reader(lines, delimiter=separator, skipinitialspace=True)])
+    except csv.Error as error:
+        raise _no_table(file, error) from error
+
+
+def _no_table(file: Path, error: Exception) -> UsageError:
+    return UsageError(f"{file} is not a valid CSV table ({error}): check for a missing closing quotation mark")
+
+
+# ---- files with types --------------------------------------------------------------------------------------------
+
+
+def _typed(file: Path, read: Callable[[Path, bytes], tuple[pd.DataFrame, int, tuple[str, ...]]]) -> Table:
+    """A file whose cells have types, as text all the same: a table has one way to be read."""
+    data = read_bytes(file)
+    try:
+        cells, first, notes = read(file, data)
+    except ImportError as error:
+        package = "pyarrow" if suffix_of(file) == ".parquet" else str(error.name or "openpyxl")
+        package = next((p for p in ("openpyxl", "xlrd", "odfpy", "pyarrow") if p in str(error)), package)
+        raise UsageError(
+            f"{file}: reading this file needs a package: pip install {package}; or save the table as CSV"
+        ) from error
+    except UsageError:
+        raise
+    except Exception as error:  # these libraries raise what they like for damaged files
+        what = in_short(error, 200)
+        raise UsageError(f"{file} cannot be read ({what}): save the table as CSV in UTF-8") from error
+    cells = cells.apply(lambda column: column.astype(object).map(_text)) if len(cells) else cells.astype(object)
+    cells = cells.set_axis(range(cells.shape[1]), axis=1)
+    return _trimmed(Table(file, cells, np.arange(len(cells)) + first, "", notes))
+
+
+def _objects(file: Path, beginning: bool) -> Table:
+    """JSON Lines: an object in each line, whose keys are the columns."""
+    rows, line_R = [], [0]
+    for number, line in enumerate(text_of(file, beginning)[0].split("\n"), start=1):
+        if line.strip():
+            try:
+                rows.append(dict(parse_json(line)))
+            except (TypeError, ValueError) as error:
+                raise UsageError(f"{file}, line {number} is not a JSON object ({error})") from error
+            line_R.append(number)
+    names = list(dict.fromkeys(name for row in rows for name in row))
+    cells = pd.DataFrame([names, *([_text(row.get(name)) for name in names] for row in rows)], dtype=object)
+    return _trimmed(Table(file, cells, np.array(line_R), ""))
+
+
+def _text(value: Any) -> str:
+    if isinstance(value, np.ndarray):  # a list of Parquet's
+        value = value.tolist()
+    if isinstance(value, bytes):
+        value = value.decode(errors="replace")
+    if value is None or value is pd.NaT or value is pd.NA or value != value:
+        return ""
+    if isinstance(value, float | np.floating) and float(value).is_integer() and abs(float(value)) < 1e15:
+        return str(int(value))
+    if hasattr(value, "isoformat"):
+        return value.isoformat().removesuffix("T00:00:00")
+    return HALVES.sub("\ufffd", str(value)).strip()
+
+
+def _sheet(rules: int, rows: int | None, file: Path, data: bytes) -> tuple[pd.DataFrame, int, tuple[str, ...]]:
+    """The sheet with the most filled cells, and a note where there are others."""
+    if zipfile.is_zipfile(io.BytesIO(data)):
+        with zipfile.ZipFile(io.BytesIO(data)) as parts:
+            if sum(part.file_size for part in parts.infolist()) > LARGEST_FILE:
+                raise UsageError(f"{file} unpacks to more than {LARGEST_FILE:,} bytes: save the table as CSV")
+    sheets = pd.read_excel(
+        io.BytesIO(data), sheet_name=None, header=None, dtype=object, keep_default_na=False, nrows=rows
+    )
+    if rows is not None and sum(map(len, sheets.values())) > max(map(len, sheets.values())):
+        return _sheet(rules, None, file, data)  # which one is the fullest is seen at the end
+    if rules < FILLED_CELLS:  # pandas reads empty cells as '', so the largest rectangle was taken
+        filled = {str(name): int(sheet.notna().sum().sum()) for name, sheet in sheets.items()}
+    else:
+        filled = {str(name): _count_filled(sheet) for name, sheet in sheets.items()}
+    fullest = max(filled, key=lambda name: filled[name])
+    others = [repr(one_line(name)) for name, count in filled.items() if count and name != fullest]
+    left_out = f"only the sheet {one_line(fullest)!r} is read, not {', '.join(others[:3])}"
+    notes = (left_out + ", ..." * (len(others) > 3),) if others else ()
+    return sheets[fullest], 1, notes
+
+
+def _count_filled(sheet: pd.DataFrame) -> int:
+    return sum(int((column.map(_text) != "").sum()) for _, column in sheet.items())
+
+
+def class_names(metadata: dict[bytes, bytes] | None) -> dict[str, list[str]]:
+    """What Hugging Face datasets note in Arrow and Parquet files: the names of the classes that a column numbers."""
+    features = parse_json((metadata or {}).get(b"huggingface", b"{}")).get("info", {}).get("features", {})
+    return {name: about["names"] for name, about in features.items() if isinstance(about, dict) and about.get("names")}
+
+
+def _parquet(file: Path, data: bytes, rows: int | None = None) -> tuple[pd.DataFrame, int, tuple[str, ...]]:
+    from pyarrow import parquet
+
+    found = parquet.ParquetFile(io.BytesIO(data))
+    if found.metadata.num_rows > MOST_ROWS:
+        raise _too_long(file, found.metadata.num_rows)
+    if rows is not None and found.metadata.num_rows > rows:
+        table = next(found.iter_batches(rows)).to_pandas()
+    else:
+        table = pd.read_parquet(io.BytesIO(data))
+    for name, classes in class_names(parquet.read_schema(io.BytesIO(data)).metadata).items():
+        if name in table:
+            table[name] = table[name].map(dict(enumerate(classes)))
+    if table.index.name is not None or isinstance(table.index, pd.DatetimeIndex | pd.MultiIndex):
+        table = table.reset_index()
+    names = pd.DataFrame([list(map(str, table.columns))], columns=table.columns, dtype=object)
+    return pd.concat([names, table.astype(object)]), 0, ()
+

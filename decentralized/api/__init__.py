@@ -1,0 +1,96 @@
+"""Train and open runs from Python: the same code as the commands, and the same run folders. What turns a program's
+objects into flags and data, or a run into an object, belongs here."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import Any
+
+from decentralized.api.keywords import make_arguments, name_keywords
+from decentralized.api.run_object import Run
+from decentralized.api.user_data import GivenData, register_data
+from decentralized.api.user_graph import register_graph, reopen_graph
+from decentralized.api.user_network import register_network, reopen_network, write_start
+from decentralized.training.core.data_split import resolve_workers
+from decentralized.training.runner import train_seeds
+from decentralized.training.storage.run_folder import find_run_folder, lock_run_folder
+from decentralized.training.storage.stored_run import use_stored_defaults
+from decentralized.utils.config.parser import parse
+from decentralized.utils.config.training_flags import Config
+from decentralized.utils.errors import UsageError, unknown_name
+from decentralized.utils.process.command import restore_settings
+from decentralized.utils.registry import DATASETS, knows, spell_dataset
+
+
+def train(
+    data: Any = "digits", model: Any = None, *, workers: int | None = None, graph: Any = None, **flags: Any
+) -> Run:
+    """Train a network on many workers and return the run.
+
+    ``data``: (X, y), (X, y, X_test, y_test), a DataFrame with a column of labels, a Dataset of PyTorch, a folder, a
+    file, or the name of a data set. ``model``: an nn.Module, a function that makes one, or a name. ``graph``: a name, a
+    networkx graph or a matrix. ``flags``: every flag of ``main.py``, such as ``epochs``, ``lr``, ``partition``,
+    ``alpha``, ``protocol``, ``seed``, ``run_name`` and ``results_dir``.
+
+    A run that is there already, with the same data and settings, is continued, or returned if it has ended;
+    ``overwrite=True`` trains it again. Raises UsageError for what cannot be trained.
+    """
+    settings: dict[str, Any] = {"plots": False, **flags}
+    if "results_dir" in settings:
+        settings["results_dir"] = Path(settings["results_dir"]).expanduser()
+    settings.setdefault("resume", not settings.get("overwrite"))
+    with restore_settings(), name_keywords():
+        if graph is not None and not isinstance(graph, str | os.PathLike):
+            graph, workers = register_graph(graph, workers)
+        settings |= {name: value for name, value in (("num_workers", workers), ("mode", graph)) if value is not None}
+        given, found = name_data(data, settings)
+        settings |= found
+        if given is not None and model is None:
+            model = given.usual_model
+        if model is not None:
+            settings["model"] = model if isinstance(model, str) else register_network(model)
+        words = make_arguments(settings, Config)
+        config = resolve_workers(use_stored_defaults(parse(Config, words, ""), words, find_run_folder))
+        folder = find_run_folder(config)
+        with lock_run_folder(folder):
+            if not isinstance(model, str | None):
+                write_start(config.model, folder)
+            train_seeds(config)
+            if config.plots:
+                Run(folder, given).report()
+    return Run(folder, given)
+
+
+def open_run(
+    folder: str | os.PathLike[str], *, data: Any = None, model: Any = None, label_column: str | None = None
+) -> Run:
+    """Open a run that was trained before. ``data``, with its ``label_column``, and ``model``: the objects that it was
+    made from, if it was."""
+    with name_keywords():
+        run = Run(folder := Path(folder).expanduser())
+        for stage in [seed.stage for seed in run.seeds] or [run.stage]:
+            reopen_graph(run.config["mode"], stage)
+        given = None
+        if data is not None:
+            given, found = name_data(data, {"label_column": label_column})
+            name = run.config["dataset_name"]
+            if found.get("dataset_name", name) != name:
+                raise UsageError(f"{folder} was trained on different data ({name} instead of {found['dataset_name']}).")
+        if model is not None and not isinstance(model, str):
+            reopen_network(run.config["model"], model, run.folder, run.record.get("versions", {}))
+    return Run(folder, given)
+
+
+def name_data(data: Any, settings: dict[str, Any]) -> tuple[GivenData | None, dict[str, Any]]:
+    """Return the data that were given as objects, and the flags that name the data."""
+    if not isinstance(data, str | os.PathLike):
+        given = register_data(data, settings.pop("label_column", None))
+        return given, {"dataset_name": given.name}
+    if knows(DATASETS, str(data)):
+        return None, {"dataset_name": data}
+    if os.path.exists(os.path.expanduser(data)):
+        return None, {"dataset_path": data}
+    if (name := spell_dataset(str(data))) not in DATASETS:
+        raise unknown_name("data set, file or folder", name, DATASETS)
+    return None, {"dataset_name": name}

@@ -1,0 +1,329 @@
+"""A run as an object: its history, models, predictions and scores, read from its folder."""
+
+from __future__ import annotations
+
+import base64
+import contextlib
+import copy
+import html
+import io
+import re
+from collections.abc import Iterator, Sequence
+from functools import cached_property, partial
+from pathlib import Path
+from types import SimpleNamespace
+from typing import TYPE_CHECKING, Any
+
+import numpy as np
+import pandas as pd
+import torch
+from torch import Tensor
+
+from decentralized.api.keywords import make_arguments, name_keywords
+from decentralized.api.model_object import Model
+from decentralized.api.user_data import GivenData, read_names, store_inputs
+from decentralized.networks import find_head
+from decentralized.training.core.frozen_features import take_raw_features
+from decentralized.training.prediction.trained_model import TrainedModel, open_model
+from decentralized.training.scoring.audit import audit
+from decentralized.training.scoring.explain import Queries, explain, find_queries
+from decentralized.training.scoring.prune import check_ratios, prune
+from decentralized.training.scoring.stage1 import Stage1, find_pruning_folder, open_stage1
+from decentralized.training.storage import checkpoint
+from decentralized.training.storage.run_folder import lock_run_folder
+from decentralized.utils.config.conditions import asks_graph
+from decentralized.utils.config.parser import parse
+from decentralized.utils.config.pruning_flags import PruningConfig
+from decentralized.utils.errors import UsageError, unknown_name
+from decentralized.utils.process.command import restore_settings
+from decentralized.utils.registry import DATASETS, NETWORKS
+from decentralized.utils.stored.run_files import read_json, read_metrics, read_partition, read_result
+from decentralized.utils.stored.run_result import Result
+from decentralized.utils.stored.sentences import describe_length, describe_result
+from decentralized.utils.stored.stage_folders import is_stage, seeds_of, stages_of
+from decentralized.workers.engines.row_layout import RowLayout
+
+if TYPE_CHECKING:
+    from matplotlib.figure import Figure
+
+OF_OBJECT = re.compile("-[0-9a-f]{6}$")  # how the names of data and networks end that a program passed as objects
+
+
+class Run:
+    """A run. ``folder``: results/NAME, where commands find it too, and of a pruned run its folder in there; ``seeds``:
+    its runs, where it has several."""
+
+    def __init__(self, folder: Path, data: GivenData | None = None, verdict: str | None = None):
+        stages = stages_of(folder)
+        self.seeds = [] if stages else [Run(seed, data) for seed in seeds_of(folder)]
+        if not stages and not self.seeds:
+            raise UsageError(f"{folder} contains no run: give a folder such as results/NAME.")
+        self._stage = stages[0] if stages else None
+        self.folder = Path(folder).parent if Path(folder).name == "stage1" else Path(folder)
+        self._data, self.verdict = data, verdict
+
+    @property
+    def stage(self) -> Path:
+        """The folder of the training. Raises UsageError for a run of several seeds."""
+        if self._stage is None:
+            raise UsageError(f"{self.folder} has {len(self.seeds)} seeds: choose one, for example run.seeds[0].")
+        return self._stage
+
+    @property
+    def _has_ended(self) -> bool:
+        return (self._stage or self.folder).joinpath("summary.json").is_file()
+
+    # ---- what the run recorded --------------------------------------------------------------------
+
+    @cached_property
+    def summary(self) -> dict[str, Any]:
+        """The results: metrics on the test set, those of each worker, costs."""
+        return read_json(self.folder / "summary.json") if self.seeds else read_result(self.stage)
+
+    @cached_property
+    def record(self) -> dict[str, Any]:
+        """What the run was made with (config.json; of several seeds that of the first)."""
+        return read_json((self._stage or self.seeds[0].stage) / "config.json")
+
+    @property
+    def config(self) -> dict[str, Any]:
+        """Every flag of the run."""
+        return self.record["config"]
+
+    @cached_property
+    def history(self) -> pd.DataFrame:
+        """A row for each evaluation: loss and metrics on the validation samples, costs so far."""
+        if self.seeds:
+            return pd.concat({run.config["seed"]: run.history for run in self.seeds}, names=["seed"])
+        lines = read_metrics(self.stage)
+        return pd.DataFrame([{k: v for k, v in line.items() if not isinstance(v, list)} for line in lines])
+
+    @cached_property
+    def workers(self) -> list[Worker]:
+        """The workers, each with its model, history and samples."""
+        return [Worker(self, k) for k in range(self.config["num_workers"])]
+
+    @cached_property
+    def test_samples(self) -> pd.Index:
+        """The test samples, as the program calls them; :meth:`explain` takes their numbers, from 0."""
+        if self._data is None or len(self._data.rows) == len(self._data.index):  # given, and not drawn
+            return pd.RangeIndex(self.summary["test_samples"])
+        return self._data.index.delete(self._data.rows)
+
+    # ---- models -----------------------------------------------------------------------------------
+
+    @cached_property
+    def _trained(self) -> TrainedModel:
+        return open_model(self.stage / "model.safetensors")
+
+    @cached_property
+    def model(self) -> Model:
+        """The model of all workers, which takes raw inputs."""
+        return Model(copy.deepcopy(self._trained))
+
+    def predict(self, inputs: Any) -> np.ndarray:
+        """Return the class of each input (the value, of a regression; of findings their probabilities). ``inputs``:
+        arrays or tables like those of the run, or files."""
+        task, predicted = self._trained.task, self._trained.predicted(self._store(inputs)).numpy()
+        if task.one_class:
+            return read_names(task.names, self._trained.reading.get("labels"))[predicted]
+        return predicted[:, 0] if predicted.shape[1:] == (1,) else predicted
+
+    def predict_proba(self, inputs: Any) -> np.ndarray:
+        """Return the probability of each class for each input."""
+        found = self._trained.probabilities(self._store(inputs))
+        if found is None:
+            raise UsageError("this run has no classes, so there are no probabilities: use predict.")
+        return found.numpy()
+
+    def _store(self, inputs: Any) -> Tensor:
+        """Return inputs as data sets hold them."""
+        files = [inputs] if isinstance(inputs, str | Path) else inputs
+        if isinstance(files, Sequence) and files and all(isinstance(file, str | Path) for file in files):
+            if not self._trained.kind:
+                raise UsageError("this run was trained on arrays: pass arrays, not files.")
+            return self._trained.decode([str(file) for file in files])
+        return store_inputs(inputs, self._trained.input_shape, self._trained.reading)
+
+    # ---- scores -----------------------------------------------------------------------------------
+
+    def scores(self, method: str = "cascade", **flags: Any) -> pd.Series:
+        """Return how much each training sample helped the model (NaN for others). ``method``: cascade, dice,
+        delete, if or random; ``flags``: those of ``main_pruned.py``."""
+        with self._opened(flags) as stage1:
+            scores_n = stage1.scores(method)[0].numpy()
+            ids = stage1.job.train_ids.numpy()
+        index = pd.RangeIndex(len(scores_n)) if self._data is None else self._data.index
+        found = pd.Series(np.nan, index=index, name=method)
+        found.iloc[self._rows(ids)] = scores_n[ids]
+        return found
+
+    def explain(self, inputs: Any, **flags: Any) -> pd.DataFrame:
+        """Return the training samples that helped and harmed a prediction most. ``inputs``: one input or several,
+        numbers of test samples, files, or "wrong" for all wrong predictions on the test set."""
+        with self._opened(flags) as stage1:
+            record = explain(stage1, self._find_queries(stage1, inputs))
+        rows = [
+            {"query": one["query"], "predicted": one["predicted"], "sample": self._label(sample["id"]),
+             "score": sample["score"], "label": sample["label"], "worker": sample["worker"]}
+            for one in record["queries"] for sample in (*one["helped"], *one["harmed"][::-1])
+        ]  # fmt: skip
+        return pd.DataFrame(rows, columns=["query", "predicted", "sample", "score", "label", "worker"])
+
+    def prune(self, method: str = "cascade", *, keep: float = 0.85, **flags: Any) -> Run:
+        """Train again without the samples with the lowest scores, and return that run; ``verdict`` compares it with
+        this one and with random pruning."""
+        with self._opened({**flags, "pruning_algorithm": method, "train_ratio": keep}) as stage1:
+            check_ratios(stage1)
+            record = prune(stage1, method, keep, reuse=True)
+        return Run(stage1.folder / record["runs"]["stage2"][0], self._data, record["verdict"])
+
+    def audit(self, **flags: Any) -> pd.DataFrame:
+        """Return how well each method predicts retraining without some samples: the rank correlation (LDS) with its
+        95 % interval. ``audit_groups``: the number of retrainings (40)."""
+        with self._opened({**flags, "audit": True}) as stage1:
+            record = audit(stage1)
+        rows = {name: [one["lds"], *one["interval"]] for name, one in record["methods"].items()}
+        return pd.DataFrame.from_dict(rows, orient="index", columns=["lds", "low", "high"])
+
+    @contextlib.contextmanager
+    def _opened(self, flags: dict[str, Any]) -> Iterator[Stage1]:
+        """Open the run for scoring."""
+        words = make_arguments({"stage1_dir": self.stage, **flags}, PruningConfig)
+        for key, field, registry in (("data", "dataset_name", DATASETS), ("model", "model", NETWORKS)):
+            if self.config[field] not in registry and OF_OBJECT.search(self.config[field]):
+                raise UsageError(
+                    f"{self.folder} was trained with a Python object: open it with dl.open(folder, {key}=...)."
+                )
+        with restore_settings(), name_keywords():
+            config = parse(PruningConfig, words, "")
+            with lock_run_folder(find_pruning_folder(config)):
+                yield open_stage1(config)
+
+    def _find_queries(self, stage1: Stage1, inputs: Any) -> Queries:
+        """Return the samples whose predictions are explained."""
+        asked = [inputs] if isinstance(inputs, int | np.integer | str | Path) else inputs
+        if len(asked) == 0:
+            raise UsageError("explain needs input: numbers of test samples, files, or 'wrong'.")
+        if isinstance(asked, Sequence) and all(isinstance(one, int | np.integer | str | Path) for one in asked):
+            return find_queries(stage1, [str(one) for one in asked])
+        stored, task = self._store(inputs), self._trained.task
+        if not task.one_class:
+            raise UsageError("new inputs can be explained only for classification: pass numbers of test samples.")
+        targets = task.encoded(self._trained.predicted(stored))
+        samples = stage1.job.take_samples(stored, targets)
+        names = [f"input {i}" for i in range(len(stored))]
+        return Queries(samples, torch.arange(len(stored)), names, labelled=False, inputs_Q=stored)
+
+    def _rows(self, ids: np.ndarray) -> np.ndarray:
+        """Return the places of training samples in what the program gave."""
+        return ids if self._data is None else self._data.rows[ids]
+
+    def _label(self, sample: int) -> Any:
+        """Return what the program calls a training sample."""
+        return sample if self._data is None else self._data.index[self._data.rows[sample]]
+
+    # ---- pictures ---------------------------------------------------------------------------------
+
+    def plot(self, name: str = "training") -> Figure:
+        """Return a plot: training, class_mix, topology, confusion and others that the run has records of."""
+        from decentralized.visualization.plots.figures import draw_figures
+
+        figures = draw_figures(self.stage)
+        if name not in figures:
+            raise unknown_name("plot", name, figures)
+        figure = figures[name]
+        figure._repr_png_ = partial(_draw, figure)  # type: ignore[attr-defined]  # for notebooks
+        return figure
+
+    def report(self) -> Path:
+        """Write report.html, with all plots, into the folder of the run and return its path. A pruned run is on the
+        page of the first one, which compares them."""
+        from decentralized.visualization.plots.figures import plot_folder
+        from decentralized.visualization.report import draw_run
+
+        folder = self.folder if self.seeds else next(home for home in self.stage.parents if not is_stage(home))
+        plot_folder(folder)
+        return draw_run([run.stage for run in self.seeds] or stages_of(folder)[:1], folder)
+
+    def __repr__(self) -> str:
+        result = describe_result(Result.of(self.summary)) if self._has_ended else "interrupted, continue it with train"
+        return f"Run({str(self.folder)!r}): {result}" + f"; {self.verdict}" * bool(self.verdict)
+
+    def _repr_html_(self) -> str:
+        """Show the result, the settings and the curves in a notebook."""
+        if not self._has_ended:
+            return html.escape(repr(self))
+        config = self.config
+        graph = f" on {config['mode']}" if asks_graph(SimpleNamespace(**config)) else ""
+        facts = {
+            "result": describe_result(Result.of(self.summary)),
+            "comparison": self.verdict,
+            "data": config["dataset_path"] or config["dataset_name"],
+            "workers": f"{config['num_workers']}, {config['protocol']}{graph}",
+            "network": config["model"],
+            "length": describe_length(Result.of(self.summary)),
+            "folder": self.folder,
+        }
+        rows = "".join(
+            f"<tr><th style='text-align:left'>{name}</th><td style='text-align:left'>{html.escape(str(fact))}</td></tr>"
+            for name, fact in facts.items() if fact is not None
+        )  # fmt: skip
+        if self.seeds:
+            return f"<table>{rows}</table>"
+        curves = base64.b64encode(_draw(self.plot("training"))).decode()
+        return f"<table>{rows}</table><img src='data:image/png;base64,{curves}' style='max-width:100%'>"
+
+
+class Worker:
+    """One worker of a run. ``index``: its number; ``samples``: what it trained on."""
+
+    def __init__(self, run: Run, index: int):
+        self.run, self.index = run, index
+
+    @cached_property
+    def model(self) -> Model:
+        """The worker's own model at the end of the run, which takes raw inputs."""
+        trained = copy.deepcopy(self.run._trained)
+        done = read_result(self.run.stage)["rounds"]
+        try:
+            rows_ND = checkpoint.read_round(self.run.stage / checkpoint.FOLDER, done).tensors["rows"]
+        except ValueError as error:
+            raise UsageError(f"the workers' models are missing: {error}.") from error
+        network = trained.network if trained.features is None else find_head(trained.network)[1]
+        row = {entry.name: entry.view(rows_ND[self.index]) for entry in RowLayout(network).entries}
+        if trained.features is not None:  # rows hold the last layer alone, for standardized features
+            row = take_raw_features(row, *(torch.tensor(trained.features[name]) for name in ("mean", "std")))
+        tensors = {**dict(network.named_parameters()), **dict(network.named_buffers())}
+        with torch.no_grad():
+            for name, tensor in row.items():
+                tensors[name].copy_(tensor)
+        return Model(trained)
+
+    @cached_property
+    def samples(self) -> pd.Index:
+        """The training samples of the worker, as the program calls them."""
+        ids = read_partition(self.run.stage)[self.index]
+        return pd.Index([self.run._label(int(i)) for i in ids])
+
+    @cached_property
+    def history(self) -> pd.DataFrame:
+        """A row for each evaluation: the worker's loss and metrics on the validation samples."""
+        lines = read_metrics(self.run.stage)
+        names = [name for name in lines[0] if name.startswith("worker_")]
+        rows = [
+            {"round": line["round"], "epoch": line["epoch"]}
+            | {name.removeprefix("worker_"): line[name][self.index] for name in names if line[name]}
+            for line in lines
+        ]
+        return pd.DataFrame(rows)
+
+    def __repr__(self) -> str:
+        return f"Worker({self.index} of {self.run.folder}, {len(self.samples):,} samples)"
+
+
+def _draw(figure: Figure) -> bytes:
+    """Return a figure as a PNG file."""
+    file = io.BytesIO()
+    figure.savefig(file, format="png", dpi=80)
+    return file.getvalue()

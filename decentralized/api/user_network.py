@@ -1,0 +1,166 @@
+"""Networks that a program passes as objects: modules, and functions that make them.
+
+They are registered under a name that follows from their weights and their code, so that a run of another network is
+another run, also after a cell of a notebook has changed.
+"""
+
+from __future__ import annotations
+
+import copy
+import inspect
+import platform
+import warnings
+from collections.abc import Callable
+from functools import partial
+from importlib import metadata
+from pathlib import Path
+from typing import Any
+
+import safetensors.torch
+import torch
+from torch import Tensor, nn
+
+from decentralized.api.code_digest import digest_code
+from decentralized.api.model_object import Model
+from decentralized.utils.errors import UsageError
+from decentralized.utils.files import replaced
+from decentralized.utils.registry import NETWORKS
+
+
+class WithoutPadding(nn.Module):
+    """A network for samples in the shape that the program gave them: runs add a column to sequences that says which
+    steps are padding, and take a row of numbers for a sequence of one step."""
+
+    def __init__(self, network: nn.Module):
+        super().__init__()
+        self.network = network
+
+    def forward(self, sequences: Tensor) -> Tensor:
+        """Return the outputs of samples [n, T, F + 1]."""
+        return self.network(self.remove_padding(sequences))
+
+    @staticmethod
+    def remove_padding(sequences: Tensor) -> Tensor:
+        """Return samples [n, T, F + 1] as the program gave them."""
+        inputs = sequences[..., :-1]
+        return inputs.squeeze(-2) if inputs.shape[-2] == 1 else inputs
+
+
+def register_network(network: Any) -> str:
+    """Register a module, or a function that makes one, and return its name. Raises UsageError for anything else."""
+    if not callable(network):
+        raise UsageError(f"model is {network!r}: pass a name, an nn.Module or a function that returns one.")
+    word = getattr(network, "__name__", type(network).__name__).strip("<>")
+    name = f"{word}-{digest_code(network)[:6]}"
+    _register(name, network)
+    return name
+
+
+def _register(name: str, network: Callable[..., Any]) -> None:
+    if not isinstance(network, nn.Module):
+        _register_function(name, network)
+    elif _is_lazy(network):
+        _register_function(name, partial(copy.deepcopy, network))
+    else:
+        _register_module(name, network)
+
+
+def _is_lazy(network: nn.Module) -> bool:
+    """Return whether layers take their sizes, and so their weights, from the first samples."""
+    return any(map(nn.parameter.is_lazy, network.parameters()))
+
+
+def _register_module(name: str, network: nn.Module) -> None:
+    start = copy.deepcopy(network).cpu()  # training changes neither the program's network nor this one
+    if isinstance(start, Model):  # of another run, and runs normalize samples themselves
+
+        def continue_training(outputs: int, shape: tuple[int, ...]) -> nn.Module:
+            return copy.deepcopy(start.network)
+
+        continue_training.takes = "anything"  # type: ignore[attr-defined]
+        NETWORKS[name] = continue_training
+    else:
+        _register_function(name, partial(copy.deepcopy, start))
+    NETWORKS[name].start = start  # type: ignore[attr-defined]
+
+
+def _register_function(name: str, function: Callable[..., Any]) -> None:
+    """Register a function without arguments, or one of the number of outputs and the shape of a sample. One that says
+    what it ``takes`` is as the command line has it."""
+    if hasattr(function, "takes"):
+        NETWORKS[name] = function
+        return
+    signature = inspect.signature(function)
+    try:
+        signature.bind()
+        is_complete = True
+    except TypeError:
+        is_complete = False
+
+    def build(outputs: int, shape: tuple[int, ...], **options: Any) -> nn.Module:
+        if len(shape) != 2:
+            return function() if is_complete else function(outputs, shape, **options)
+        given = tuple(WithoutPadding.remove_padding(torch.empty(1, *shape)).shape[1:])
+        network = function() if is_complete else function(outputs, given, **options)
+        return WithoutPadding(network) if isinstance(network, nn.Module) else network
+
+    build.takes = "anything"  # type: ignore[attr-defined]
+    if not is_complete:
+        build.__signature__ = signature  # type: ignore[attr-defined]  # it may have options, such as pretrained
+    NETWORKS[name] = build
+
+
+def write_start(name: str, folder: Path) -> None:
+    """Write the weights that a module had when it was passed into the folder of its run: scores replay the run."""
+    start, path = getattr(NETWORKS[name], "start", None), _start_file(name, folder)
+    if start is None or path.is_file():
+        return
+    folder.mkdir(parents=True, exist_ok=True)
+    state = {key: tensor.detach().clone().contiguous() for key, tensor in start.state_dict().items()}
+    with replaced(path) as temporary:
+        safetensors.torch.save_file(state, temporary)
+
+
+def reopen_network(name: str, network: Any, folder: Path, versions: dict[str, str]) -> None:
+    """Register a network again, for a run that was made with it: a module gets the weights that it started from.
+    ``versions``: of Python and PyTorch when it was trained. Raises UsageError where it is another network."""
+    if isinstance(NETWORKS.get(name), str):
+        raise UsageError(f"{folder} was trained with the network {name}: remove model.")
+    if not isinstance(network, nn.Module) or _is_lazy(network):
+        _compare_code(name, network, versions)
+        _register(name, network)
+        return
+    path = next(filter(Path.is_file, (_start_file(name, home) for home in (folder, *folder.parents))), None)
+    if path is None:
+        raise UsageError(f"{folder} was not trained from an nn.Module: pass the model that was used for training.")
+    network = copy.deepcopy(network)
+    try:
+        network.load_state_dict(safetensors.torch.load_file(path))
+    except (RuntimeError, safetensors.SafetensorError) as error:
+        raise UsageError(
+            f"{path} does not match this {type(network).__name__}: pass the network of the run."
+        ) from error
+    _compare_code(name, network, versions)
+    _register_module(name, network)
+
+
+def _compare_code(name: str, network: Any, versions: dict[str, str]) -> None:
+    """Raises UsageError where a network is not what its name says. Other versions of Python and PyTorch may describe
+    the same code differently: under these it is a warning."""
+    if name.endswith(digest_code(network)[:6]):
+        return
+    if versions.get("python") == platform.python_version() and versions.get("torch") == metadata.version("torch"):
+        raise UsageError(
+            "the code of this model, or a constant that it uses, has changed since the run was trained: pass the "
+            "original network."
+        )
+    warnings.warn(
+        "the run was trained with other versions of Python or PyTorch, so the code of this model cannot be compared "
+        "with the original: if it computes something else, the scores are wrong.",
+        stacklevel=2,
+    )
+
+
+def _start_file(name: str, folder: Path) -> Path:
+    """Return where the first weights of a network are, in the folder of a run."""
+    return folder / f"start-{name.rpartition('-')[2]}.safetensors"

@@ -1,0 +1,154 @@
+"""Published networks from torchvision, adapted to small images.
+
+ResNet-18, -34 and -50 (He et al., CVPR 2016) from torchvision, with a stem for small images.
+
+torchvision's stem (7x7 stride 2, max-pool) shrinks an image fourfold before the first block, which leaves
+8 x 8 of a CIFAR image. As usual for such images:
+
+- up to 32 pixels: 3x3 convolution of stride 1, no max-pool;
+- up to 64 pixels: 3x3 convolution of stride 1, then the max-pool, so that the blocks see 32 x 32 and a
+  step costs what it costs on CIFAR;
+- above: torchvision's stem.
+
+DenseNet-121 (Huang et al., CVPR 2017) from torchvision, with a stem for small images: as for ResNet, up to 32
+pixels a 3x3 convolution of stride 1 without max-pool, up to 64 pixels with it, above torchvision's.
+
+ShuffleNet V2 x1.0 (Ma et al., ECCV 2018) from torchvision, with a stem for small images.
+
+The published network shrinks an image 32-fold. As for ResNet: up to 32 pixels the stem has stride 1 and no
+max-pool, up to 64 pixels it has stride 1 and the max-pool, above it is torchvision's. A 32 or 64 pixel
+image so ends as a 4 x 4 map. The stem is a 3x3 convolution in each case: pretrained weights fit.
+
+VGG-11 (Simonyan and Zisserman, ICLR 2015) for small images, as published comparisons of decentralized algorithms on
+CIFAR-10 use it: no BatchNorm, and a classifier of 512 units with dropout behind the last max-pooling.
+
+SqueezeNet 1.1 (Iandola et al., 2016) from torchvision, with a linear head and a stem for small images.
+
+Differences from torchvision:
+
+- The classifier is a global average pool and a linear layer. Without the published ReLU on its output
+  (which would make the smallest logit zero, and its gradient too) this is the 1x1 convolution and pool of
+  the paper with the two exchanged; and the head is linear, as influence methods want it.
+- No dropout: a run is a pure function of (config, seed, step), and dropout's masks come from a hidden
+  generator, so that a resumed or replayed run would see others.
+- Up to 64 pixels the stem has stride 1 and keeps the border (the three max-pools stay: 32 pixels end as a
+  4 x 4 map). It is a 3x3 convolution in each case: pretrained weights fit.
+- ReLU is not in place: each follows a convolution directly, and a hook on the convolution would see an
+  output that was overwritten.
+"""
+
+from __future__ import annotations
+
+import math
+
+from torch import nn
+
+
+def _resnet(name: str, num_classes: int, image_shape: tuple[int, int, int]) -> nn.Module:
+    from decentralized.utils.torchvision_shim import torchvision  # takes seconds: only where it is needed
+
+    channels, *size = image_shape
+    model = getattr(torchvision.models, name)(num_classes=num_classes)
+    kernel, stride = (3, 1) if max(size) <= 64 else (7, 2)
+    model.conv1 = nn.Conv2d(channels, 64, kernel, stride, padding=kernel // 2, bias=False)
+    nn.init.kaiming_normal_(model.conv1.weight, mode="fan_out", nonlinearity="relu")  # as torchvision does
+    if max(size) <= 32:
+        model.maxpool = nn.Identity()
+    model.flatten = nn.Flatten()  # as forward() does
+    layers = ("layer1", "layer2", "layer3", "layer4")
+    model.blocks = ("conv1", "bn1", "relu", "maxpool", *layers, "avgpool", "flatten", "fc")
+    return model
+
+
+def resnet18(num_classes: int, image_shape: tuple[int, int, int]) -> nn.Module:
+    """ResNet-18: 11.2 million parameters."""
+    return _resnet("resnet18", num_classes, image_shape)
+
+
+def resnet34(num_classes: int, image_shape: tuple[int, int, int]) -> nn.Module:
+    """ResNet-34: 21.3 million parameters."""
+    return _resnet("resnet34", num_classes, image_shape)
+
+
+def resnet50(num_classes: int, image_shape: tuple[int, int, int]) -> nn.Module:
+    """ResNet-50: 23.5 million parameters."""
+    return _resnet("resnet50", num_classes, image_shape)
+
+
+
+
+def densenet121(num_classes: int, image_shape: tuple[int, int, int]) -> nn.Module:
+    """DenseNet-121: 7.0 million parameters."""
+    from decentralized.utils.torchvision_shim import torchvision  # takes seconds: only where it is needed
+
+    channels, *size = image_shape
+    model = torchvision.models.densenet121(num_classes=num_classes)
+    kernel, stride = (3, 1) if max(size) <= 64 else (7, 2)
+    model.features.conv0 = nn.Conv2d(channels, 64, kernel, stride, padding=kernel // 2, bias=False)
+    nn.init.kaiming_normal_(model.features.conv0.weight)  # as torchvision does
+    if max(size) <= 32:
+        model.features.pool0 = nn.Identity()
+    return model
+
+
+
+
+def shufflenet(num_classes: int, image_shape: tuple[int, int, int]) -> nn.Module:
+    """ShuffleNet V2 x1.0: 1.3 million parameters with 10 classes."""
+    from decentralized.utils.torchvision_shim import torchvision  # takes seconds: only where it is needed
+
+    channels, *size = image_shape
+    model = torchvision.models.shufflenet_v2_x1_0(num_classes=num_classes)
+    stride = 1 if max(size) <= 64 else 2
+    model.conv1[0] = nn.Conv2d(channels, 24, kernel_size=3, stride=stride, padding=1, bias=False)
+    if max(size) <= 32:
+        model.maxpool = nn.Identity()
+    return model
+
+
+
+
+def squeezenet(num_classes: int, image_shape: tuple[int, int, int]) -> nn.Module:
+    """SqueezeNet 1.1: 0.73 million parameters with 10 classes."""
+    from decentralized.utils.torchvision_shim import torchvision  # takes seconds: only where it is needed
+
+    channels, *size = image_shape
+    model = torchvision.models.squeezenet1_1(num_classes=num_classes)
+    stride, padding = (1, 1) if max(size) <= 64 else (2, 0)
+    model.features[0] = nn.Conv2d(channels, 64, kernel_size=3, stride=stride, padding=padding)
+    nn.init.kaiming_uniform_(model.features[0].weight)  # this and the two below as torchvision does
+    nn.init.zeros_(model.features[0].bias)
+
+    head = nn.Linear(512, num_classes)
+    nn.init.normal_(head.weight, std=0.01)
+    nn.init.zeros_(head.bias)
+    model.classifier = nn.Sequential(nn.AdaptiveAvgPool2d(1), nn.Flatten(), head)
+
+    for module in model.modules():
+        if isinstance(module, nn.ReLU):
+            module.inplace = False
+    model.blocks = ("features", "classifier")
+    return model
+
+
+
+LAYERS = (64, 0, 128, 0, 256, 256, 0, 512, 512, 0, 512, 512, 0)  # channels of convolutions; 0: a max-pooling
+
+
+def vgg11(num_outputs: int, shape: tuple[int, int, int]) -> nn.Module:
+    """9.8 million parameters with 10 outputs. What is left of images above 32 pixels is pooled to one."""
+    channels, features = shape[0], list[nn.Module]()
+    for layer in LAYERS:
+        if not layer:
+            features.append(nn.MaxPool2d(2, ceil_mode=True))
+            continue
+        convolution = nn.Conv2d(channels, layer, 3, padding=1)
+        nn.init.normal_(convolution.weight, std=math.sqrt(2 / (9 * layer)))
+        nn.init.constant_(convolution.bias, 0.0)  # type: ignore[arg-type]
+        features += [convolution, nn.ReLU()]
+        channels = layer
+    classifier = [
+        nn.Dropout(), nn.Linear(512, 512), nn.ReLU(), nn.Dropout(), nn.Linear(512, 512), nn.ReLU(),
+        nn.Linear(512, num_outputs),
+    ]  # fmt: skip
+    return nn.Sequential(*features, nn.AdaptiveAvgPool2d(1), nn.Flatten(), *classifier)

@@ -1,0 +1,120 @@
+"""The Python of docs/api.md, of that page as it was released, and of the notebook, run as it stands."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import json
+import re
+from unittest import mock
+
+import pytest
+
+from decentralized.utils import registry
+from decentralized.utils.config.training_flags import Config
+from decentralized.utils.errors import UsageError
+from tests import ROOT
+
+PAGES = ("docs/api.md", "tests/released/api.md", "tests/released/api-5cf48c2.md")
+TUTORIAL = ROOT / "examples" / "tutorial.ipynb"
+
+
+@pytest.fixture
+def registries():
+    """What a page registers is gone after it."""
+    with contextlib.ExitStack() as stack:
+        for names in (registry.DATASETS, registry.NETWORKS, registry.PROTOCOLS, registry.TOPOLOGIES):
+            stack.enter_context(mock.patch.dict(names))
+        yield
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("page", PAGES)
+def test_the_page_runs_from_top_to_bottom(tmp_path, monkeypatch, registries, capsys, page):
+    blocks = re.findall(r"```python\n(.*?)```", (ROOT / page).read_text(), re.DOTALL)
+    monkeypatch.chdir(tmp_path)
+    namespace: dict = {"__name__": "page"}
+    for block in blocks:
+        exec(compile(block, page, "exec"), namespace)  # noqa: S102
+    assert len(blocks) >= 6 and namespace["summary"]["test_accuracy"] > 0.8
+    assert namespace["callback"].best >= namespace["summary"]["test_accuracy"] - 0.2
+    assert (tmp_path / "runs" / "api" / "report.html").is_file()
+    assert namespace["record"]["algorithm"] == "cascade" and "95 %" in namespace["record"]["verdict"]
+    flipped, ids = set(namespace["stage1"].job.corruption["flipped"]), namespace["stage1"].job.train_ids
+    lowest = ids[namespace["scores_n"][ids].argsort()[: len(flipped)]].tolist()
+    assert len(flipped & set(lowest)) > len(flipped) / 2  # they are what was made bad
+
+
+def test_what_a_program_registers_is_a_choice_at_once(registries):
+    with pytest.raises(UsageError, match="unknown --model"):
+        Config(model="of_mine")
+    registry.NETWORKS["of_mine"] = lambda outputs, shape: None
+    assert Config(model="of_mine").model == "of_mine"
+
+
+def test_data_of_a_program_are_read_anew(registries):
+    """No cache knows whether they changed."""
+    import torch
+
+    from decentralized.data.core.arrays import Arrays
+    from decentralized.data.dataset_loader import load_dataset
+    from decentralized.data.tasks.classification import Classification
+
+    def of(value):
+        pictures, labels = torch.full((20, 1, 4, 4), value, dtype=torch.uint8), torch.arange(20) % 2
+        return lambda path, options: Arrays(pictures, labels, pictures, labels, Classification(("a", "b")))
+
+    for value in (3, 5):
+        registry.DATASETS["changing"] = of(value)
+        assert load_dataset("changing").inputs_n.unique().tolist() == [value]
+
+
+def test_owners_are_counted_wherever_a_configuration_is_taken(registries, tmp_path):
+    """``partition="natural"`` without ``num_workers``, as the commands take it."""
+    import torch
+
+    from decentralized.data.core.arrays import Arrays, Owners
+    from decentralized.data.tasks.classification import Classification
+    from decentralized.training.runner import train_run, train_seeds
+    from decentralized.training.setup.build import build
+
+    pictures, labels = torch.randint(0, 255, (90, 1, 8, 8), dtype=torch.uint8), torch.arange(90) % 2
+    owners = Owners(torch.arange(90) % 3, ("Kiel", "Bonn", "Jena"))
+    owned = Arrays(pictures, labels, pictures, labels, Classification(("a", "b")), owners=owners)
+    registry.DATASETS["owned"] = lambda path, options: owned
+    config = Config(
+        dataset_name="owned", partition="natural", model="mlp", epochs=1, min_shard=1, quiet=True, plots=False,
+        results_dir=str(tmp_path),
+    )  # fmt: skip
+    assert build(config).config.num_workers == 3
+    summary = train_run(config, tmp_path / "run")
+    assert train_run(dataclasses.replace(config, resume=True), tmp_path / "run") == summary
+    [folder] = train_seeds(config)[1]
+    assert "ring3_natural" in str(folder)
+
+
+@pytest.mark.slow
+def test_the_notebook_runs_from_top_to_bottom(tmp_path):
+    nbformat = pytest.importorskip("nbformat")
+    from nbclient import NotebookClient
+
+    tutorial = nbformat.read(TUTORIAL, 4)
+    for cell in tutorial.cells:
+        cell.source = cell.source.replace("epochs=20", "epochs=10").replace("audit_groups=20", "audit_groups=5")
+    (tmp_path / "kernel").mkdir()
+    with mock.patch.dict("os.environ", PYTHONPATH=str(ROOT), OMP_NUM_THREADS="1", IPYTHONDIR=str(tmp_path / "kernel")):
+        NotebookClient(tutorial, timeout=600, resources={"metadata": {"path": str(tmp_path)}}).execute()
+    shown = json.dumps([cell.get("outputs") for cell in tutorial.cells])
+    assert shown.count("image/png") == 3 and "test accuracy" in shown and list(tmp_path.glob("results/*/report.html"))
+
+
+def test_a_folder_of_other_settings_is_called_so(tmp_path):
+    """The data are the same, and are not to blame."""
+    from decentralized.training.setup.build import build
+    from decentralized.training.trainer import train
+
+    config = Config(model="mlp", num_workers=2, epochs=1, max_train=60, min_shard=5, quiet=True, plots=False)
+    train(build(config), tmp_path / "stage1")
+    for other in ({"lr": 0.5}, {"seed": 1}):
+        with pytest.raises(UsageError, match="has other settings"):
+            train(build(dataclasses.replace(config, **other)), tmp_path / "stage1")

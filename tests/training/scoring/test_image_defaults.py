@@ -1,0 +1,85 @@
+"""The defaults of main_pruned.py for images, and runs that were trained without them."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+
+from decentralized.training.scoring.stage1 import use_settings_of_run
+from decentralized.training.storage.run_folder import find_run_folder
+from decentralized.utils.config.parser import parse
+from decentralized.utils.config.pruning_flags import IMAGE_DEFAULTS, PruningCommand, PruningConfig
+from decentralized.utils.config.training_flags import Config
+from decentralized.utils.stored.run_files import write_json
+from tests.command import arguments, load, train
+
+RECIPE = {"model": "cnn_smooth_stem", "batch_size": 8, "lr": 0.004, "wd": 0.02, "epochs": 20}
+PLAIN = {"model": "cnn", "batch_size": 32, "lr": 0.05, "wd": 5e-4, "epochs": 40}
+
+
+def taken(config) -> dict:
+    return {name: getattr(config, name) for name in IMAGE_DEFAULTS}
+
+
+def parsed(words: str) -> PruningCommand:
+    return parse(PruningCommand, words.split(), "", varied=True)
+
+
+@pytest.mark.parametrize("words", ["", "--seed 3 --alpha 0.1 --audit", "--dataset_name cifar10", "--scheduler cosine"])
+def test_images_have_defaults_whose_scores_predict_retraining(words):
+    assert taken(parsed(words)) == RECIPE
+    assert taken(parse(PruningConfig, words.split(), "", varied=True)) == PLAIN == taken(PruningConfig())
+
+
+@pytest.mark.parametrize(
+    "words",
+    ["--model cnn", "--batch_size 32", "--lr 0.05", "--wd 5e-4", "--epochs 40", "--optimizer sgd", "--momentum 0.9",
+     "--model_A cnn", "--model_B cnn", "--restarts 30", "--dataset_name audiofolder", "--rules 3"],
+)  # fmt: skip
+def test_they_are_taken_as_a_whole_or_not_at_all(words):
+    assert taken(parsed(words)) == PLAIN
+
+
+def store_run(config, rules: int, **settings) -> None:
+    """Only the record of a run, where the configuration has its folder."""
+    record = {"config": Config(**settings).to_json(), "execution": {"rules": rules}, "identity": {}, "format": rules}
+    path = find_run_folder(config) / "stage1" / "config.json"
+    path.parent.mkdir(parents=True)
+    write_json(path, record)
+
+
+@pytest.mark.parametrize("rules", [3, 4])
+def test_a_run_of_that_name_is_scored_with_its_own_settings(tmp_path, rules):
+    words = f"--results_dir {tmp_path} --run_name run"
+    own = PLAIN | {"model": "mlp", "epochs": 3}
+    store_run(parsed(words), rules, **own)
+    assert taken(use_settings_of_run(parsed(words), words.split())) == own
+    for again in (f"{words} --stage 1 --overwrite", f"{words} --lr 0.1"):  # it is replaced; it is refused later
+        assert use_settings_of_run(parsed(again), again.split()) == parsed(again)
+
+
+@pytest.mark.parametrize(("rules", "expected"), [(3, PLAIN), (4, RECIPE)])
+def test_without_a_name_the_run_of_an_older_version_is_found(tmp_path, rules, expected):
+    """A new run of main.py has a folder of its own."""
+    words = f"--results_dir {tmp_path} --seed 5"
+    store_run(parsed(f"{words} --rules 3"), rules, seed=5)
+    assert taken(use_settings_of_run(parsed(words), words.split())) == expected
+
+
+@pytest.mark.slow
+def test_a_run_of_main_is_scored_and_its_network_warned_about(tmp_path, capsys):
+    few = ("--model", "cnn", "--batch_size", "99", "--max_rounds", "1", "--max_train", "80", "--flip_labels", "0.2")
+    run_dir = train(tmp_path, *few)
+    words = arguments(tmp_path, *few[4:], "--pruning_algorithm", "if", "--no-control")
+    start = words.index("--epochs")
+    del words[start : start + 2], words[: words.index("--engine")]  # no network, no length
+    from decentralized import main_pruned
+
+    assert main_pruned.main(words) == 0
+    said = capsys.readouterr()
+    settings = [load(path / "config.json")["config"] for path in (run_dir, tmp_path / "run" / "stage2_if_0.95")]
+    assert [(one["model"], one["batch_size"], one["epochs"]) for one in settings] == [("cnn", 99, 2)] * 2
+    [line] = [line for line in said.err.splitlines() if "unlikely to predict retraining" in line]
+    assert line.startswith("warning: scores of if") and "ReLU or max-pooling" in line
+    assert re.search(r"wrong labels: \d+ % of the samples with the lowest scores by if, 20 % of all samples", said.out)

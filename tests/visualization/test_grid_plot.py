@@ -1,0 +1,61 @@
+"""The plot of a grid: lines over numbers, rows for names, a title that says what is compared."""
+
+from __future__ import annotations
+
+import itertools
+from pathlib import Path
+
+import numpy as np
+import pytest
+from matplotlib.figure import Figure
+
+from decentralized.visualization.grid_summary import draw_grid
+from decentralized.visualization.runs import Row
+from tests.visualization.plots.test_plots import assert_legible
+
+ACCURACY = {"name": "accuracy", "unit": "", "higher_is_better": True}
+
+
+def draw(axes: dict[str, list[str]], seeds: int = 1, failed: str = "") -> Figure:
+    rng, points = np.random.default_rng(0), []
+    for values in itertools.product(*axes.values()):
+        if failed not in values:
+            results = rng.uniform(0.6, 0.9, seeds).tolist()
+            row = Row("run", Path("run"), {}, ACCURACY, results, 1, 1, 1)
+            points.append((dict(zip(axes, values, strict=True)), row))
+    return draw_grid(axes, points)
+
+
+def test_rates_stand_on_a_logarithmic_axis():
+    figure = draw({"lr": ["0.1", "0.02"], "mode": ["ring", "all"]})
+    (axes,) = figure.axes
+    assert figure.get_suptitle() == "Test accuracy by learning rate and graph (1 seed)"
+    assert axes.get_xscale() == "log" and [tick.get_text() for tick in axes.get_xticklabels()] == ["0.02", "0.1"]
+    assert [line.get_xdata().tolist() for line in axes.lines] == [[0.02, 0.1]] * 2
+    assert not axes.containers, "a single seed has no bars"
+    assert_legible(figure)
+
+
+@pytest.mark.parametrize("seeds", [1, 3])
+def test_names_are_rows_without_lines_between_them(seeds):
+    names = ["/data/a very long path to the images of someone/here", "gossip", "中文"]
+    figure = draw({"dataset_path": names, "mode": ["ring", "all", "nearest"]}, seeds, failed="nearest")
+    (axes,) = figure.axes
+    points = [line for line in axes.lines if line.get_marker() == "o"]
+    assert len(points) == 2 and all(line.get_linestyle() == "None" for line in points), "one that failed has no place"
+    assert len(axes.containers) == 2 * (seeds > 1)
+    assert [text.get_text() for text in figure.legends[0].get_texts()] == ["ring", "all"]
+    assert ("± standard deviation" in figure.get_suptitle()) == (seeds > 1)
+    assert_legible(figure)
+
+
+def test_three_flags_have_panels_whose_titles_do_not_touch():
+    axes = {"epochs": ["1", "2", "3"], "lr": ["0.1", "0.2"], "dataset_path": ["/home/someone/long " * 3, "/b " * 20]}
+    figure = draw(axes)
+    assert len(figure.axes) == 2
+    assert_legible(figure)
+
+
+def test_a_grid_without_results_says_so():
+    figure = draw({"lr": ["0.1", "0.2"]}, seeds=0)
+    assert "no run has ended" in [text.get_text() for text in figure.axes[0].texts]

@@ -1,0 +1,184 @@
+"""Load the data of a run, and split them over its workers.
+
+Legend: N workers, n training samples (all that the data set has, by sample id).
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import reprlib
+import warnings
+from dataclasses import dataclass
+from typing import Any, TypeVar
+
+import torch
+from torch import Tensor
+
+from decentralized.data.core.holdout import first_subset, subset, validation_split
+from decentralized.data.corruption import corrupt
+from decentralized.data.dataset_loader import Dataset, load_dataset
+from decentralized.data.partition import owners_by_size, partition
+from decentralized.data.readers.tokens import rules_of
+from decentralized.utils.config.defaults import models_language
+from decentralized.utils.config.training_flags import Config
+from decentralized.utils.errors import UsageError
+from decentralized.utils.files import read_lines
+from decentralized.utils.random import derive_seed
+from decentralized.utils.stored.formats import EXACT_SUBSET, FORMAT, LABELS_AS_VALUES, REFUSED_CONSTANTS
+
+C = TypeVar("C", bound=Config)
+
+
+@dataclass(frozen=True)
+class DataSplit:
+    """A data set (with wrong labels where the configuration asks for them), the ids for training and validation, the
+    shard of each worker, the owner that each worker is (``--partition natural``), and what was corrupted."""
+
+    dataset: Dataset
+    train_ids: Tensor
+    val_ids: Tensor
+    shards: list[Tensor]
+    owners: list[int] | None
+    corruption: dict[str, Any]
+
+
+def load_data(config: Config) -> Dataset:
+    """Return the data set that the configuration names."""
+    columns: dict[str, Any] = {}
+    if config.dataset_name in ("imagefolder", "audiofolder") and (config.rules or FORMAT) >= LABELS_AS_VALUES:
+        columns = {"label_column": config.label_column}
+    if config.dataset_name == "table":
+        columns = {name: getattr(config, name) for name in ("label_column", "owner_column")}
+    if config.dataset_name == "text":
+        names = ("vocabulary", "context", "text_column", "label_column", "owner_column")
+        columns = {name: getattr(config, name) for name in names}
+        columns |= {"language": models_language(config.model), "tokenizer": rules_of(config.tokenizer)}
+    return load_dataset(
+        config.dataset_name,
+        config.dataset_path,
+        image_size=config.image_size,
+        image_fit=config.image_fit,
+        download=config.download,
+        progress=not config.quiet,
+        history=config.history,
+        horizon=config.horizon,
+        seconds=config.sound_seconds,
+        sample_rate=config.sample_rate,
+        target_column=config.target_column,
+        sites=config.sites,
+        date_order=config.date_order,
+        decimal_mark=config.decimal_mark,
+        find_missing=config.find_missing,
+        **columns,
+        rules=config.rules or FORMAT,
+    )
+
+
+def split_ids(config: Config, dataset: Dataset) -> tuple[Tensor, Tensor]:
+    """Return the ids for training (``--max_train`` of them) and for validation."""
+    train_ids, val_ids = validation_split(dataset, config.val_fraction, derive_seed(config.seed, "split"))
+    if config.max_train is not None:
+        strata_n = dataset.task.strata(dataset.targets_n)
+        draw = subset if (config.rules or FORMAT) >= EXACT_SUBSET else first_subset
+        train_ids = train_ids[draw(strata_n[train_ids], config.max_train, derive_seed(config.seed, "subset"))]
+    return train_ids, val_ids
+
+
+def resolve_workers(config: C) -> C:
+    """Return the configuration with its number of workers. ``--partition natural`` without ``--num_workers`` means one
+    for each owner of training samples."""
+    if config.num_workers is not None:
+        return config
+    dataset = load_data(config)
+    if dataset.owners is None:
+        raise UsageError(
+            f"--partition natural needs data with owners, and {config.dataset_name} has none: add --num_workers N to "
+            f"divide the samples{', or name the --owner_column' if config.dataset_name == 'text' else ''}"
+        )
+    train_ids, _ = split_ids(config, dataset)
+    found = set(owners_by_size(dataset.owners.owner_n[train_ids].numpy()))
+    left_out = [name for g, name in enumerate(dataset.owners.names) if g not in found]
+    if len(found) == 1:
+        what = "time series" if config.dataset_name == "timeseries" else "owner"
+        name = dataset.owners.names[next(iter(found))]
+        warnings.warn(
+            f"there is one {what} ({name}), so there is one worker: --num_workers N divides the samples among N",
+            stacklevel=2,
+        )
+    if left_out:
+        warnings.warn(f"owners without training samples are ignored: {', '.join(left_out)}", stacklevel=2)
+    return dataclasses.replace(config, num_workers=len(found))
+
+
+def split_data(config: Config) -> DataSplit:
+    """Load the data, hold out the validation samples, and split the others over the workers."""
+    dataset = load_data(config)
+    train_ids, val_ids = split_ids(config, dataset)
+    if (config.rules or FORMAT) >= REFUSED_CONSTANTS:
+        check_inputs_differ(dataset, train_ids)
+    owner_n = None if dataset.owners is None else dataset.owners.owner_n[train_ids].numpy()
+    positions = partition(
+        config.partition_kind,
+        dataset.task.strata(dataset.targets_n)[train_ids].numpy(),
+        config.num_workers,
+        derive_seed(config.seed, "partition") % 2**32,
+        alpha=config.alpha,
+        min_shard=max(1, config.min_shard),  # a worker without samples cannot train
+        self_balancing=config.self_balancing,
+        node_datasize=config.node_datasize,
+        sizes=config.sizes,
+        shards_per_worker=config.shards_per_worker,
+        owner_n=owner_n,
+    )
+    shards = [train_ids[torch.from_numpy(s)] for s in positions]
+    owners = None
+    if config.partition_kind == "natural" and owner_n is not None:
+        owners = [int(owner_n[s[0]]) for s in positions]
+    dataset, corruption = corrupt(
+        dataset, shards, config.flip_labels, config.bad_data, derive_seed(config.seed, "corruption"),
+        config.worker_flips,
+    )
+    return DataSplit(dataset, train_ids, val_ids, shards, owners, corruption)
+
+
+def check_inputs_differ(dataset: Dataset, train_ids: Tensor) -> None:
+    """Raises :class:`UsageError` where all training inputs are the same as far as they are known. (It takes as long as
+    one comparison where they are not.)"""
+    first_id, *others = train_ids.tolist()
+    inputs_n, first = dataset.inputs_n, dataset.inputs_n[first_id]
+    if others and all(bool(((first == inputs_n[i]) | first.isnan() | inputs_n[i].isnan()).all()) for i in others):
+        notes = "".join(f"; {note}" for note in dataset.notes)
+        raise UsageError(f"all {len(train_ids):,} training inputs are equal, so there is nothing to learn{notes}")
+
+
+def prune_shards(config: Config, split: DataSplit, kept_ids: Tensor | None) -> list[Tensor]:
+    """Return the shards without the samples that are not among ``kept_ids`` (default: what ``--keep_samples`` names, or
+    all)."""
+    if kept_ids is None and config.keep_samples:
+        kept_ids = read_sample_ids("keep_samples", config.keep_samples, len(split.dataset.targets_n))
+        warn_of_other_ids("--keep_samples", kept_ids, split.train_ids)
+    shards = split.shards if kept_ids is None else [s[torch.isin(s, kept_ids)] for s in split.shards]
+    empty = [k for k, s in enumerate(shards) if len(s) == 0]
+    if empty:
+        kept = "keep samples of every worker with --keep_samples" if kept_ids is not None else "change --sizes"
+        raise UsageError(f"worker {empty[0]} has no samples: use fewer workers or {kept}.")
+    return shards
+
+
+def read_sample_ids(flag: str, path: str, count: int) -> Tensor:
+    """Read sample ids, each in [0, count), from a text file (separated by white space, # comments)."""
+    words = [word for _, line in read_lines(path, f"--{flag}") for word in line.split()]
+    odd = next((w for w in words if not (w.isascii() and w.isdigit() and len(w) < 19)), None)
+    if odd is not None:
+        raise UsageError(f"--{flag} {path}: {reprlib.repr(odd)} is not a sample id (a whole number of 0 or more).")
+    ids = torch.tensor([int(w) for w in words], dtype=torch.int64)
+    if len(ids) and int(ids.max()) >= count:
+        raise UsageError(f"--{flag} {path}: sample ids must be from 0 to {count - 1}.")
+    return ids
+
+
+def warn_of_other_ids(flag: str, ids: Tensor, train_ids: Tensor) -> None:
+    """Warn where some of the ids are not those of training samples of the run."""
+    outside = int((~torch.isin(ids, train_ids)).sum())
+    if outside:
+        warnings.warn(f"{flag}: {outside} of {len(ids)} ids are not training samples of this run", stacklevel=2)

@@ -1,0 +1,208 @@
+"""``--trainable head``: the network stays as it is, and workers train its last layer on the features that enter it.
+
+The features of all samples are computed once and take the place of the data, so that rows, checkpoints, messages,
+retrainings and scores hold the last layer alone. They are standardized for the training; the model file has one
+ordinary network again, whose last layer takes them as they are.
+
+Legend: n samples, F features, C outputs, D floats a row.
+"""
+
+from __future__ import annotations
+
+import copy
+import dataclasses
+import time
+import warnings
+from collections.abc import Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+
+import torch
+from safetensors import SafetensorError
+from torch import Tensor, nn
+
+from decentralized.data.cache import default_cache_dir, warn_damaged
+from decentralized.data.core.batches import FeatureSamples, Samples
+from decentralized.networks import find_head
+from decentralized.networks.pretrained import is_counter
+from decentralized.utils.digest import digest_tensors
+from decentralized.utils.errors import UsageError
+from decentralized.utils.process.machine import memory
+from decentralized.utils.process.progress import bar
+from decentralized.utils.stored.tensor_files import read_tensors, write_tensors
+
+BATCH = 32  # samples whose features are computed at once
+SECONDS_BETWEEN_WRITES = 60  # of features, while others are computed
+SHARE_OF_MEMORY = 0.6  # that features may take
+
+
+@dataclass
+class FrozenNetwork:
+    """A network without its last layer, in evaluation mode, and the samples as it takes them.
+
+    place: name of the last layer in the network
+    mean_F, std_F: of the features of the training data, which standardize them
+    """
+
+    body: nn.Module
+    place: str
+    samples: Samples
+    mean_F: Tensor
+    std_F: Tensor
+
+    def compute_features(self, samples: Samples, ids_m: Tensor, threads: int = 1) -> Iterator[Tensor]:
+        """Yield the features [b, F] of these samples, a batch after the other, in float32 on the CPU.
+
+        Each thread computes whole batches, all of one size, so that the bits of a sample's features depend neither on
+        the number of threads nor on the other samples that are asked for."""
+
+        def compute_batch(ids_b: Tensor) -> Tensor:
+            whole = ids_b[torch.arange(BATCH) % len(ids_b)]
+            with torch.no_grad():
+                return self.body(samples.plain(whole)[0])[: len(ids_b)].float().cpu()
+
+        with ThreadPoolExecutor(threads) as pool:
+            waiting = [pool.submit(compute_batch, ids_b) for ids_b in ids_m.split(BATCH)]
+            try:
+                for future in waiting:
+                    yield future.result()
+            finally:
+                pool.shutdown(wait=False, cancel_futures=True)
+
+    def transform(self, inputs_k: Tensor) -> Tensor:
+        """Return the standardized features [k, F] of inputs as data sets hold them."""
+        samples = dataclasses.replace(self.samples, inputs_n=inputs_k, targets_n=torch.zeros(len(inputs_k)))
+        features_kF = torch.cat(list(self.compute_features(samples, torch.arange(len(inputs_k)))))
+        return (features_kF - self.mean_F) / self.std_F
+
+    def join(self, state: Mapping[str, Tensor]) -> dict[str, Tensor]:
+        """Return the state of the whole network from that of the last layer, which was trained on standardized
+        features."""
+        tensors = {**dict(self.body.named_parameters()), **dict(self.body.named_buffers())}
+        whole = {name: tensor for name, tensor in tensors.items() if not is_counter(name)}
+        prefix, layer = f"{self.place}." if self.place else "", take_raw_features(state, self.mean_F, self.std_F)
+        return whole | {f"{prefix}{name}": tensor for name, tensor in layer.items()}
+
+
+def freeze_network(
+    model: nn.Module, samples: Samples, test_samples: Samples, used_ids: Tensor, threads: int, quiet: bool
+) -> tuple[FrozenNetwork, FeatureSamples, FeatureSamples]:
+    """Return the frozen part of a network, and the features of the ``used_ids`` and of the test samples in the place of
+    the samples. Raises UsageError where the last layer is not the end of the network, or where the features do not fit
+    into the memory."""
+    if samples.augmentation != "none":
+        warnings.warn("--trainable head computes features once, so it does not augment samples", stacklevel=2)
+        samples = dataclasses.replace(samples, augmentation="none")
+    frozen, parts = cut_network(model, samples), {"train": samples, "test": test_samples}
+    wanted = {"train": used_ids, "test": torch.arange(len(test_samples.targets_n))}
+    features = collect_features(frozen, parts, wanted, threads, quiet)
+    used_mF = features["train"][used_ids]
+    frozen.mean_F, frozen.std_F = used_mF.mean(0), used_mF.std(0)
+    frozen.std_F[frozen.std_F < 1e-6] = 1.0  # of a constant feature
+    found = [
+        FeatureSamples(
+            features[name].sub_(frozen.mean_F).div_(frozen.std_F).nan_to_num_(0.0),  # padding takes any sample
+            part.targets_n, torch.zeros(1), torch.ones(1), dtype=part.dtype, task=part.task,
+        )
+        for name, part in parts.items()
+    ]  # fmt: skip
+    return frozen, found[0], found[1]
+
+
+def cut_network(model: nn.Module, samples: Samples) -> FrozenNetwork:
+    """Return a copy of a network without its last layer. Raises UsageError where that is not its end."""
+    whole = copy.deepcopy(model).eval().requires_grad_(False).to(samples.dtype)
+    place, last = find_head(whole)
+    inputs_2 = samples.plain(torch.tensor([0, -1], device=samples.targets_n.device))[0]
+    outputs_2C = whole(inputs_2)
+    if place:
+        parent, _, leaf = place.rpartition(".")
+        setattr(whole.get_submodule(parent), leaf, nn.Identity())
+    frozen = FrozenNetwork(whole if place else nn.Identity(), place, samples, torch.zeros(0), torch.ones(0))
+    features_2F = frozen.body(inputs_2)
+    with torch.no_grad():
+        is_end = features_2F.shape == (2, last.in_features) and torch.allclose(last(features_2F), outputs_2C, atol=1e-4)
+    if not is_end:
+        raise UsageError("--trainable head needs a network that ends in a linear layer with one input per sample.")
+    return frozen
+
+
+def collect_features(
+    frozen: FrozenNetwork, parts: Mapping[str, Samples], wanted: Mapping[str, Tensor], threads: int, quiet: bool
+) -> dict[str, Tensor]:
+    """Return the features [n, F] of each part of the data, with NaN for samples that are not ``wanted``. They are read
+    from the cache as far as they were computed before, for the same network and the same inputs."""
+    first = next(frozen.compute_features(parts["test"], torch.arange(1)))
+    count, F = sum(len(part.targets_n) for part in parts.values()), first.shape[1]
+    if 4 * count * F > SHARE_OF_MEMORY * memory():
+        raise UsageError(f"{F:,} features of {count:,} samples do not fit into the memory: use a smaller network.")
+    tensors = {f"network {name}": tensor for name, tensor in frozen.body.state_dict().items()}
+    for name, part in parts.items():
+        tensors |= {f"{name} {key}": getattr(part, key) for key in ("inputs_n", "mean_C", "std_C")}
+    key = digest_tensors(tensors)
+    empty = {name: torch.full((len(part.targets_n), F), torch.nan) for name, part in parts.items()}
+    features = read_features(key, first) or {**empty, "first": first}
+    missing = {name: ids[features[name][ids, 0].isnan()] for name, ids in wanted.items()}
+    if not sum(map(len, missing.values())):
+        return features
+    written = time.monotonic()
+    try:
+        with bar(sum(map(len, missing.values())), "features", "sample", quiet) as ticks:
+            for name, ids in missing.items():
+                batches = frozen.compute_features(parts[name], ids, threads) if len(ids) else ()
+                for ids_b, features_bF in zip(ids.split(BATCH), batches, strict=False):
+                    features[name][ids_b] = features_bF
+                    ticks.update(len(ids_b))
+                    if time.monotonic() - written > SECONDS_BETWEEN_WRITES:
+                        write_features(key, features)
+                        written = time.monotonic()
+    finally:  # an interrupt loses nothing
+        write_features(key, features)
+    return features
+
+
+def take_raw_features(state: Mapping[str, Tensor], mean_F: Tensor, std_F: Tensor) -> dict[str, Tensor]:
+    """Return the weight and the bias of a linear layer that takes features as they are, from those of one that takes
+    them standardized."""
+    weight_CF = state["weight"].double().cpu() / std_F.double()
+    bias_C = state["bias"].double().cpu() - weight_CF @ mean_F.double()
+    return {"weight": weight_CF.to(state["weight"].dtype), "bias": bias_C.to(state["weight"].dtype)}
+
+
+def make_last_layer(model: nn.Module, frozen: FrozenNetwork) -> nn.Module:
+    """Return the last layer of a network, for standardized features. It always has a bias. One that a published network
+    has got for these data begins at zero."""
+    last = find_head(model)[1]
+    if getattr(model, "has_new_head", False):
+        last = copy.deepcopy(last).requires_grad_(False)
+        for parameter in last.parameters():
+            parameter.zero_()
+    layer = nn.Linear(last.in_features, last.out_features, dtype=last.weight.dtype)
+    with torch.no_grad():
+        layer.weight.copy_(last.weight * frozen.std_F)
+        layer.bias.copy_((0.0 if last.bias is None else last.bias) + last.weight @ frozen.mean_F.to(last.weight.dtype))
+    return layer
+
+
+def read_features(key: str, first: Tensor) -> dict[str, Tensor] | None:
+    """Return the cached features, NaN where a sample has none yet; None where there is no cache, or a damaged one, or
+    where the code of the network has changed, so that the ``first`` test sample has other features."""
+    file = default_cache_dir() / "features" / f"{key}.safetensors"
+    if not file.is_file():
+        return None
+    try:
+        found = read_tensors(file)
+    except (SafetensorError, OSError, ValueError) as error:
+        warn_damaged(file, error)
+        return None
+    is_same = found["first"].shape == first.shape and torch.allclose(found["first"], first, rtol=1e-3, atol=1e-3)
+    return found if is_same else None  # to rounding, which depends on the number of threads
+
+
+def write_features(key: str, features: Mapping[str, Tensor]) -> None:
+    """Keep features in the cache. Where nothing can be written, warn."""
+    file = default_cache_dir() / "features" / f"{key}.safetensors"
+    try:
+        write_tensors(file, features)
+    except (OSError, SafetensorError) as error:
+        warnings.warn(f"features are not cached ({error}); they are computed again next time", stacklevel=2)

@@ -1,0 +1,262 @@
+"""A run that is ready to start: everything that protocols, influence methods and the trainer read of it.
+
+Legend: N workers, n training samples (all that the data set has, by sample id), D floats a row.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import math
+import warnings
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from functools import cached_property, partial
+from typing import Any, TypeVar
+
+import torch
+from torch import Tensor, nn
+
+from decentralized.communication.topology import Topology
+from decentralized.communication.virtual_time import VirtualTime
+from decentralized.data.core.batches import Batches, Samples
+from decentralized.data.dataset_loader import Dataset
+from decentralized.training.core.data_split import read_sample_ids, warn_of_other_ids
+from decentralized.training.core.frozen_features import FrozenNetwork
+from decentralized.training.core.run_identity import Identity
+from decentralized.utils.config.conditions import WITHOUT_SERVER
+from decentralized.utils.config.training_flags import Config
+from decentralized.utils.errors import UsageError
+from decentralized.utils.random import derive_seed
+from decentralized.utils.scheduler import learning_rate
+from decentralized.workers.engines.engine import Engine
+from decentralized.workers.fleet import Fleet
+from decentralized.workers.optimizers import Optimizer
+from decentralized.workers.parallel import distributed
+from decentralized.workers.parallel.stages import Stage, StagedFleet, in_time
+from decentralized.workers.private_step import Privacy
+from decentralized.workers.robust import Byzantine, parse_byzantine
+from decentralized.workers.tuning import products
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True)
+class Execution:
+    """What could change the bits of a run besides its configuration: chosen at the first start,
+    recorded in config.json, and reused by resume, replay, audit and stage 2."""
+
+    device: str
+    engine: str
+    threads: int
+    channels_last: bool
+    batch_parts: int = 1  # runs of older versions do not record it
+    rules: int = 2  # nor this: the format whose rules the run follows (utils/stored/formats.py)
+
+    def __post_init__(self) -> None:
+        kinds = {"device": str, "engine": str, "threads": int, "channels_last": bool, "batch_parts": int, "rules": int}
+        odd = [name for name, kind in kinds.items() if type(getattr(self, name)) is not kind]
+        if odd or min(self.threads, self.batch_parts) < 1:
+            raise TypeError(f"no execution: {vars(self)}")  # of a damaged record
+
+    def to_json(self) -> dict[str, Any]:
+        """As records and digests have it: what older versions did not know is left out where it is as it was then."""
+        return {name: value for name, value in vars(self).items() if (name, value) != ("rules", 2)}
+
+
+@dataclass
+class Job:
+    """A run, ready to start. Sample ids index ``dataset.inputs_n``; ``train_ids`` (partitioned over
+    the workers in ``shards``) and ``val_ids`` are disjoint. ``owners``: the owner that each worker is, where shards are
+    owners'. ``whole_N``: samples each worker had before pruning;
+    the length of a run and of its local epochs follows from these, so pruning does not shorten the training.
+    ``objective``: by which validation samples judge models where samples are scored.
+    ``frozen``: with ``--trainable head`` the network that computed the features which ``samples`` hold.
+    ``restarts``: rounds at which the schedule of the learning rate begins anew.
+    ``decisions``: what was decided as the run went and does not follow from the configuration; checkpoints keep it, and
+    whoever replays the run reads it."""
+
+    config: Config
+    execution: Execution
+    identity: Identity
+    dataset: Dataset
+    samples: Samples
+    test_samples: Samples
+    train_ids: Tensor
+    val_ids: Tensor
+    shards: list[Tensor]
+    owners: list[int] | None
+    whole_N: Tensor
+    batches: Batches
+    topology: Topology
+    model: nn.Module
+    engine: Engine
+    optimizer: Optimizer
+    privacy: Privacy | None
+    initial_ND: Tensor
+    stages: list[Stage]
+    corruption: dict[str, Any]
+    frozen: FrozenNetwork | None = None
+    objective: str = "loss"
+    restarts: list[int] = field(default_factory=list)
+    decisions: dict[str, list] = field(default_factory=dict)
+    _kept: dict[str, Any] = field(default_factory=dict, repr=False)
+
+    def once(self, name: str, compute: Callable[[], T]) -> T:
+        """``compute()``, kept under a name: what a protocol derives from the configuration once."""
+        if name not in self._kept:
+            self._kept[name] = compute()
+        return self._kept[name]
+
+    @cached_property
+    def judges(self) -> Samples:
+        """Return the samples with the losses by which they judge models."""
+        if self.objective == "loss":
+            return self.samples
+        return dataclasses.replace(self.samples, task=self.samples.task.judge_by(self.objective))
+
+    @cached_property
+    def byzantine(self) -> Byzantine | None:
+        """The workers that send bad rows, drawn by the seed."""
+        if self.config.byzantine is None:
+            return None
+        return parse_byzantine(
+            self.config.byzantine, self.config.num_workers, derive_seed(self.config.seed, "byzantine")
+        )
+
+    @cached_property
+    def virtual_time(self) -> VirtualTime:
+        """How long steps and messages take in the simulated world."""
+        c = self.config
+        return VirtualTime.draw(
+            c.num_workers,
+            derive_seed(c.seed, "virtual time"),
+            step_ms=c.step_ms,
+            row_bytes=self.engine.layout.num_floats * self.samples.dtype.itemsize,
+            speed_spread=c.speed_spread,
+            latency_ms=c.latency_ms,
+            bandwidth_mbps=c.bandwidth_mbps,
+            **in_time(self.stages, self.execution.batch_parts, c.batch_size, self.samples.dtype.itemsize),
+        )
+
+    @property
+    def parameter_bytes(self) -> int:
+        """Bytes of a worker's parameters, without the statistics of BatchNorm."""
+        return self.engine.layout.num_parameters * self.samples.dtype.itemsize
+
+    @cached_property
+    def sample_products(self) -> int:
+        """Multiplications of a forward pass of one sample."""
+        return products(self.model, self.samples.shape)
+
+    @property
+    def steps_per_epoch(self) -> int:
+        """ceil(n / (N B)): the same for every worker, so shards do not set the length of a run."""
+        return math.ceil(int(self.whole_N.sum()) / (self.config.num_workers * self.config.batch_size))
+
+    @property
+    def total_steps(self) -> int:
+        """Local steps of the whole run (each worker's)."""
+        return math.ceil(self.config.epochs * self.steps_per_epoch)
+
+    def learning_rate(self, r: int, total_rounds: int) -> float:
+        """The schedule at round r, a pure function."""
+        c = self.config
+        ends = [*zip(self.restarts, c.restarts, strict=True), (total_rounds, c.epochs)]
+        part = sum(r >= end for end, _ in ends[:-1])  # of the run, with a schedule of its own
+        (first, begun), (last, ended) = ends[part - 1] if part else (0, 0.0), ends[part]
+        total_rounds, epochs = last - first, ended - begun
+        rounds_per_epoch = max(1e-9, total_rounds / epochs)
+        milestones = c.milestones or (epochs / 2, epochs * 3 / 4)
+        return learning_rate(
+            c.scheduler,
+            r - first,
+            base_lr=c.lr,
+            rounds_per_epoch=rounds_per_epoch,
+            total_rounds=total_rounds,
+            gamma=c.gamma,
+            warmup_step=c.warmup_step,
+            milestones=milestones,
+        )
+
+    def warn_of_schedule(self, total_rounds: int, made: int) -> None:
+        """Warn of a warm-up and of milestones that end or come after the run, of which ``made`` rounds are made."""
+        c, ends = self.config, [*(end for end in self.restarts if end < made), made]
+        longest = max(end - start for start, end in zip([0, *ends], ends, strict=False))
+        where = "between --restarts" if self.restarts else "of the run"
+        if c.warmup_step > longest:
+            warnings.warn(
+                f"--warmup_step {c.warmup_step} is longer than the {longest} rounds {where}, so the learning rate "
+                "never reaches --lr",
+                stacklevel=2,
+            )
+        epochs = c.epochs * longest / total_rounds
+        late = [f"{milestone:g}" for milestone in c.milestones if milestone >= epochs]
+        if late and c.scheduler == "multistep":
+            warnings.warn(
+                f"--milestones {' '.join(late)} come after the {epochs:.4g} epochs {where} and have no effect",
+                stacklevel=2,
+            )
+
+    @cached_property
+    def sample_weights_n(self) -> Tensor:
+        """Weight of every sample: 1, or 0 where ``--drop_samples`` switches it off. With ``--worker_weights samples``
+        those of a worker weigh as much as its shard is larger than the mean one, because the losses that workers
+        average over their own samples count alike."""
+        weights_n = torch.ones(len(self.dataset.targets_n))
+        if self.config.worker_weights == "samples" and WITHOUT_SERVER.counts(self.config):
+            mean_size = sum(map(len, self.shards)) / len(self.shards)
+            for shard in self.shards:
+                weights_n[shard] = len(shard) / mean_size
+        if self.config.drop_samples:
+            ids = read_sample_ids("drop_samples", self.config.drop_samples, len(weights_n))
+            warn_of_other_ids("--drop_samples", ids, self.train_ids)
+            weights_n[ids] = 0.0
+            if not bool(weights_n[self.train_ids].any()):
+                raise UsageError(
+                    f"--drop_samples {self.config.drop_samples} gives weight 0 to all training samples: remove some "
+                    "ids."
+                )
+        return weights_n
+
+    def take_samples(self, inputs_k: Tensor, targets_k: Tensor) -> Samples:
+        """Return new samples, with inputs as data sets hold them, as the workers' models take them."""
+        device = self.initial_ND.device
+        if self.frozen is not None:
+            inputs_k = self.frozen.transform(inputs_k)
+        return dataclasses.replace(self.test_samples, inputs_n=inputs_k, targets_n=targets_k).to(device)
+
+    def make_fleet(self, weights_Mn: Tensor | None = None) -> Fleet:
+        """A fleet at the start of the run; ``weights_Mn`` for several replicas (default: one). Under torchrun
+        the part of it that lives in this process."""
+        fleet = self._kind(whole=weights_Mn is not None)(
+            self.engine,
+            self.initial_ND,
+            self.samples,
+            self.batches,
+            optimizer=self.optimizer,
+            seed=derive_seed(self.config.seed, "augmentation"),
+            weights_Mn=self.sample_weights_n[None] if weights_Mn is None else weights_Mn,
+            privacy=self.privacy,
+        )
+        if self.byzantine is not None:
+            fleet.uncounted = frozenset(self.byzantine.workers)
+        return fleet
+
+    def _kind(self, whole: bool) -> Callable[..., Fleet]:
+        """What makes a fleet of this run. ``whole``: of several replicas, all here and unsplit, which gives the same
+        numbers."""
+        if whole:
+            return Fleet
+        if in_processes(self.config):
+            from decentralized.workers.parallel.pipeline import PipelineFleet  # takes long to load
+
+            how = {"schedule": self.config.schedule, "labels": self.config.split_labels}
+            return partial(PipelineFleet, stages=self.stages, **how)
+        if self.stages:
+            return partial(StagedFleet, stages=self.stages)
+        return distributed.ShardedFleet if distributed.started() else Fleet
+
+
+def in_processes(config: Config) -> bool:
+    """Whether each stage has a process of its own."""
+    return config.stages > 1 and distributed.started()

@@ -1,0 +1,80 @@
+"""Identify a run by its settings, the files they name, its decoded data, its shards, and what is frozen in its network.
+
+One digest of all of these is in config.json, in every checkpoint and snapshot and in the settings of scores,
+and processes that train together compare it. So pictures that were deleted since, another folder's data,
+another seed's checkpoint or a peer with other flags are refused, with a line that says what differs.
+
+Legend: N workers.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import warnings
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from torch import Tensor
+
+from decentralized.data.core.arrays import ReadOptions
+from decentralized.data.dataset_loader import data_differences
+from decentralized.utils.config.fields import marked
+from decentralized.utils.config.from_record import file_digests
+from decentralized.utils.config.training_flags import Config
+from decentralized.utils.digest import digest_json, digest_tensors
+from decentralized.utils.errors import UsageError
+from decentralized.utils.stored.run_files import read_json
+from decentralized.utils.user_code import is_own, short
+
+Identity = dict[str, Any]
+READ = {f.name for f in dataclasses.fields(ReadOptions)} - {"rules", "download", "progress"}
+OF_DATA = READ & {f.name for f in dataclasses.fields(Config)} | {"dataset_name", "dataset_path", "sound_seconds"}
+
+
+def identify_run(
+    config: Config, data: Mapping[str, Any], shards: Sequence[Tensor], frozen: str | None = None
+) -> Identity:
+    """Return the parts, JSON-able, and their ``digest``. ``data``: the fingerprint of the decoded data set; ``frozen``:
+    the digest of the parts of the network that are not trained, which checkpoints leave out."""
+    parts = {
+        "settings": digest_json(list_changed_settings(config)),
+        "files": file_digests(config),
+        "data": dict(data),
+        "shards": digest_tensors({f"{k:06d}": ids for k, ids in enumerate(shards)}),
+    }
+    if frozen is not None:
+        parts["frozen"] = frozen
+    return {**parts, "digest": digest_json(parts)}
+
+
+def list_changed_settings(config: Config) -> dict[str, Any]:
+    """Return the settings that change results and are not at their defaults, without paths: files count by their
+    contents."""
+    default, files = Config().changing_results(), marked(Config, "file")
+    values = {k: short(v) if is_own(v) else v for k, v in config.changing_results().items()}
+    return {k: v for k, v in values.items() if v != default[k] and k not in files}
+
+
+def check_replay(config: Config, data: Mapping[str, Any]) -> None:
+    """Raises :class:`UsageError` where ``--config`` replays a run whose data were others (``data``: the fingerprint of
+    those that are here), and no flag asks for other data, or the record names samples by their ids. Warns where a flag
+    does."""
+    if config.config is None:
+        return
+    record = read_json(config.config)
+    try:
+        what = data_differences(record["identity"]["data"], dict(data))
+        others = any(record["config"].get(name) != getattr(config, name) for name in OF_DATA)
+        recorded_files = dict(record["files"])
+    except (KeyError, TypeError, ValueError, AttributeError):  # settings alone, or the record of an older version
+        return
+    if not what:
+        return
+    text = f"--config {config.config}: the data differ from those of the recorded run ({what})"
+    now = file_digests(config)
+    ids = [f"--{k}" for k in ("drop_samples", "keep_samples") if k in now and now[k] == recorded_files.get(k)]
+    if ids:
+        raise UsageError(f"{text}, so {' and '.join(ids)} would select other samples: restore the old files.")
+    if not others:
+        raise UsageError(f"{text}: restore the old files, or set the flags without --config.")
+    warnings.warn(f"{text}: the results will not be those of the recorded run", stacklevel=2)

@@ -1,0 +1,172 @@
+"""What a finished run leaves: its model, its predictions, its summary.
+
+Legend: D floats a row, C outputs, m test samples.
+"""
+
+from __future__ import annotations
+
+import warnings
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import torch
+from torch import Tensor
+
+from decentralized.data.tasks.task import Task
+from decentralized.networks import model_metadata, save_model
+from decentralized.networks.frozen_parts import list_shared_tensors
+from decentralized.training.core.prepared_job import Job
+from decentralized.training.measuring.finetune import finetune
+from decentralized.training.measuring.simple_models import predict_by_simple_forecasts, predict_by_simple_models
+from decentralized.training.setup.build import sizes_of, start_of
+from decentralized.training.setup.privacy import spent, steps_made
+from decentralized.utils.statistics import paired_interval
+from decentralized.utils.stored.formats import SIMPLE_FORECASTS, SIMPLE_MODELS
+from decentralized.utils.stored.run_files import write_confusion, write_json, write_predictions
+from decentralized.utils.stored.run_result import Interval
+from decentralized.utils.stored.sentences import describe_constant_answer
+from decentralized.utils.user_code import is_own, short
+from decentralized.workers.engines.row_layout import constants_of
+from decentralized.workers.evaluation import predictions
+from decentralized.workers.fleet import Fleet
+from decentralized.workers.parallel import distributed
+
+RESAMPLES = 100  # of the test samples
+FEWEST_TO_COMPARE = 20  # test samples: intervals over fewer are far too narrow
+PAIRED_RESAMPLES = 200  # for differences of metrics that are not means over samples
+
+
+def interval(task: Task, predicted_m: np.ndarray, targets_m: np.ndarray) -> list[float]:
+    """The ends of the 95 % interval of the first metric over the test samples (bootstrap, normal), for metrics that are
+    no means over samples."""
+    draws = np.random.default_rng(0).integers(len(targets_m), size=(RESAMPLES, len(targets_m)))
+    half = 1.96 * float(np.std([task.score(predicted_m[i], targets_m[i]) for i in draws], ddof=1))
+    middle = task.score(predicted_m, targets_m)
+    return [middle - half, middle + half]
+
+
+def measure_lead(task: Task, a_m: np.ndarray, b_m: np.ndarray, targets_m: np.ndarray) -> Interval:
+    """Return the first metric of the predictions a minus that of b, with a paired interval over the test samples."""
+    hits_m, other_hits_m = task.hits(a_m, targets_m), task.hits(b_m, targets_m)
+    if hits_m is not None and other_hits_m is not None:
+        return paired_interval(hits_m, other_hits_m)
+    draws = np.random.default_rng(0).integers(len(targets_m), size=(PAIRED_RESAMPLES, len(targets_m)))
+    changes = [task.score(a_m[i], targets_m[i]) - task.score(b_m[i], targets_m[i]) for i in draws]
+    mean, half = task.score(a_m, targets_m) - task.score(b_m, targets_m), 1.96 * float(np.std(changes, ddof=1))
+    return mean, mean - half, mean + half
+
+
+def compare_with_simple_models(job: Job, predicted_m: np.ndarray | None) -> dict[str, Any]:
+    """Return what summary.json says of simple models that learn from the same samples, and of the lead over them that
+    the model with these predictions has (None: the result is a mean over several models)."""
+    data, targets_m = job.dataset, job.dataset.test_targets_m.numpy()
+    ids = job.train_ids[job.sample_weights_n[job.train_ids] > 0]
+    for key, since, predict in (
+        ("simple_forecasts", SIMPLE_FORECASTS, predict_by_simple_forecasts),
+        ("simple_models", SIMPLE_MODELS, predict_by_simple_models),
+    ):
+        if job.config.rules >= since and (simple := predict(data, ids)):
+            found: dict[str, Any] = {key: {name: data.task.score(one, targets_m) for name, one in simple.items()}}
+            if predicted_m is not None and len(targets_m) >= FEWEST_TO_COMPARE:
+                found["leads"] = {
+                    name: list(measure_lead(data.task, predicted_m, one, targets_m)) for name, one in simple.items()
+                }
+            return found
+    return {}
+
+
+def find_constant_answer(job: Job, predicted_m: np.ndarray) -> str | None:
+    """Return the answer of a model that gives the same one for all test samples, although their targets differ."""
+    task, targets_m = job.dataset.task, job.dataset.test_targets_m
+    if task.kind == "language" or len(task.strata(targets_m).unique()) < 2:
+        return None
+    if not np.allclose(predicted_m, predicted_m[0], rtol=1e-6, atol=0):
+        return None
+    if task.one_class:
+        return task.names[int(predicted_m[0])]
+    return ", ".join(f"{value:.4g}" for value in np.ravel(predicted_m[0]))
+
+
+def figures_of(task: Task, predicted_m: np.ndarray, targets_m: np.ndarray) -> dict[str, Any]:
+    """What summary.json says of these predictions besides the task's metrics."""
+    found = task.by_output(predicted_m, targets_m) | task.beside(predicted_m, targets_m)
+    return {f"test_{name}": value for name, value in found.items()}
+
+
+def figures_of_workers(job: Job, fleet: Fleet) -> dict[str, Any]:
+    """The same as means over the workers' own models."""
+    targets_m = job.dataset.test_targets_m.numpy()
+    predicted_Rm = predictions(fleet.engine, fleet.rows_RD, job.test_samples, torch.arange(len(targets_m)))
+    predicted_Nm = fleet.collect(predicted_Rm).cpu()[fleet.counted()].numpy()
+    return mean_of([figures_of(job.dataset.task, predicted_m, targets_m) for predicted_m in predicted_Nm])
+
+
+def mean_of(found: list[dict[str, Any]]) -> dict[str, Any]:
+    """Means of figures, each by its name, or by the names of its output and its own."""
+    return {
+        name: mean_of([one[name] for one in found]) if isinstance(value, dict) else
+        float(np.mean([one[name] for one in found])) for name, value in found[0].items()
+    }  # fmt: skip
+
+
+def save_result(job: Job, fleet: Fleet, model_1D: Tensor, run_dir: Path, summary: dict[str, Any]) -> dict[str, Any]:
+    """Complete the summary and, in the first process, write it, with model.safetensors, predictions.npz and, where
+    there are classes, confusion.npz. Without a consensus no predictions are written, and figures are means over the
+    workers' own models."""
+    has_consensus = summary["has_consensus"]
+    if job.config.finetune:
+        summary["finetune"] = finetune(job, model_1D if has_consensus else fleet.rows_RD)
+    if not has_consensus:
+        summary |= figures_of_workers(job, fleet)
+    if fleet.privacy is not None:
+        summary["privacy"] = spent(job, steps_made(job, summary["rounds_trained"]))
+    if isinstance(fleet, distributed.ShardedFleet):
+        summary["processes"] = distributed.world()
+        summary["crossed_bytes"] = fleet.total_crossed_bytes()
+    if fleet.isolated:
+        summary["isolated"] = sorted(fleet.isolated)
+    if job.byzantine is not None:
+        summary["byzantine"] = {"workers": list(job.byzantine.workers), "attack": job.byzantine.attack}
+    if distributed.rank() > 0:
+        return summary
+    data, task = job.dataset, job.dataset.task
+    targets_m = data.test_targets_m.numpy()
+    predicted_m = predictions(fleet.engine, model_1D, job.test_samples, torch.arange(len(targets_m)))[0].cpu().numpy()
+    if has_consensus:
+        write_predictions(run_dir, targets_m, predicted_m)
+        summary |= figures_of(task, predicted_m, targets_m)
+        if task.hits(predicted_m, targets_m) is None:  # an accuracy's follows from its figure
+            summary[f"test_{task.metric.name}_interval"] = interval(task, predicted_m, targets_m)
+        counts_CC = task.confusion(predicted_m, targets_m)
+        if counts_CC is not None:
+            write_confusion(run_dir, counts_CC, task.names)
+    if (answer := find_constant_answer(job, predicted_m)) is not None:
+        summary["constant_answer"] = answer
+    if (commonest := task.commonest(targets_m)) is not None:
+        summary["commonest"] = commonest
+    summary |= compare_with_simple_models(job, predicted_m if has_consensus else None)
+    samples = job.samples if job.frozen is None else job.frozen.samples
+    about = {"mean": samples.mean_C.tolist(), "std": samples.std_C.tolist(), "task": task.record()}
+    about |= {"reading": dict(data.reading)} if data.reading else {}
+    if job.frozen is not None:  # to read the workers' own models from their rows
+        about["features"] = {"mean": job.frozen.mean_F.tolist(), "std": job.frozen.std_F.tolist()}
+    if list_shared_tensors(job.model):
+        about["shares_frozen"] = True
+    if job.config.smooth_layers:
+        about["smooth_layers"] = True
+    if job.config.trainable == "lora":
+        about["lora_rank"] = job.config.lora_rank
+    about |= {"sizes": sizes} if (sizes := sizes_of(job.config, data.vocabulary)) else {}
+    if is_own(job.config.model):  # it may have drawn what is no parameter
+        about["start"] = start_of(job.config.seed)
+    name = short(job.config.model) if is_own(job.config.model) else job.config.model
+    metadata = model_metadata(name, task.num_outputs, samples.shape, rules=job.execution.rules, **about)
+    state = fleet.layout.state_dict(model_1D[0]) | constants_of(job.model, duplicates=False)
+    if job.frozen is not None:
+        state = job.frozen.join(state)
+    save_model(state, run_dir / "model.safetensors", metadata)
+    write_json(run_dir / "summary.json", summary)
+    if answer is not None:
+        warnings.warn(describe_constant_answer(summary, job.config.to_json()), stacklevel=2)
+    return summary

@@ -1,0 +1,192 @@
+"""Work elsewhere, in other processes here, on a Dask cluster or wherever the user runs files: recipes
+(:mod:`training.remote.job_files`) go out as JSON, results come back as JSON, and each is handed over as soon as it is
+there.
+
+Whoever can reach a Dask scheduler can run code on its workers, and its greeting negotiates pickle: connect to
+schedulers that you started, on networks that you trust, or over TLS (docs/clusters.md).
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import logging
+import shlex
+import sys
+from collections.abc import Callable, Iterator, Sequence
+from importlib.util import find_spec
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from decentralized.training.remote.job_files import Recipe, collected, done, hand_out
+from decentralized.utils.errors import UsageError
+
+if TYPE_CHECKING:
+    from dask.distributed import Client
+    from dask_jobqueue import SLURMCluster
+
+SECONDS_FOR_WORKERS = 30
+GB_OF_A_PROCESS = 2  # Python, its libraries and the data: what a job needs beside --memory_gb
+
+
+def completed(
+    cluster: str | None, recipes: Sequence[Recipe], folder: Path, memory_gb: float = 0
+) -> Iterator[tuple[int, Any]]:
+    """(i, value of ``recipes[i]``): first of those whose results lie in the folder, then of the others, in the order in
+    which they end. ``cluster`` None: there are no others. ``recipes``: the others are written to the folder, for the
+    user to run, and :class:`ResultsMissing` says so. ``memory_gb``: of the states that a recipe holds at once.
+
+    Raises :class:`UsageError` where a result is damaged or another's, no scheduler or worker is there, the scheduler
+    goes away, a task has lost too many workers, or one cannot be done there.
+    """
+    there = set()
+    for i, value in collected(recipes, folder):
+        there.add(i)
+        yield i, value
+    others = [i for i in range(len(recipes)) if i not in there]
+    if cluster is None or not others:
+        return
+    if cluster == "recipes":
+        hand_out([recipes[i] for i in others], folder)
+    for k, text in texts(cluster, [json.dumps(recipes[i].to_json()) for i in others], memory_gb=memory_gb):
+        yield others[k], recipes[others[k]].value_of(text, f"what came from --cluster {cluster}")
+
+
+def texts(
+    cluster: str, tasks: list[str], work: Callable[[str], str] = done, memory_gb: float = 0
+) -> Iterator[tuple[int, str]]:
+    """(k, ``work(tasks[k])``) as they end. A task whose worker dies starts again on another one (as often as Dask's
+    ``distributed.scheduler.allowed-failures`` says: three times); one that fails would fail there, too. (Through joblib
+    a killed worker lost the results of all.)"""
+    from dask.distributed import CancelledError, KilledWorker, as_completed
+
+    problem = None
+    with connected(cluster, memory_gb) as client:
+        index = {client.submit(work, task, pure=False): k for k, task in enumerate(tasks)}
+        for future in as_completed(list(index)):
+            try:
+                result = future.result()
+            except KilledWorker:
+                problem = "several workers died at the same task, possibly out of memory: give them more memory"
+                problem += ", or lower --memory_gb" if memory_gb else ""
+            except (UsageError, CancelledError, OSError) as error:
+                failed = future.status == "error"  # the task itself, and not the way to it
+                problem = (
+                    str(error).rstrip(".") if failed else "the scheduler is gone: start it again"
+                )
+            except RuntimeError as error:
+                if "deserialization" not in str(error):
+                    raise
+                problem = "the scheduler does not find this project's code: start it in the project's folder"
+            if problem:
+                break
+            yield index[future], result
+            future.release()
+    if problem:
+        raise UsageError(f"--cluster {cluster}: {problem}. Finished tasks are kept; run the same command to continue.")
+
+
+@contextlib.contextmanager
+def connected(cluster: str, memory_gb: float = 0) -> Iterator[Client]:
+    """``local:K`` starts K single-threaded processes here, which only this machine can reach; ``slurm:K`` keeps K jobs
+    in SLURM's queue (``slurm:K?FILE``: with the options of a YAML file), with room for ``memory_gb`` of states;
+    ``tcp://host:port`` and ``tls://host:port`` use a scheduler that is there."""
+    from dask.distributed import Client, LocalCluster
+
+    for name in logging.root.manager.loggerDict:
+        if name.startswith(("distributed", "tornado")):  # they tell every lost connection with a traceback
+            logging.getLogger(name).setLevel(logging.CRITICAL)
+    if cluster.startswith("local:"):
+        with (
+            LocalCluster(
+                n_workers=local_processes(cluster),
+                threads_per_worker=1,
+                host="127.0.0.1",
+                dashboard_address=None,
+                silence_logs=50,
+            ) as local,
+            Client(local) as client,
+        ):
+            yield client
+        return
+    if cluster.startswith("slurm:"):
+        with slurm_cluster(cluster, memory_gb) as jobs, Client(jobs) as client:
+            yield client
+        return
+    try:
+        client = Client(cluster, timeout="10s")
+    except (OSError, TimeoutError, ValueError) as error:
+        raise UsageError(
+            f"--cluster {cluster}: no Dask scheduler answers there ({error}). In this project's folder, start one with "
+            "'python -m dask scheduler --host 127.0.0.1' and workers with 'python -m dask worker ADDRESS --nthreads 1'."
+        ) from error
+    with client:
+        try:
+            client.wait_for_workers(1, timeout=SECONDS_FOR_WORKERS)
+        except TimeoutError as error:
+            raise UsageError(
+                f"--cluster {cluster}: the scheduler has no workers: start some in this project's folder with 'python "
+                f"-m dask worker {cluster} --nthreads 1'."
+            ) from error
+        for worker, found in client.run(find_spec, "training").items():  # a task would end it, and wait for another one
+            if found is None:
+                raise UsageError(
+                    f"--cluster {cluster}: the worker {worker} does not find this project's code: start it in the "
+                    "project's folder."
+                )
+        yield client
+
+
+def local_processes(cluster: str) -> int:
+    """K of 'local:K'."""
+    count = cluster.removeprefix("local:")
+    if not count.isdecimal() or int(count) < 1:
+        raise UsageError(f"--cluster {cluster}: use local:K with K processes, as in local:2.")
+    return int(count)
+
+
+def slurm_cluster(cluster: str, memory_gb: float) -> SLURMCluster:
+    """K jobs of one thread each; one that ends or is killed is queued again."""
+    try:
+        from dask_jobqueue import SLURMCluster
+    except ImportError as error:
+        raise UsageError("--cluster slurm:K needs dask-jobqueue: pip install -r requirements/slurm.txt.") from error
+    count, _, file = cluster.removeprefix("slurm:").partition("?")
+    options = slurm_options(file, memory_gb)
+    try:
+        jobs = SLURMCluster(**options)
+    except (TypeError, ValueError) as error:
+        raise UsageError(f"--cluster_options {file}: {error}") from error
+    jobs.adapt(minimum_jobs=int(count), maximum_jobs=int(count))
+    return jobs
+
+
+def slurm_options(file: str, memory_gb: float) -> dict[str, Any]:
+    """What dask-jobqueue's ``SLURMCluster`` is told: what the YAML file says (queue, account, walltime, memory,
+    job_extra_directives, job_script_prologue), then what dask-jobqueue's own configuration does, then what our jobs
+    need."""
+    import dask
+    import yaml
+
+    from decentralized.utils.files import read_bytes
+
+    options = {}
+    if file:
+        try:
+            options = yaml.safe_load(read_bytes(file, "--cluster_options")) or {}
+        except (yaml.YAMLError, UnicodeDecodeError) as error:
+            raise UsageError(f"--cluster_options {file} is not valid YAML: {' '.join(str(error).split())}") from error
+    if not isinstance(options, dict) or not all(isinstance(name, str) for name in options):
+        raise UsageError(f"--cluster_options {file}: write lines of the form NAME: VALUE, such as 'queue: gpu'.")
+    for name in ("memory", "log_directory", "job_extra_directives", "job_script_prologue"):
+        if known := dask.config.get(f"jobqueue.slurm.{name.replace('_', '-')}", None):
+            options.setdefault(name, known)
+        if name.startswith("job_") and not isinstance(options.setdefault(name, []), list):
+            raise UsageError(f"--cluster_options {file}: {name} must be a list, such as ['{options[name]}'].")
+    project = Path(__file__).resolve().parents[2]
+    prologue = [f"cd {shlex.quote(str(project))}", "export OMP_NUM_THREADS=1", *options["job_script_prologue"]]
+    if "log_directory" not in options:  # sbatch would leave a file a job in the folder where the command runs
+        options["job_extra_directives"] = ["--output=/dev/null", *options["job_extra_directives"]]
+    needed = {"cores": 1, "processes": 1, "memory": f"{GB_OF_A_PROCESS + memory_gb:g}GB", "walltime": "24:00:00",
+              "python": sys.executable}  # fmt: skip
+    return needed | options | {"job_script_prologue": prologue}

@@ -1,0 +1,155 @@
+"""Train the runs of a command, one for each seed: each begins, continues from its last checkpoint, gets more epochs, or
+has ended already."""
+
+from __future__ import annotations
+
+import dataclasses
+import math
+import statistics
+from collections.abc import Iterator
+from functools import partial
+from pathlib import Path
+from typing import Any, TypeVar
+
+import numpy as np
+
+from decentralized.training.core.data_split import resolve_workers
+from decentralized.training.core.prepared_job import Execution, Job
+from decentralized.training.measuring.observers import check_logs
+from decentralized.training.protocols import check_algorithm, load_protocol
+from decentralized.training.setup.build import build
+from decentralized.training.setup.memory_check import check_memory
+from decentralized.training.setup.privacy import check_accountant
+from decentralized.training.storage.more_epochs import lengthen_run
+from decentralized.training.storage.run_folder import delete_run, find_run_folder, lock_run_folder, name_run
+from decentralized.training.storage.same_run import check_same_run
+from decentralized.training.storage.stored_run import check_other_seeds, read_stored_run, use_stored_length
+from decentralized.training.trainer import train
+from decentralized.utils.config.fields import marked
+from decentralized.utils.config.training_flags import Config, resolve_rules
+from decentralized.utils.errors import LEDGER, UsageError, check_installed
+from decentralized.utils.process.progress import within
+from decentralized.utils.stored.formats import ENDS_AT_BEST_ROUND
+from decentralized.utils.stored.run_files import read_json, read_result, write_json
+from decentralized.utils.stored.run_result import BESIDE, Metric
+from decentralized.workers.parallel import distributed
+
+C = TypeVar("C", bound=Config)
+
+
+def train_run(config: Config, run_dir: Path) -> dict[str, Any]:
+    """Train in ``run_dir`` as the configuration says, and return the summary. A finished run is not trained again.
+    Raises :class:`UsageError` as :func:`prepare_run` does."""
+    job = prepare_run(config, run_dir)
+    return distributed.run_on_rank_0(lambda: read_result(run_dir)) if job is None else train(job, run_dir)
+
+
+def prepare_run(config: Config, run_dir: Path, execution: Execution | None = None) -> Job | None:
+    """Return the job that may now be trained in ``run_dir``, or None where the run has ended. A run that
+    ``--overwrite`` replaces is deleted here, after everything that could refuse the new one. ``execution``: how a run
+    that begins is executed (default: chosen for this machine).
+
+    Raises :class:`UsageError` where the folder holds another run, where the configuration does not fit the data or the
+    machine, and where a package is missing.
+    """
+    config = resolve_workers(config)
+    check_packages(config)
+    stored = read_stored_run(config, run_dir)
+    if stored is not None:
+        execution = stored.execution
+    rules = resolve_rules(config) if stored is None else stored.execution.rules
+    if config.ledger and config.patience and rules >= ENDS_AT_BEST_ROUND:
+        raise UsageError("--ledger signs the last round, but --patience keeps the best one: remove one of them.")
+    job = build(config if stored is None else stored.config, execution)
+    check_algorithm(job)
+    check_memory(job)
+    if stored is None:
+        delete_run(run_dir)
+        return job
+    distributed.run_on_rank_0(lambda: check_same_run(run_dir, job))
+    if stored.config.epochs < config.epochs:
+        return lengthen_run(job, run_dir, config.epochs)
+    return None if stored.is_finished else job
+
+
+def check_packages(config: Config) -> None:
+    """Raises :class:`UsageError` where a package is missing that the run needs, even if only at its end."""
+    check_logs(config)
+    if config.ledger:
+        if not load_protocol(config.protocol).rows_alone:
+            raise UsageError(
+                f"--ledger cannot be combined with --protocol {config.protocol}, which sends more than parameters: "
+                "remove --ledger."
+            )
+        check_installed(LEDGER, "requirements/ledger.txt", "--ledger")
+    check_accountant(config)
+
+
+def check_same_command(config: Config) -> None:
+    """Raises :class:`UsageError` on all processes unless they were started with the same settings."""
+    own = marked(Config, "own")
+    distributed.check_same_on_all_ranks({f"--{k}": v for k, v in config.to_json().items() if k not in own}, "settings")
+
+
+def each_seed(config: C) -> Iterator[C]:
+    """Yield the configuration of each of ``--seeds``. Several have a folder each, which is locked until the next one is
+    asked for."""
+    distributed.run_on_rank_0(lambda: check_other_seeds(config))
+    if config.seeds == 1:
+        yield config
+        return
+    name, first = name_run(config), find_run_folder(config) / f"seed-{config.seed}" / "stage1" / "config.json"
+
+    def read_first(folder: Path) -> dict[str, Any] | None:
+        begins = config.resume and first.is_file() and not (folder / "stage1").exists()
+        return read_json(first).get("config") if begins else None
+
+    for seed in range(config.seed, config.seed + config.seeds):
+        one = dataclasses.replace(config, seed=seed, seeds=1, run_name=f"{name}/seed-{seed}")
+        folder = find_run_folder(one)
+        if stored := distributed.run_on_rank_0(partial(read_first, folder)):
+            one = dataclasses.replace(one, restarts=use_stored_length(one, stored).restarts)  # as the first seed did
+        label = within(f"seed {seed} ({seed - config.seed + 1} of {config.seeds})")
+        with lock_run_folder(folder), label:
+            yield one
+
+
+def train_seeds(config: Config) -> tuple[dict[str, Any], list[Path]]:
+    """Train a run for each of ``--seeds``. Return the summary (means and standard deviations for several) and the
+    folders of the runs."""
+    config, summaries, run_dirs = resolve_workers(config), [], []
+    for one in each_seed(config):
+        run_dirs.append(find_run_folder(one) / "stage1")
+        summaries.append(train_run(one, run_dirs[-1]))
+    if len(summaries) == 1:
+        return summaries[0], run_dirs
+    summary = summarize_seeds(summaries)
+    if distributed.rank() == 0:
+        write_json(find_run_folder(config) / "summary.json", summary)
+    return summary, run_dirs
+
+
+def summarize_seeds(summaries: list[dict[str, Any]]) -> dict[str, Any]:
+    """Return the means and standard deviations of the summaries of several seeds."""
+    first = summaries[0]
+    metric = Metric.of(first)
+    summary = {"seeds": len(summaries), "metric": vars(metric), "has_consensus": first.get("has_consensus", True)}
+    optional = [*(f"test_{name}" for name in BESIDE), "rounds_trained"]
+    in_all = [key for key in optional if all(key in one for one in summaries)]
+    always = ("test_loss", "consensus_distance", "epochs", "rounds", "seconds")
+    for key in (f"test_{metric.name}", *in_all, *always):
+        values = [one[key] for one in summaries]
+        is_known = all(value is not None and math.isfinite(value) for value in values)
+        summary[key] = statistics.mean(values) if is_known else None
+        summary[f"{key}_std"] = statistics.stdev(values) if is_known else None
+    for kind in ("simple_forecasts", "simple_models"):
+        if all(kind in one for one in summaries):
+            summary[kind] = {name: statistics.mean(one[kind][name] for one in summaries) for name in first[kind]}
+    if all("leads" in one for one in summaries):  # seeds share the test samples, so their intervals hardly shrink
+        leads = {name: np.array([one["leads"][name] for one in summaries], dtype=float) for name in first["leads"]}
+        summary["leads"] = {name: leads_S3.mean(0).tolist() for name, leads_S3 in leads.items()}
+    if answers := [one["constant_answer"] for one in summaries if "constant_answer" in one]:
+        summary["constant_answer"] = answers[0]
+    if private := [one["privacy"] for one in summaries if "privacy" in one]:
+        summary["privacy"] = max(private, key=lambda found: found["epsilon"] or 0)
+    return summary

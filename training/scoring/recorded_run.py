@@ -1,0 +1,350 @@
+"""A recorded run as the influence methods see it: its plan, its states by replay, its derivatives.
+
+A run is a pure function of (config, seed, step), so any state is had by replaying from the nearest
+snapshot: those that stage 1 kept on disk, and the start of the run.
+
+Legend: N workers, P trainable floats, D floats a row, T local steps, n samples.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import copy
+import threading
+from bisect import bisect_right
+from collections.abc import Iterable, Iterator
+from functools import cached_property, lru_cache
+from itertools import accumulate
+from pathlib import Path
+
+import torch
+from torch import Tensor
+
+from decentralized.attribution.adjoint import differentiate_adam_step
+from decentralized.attribution.trajectory import AdamStep, LastLayer, Sent, Step, StepAdjoint
+from decentralized.data.core.batches import Samples
+from decentralized.networks import head
+from decentralized.training.core.prepared_job import Job
+from decentralized.training.protocols import check_differentiable, load_protocol
+from decentralized.training.storage import checkpoint
+from decentralized.utils.process.devices import send
+from decentralized.utils.process.progress import Progress, ignored
+from decentralized.utils.stored.tensor_files import Unfinished
+from decentralized.workers.derivatives import Derivatives, piece_size
+from decentralized.workers.fleet import State
+from decentralized.workers.optimizers import Adam, moments_of
+from decentralized.workers.rounds import begin_round, end_round, sent
+
+PLANS = 8  # rounds whose plans are held: a matrix of many workers takes as much as their models
+
+
+class RecordedRun:
+    """A finished run of ``rounds`` rounds; implements ``attribution.trajectory.Trajectory``.
+
+    ``run_dir``: where its snapshots are (None: only the start). ``memory_limit``: bytes that states
+    held at once may take.
+    """
+
+    def __init__(self, job: Job, rounds: int, run_dir: Path | None = None, memory_limit: float = 4e9):
+        self.job = job
+        self.val_ids, self.judges = job.val_ids, job.judges  # the samples that judge, and of what they are
+        self.unfinished: Unfinished | None = None
+        self._each = False
+        self.fleet = job.make_fleet(job.sample_weights_n[None])  # whole: stages change no number
+        self.derivatives = Derivatives(self.fleet)
+        self.num_workers, self.P = self.fleet.num_workers, self.fleet.layout.P
+        optimizer = self.fleet.optimizer
+        self._adam = optimizer if isinstance(optimizer, Adam) else None
+        self.momentum, self.nesterov = optimizer.momentum, getattr(optimizer, "nesterov", False)
+        self.weight_decay = 0.0 if self._adam and self._adam.decoupled else optimizer.weight_decay
+        self.state_size = self.fleet.state_RS.shape[1]
+        self._protocol = load_protocol(job.config.protocol)
+        check_differentiable(job.config)
+        self.rounds = rounds
+        self._plan = lru_cache(PLANS)(lambda r: self._protocol.plan(job, r))
+        least = int(self._protocol.has_steps)  # a round in which all workers are absent still has its beginning and end
+        self._first_step = [0, *accumulate(max(least, self._plan(r).num_steps) for r in range(rounds))]
+        self.num_steps = self._first_step[-1]
+        state_floats = self.fleet.rows_RD.numel() + (3 * self.num_workers * self.P if self._adam else 0)
+        state_bytes = state_floats * self.fleet.rows_RD.element_size()
+        self.states_in_memory = max(2, int(min(memory_limit / state_bytes, 1e12)))
+        self._protocol.start(self.fleet, job)
+        self._start = self.fleet.copied()
+        self._now = 0
+        self._on_disk: dict[int, Path] = {}
+        if run_dir is not None:
+            for path in checkpoint.stored(run_dir / checkpoint.TRAJECTORY):
+                if checkpoint.round_of(path) <= rounds:
+                    self._on_disk[self._first_step[checkpoint.round_of(path)]] = path
+        self._final: Tensor | None = None
+        self._replayed: Progress = ignored
+        self._sent: dict[int, Sent] | None = None  # what was sent after steps, where that is asked for
+        self._adam_steps: dict[int, AdamStep] = {}
+        self._watched = range(0)  # steps of which what was sent, and what Adam did, is held
+
+    # ---- the plan ---------------------------------------------------------------------------------
+
+    @cached_property
+    def shard_sizes_N(self) -> Tensor:
+        """Samples each worker holds."""
+        return torch.tensor([len(s) for s in self.job.shards])
+
+    @cached_property
+    def worker_of_n(self) -> Tensor:
+        """The worker that holds each sample of the data set; -1 outside training."""
+        worker_n = torch.full((len(self.job.dataset.targets_n),), -1)
+        for k, shard in enumerate(self.job.shards):
+            worker_n[shard] = k
+        return worker_n
+
+    @cached_property
+    def sample_weights_n(self) -> Tensor:
+        """Return the weight of each sample in its worker's loss, float64 on the CPU."""
+        return self.job.sample_weights_n.double()
+
+    def step(self, t: int) -> Step:
+        """The plan of local step t."""
+        r = bisect_right(self._first_step, t) - 1
+        return self._plan(r).step(t - self._first_step[r])
+
+    def adam_step(self, t: int) -> AdamStep | None:
+        """What local step t did, if by Adam."""
+        return self._adam_steps[t] if self._adam else None
+
+    # ---- states -------------------------------------------------------------------------------------
+
+    def _advance(self) -> None:
+        """One local step forward."""
+        step = self.step(self._now)
+        if step.first:
+            begin_round(self.fleet, step.round, step.reset)
+        if self._adam and self._now in self._watched:
+            self._adam_steps[self._now] = self._train_by(self._adam, step)
+        else:
+            self._train(step)
+        if step.last:
+            if self._sent is not None and self._now in self._watched:
+                statistics_NS = self.fleet.rows_RD[:, self.P :].clone()
+                self._sent[self._now] = Sent(sent(self.fleet, step.round), statistics_NS)
+            end_round(self.fleet, step.round)
+        self._replayed(self._now)
+        self._now += 1
+
+    def _train(self, step: Step) -> None:
+        """Make a local step, without what precedes and follows it in its round."""
+        self.fleet.step(step.numbers_N, step.lr, None if step.active is None else list(step.active))
+
+    def _train_by(self, adam: Adam, step: Step) -> AdamStep:
+        """The local step, with what its derivative needs."""
+        before_NP = self.fleet.state_RS[:, : self.P].clone()
+        self._train(step)
+        (first_NP, second_NP), steps_N1 = moments_of(adam, self.P, self.fleet.state_RS)
+        trained_N = torch.ones(self.num_workers, dtype=torch.bool)
+        if step.active is not None:
+            trained_N = torch.isin(torch.arange(self.num_workers), torch.tensor(step.active))
+        return differentiate_adam_step(
+            before_NP, first_NP, second_NP, steps_N1, send(trained_N, before_NP.device), lr=step.lr,
+            beta1=adam.momentum, beta2=adam.beta2, eps=adam.eps, decay=adam.weight_decay if adam.decoupled else 0.0,
+        )  # fmt: skip
+
+    def _go(self, t: int, held: dict[int, State] | None = None) -> None:
+        """Bring the fleet to the state before step t, from wherever that takes the fewest steps."""
+        held = held or {}
+        best = max([u for u in (*held, *self._on_disk) if u <= t], default=0)
+        if not best <= self._now <= t:
+            if best in held or best == 0 and 0 not in self._on_disk:
+                self.fleet.put_back(held.get(best, self._start))
+            else:
+                try:
+                    found = checkpoint.read(self._on_disk[best], self.job.identity["digest"])
+                    checkpoint.restore(self.fleet, found.tensors)
+                except ValueError:  # damaged, or of another run: the one before it serves as well
+                    del self._on_disk[best]
+                    return self._go(t, held)
+            self._now = best
+        while self._now < t:
+            self._advance()
+        return None
+
+    def final(self, progress: Progress = ignored) -> Tensor:
+        """Rows [N, D] at the end of the run; ``progress`` gets a tick a step that is replayed to it."""
+        if self._final is None:
+            self._replayed = lambda t: progress(1)
+            try:
+                self._go(self.num_steps)
+            finally:
+                self._replayed = ignored
+            self._final = self.fleet.rows_RD.clone()
+        return self._final
+
+    @contextlib.contextmanager
+    def judged_by(
+        self, ids: Tensor, samples: Samples | None = None, each: bool = False, unfinished: Unfinished | None = None
+    ) -> Iterator[None]:
+        """Within it a part of the validation set stands for all of it, or others of these samples do. ``each``: not by
+        their mean, but each by itself, so that there are Q objectives of a model instead of one. ``unfinished``: where
+        a method saves how far it is with these."""
+        whole = self.val_ids, self.judges, self._each, self.unfinished
+        self.val_ids, self.judges, self._each, self.unfinished = ids, samples or self.judges, each, unfinished
+        try:
+            yield
+        finally:
+            self.val_ids, self.judges, self._each, self.unfinished = whole
+
+    def set_final(self, tensors: dict[str, Tensor]) -> None:
+        """Take the end of the run from its last checkpoint instead of replaying to it."""
+        self._final = self.fleet.layout.from_canonical(tensors["rows"].to(self.fleet.device)).clone()
+
+    def forwards(self, steps: Iterable[int]) -> Iterator[tuple[int, Tensor]]:
+        """Rows before each of these steps, ascending; valid until the next one is asked for."""
+        for t in steps:
+            if t - 1 not in self._adam_steps:
+                self._adam_steps.clear()
+            self._go(t)
+            rows_ND = self.fleet.rows_RD
+            if self._adam and t < self.num_steps:
+                rows_ND, self._watched = rows_ND.clone(), range(t, t + 1)
+                self._advance()
+            yield t, rows_ND
+
+    def backwards(
+        self, first: int = 0, progress: Progress = ignored, stop: int | None = None
+    ) -> Iterator[tuple[int, Tensor]]:
+        """Rows before step t for t = stop-1 .. first, in O(sqrt(T)) memory (``stop``: T unless given).
+
+        Segments between snapshots are replayed, last first. A segment with more states than memory
+        holds is cut again: states at the cuts are kept while it is walked. ``progress`` gets a tick a step, when it
+        has been replayed for the first time, or been walked over.
+        """
+        counted = bytearray(self.num_steps)
+
+        def replayed(t: int) -> None:
+            if t >= first and not counted[t]:
+                counted[t] = True
+                progress(1)
+
+        self._replayed = replayed
+        self._adam_steps.clear()
+        end = self.num_steps if stop is None else stop
+        cuts = sorted({first, *(t for t in self._on_disk if first < t < end)})
+        try:
+            for start, until in reversed(list(zip(cuts, [*cuts[1:], end], strict=True))):
+                for t, rows_ND in self._segment(start, until, {}, self.states_in_memory):
+                    yield t, rows_ND
+                    replayed(t)
+        finally:
+            self._replayed = ignored
+            self._adam_steps.clear()
+
+    def backwards_with_sent(
+        self, progress: Progress = ignored
+    ) -> Iterator[tuple[int, Tensor, Sent | None]]:
+        """As :meth:`backwards`, with what the workers sent after each step that ended a round."""
+        self._sent = {}
+        try:
+            for t, rows_ND in self.backwards(progress=progress):
+                yield t, rows_ND, self._sent.pop(t, None)
+        finally:
+            self._sent = None
+
+    def _segment(self, start: int, stop: int, held: dict, room: int) -> Iterator[tuple[int, Tensor]]:
+        length = stop - start
+        if length <= (room if self._sent is None else max(1, room // 2)):
+            states, self._watched = [], range(start, stop)
+            for t in range(start, stop):
+                self._go(t, held)
+                states.append(self.fleet.rows_RD.clone())
+            if self._sent is not None or self._adam:
+                self._advance()  # through the end of the last round, too, though its state may be on the disk
+            while states:
+                yield start + len(states) - 1, states.pop()
+                self._adam_steps.pop(start + len(states), None)
+            return
+        # A state at a cut carries its momentum, so it takes the room of two (and what a protocol keeps, which is not
+        # counted); the start is held already.
+        # As few cuts as leave room for a whole piece; where none do, half of the room goes to cuts and
+        # the pieces are cut again, at one more replay.
+        whole = (c for c in range(1, room // 2) if self._sent is None and 2 * c - (-length // (c + 1)) <= room)
+        cuts = next(whole, max(1, room // 4))
+        held = dict(held)
+        starts = [start + length * c // (cuts + 1) for c in range(cuts + 1)]
+        for t in starts[1:]:
+            self._go(t, held)
+            held[t] = self.fleet.copied()
+        for piece, piece_stop in reversed(list(zip(starts, [*starts[1:], stop], strict=True))):
+            yield from self._segment(piece, piece_stop, held, max(2, room - 2 * cuts))
+            if piece != start:
+                del held[piece]
+
+    def checkpoints(self, count: int) -> list[int]:
+        """About ``count`` evenly spaced steps: where stage 1 keeps states, if it keeps enough. They follow from the
+        configuration alone; states that are not on the disk are replayed."""
+        count = min(count, self.num_steps)
+        wanted = [int((c + 0.5) * self.num_steps / count) for c in range(count)]
+        every = checkpoint.snapshot_interval(self._protocol.rounds(self.job))
+        kept = [self._first_step[r] for r in range(every, self.rounds, every)]
+        if len(kept) >= count:
+            return sorted({min(kept, key=lambda t: abs(t - w)) for w in wanted})
+        return wanted
+
+    # ---- derivatives ----------------------------------------------------------------------------------
+
+    def differentiate_solution(self, gradient_ND: Tensor) -> Tensor | None:
+        """The derivative [n] with respect to sample weights where the algorithm solves instead of making steps."""
+        return self._protocol.differentiate(self.job, gradient_ND)
+
+    def validation_gradient(self, rows_RD: Tensor) -> tuple[Tensor, Tensor]:
+        """Mean validation loss [R] and its gradient [R, D]."""
+        if self._each:
+            losses_Q, gradient_QD = self.derivatives.gradients_of(rows_RD, self.judges, self.val_ids)
+            return losses_Q[None], gradient_QD[:, None]
+        return self.derivatives.validation_gradient(rows_RD, self.judges, self.val_ids)
+
+    def step_adjoint(self, t: int, rows_ND: Tensor, rho_NP: Tensor, statistics_NS: Tensor) -> StepAdjoint:
+        """The transposed derivative of local step t."""
+        step = self.step(t)
+        active = None if step.active is None else list(step.active)
+        several = self.derivatives.transposed_steps if rho_NP.dim() == 3 else self.derivatives.transposed_step
+        return StepAdjoint(*several(rows_ND, rho_NP, statistics_NS, step.numbers_N, active))
+
+    def sample_products(self, rows_ND: Tensor, direction_NP: Tensor, batch_size: int | None = None) -> Tensor:
+        """<direction_j, grad loss_i(rows_j)> for every training sample [n]."""
+        if direction_NP.dim() == 3:
+            return self.derivatives.products_of_each(rows_ND, direction_NP, self.job.samples, self.job.shards)
+        return self.derivatives.sample_products(rows_ND, direction_NP, self.job.samples, self.job.shards, batch_size)
+
+    def shard_gradient(self, rows_ND: Tensor) -> Tensor:
+        """The weighted sum of the gradients of worker j's own samples at its own parameters [N, P]."""
+        return self.derivatives.shard_gradient(rows_ND, self.job.samples, self.job.shards, self.fleet.weights_Mn[0])
+
+    def last_layer(self, weights_N: Tensor) -> LastLayer:
+        """The last linear layer of the model that is this average of the final rows."""
+        samples, task, judge = self.job.samples, self.job.samples.task, self.judges.task
+        model = copy.deepcopy(self.job.model).to(samples.dtype).to(self.fleet.device).eval()
+        final_ND = self.final()  # may be replayed, hence not inside no_grad
+        even = bool((weights_N == weights_N[0]).all())
+        row_D = final_ND.mean(0) if even else (send(weights_N, final_ND.device).to(final_ND)[:, None] * final_ND).sum(0)
+        self.fleet.layout.attach(model, row_D)
+        seen = threading.local()  # as networks.features, for threads that share the module
+        hook = head(model).register_forward_pre_hook(lambda _, inputs: setattr(seen, "inputs", inputs[0]))
+
+        def of(samples: Samples, ids_m: Tensor) -> tuple[Tensor, Tensor, Tensor]:
+            @torch.no_grad()
+            def of_piece(piece: Tensor) -> tuple[Tensor, Tensor]:
+                outputs = model(samples.plain(piece)[0])
+                return seen.inputs, outputs
+
+            ids_m = send(ids_m, self.fleet.device)
+            parts = self.fleet.engine.map(of_piece, ids_m.split(piece_size(samples)))
+            features_mF, outputs_mC = (torch.cat(part) for part in zip(*parts, strict=True))
+            return features_mF, outputs_mC, samples.targets_n[ids_m]
+
+        train_mF, train_mC, targets_m = of(samples, self.job.train_ids)
+        val_vF, val_vC, targets_v = of(self.judges, self.val_ids)
+        hook.remove()
+        train_mC, val_vC = train_mC.double(), val_vC.double()
+        return LastLayer(
+            head(model), train_mF, targets_m, val_vF, targets_v, task.curvatures(train_mC, targets_m),
+            task.residuals(train_mC, targets_m), judge.residuals(val_vC, targets_v),
+            task.weights(targets_m), judge.weigh(val_vC, targets_v),
+        )  # fmt: skip

@@ -1,0 +1,314 @@
+"""Build a run from its configuration: load and split the data, make the network, the graph and what executes the steps.
+
+Legend: N workers, n training samples (all that the data set has, by sample id), D floats a row.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import warnings
+from typing import Any
+
+import torch
+from torch import Tensor, nn
+
+from decentralized.communication.topology import Topology, build_topology
+from decentralized.data.core.batches import Batches, Samples, SequenceSamples, TokenSamples
+from decentralized.data.dataset_loader import Dataset
+from decentralized.data.tasks.task import Task
+from decentralized.networks import blank, find_head, in_precision, initialize_as_pytorch, load_model
+from decentralized.networks.architectures.smooth import enlarge_weights
+from decentralized.networks.frozen_parts import list_shared_tensors, share_frozen_parts
+from decentralized.networks.lora import add_lora
+from decentralized.networks.randomness import hashed, is_random
+from decentralized.networks.trial_pass import check_network
+from decentralized.networks.weight_files import start_from
+from decentralized.training.core.data_split import DataSplit, prune_shards, resolve_workers, split_data
+from decentralized.training.core.free_memory import check_room
+from decentralized.training.core.frozen_features import freeze_network, make_last_layer
+from decentralized.training.core.prepared_job import Execution, Job
+from decentralized.training.core.run_identity import check_replay, identify_run
+from decentralized.training.protocols import find_derivative_obstacle, load_protocol
+from decentralized.training.setup.execution import (
+    choose_new_execution,
+    configure_torch,
+    find_device,
+    make_engine,
+    make_optimizer,
+)
+from decentralized.training.setup.privacy import by_chance, make_private, privacy_of
+from decentralized.training.setup.stage_plan import record_of, stages_of
+from decentralized.utils.config.defaults import OF_NETWORKS
+from decentralized.utils.config.training_flags import Config, resolve_rules
+from decentralized.utils.digest import digest_tensors
+from decentralized.utils.errors import UsageError
+from decentralized.utils.process.machine import cores
+from decentralized.utils.random import derive_seed
+from decentralized.utils.registry import NETWORKS
+from decentralized.utils.stored.formats import (
+    ENLARGED_WEIGHTS,
+    FORMAT,
+    IMAGENET_COLOURS,
+    OWN_SMOOTH_WEIGHTS,
+    SEEDED_DROPOUT,
+    SHARED_FROZEN,
+    resolve_network,
+)
+from decentralized.utils.stored.provenance import provenance
+from decentralized.workers.engines.row_layout import shell
+from decentralized.workers.parallel import distributed
+from decentralized.workers.tuning import splits
+
+NATURAL_IMAGES = ("cifar10", "cifar100", "tinyimagenet", "imagefolder")
+
+
+def build(config: Config, execution: Execution | None = None, kept_ids: Tensor | None = None) -> Job:
+    """Build a run. ``execution``: as recorded by an earlier start (default: chosen for this machine). ``kept_ids``:
+    shards keep only these samples (default: what ``--keep_samples`` says); the run is as long as with all of them.
+
+    Raises :class:`UsageError` where the configuration does not fit the data or the machine, and where processes
+    that train together do not agree.
+    """
+    rules = execution.rules if execution else resolve_rules(config)
+    config = resolve_workers(dataclasses.replace(config, rules=rules))
+
+    split = split_data(config)
+    dataset, task = split.dataset, split.dataset.task
+    check_replay(config, dataset.fingerprint)
+    shards = prune_shards(config, split, kept_ids)
+    if config.finetune and not task.one_class:
+        raise UsageError(
+            "--finetune measures each worker on its own class mix, which needs one class per sample: remove the flag."
+        )
+    identity = identify_run(config, dataset.fingerprint, shards)
+    distributed.check_same_on_all_ranks(identity, "data or settings")
+    configure_torch(config)
+    samples, test_samples = make_samples(config, split)
+    batches = Batches(shards, config.batch_size, derive_seed(config.seed, "batches"), by_chance(config))
+
+    models = make_networks(config, task, samples.shape, dataset.vocabulary)
+    for model in models:
+        in_precision(model, samples.dtype)
+    pixels: Any = getattr(models[0], "pixels", None)  # by which the data were normalized that its weights come from
+    if config.pretrained and rules >= IMAGENET_COLOURS and pixels is not None:
+        mean_C, std_C = map(torch.tensor, pixels)
+        samples, test_samples = (
+            dataclasses.replace(part, mean_C=mean_C, std_C=std_C) for part in (samples, test_samples)
+        )
+    inputs_4 = samples.plain(torch.tensor([0, 1, -2, -1]))[0]
+    if inputs_4.is_floating_point():
+        inputs_4 = inputs_4.to(next(models[0].parameters()).dtype)
+    if config.trainable == "head":  # the rest of a network may be frozen by its own code
+        find_head(models[0])[1].requires_grad_(True)
+    check_network(config.model, models[0], inputs_4[:2], task.output_shape(samples.shape))
+    frozen = None
+    if config.trainable == "head":
+        threads, used_ids = config.threads or cores(), torch.cat([*split.shards, split.val_ids]).sort().values
+        frozen, samples, test_samples = freeze_network(
+            models[0], samples, test_samples, used_ids, threads, config.quiet
+        )
+        models = [make_last_layer(model, frozen) for model in models]
+        inputs_4 = samples.plain(used_ids[:4])[0].to(next(models[0].parameters()).dtype)
+    if rules >= SHARED_FROZEN and config.stages == 1 and len(models) == 1:
+        share_frozen_parts(models[0])
+        if shared := frozen.body.state_dict() if frozen else list_shared_tensors(models[0]):
+            identity = identify_run(config, dataset.fingerprint, shards, digest_tensors(shared))
+            distributed.check_same_on_all_ranks(identity, "frozen parts of the network")
+    seed_dropout(config, models[0], inputs_4)
+    warn_of_large_rate(config)
+    make_private(config, models[0])
+    check_batch_norm(config, models[0], samples.shape, batches)
+
+    execution = execution or choose_new_execution(config, models[0], samples, batches)
+    engine, device = make_engine(config, models[0], execution), find_device(execution.device)
+    samples, test_samples = (
+        dataclasses.replace(part, channels_last=execution.channels_last).to(device) for part in (samples, test_samples)
+    )
+    job = Job(
+        config=config,
+        execution=execution,
+        identity=identity,
+        dataset=dataset,
+        samples=samples,
+        test_samples=test_samples,
+        train_ids=torch.cat(shards).sort().values,
+        val_ids=split.val_ids,
+        shards=shards,
+        owners=split.owners,
+        whole_N=torch.tensor([len(s) for s in split.shards]),
+        batches=batches,
+        topology=make_topology(config, dataset, split.owners),
+        model=models[0],
+        engine=engine,
+        optimizer=make_optimizer(config),
+        privacy=privacy_of(config),
+        initial_ND=engine.rows(models, samples.dtype).to(device),
+        stages=stages_of(config, models[0], engine.layout, samples.shape, execution, batches.ragged),
+        corruption=split.corruption,
+        frozen=frozen,
+    )
+    return schedule_restarts(job)
+
+
+def schedule_restarts(job: Job) -> Job:
+    """Return the job with the rounds at which ``--restarts`` come."""
+    count_rounds = load_protocol(job.config.protocol).rounds
+    shorter = (dataclasses.replace(job.config, epochs=epochs, restarts=()) for epochs in job.config.restarts)
+    restarts = [count_rounds(dataclasses.replace(job, config=one, _kept={})) for one in shorter]
+    return dataclasses.replace(job, restarts=restarts, _kept={})
+
+
+def change_length(job: Job, epochs: float, restarts: tuple[float, ...]) -> Job:
+    """Return the same job with another number of epochs and other ``--restarts``."""
+    config = dataclasses.replace(job.config, epochs=epochs, restarts=restarts)
+    identity = identify_run(config, job.dataset.fingerprint, job.shards, job.identity.get("frozen"))
+    return schedule_restarts(dataclasses.replace(job, config=config, identity=identity, _kept={}))
+
+
+# ---- parts ------------------------------------------------------------------------------------------------
+
+
+def make_samples(config: Config, split: DataSplit) -> tuple[Samples, Samples]:
+    """Return the training (and validation) samples, and the test samples, which are never augmented."""
+    dataset, task = split.dataset, split.dataset.task
+    if config.class_weights:
+        task = task.balanced(dataset.targets_n[torch.cat(split.shards)])
+    kind = TokenSamples if dataset.vocabulary else Samples if dataset.pictures else SequenceSamples
+    augmentation = config.augment
+    if augmentation == "auto":
+        natural = dataset.pictures and dataset.channels == 3 and config.dataset_name in NATURAL_IMAGES
+        augmentation = "crop_flip" if natural and config.trainable != "head" else "none"
+    if augmentation not in kind.augmentations:
+        what = "texts" if dataset.vocabulary else "images" if dataset.pictures else "sequences"
+        raise UsageError(f"--augment {augmentation} does not fit {what}. Choose from: {', '.join(kind.augmentations)}.")
+    common = {"mean_C": dataset.mean_C, "std_C": dataset.std_C, "dtype": getattr(torch, config.dtype), "task": task}
+    return (
+        kind(dataset.inputs_n, task.encoded(dataset.targets_n), augmentation=augmentation, **common),
+        kind(dataset.test_inputs_m, task.encoded(dataset.test_targets_m), **common),
+    )
+
+
+def make_topology(config: Config, dataset: Dataset, owners: list[int] | None) -> Topology:
+    """Return the communication graph."""
+    positions = None if owners is None or dataset.owners is None else dataset.owners.positions_GX
+    return build_topology(
+        config.mode,
+        config.num_workers,
+        derive_seed(config.seed, "topology") % 2**32,
+        path=config.topology_file,
+        rules=resolve_rules(config),
+        neighbors=config.neighbors,
+        base_neighbors=config.base_neighbors,
+        torus=config.torus,
+        branches=config.branches,
+        positions_NX=None if positions is None else positions[owners].numpy(),
+    )
+
+
+def make_networks(config: Config, task: Task, shape: tuple[int, ...], vocabulary: int = 0) -> list[nn.Module]:
+    """Return the network that all workers start from, or one for each. ``vocabulary``: how many tokens texts have."""
+    models = [make_network(config, task, shape, config.seed, vocabulary=vocabulary)]
+    if config.init == "per_worker":
+        size = 4 * sum(p.nbytes for p in models[0].parameters())  # its first row, its row, their twin, the optimizer's
+        check_room(config, size, size, torch.device("cpu"))
+        others = range(1, config.num_workers)
+        models += [make_network(config, task, shape, config.seed, k, vocabulary) for k in others]
+    fresh = [start_from(model, config.weights) for model in models] if config.weights else [[]]
+    if config.trainable == "lora":
+        if config.model in NETWORKS and not config.pretrained and not config.weights:
+            warnings.warn("--trainable lora keeps random weights: add --pretrained or --weights", stacklevel=2)
+        for k, model in enumerate(models):
+            add_lora(model, config.lora_rank, start_of(config.seed, k))
+    if fresh[0]:
+        more = f" and {len(fresh[0]) - 3} more" if len(fresh[0]) > 3 else ""
+        warnings.warn(
+            "--weights: these layers are not in the file and are initialized at random: "
+            f"{', '.join(fresh[0][:3])}{more}",
+            stacklevel=2,
+        )
+    return models
+
+
+def make_network(
+    config: Config, task: Task, shape: tuple[int, ...], seed: int, k: int = 0, vocabulary: int = 0
+) -> nn.Module:
+    """Return the network that worker k of a run of this seed starts from."""
+    start = start_of(seed, k)
+    sizes, rules = sizes_of(config, vocabulary), resolve_rules(config)
+    model = load_model(
+        config.model, task.num_outputs, shape, config.pretrained, start, sizes, config.smooth_layers, rules
+    )
+    if rules < OWN_SMOOTH_WEIGHTS and config.model == "cnn_smooth":
+        initialize_as_pytorch(model, start)
+    if config.smooth_layers and not config.pretrained and rules >= ENLARGED_WEIGHTS:
+        enlarge_weights(model, blank(model, shape))
+    return model
+
+
+def warn_of_large_rate(config: Config) -> None:
+    """Warn where a network with a learning rate of its own takes several times larger steps, as under a recipe or as
+    ``--model_B``."""
+    own = OF_NETWORKS.get(resolve_network(config.model, resolve_rules(config)))
+    if not own or config.trainable != "all" or own.get("optimizer", config.optimizer) != config.optimizer:
+        return
+    if config.lr * (1 - Config.momentum) > 4 * own["lr"] * (1 - config.momentum):
+        warnings.warn(
+            f"--lr {config.lr:g} is large for {config.model}, which may learn badly and give unreliable scores: it is "
+            f"tuned for --lr {own['lr']:g}",
+            stacklevel=2,
+        )
+
+
+def start_of(seed: int, k: int = 0) -> int:
+    """Return the seed of the initialization of worker k in a run of this seed."""
+    return derive_seed(seed, "init", k) % 2**32
+
+
+def sizes_of(config: Config, vocabulary: int) -> dict[str, int]:
+    """Return the sizes that a network is asked for beside the shape of its samples."""
+    sizes = {"vocabulary": vocabulary, "layers": config.layers, "heads": config.heads, "width": config.width}
+    return {name: size for name, size in sizes.items() if size}
+
+
+def seed_dropout(config: Config, model: nn.Module, inputs_4: Tensor) -> None:
+    """Let dropout, and other random layers, draw by the seed of the run. Raises :class:`UsageError` where it draws
+    in a way that no seed decides."""
+    if not is_random(model, inputs_4):  # asked first: it loads nothing, and most networks draw nothing
+        return
+    if resolve_rules(config) >= SEEDED_DROPOUT:
+        hashed(model, inputs_4)
+    if resolve_rules(config) < SEEDED_DROPOUT or is_random(model, inputs_4):
+        raise UsageError(
+            f"{config.model} is not reproducible: a layer draws its own random numbers or counts its calls. Use "
+            "PyTorch's dropout, attention and stochastic depth, which follow --seed, and remove other random layers."
+        )
+
+
+def check_batch_norm(config: Config, model: nn.Module, shape: tuple[int, ...], batches: Batches) -> None:
+    """Raises :class:`UsageError` where a batch of one sample leaves BatchNorm nothing to normalize over."""
+    smallest = int(batches.sizes_N.min())
+    if smallest > 1 or splits(model):
+        return
+    trained = shell(model, train=True)
+    try:
+        trained(blank(model, shape, "meta"))
+    except ValueError as error:
+        worker = int(batches.sizes_N.argmin())
+        raise UsageError(
+            f"{config.model} has BatchNorm, but a batch of worker {worker} has only one sample: use a larger "
+            "--batch_size or --min_shard, fewer workers, or a network without BatchNorm."
+        ) from error
+
+
+def describe(job: Job) -> dict[str, Any]:
+    """Return what config.json holds: everything that is needed to repeat the run, and what it is bound to."""
+    identity = {k: v for k, v in job.identity.items() if k != "files"}
+    task = job.dataset.task
+    record = {"format": FORMAT, "config": job.config.to_json(), "execution": job.execution.to_json(), **provenance()}
+    record["no_derivative"] = find_derivative_obstacle(job.config)
+    record["task"] = {**task.record(), "metrics": [vars(metric) for metric in task.metrics]}
+    if job.stages:
+        record["stages"] = record_of(job.stages)
+    if job.owners is not None and job.dataset.owners is not None:
+        record["owners"] = [job.dataset.owners.names[g] for g in job.owners]
+    return {**record, "files": job.identity["files"], "identity": identity}

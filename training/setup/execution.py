@@ -1,0 +1,138 @@
+"""Choose how a run is executed: the device, the engine, threads, and parts of batches."""
+
+from __future__ import annotations
+
+import os
+from functools import partial
+from typing import Any
+
+import torch
+from torch import nn
+
+from decentralized.data.core.batches import Batches, Samples
+from decentralized.training.core.prepared_job import Execution
+from decentralized.training.protocols import load_protocol
+from decentralized.utils.config.training_flags import Config, resolve_rules
+from decentralized.utils.errors import UsageError
+from decentralized.utils.process.command import undo_at_end
+from decentralized.utils.process.machine import cores
+from decentralized.utils.registry import OPTIMIZERS, load
+from decentralized.workers.engines.engine import IN_PARTS, Engine, cuts_batches
+from decentralized.workers.optimizers import Optimizer
+from decentralized.workers.parallel import distributed
+from decentralized.workers.tuning import batch_parts, choose_execution, splits
+
+
+def configure_torch(config: Config) -> None:
+    """Set what PyTorch keeps for the whole process. A command restores it at its end."""
+    if config.deterministic:
+        os.environ.setdefault("CUBLAS_WORKSPACE_CONFIG", ":4096:8")
+        before = torch.are_deterministic_algorithms_enabled(), torch.is_deterministic_algorithms_warn_only_enabled()
+        undo_at_end(lambda: torch.use_deterministic_algorithms(before[0], warn_only=before[1]))
+        torch.use_deterministic_algorithms(True)
+    undo_at_end(partial(torch.set_num_threads, torch.get_num_threads()))
+    torch.set_num_threads(1)  # workers run in parallel, operators do not: two OpenMP threads spin
+    set_tf32(config.tf32)
+    undo_at_end(partial(torch.backends.mha.set_fastpath_enabled, torch.backends.mha.get_fastpath_enabled()))
+    torch.backends.mha.set_fastpath_enabled(False)  # attention's kernel for evaluation has no derivative
+
+
+def set_tf32(is_allowed: bool) -> None:
+    """Allow or forbid TensorFloat-32 in cuDNN, by both of PyTorch's switches: it refuses to read the older one,
+    ``allow_tf32``, while the newer ones say something else."""
+    cudnn: Any = torch.backends.cudnn
+    for operators in (cudnn.conv, cudnn.rnn):
+        undo_at_end(partial(setattr, operators, "fp32_precision", operators.fp32_precision))
+    try:
+        was_allowed = cudnn.allow_tf32
+    except RuntimeError:  # the program has set only the newer ones
+        was_allowed = True
+    undo_at_end(partial(setattr, cudnn, "allow_tf32", was_allowed))
+    cudnn.allow_tf32 = is_allowed
+    cudnn.conv.fp32_precision = cudnn.rnn.fp32_precision = "tf32" if is_allowed else "ieee"
+
+
+def find_device(name: str) -> torch.device:
+    """'auto', 'cpu', 'cuda' or 'cuda:K' as a device that is there; under torchrun 'cuda' is the process's own."""
+    if name == "auto":
+        name = "cuda" if torch.cuda.is_available() else "cpu"
+    if name == "cuda" and "LOCAL_RANK" in os.environ:
+        name = f"cuda:{os.environ['LOCAL_RANK']}"
+    try:
+        device = torch.device(name)
+    except RuntimeError:
+        device = None
+    if device is None or device.type not in ("cpu", "cuda"):
+        raise UsageError(f"unknown device '{name}': use auto, cpu, cuda or cuda:K.")
+    if device.type == "cuda" and (device.index or 0) >= torch.cuda.device_count():
+        raise UsageError(
+            f"device '{name}' does not exist: {torch.cuda.device_count()} CUDA devices were found. Use --device cpu or "
+            "auto."
+        )
+    return device
+
+
+def choose_new_execution(config: Config, model: nn.Module, samples: Samples, batches: Batches) -> Execution:
+    """Return how a run that begins now is executed. Rank 0 decides for all processes."""
+    device = find_device(config.device)
+    processes = int(os.environ.get("LOCAL_WORLD_SIZE", "1"))
+    threads = config.threads or max(1, cores() // processes)
+    if device.type == "cuda":
+        threads = processes = 1  # one thread feeds it, and what it batches does not depend on the cores beside it
+    engine = IN_PARTS[0] if config.stages > 1 and config.engine == "auto" else config.engine
+    chosen = choose_execution(
+        model, samples, batches, engine, config.channels_last, threads, device, autocast_of(config),
+        make_optimizer(config), config.dp_noise is not None,
+    )  # fmt: skip
+    engine, channels_last = distributed.share_json(chosen)
+    parts = choose_batch_parts(config, model, samples, batches, engine, threads * processes)
+    own = "cuda" if device.type == "cuda" and "LOCAL_RANK" in os.environ else str(device)
+    return Execution(own, engine, threads, channels_last, parts, resolve_rules(config))
+
+
+def choose_batch_parts(
+    config: Config, model: nn.Module, samples: Samples, batches: Batches, engine: str, threads: int
+) -> int:
+    """Return the number of parts that a batch is cut into: ``--batch_parts``, or by a rule that reads how many workers
+    train at a time and the threads of all processes here."""
+    if config.dp_noise is not None:  # sample by sample anyway
+        return 1
+    if config.stages > 1:
+        return config.microbatches
+    if config.batch_parts is None:
+        at_once = load_protocol(config.protocol).workers_at_once(config)
+        return batch_parts(model, samples.shape, int(batches.sizes_N.max()), at_once, threads, engine)
+    if config.batch_parts > 1 and not cuts_batches(engine):
+        raise UsageError(f"--batch_parts needs --engine {' or '.join(IN_PARTS)}, not '{engine}'.")
+    if config.batch_parts > 1 and not splits(model):
+        raise UsageError(
+            f"--batch_parts cannot be combined with BatchNorm ({config.model}), which needs whole batches: remove the "
+            "flag."
+        )
+    return config.batch_parts
+
+
+def make_engine(config: Config, model: nn.Module, execution: Execution) -> Engine:
+    """Return what executes the steps of a run."""
+    engine = Engine.on(
+        find_device(execution.device), model, execution.engine, execution.threads, execution.channels_last,
+        autocast_of(config), execution.batch_parts,
+    )  # fmt: skip
+    if engine.batched or config.dp_noise is not None:  # fused attention cannot be batched
+        undo_at_end(partial(torch.backends.cuda.enable_flash_sdp, torch.backends.cuda.flash_sdp_enabled()))
+        torch.backends.cuda.enable_flash_sdp(False)
+    return engine
+
+
+def make_optimizer(config: Config) -> Optimizer:
+    """Return the optimizer of the local steps."""
+    weight_decay = load_protocol(config.protocol).weight_decay(config)
+    settings = {"momentum": config.momentum, "weight_decay": weight_decay}
+    if config.optimizer not in ("sgd", "nesterov"):
+        settings |= {"beta2": config.beta2, "eps": config.eps}
+    return load(OPTIMIZERS, config.optimizer, "optimizer")(**settings)
+
+
+def autocast_of(config: Config) -> torch.dtype | None:
+    """Return the dtype of mixed precision."""
+    return torch.bfloat16 if config.amp else None

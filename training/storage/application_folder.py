@@ -1,0 +1,97 @@
+"""The results of an application, such as results/RUN/valuation/. They begin, continue and are replaced as runs are:
+
+    with open_results(config, argv, "valuation") as (config, folder):
+        run_seeds(work, config, folder)
+
+where ``work`` calls :func:`begin_results` once it knows its data.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import re
+import shutil
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
+from typing import TypeVar
+
+from decentralized.training.core.data_split import resolve_workers
+from decentralized.training.core.run_identity import Identity
+from decentralized.training.storage.run_folder import find_run_folder, lock_run_folder
+from decentralized.training.storage.stored_run import (
+    check_same_data,
+    compare_settings,
+    is_continued,
+    use_stored_defaults,
+)
+from decentralized.utils.config.from_record import find_rules
+from decentralized.utils.config.training_flags import Config
+from decentralized.utils.process.command import explain_interrupt
+from decentralized.utils.process.pending_results import ResultsMissing, run_each
+from decentralized.utils.process.progress import within
+from decentralized.utils.stored.formats import FORMAT
+from decentralized.utils.stored.provenance import provenance
+from decentralized.utils.stored.run_files import read_record, write_json
+
+C = TypeVar("C", bound=Config)
+R = TypeVar("R")
+
+
+@contextlib.contextmanager
+def open_results(config: C, argv: Sequence[str], application: str) -> Iterator[tuple[C, Path]]:
+    """Lock the folder of the results, and yield it with the configuration, which follows the defaults and rules by
+    which stored results began. Raises :class:`UsageError` where they have other settings, or where neither ``--resume``
+    nor ``--overwrite`` is given."""
+    stored = use_stored_defaults(config, argv, lambda one: find_run_folder(one.training()) / application)
+    config = resolve_workers(stored)
+    folder = find_run_folder(config.training()) / application
+    with lock_run_folder(folder.parent), explain_interrupt("finished runs are kept, and --resume continues"):
+        try:
+            yield use_stored_rules(config, folder), folder
+        except ResultsMissing as missing:
+            if not config.resume:
+                missing.again += " with --resume" + " instead of --overwrite" * config.overwrite
+            raise
+
+
+def use_stored_rules(config: C, folder: Path) -> C:
+    """Return the configuration with the rules by which the results in a folder began, of one seed or of several. Raises
+    :class:`UsageError` as :func:`open_results` does."""
+    paths = [folder / "config.json", *sorted(folder.glob("seed-*/config.json"))]
+    stored = [path for path in paths if path.is_file() and is_continued(config, path.parent)]
+    for path in stored:
+        record = read_record(path, "config")
+        settings = {**type(config)().changing_results(), **record["config"]}  # flags that are newer have their defaults
+        if path.parent != folder:
+            settings["seed"] = config.seed
+        compare_settings(config, path.parent, {"files": {}, **record, "config": settings})
+    return dataclasses.replace(config, rules=find_rules(read_record(stored[0]))) if stored else config
+
+
+def run_seeds(work: Callable[[C, Path], R], config: C, folder: Path) -> list[R]:
+    """Call ``work`` for each of ``--seeds``, and return its results. Several seeds have a folder each."""
+    if config.seeds == 1:
+        return [work(config, folder)]
+
+    def run_seed(seed: int) -> R:
+        replaces = config.overwrite and seed == config.seed  # the first one replaces the results of all
+        one = dataclasses.replace(config, seed=seed, seeds=1, overwrite=replaces)
+        with within(f"seed {seed} ({seed - config.seed + 1} of {config.seeds})"):
+            return work(one, folder / f"seed-{seed}")
+
+    return run_each(run_seed, range(config.seed, config.seed + config.seeds))
+
+
+def begin_results(config: Config, folder: Path, identity: Identity) -> None:
+    """Write config.json, or raise :class:`UsageError` where the stored one names other data. Results that
+    ``--overwrite`` replaces are deleted here, after everything that could refuse the new ones."""
+    replaced = folder.parent if re.fullmatch(r"seed-\d+", folder.name) else folder
+    if config.overwrite and any(replaced.glob("**/config.json")):
+        shutil.rmtree(replaced)
+    if (folder / "config.json").exists():
+        check_same_data(folder, identity)
+        return
+    folder.mkdir(parents=True, exist_ok=True)
+    record = {"format": FORMAT, "config": config.to_json(), "identity": identity, **provenance()}
+    write_json(folder / "config.json", record)

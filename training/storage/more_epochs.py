@@ -1,0 +1,100 @@
+"""More epochs for a run that has ended: ``--resume`` with more ``--epochs``.
+
+The run becomes one of that length, which everybody reads as any other: config.json says so, and its checkpoints belong
+to it. Where the learning rates so far are those of the longer run, its result is the one that it would have had from
+the start. Elsewhere the schedule begins anew, which ``--restarts`` records. The run as it was stays beside it, in
+epochs-<E>/, with what was computed from it.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+from pathlib import Path
+
+from decentralized.training.core.prepared_job import Job
+from decentralized.training.protocols import load_protocol
+from decentralized.training.setup.build import change_length, describe
+from decentralized.training.storage import checkpoint
+from decentralized.training.storage.run_folder import list_derived_files
+from decentralized.training.storage.same_run import bind_states
+from decentralized.utils.errors import UsageError
+from decentralized.utils.process.progress import say
+from decentralized.utils.stored.run_files import read_json, read_result, write_json
+from decentralized.workers.parallel import distributed
+
+FINAL = ("summary.json", "model.safetensors", "predictions.npz", "confusion.npz")  # the first one says that it ended
+
+
+def lengthen_run(job: Job, run_dir: Path, epochs: float) -> Job:
+    """Make the run in ``run_dir``, which has ended, one of this many epochs, and return its job. What was computed from
+    it moves to epochs-<E>/. A kill at any time leaves a run that the same command continues. Raises
+    :class:`UsageError` where the run has not ended by itself."""
+    if run_dir.name.startswith("stage2_"):
+        raise UsageError(f"{run_dir} was pruned: to train it longer, use --stage2_epochs and --overwrite.")
+    config, protocol = job.config, load_protocol(job.config.protocol)
+    kept = run_dir.parent / f"epochs-{config.epochs:g}"
+    ended, rounds = run_dir, protocol.rounds(job)
+    if not distributed.run_on_rank_0(lambda: (run_dir / FINAL[0]).exists()):
+        ended = kept / run_dir.name  # a kill came in between
+    if not distributed.run_on_rank_0(lambda: (ended / FINAL[0]).exists()):
+        raise UsageError(
+            f"the run {run_dir} is incomplete: finish it with --epochs {config.epochs:g} --resume, then add epochs."
+        )
+    summary = distributed.run_on_rank_0(lambda: read_result(ended))
+    done = summary.get("rounds_trained", summary["rounds"])
+    if done != rounds or summary["stopped_early"]:
+        raise UsageError(
+            f"the run {run_dir} was stopped after {done} of {rounds} rounds (--patience or --max_rounds), so more "
+            "epochs have no effect: start another run with --run_name NAME."
+        )
+    if distributed.run_on_rank_0(lambda: read_json(run_dir / "config.json")["config"].get("ledger")):
+        raise UsageError(f"{run_dir} has a ledger, which cannot be extended: start a longer run with --run_name NAME.")
+    longer = change_length(job, epochs, config.restarts)
+    before, now = ([one.learning_rate(r, protocol.rounds(one)) for r in range(rounds)] for one in (job, longer))
+    if before != now or config.final_average:  # which is made at the end of each part
+        longer = change_length(job, epochs, (*config.restarts, float(config.epochs)))
+    beside = [*list_derived_files(run_dir), *run_dir.parent.glob("stage2_*")]
+    distributed.run_on_rank_0(lambda: _lengthen(run_dir, kept, beside, job, longer))
+    if distributed.rank() == 0:
+        how = "" if before == now else f"; the {config.scheduler} learning rate schedule restarts"
+        say(f"continuing {run_dir} from epoch {config.epochs:g}{how}; the earlier result is kept in {kept}")
+    return longer
+
+
+def _lengthen(run_dir: Path, kept: Path, beside: list[Path], job: Job, longer: Job) -> None:
+    """Keep the run as it is, bind its states to the longer one, and record that last."""
+    unfinished = kept.with_name(f".{kept.name}.tmp")
+    shutil.rmtree(unfinished, ignore_errors=True)
+    for path in (run_dir, *beside):
+        if (kept / path.name).exists():  # a kill came after its copy
+            continue
+        unfinished.mkdir(exist_ok=True)
+        if path.is_dir():
+            shutil.copytree(path, unfinished / path.name, copy_function=_copy)
+        else:
+            _copy(path, unfinished / path.name)
+    if not kept.exists():
+        unfinished.rename(kept)
+    elif unfinished.exists():
+        for path in unfinished.iterdir():
+            path.rename(kept / path.name)
+        unfinished.rmdir()
+    for path in (*(run_dir / name for name in FINAL), *beside):
+        if path.is_dir():
+            shutil.rmtree(path)
+        else:
+            path.unlink(missing_ok=True)
+    for folder in ("checkpoints", checkpoint.TRAJECTORY):
+        bind_states(run_dir / folder, longer.identity["digest"], job.identity["digest"])
+    write_json(run_dir / "config.json", read_json(run_dir / "config.json") | describe(longer))
+
+
+def _copy(source: str | Path, target: str | Path) -> None:
+    """A copy; of states and models, which are replaced and never written to, a second name where the disk has them."""
+    try:
+        if not str(source).endswith(".safetensors"):
+            raise OSError
+        os.link(source, target)
+    except OSError:
+        shutil.copy2(source, target)

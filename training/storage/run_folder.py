@@ -1,0 +1,130 @@
+"""The folder of a run: its name, its lock, and the files that belong to it.
+
+    results/<run_name>/stage1/             one seed
+    results/<run_name>/seed-<s>/stage1/    with --seeds, one folder for each seed, and summary.json above them
+"""
+
+from __future__ import annotations
+
+import contextlib
+import re
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+from decentralized.training.core.run_identity import list_changed_settings
+from decentralized.utils.config.conditions import asks_graph
+from decentralized.utils.config.fields import marked
+from decentralized.utils.config.from_record import file_digests
+from decentralized.utils.config.training_flags import Config
+from decentralized.utils.digest import digest_json
+from decentralized.utils.process.lock import locked
+from decentralized.utils.user_code import short
+from decentralized.workers.parallel import distributed
+
+LONGEST_NAME = 100
+DERIVED = (  # what is computed from stage 1 and lies beside it
+    "alone", "influence", "jobs", "audit.*", "retrainings-*.json", "queries-*.json", "smoothness*.json",
+    "shares-*.json", "sweep.*", "comparison*", "node_view_*", "edges.png", "explain.*", "scores_*.png",
+    "extremes_*.png", "report.html", "outdated",
+)  # fmt: skip
+OVER_SEEDS = ("audit.json", "sweep.*", "comparison*.json", "summary.json", "seeds.png", "report.html")  # above seeds
+
+
+def name_run(config: Config) -> str:
+    """Return ``--run_name``, or a name made of the main settings and of all others that are not at their defaults, so
+    that different runs do not share a folder."""
+    if config.run_name:
+        return config.run_name
+    kind = config.partition_kind
+    skewed = {kind: f"{kind}{config.alpha:g}" for kind in ("dirichlet", "dirichlet_equal")}
+    partition = {**skewed, "shards": f"shards{config.shards_per_worker}"}.get(kind, kind)
+    algorithm = [config.protocol] * (config.protocol != "gossip") + [config.mode] * asks_graph(config)
+    data = [_format_name(config.dataset_name), Path(config.dataset_path).resolve().name if config.dataset_path else ""]
+    main = [
+        "-".join(filter(None, dict.fromkeys(data))),
+        _format_name(config.model),
+        "-".join(map(_format_name, algorithm)) + str(config.num_workers),
+        partition,
+    ]
+    in_main = marked(Config, "named")
+    settings = list_changed_settings(config)
+    others = [f"{name}{_format_setting(value)}" for name, value in settings.items() if name not in in_main]
+    others += [f"{name}-{digest[:6]}" for name, digest in file_digests(config).items()]
+    if len("_".join([*main, *others])) > LONGEST_NAME:
+        others = [digest_json(others)[:8]]
+    return "_".join([*main, *others, f"seed{config.seed}", *(["replay"] if config.config else [])])
+
+
+def _format_name(name: str) -> str:
+    """Return a name as a part of a file name: those of libraries and of own code have colons."""
+    return _format_setting(short(name)) if ":" in name else name
+
+
+def _format_setting(value: Any) -> str:
+    """Return a setting as a part of a file name."""
+    if isinstance(value, list):
+        return "-".join(map(_format_setting, value))
+    text = f"{value:g}" if isinstance(value, float) else str(value)
+    return re.sub(r"[^\w.+-]", "-", text)
+
+
+def find_run_folder(config: Config) -> Path:
+    """Return the folder of a run: what ``--results_dir`` and ``--run_name`` say."""
+    return Path(config.results_dir) / name_run(config)
+
+
+@contextlib.contextmanager
+def lock_run_folder(folder: Path) -> Iterator[None]:
+    """Lock the folder of a run for the duration of the block: of a pruned run that is pruned again, the one that holds
+    them all. Rank 0 takes the lock, outside stage1/, which ``--overwrite`` deletes."""
+    while folder.name.startswith("stage2_"):
+        folder = folder.parent
+    with contextlib.ExitStack() as held:
+        distributed.run_on_rank_0(lambda: held.enter_context(locked(folder)))
+        yield
+
+
+def describe_progress(folder: Path) -> str:
+    """Return what is stored of an interrupted run, and how it continues."""
+    runs = [file.parent for place in ("", "seed-*/") for file in folder.glob(f"{place}stage*/config.json")]
+    unfinished = [run for run in runs if not (run / "summary.json").exists()]
+    if not runs:
+        return "the training had not started: run the same command again"
+    if not unfinished:
+        return f"the training in {folder} was complete: continue from there with --resume"
+    run = max(unfinished, key=lambda run: (run / "config.json").stat().st_mtime)  # the one that was being trained
+    rounds = [int(file.name[6:14]) for file in (run / "checkpoints").glob("round-????????.*safetensors")]
+    if not rounds:
+        return f"{run} has no checkpoint yet: --resume restarts it"
+    return f"--resume continues {run} from its last checkpoint, at round {max(rounds)}"
+
+
+def delete_run(run_dir: Path) -> None:
+    """Delete the run in a folder and what was computed from it, or what is left of one that was killed before its first
+    record. Other files stay, and so does a stage 2, which a stage 1 that it was not made from refuses."""
+    if distributed.rank() == 0:
+        if (run_dir / "config.json").exists():
+            shutil.rmtree(run_dir)
+            for path in [*list_derived_files(run_dir), *list_summaries(run_dir)]:
+                shutil.rmtree(path) if path.is_dir() else path.unlink()
+        for name in ("checkpoints", "trajectory"):
+            shutil.rmtree(run_dir / name, ignore_errors=True)
+    distributed.barrier()
+
+
+def list_derived_files(run_dir: Path) -> list[Path]:
+    """Return what was computed from a stage 1 and lies beside it, except pruned runs."""
+    if run_dir.name != "stage1":
+        return []
+    return [path for pattern in DERIVED for path in run_dir.parent.glob(pattern)]
+
+
+def list_summaries(run_dir: Path) -> list[Path]:
+    """Return what a stage 1 has in common with other seeds, and what it was before it got more epochs."""
+    folder = run_dir.parent
+    if run_dir.name != "stage1":
+        return []
+    above = OVER_SEEDS if re.fullmatch(r"seed-\d+", folder.name) else ()
+    return [*(path for pattern in above for path in folder.parent.glob(pattern)), *folder.glob("epochs-*")]

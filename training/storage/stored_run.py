@@ -1,0 +1,234 @@
+"""Whether a configuration continues the run that is stored in a folder.
+
+A run continues with the settings, files, data and shards that it began with. Settings, and the files that they name,
+are compared before any data are read (:func:`read_stored_run`); data and shards once the run is built
+(:func:`check_same_data`).
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import glob
+import os
+import sys
+import typing
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, TypeVar
+
+from decentralized.data.dataset_loader import data_differences
+from decentralized.training.core.prepared_job import Execution
+from decentralized.training.core.run_identity import Identity
+from decentralized.training.storage.run_folder import find_run_folder, list_derived_files, list_summaries
+from decentralized.utils.config.fields import marked, read_type_hints
+from decentralized.utils.config.from_record import file_digests, rules_begun
+from decentralized.utils.config.parser import parse
+from decentralized.utils.config.training_flags import Config, differences
+from decentralized.utils.errors import UsageError
+from decentralized.utils.process.progress import say_once
+from decentralized.utils.stored.formats import FORMAT
+from decentralized.utils.stored.legacy import check_length, upgraded
+from decentralized.utils.stored.run_files import read_json, read_record
+from decentralized.workers.parallel import distributed
+
+C = TypeVar("C", bound=Config)
+
+
+@dataclass(frozen=True)
+class StoredRun:
+    """A run that is continued. ``config``: the configuration that was asked for, with the length that the run has."""
+
+    config: Config
+    execution: Execution
+    is_finished: bool
+
+
+def read_stored_run(config: Config, run_dir: Path) -> StoredRun | None:
+    """Return the run in a folder that is continued, or None where a new one begins. Raises :class:`UsageError` where
+    the folder holds another run, or this one and neither ``--resume`` nor ``--overwrite`` is given. Rank 0 decides."""
+    may_grow = config.resume
+    if int(os.environ.get("TORCHELASTIC_RESTART_COUNT", "0")) > 0:  # torchrun restarts processes after a fault
+        config = dataclasses.replace(config, resume=True, overwrite=False)
+
+    def use_length(record: dict[str, Any]) -> Config:
+        return use_stored_length(config, record["config"]) if may_grow else config
+
+    def read() -> dict[str, Any] | None:
+        if not is_continued(config, run_dir):
+            return None
+        record = read_run_record(run_dir)
+        compare_settings(use_length(record), run_dir, record)
+        return {"config": record["config"], "execution": record["execution"]}
+
+    record = distributed.run_on_rank_0(read)
+    if record is None:
+        return None
+    is_finished = distributed.run_on_rank_0(lambda: (run_dir / "summary.json").exists())
+    return StoredRun(use_length(record), Execution(**record["execution"]), is_finished)
+
+
+def is_continued(config: Config, run_dir: Path) -> bool:
+    """Return whether the run in a folder is continued; False where a new one may begin there. Raises
+    :class:`UsageError` where the folder holds a run or other files, and no flag says what becomes of them."""
+    if run_dir.is_file():
+        raise UsageError(f"{run_dir} is a file, but must be the folder of the run: move it.")
+    if not run_dir.exists() or not any(run_dir.iterdir()):
+        return False
+    if not (run_dir / "config.json").exists():
+        if config.resume or config.overwrite:
+            return False
+        raise UsageError(
+            f"{run_dir} contains files but no run: choose another --run_name or --results_dir (or, if the run was "
+            "killed before its first round, restart it with --resume)."
+        )
+    if config.overwrite:
+        deleted = [one.resolve() for one in (run_dir, *list_derived_files(run_dir), *list_summaries(run_dir))]
+        for name in (*marked(Config, "file"), "config", "dataset_path"):
+            path = getattr(config, name)
+            if path and any(Path(path).resolve().is_relative_to(one) for one in deleted):
+                raise UsageError(
+                    f"--{name} {path} is inside the run that --overwrite would delete: choose another --run_name, or "
+                    "copy the file elsewhere first."
+                )
+        return False
+    if not config.resume:
+        raise UsageError(
+            f"the run {run_dir} exists: continue it with --resume, replace it with --overwrite, or start another with "
+            "--run_name NAME."
+        )
+    return True
+
+
+def read_run_record(run_dir: Path) -> dict[str, Any]:
+    """Return config.json of a run as today's versions write it. Raises :class:`UsageError` where it is damaged."""
+    path = run_dir / "config.json"
+    record = upgraded(path, read_json(path))
+    if not (run_dir / "summary.json").exists():
+        check_length(path, record)
+    try:
+        Execution(**record["execution"])
+        lengths = [record["config"]["epochs"], *record["config"].get("restarts", ())]
+        if not all(length > 0 for length in lengths):
+            raise TypeError
+        return {**record, "files": {str(k): str(v) for k, v in record.get("files", {}).items()}}
+    except (KeyError, TypeError, AttributeError) as error:
+        raise UsageError(f"{path} is not the record of a run: replace it with --overwrite.") from error
+
+
+def compare_settings(config: Config, run_dir: Path, record: dict[str, Any]) -> None:
+    """Raises :class:`UsageError` where the recorded run was made with other settings, or other contents of files."""
+    if other := list_other_settings(config, record):
+        raise UsageError(
+            f"the run {run_dir} has a different {', '.join('--' + name for name in other)}: use the same settings, or "
+            "another --run_name."
+        )
+    files_then, files_now = record["files"], file_digests(config)
+    if changed := [f"--{name}" for name, digest in files_now.items() if files_then.get(name, digest) != digest]:
+        raise UsageError(
+            f"the file of {', '.join(changed)} has changed since the run {run_dir} was started: restore it, or choose "
+            "another --run_name."
+        )
+
+
+def use_stored_length(config: C, record: dict[str, Any]) -> C:
+    """Return the configuration with the epochs and restarts of a stored run, where it asks for a longer one. Numbers
+    that are equal are written as the run has them (10 or 10.0), since digests tell them apart."""
+    kind: type[Config] = type(config)
+    hints = read_type_hints(kind).items()  # type: ignore[arg-type]
+    floats = [name for name, hint in hints if float in (hint, *typing.get_args(hint)) and name in record]
+    equal = {k: record[k] for k in floats if type(record[k]) in (int, float) and record[k] == getattr(config, k)}
+    config = dataclasses.replace(config, **equal)
+    restarts = tuple(record.get("restarts", ()))
+    if config.restarts not in ((), restarts) or record["epochs"] > config.epochs:
+        return config
+    return dataclasses.replace(config, epochs=record["epochs"], restarts=restarts)
+
+
+def list_other_settings(config: Config, record: dict[str, Any]) -> list[str]:
+    """Return the settings in which a recorded run differs; files count by their contents. Raises KeyError, TypeError or
+    AttributeError where this is not the record of a run."""
+    now, files, files_then = config.changing_results(), file_digests(config), dict(record.get("files", {}))
+    names = differences(now, {k: v for k, v in record["config"].items() if k in now})
+    return [name for name in names if name not in files or files[name] != files_then.get(name)]
+
+
+def check_same_data(run_dir: Path, now: Identity) -> None:
+    """Raises :class:`UsageError` where the stored run was made from other data or other shards than ``now`` says."""
+    path = run_dir / "config.json"
+    then: Any = read_record(path).get("identity")
+    try:
+        if then["digest"] == now["digest"]:
+            return
+        what = data_differences(then["data"], now["data"])
+        if not what and then["settings"] != now["settings"]:
+            raise UsageError(
+                f"the run {run_dir} has other settings (see its config.json): use the same ones, or another folder."
+            )
+        what = what or ("the shards differ" if then["shards"] != now["shards"] else "")
+    except UsageError:
+        raise
+    except (KeyError, TypeError, ValueError) as error:
+        raise UsageError(
+            f"{path} is damaged (it does not identify the data of the run): replace the run with --overwrite, or start "
+            "another with --run_name NAME."
+        ) from error
+    if not what and then.get("frozen") != now.get("frozen"):
+        raise UsageError(
+            f"the pretrained weights differ from those of the run {run_dir}: restore the old ones, start another run "
+            "with --run_name NAME, or replace this one with --overwrite."
+        )
+    if not what:
+        raise UsageError(f"{path} is damaged (its checksum does not match): replace it with --overwrite.")
+    raise UsageError(
+        f"the data differ from those of the run {run_dir} ({what}): restore the old files, start another run with "
+        "--run_name NAME, or replace this one with --overwrite."
+    )
+
+
+def check_other_seeds(config: Config) -> None:
+    """Raises :class:`UsageError` where the folder of a run holds seeds of other settings, or the folder of seeds
+    another run: summaries of several seeds would take them for one."""
+    folder = find_run_folder(config)
+    mine = [f"seed-{s}" for s in range(config.seed, config.seed + config.seeds)] if config.seeds > 1 else [""]
+    own = [folder / name / "stage1" / "config.json" for name in mine]  # compared when they are opened
+    for path in sorted([folder / "stage1" / "config.json", *folder.glob("seed-*/stage1/config.json")]):
+        if path in own or not path.is_file():
+            continue
+        try:
+            record = read_json(path)
+            now = use_stored_length(config, record["config"]) if config.resume else config
+            other = [name for name in list_other_settings(now, record) if name != "seed"]
+        except (UsageError, KeyError, TypeError, AttributeError):
+            continue
+        if other:
+            raise UsageError(
+                f"{path.parent} has a different {', '.join('--' + name for name in other)}, but the runs in one folder "
+                "may differ only in their seeds: choose another --run_name."
+            )
+
+
+def use_stored_defaults(config: C, argv: Sequence[str] | None, find_folder: Callable[[C], Path]) -> C:
+    """Return the configuration with the defaults that were in force when the run in its folder began: older versions
+    had others, and read other things from the same data. ``find_folder`` returns the folder of a configuration."""
+    if config.config or config.rules or (config.overwrite and getattr(config, "stage", 1) == 1):
+        return config  # (with --stage 2, --overwrite leaves the run alone)
+    results = Path(config.results_dir)
+    if not getattr(config, "stage1_dir", None) and not (results.is_dir() and any(results.iterdir())):
+        return config  # there are no runs
+    for rules in range(FORMAT - 1, 1, -1):
+        words = [*(sys.argv[1:] if argv is None else argv), "--rules", str(rules)]
+        older = parse(type(config), words, "", varied=True)
+        if older.dataset_name != config.dataset_name and not config.resume:
+            continue  # it was not what the user meant
+        folder = glob.escape(str(find_folder(older)))
+        pattern = folder.replace("None_natural", "[0-9]*_natural")  # the data say how many workers
+        begun = [folder for folder in glob.glob(pattern) if rules_begun(Path(folder), config) == rules]
+        if begun and older.dataset_name != config.dataset_name:
+            say_once(
+                f"{begun[0]} was started by an older version, which ignored --dataset_path and used "
+                f"{older.dataset_name}; it continues with these data (--overwrite restarts it)"
+            )
+        if begun:
+            return older
+    return config

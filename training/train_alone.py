@@ -1,0 +1,57 @@
+"""The baseline of a decentralized run: each worker trains alone, on its own data, with the same settings.
+
+results/<run_name>/alone/    an ordinary run with --protocol local, beside stage1/
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import warnings
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from decentralized.training.core.prepared_job import Execution
+from decentralized.training.runner import train_run
+from decentralized.training.storage.stored_run import read_run_record
+from decentralized.utils.config.training_flags import Config
+from decentralized.utils.errors import UsageError
+from decentralized.utils.process.progress import within
+from decentralized.utils.stored.run_files import read_summary
+from decentralized.utils.stored.run_result import Result
+from decentralized.workers.parallel import distributed
+
+CHEAP = 20  # seconds that a run may have taken for its baseline to be trained without being asked for
+
+
+def train_baselines(config: Config, summary: dict[str, Any], run_dirs: list[Path]) -> None:
+    """Train the baseline of each run of a command (one for each seed) where ``--compare_alone`` asks for it or, by
+    default, where it takes a few seconds. A baseline that cannot be trained causes a warning. ``summary``: of the
+    runs."""
+    is_asked = config.compare_alone
+    if is_asked is None:
+        is_asked = distributed.share_json(config.plots and summary["seconds"] * len(run_dirs) <= CHEAP)
+    if not is_asked or config.num_workers == 1 or config.protocol in ("local", "ridge"):
+        return
+    for seed, run_dir in enumerate(run_dirs, start=config.seed):
+        stored = distributed.run_on_rank_0(partial(read_run_record, run_dir))
+        alone = dataclasses.replace(
+            config, protocol="local", seed=seed, seeds=1, resume=True, overwrite=False, ledger=None, order="atc",
+            aggregation="mean", byzantine=None, on_bad_worker="stop", finetune=0, patience=0,
+            epochs=summary["epochs"], max_rounds=None, restarts=tuple(stored["config"].get("restarts", ())),
+            rules=Execution(**stored["execution"]).rules,
+        )  # fmt: skip
+        try:
+            with within("each worker alone"), warnings.catch_warnings():
+                warnings.filterwarnings("ignore", "the model always gives")  # as a worker with one class does
+                train_run(alone, run_dir.parent / "alone")
+        except UsageError as error:
+            warnings.warn(f"the baseline, each worker alone, was not trained: {error}", stacklevel=2)
+
+
+def read_baseline(folder: Path) -> float | None:
+    """Return the test metric of the baseline of a run, or its mean over seeds; None where there is none."""
+    found = [Result.of(read_summary(path.parent)).value for path in [
+        *folder.glob("alone/summary.json"), *folder.glob("seed-*/alone/summary.json")
+    ]]  # fmt: skip
+    return None if not found or None in found else sum(value or 0.0 for value in found) / len(found)

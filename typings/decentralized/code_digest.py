@@ -1,1 +1,0 @@
-../../decentralized/code_digest.py

@@ -1,1 +1,0 @@
-../../decentralized/given_graph.py

@@ -1,0 +1,106 @@
+"""Defaults of the command line that follow from other flags: from the data, the network, the algorithm, or a recipe."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Mapping
+from typing import Any
+
+from decentralized.utils.errors import UsageError
+from decentralized.utils.registry import BUILT_IN, NETWORKS, RECOGNITION, knows, load
+from decentralized.utils.stored.formats import (
+    ADAM_FOR_SQUEEZENET,
+    DEFAULTS_BY_DATA,
+    FORMAT,
+    HEAD_ON_MAP,
+    NETWORKS_SAY_LANGUAGE,
+    RECOGNIZED_DATA,
+    resolve_network,
+)
+
+SERIES = {
+    "partition": "natural", "model": "lstm_ar", "mode": "exponential", "neighbors": 8, "epochs": 10, "batch_size": 8,
+    "lr": 0.2,
+}  # fmt: skip
+OF_DATA: dict[str, dict[str, Any]] = {
+    "air": {**SERIES, "epochs": 6},
+    "timeseries": SERIES,
+    "text": {"model": "transformer", "optimizer": "adamw", "lr": 0.001, "epochs": 10, "batch_size": 8},
+    "table": {"model": "mlp", "lr": 0.02},
+}
+OF_NETWORKS: dict[str, dict[str, Any]] = {  # with which scores predict retraining
+    "resnet9_smooth": {"lr": 0.004, "batch_size": 32, "wd": 0.1},
+    "resnet9_pooled": {"lr": 0.1, "batch_size": 32},
+    "resnet18_smooth": {"lr": 0.1, "batch_size": 32},
+    "gpt_smooth": {"optimizer": "adamw", "lr": 0.02, "eps": 0.01},
+}
+SQUEEZENET = {"optimizer": "adamw", "lr": 0.002, "batch_size": 8}  # without BatchNorm it stays near chance under SGD
+TAKE_ADAMW = set(BUILT_IN) - {"qg", "fedprox", "scaffold"}  # algorithms; nothing is known of a user's own
+LORA = {"optimizer": "adamw", "lr": 0.01, "eps": 0.01}  # with which scores predict retraining
+RIDGE = {"trainable": "head", "mode": "base", "epochs": 1}  # one pass over the data, and averages that are exact
+RECIPES: dict[str, dict[str, Any]] = {  # measured in docs/algorithms-results.md
+    "skewed": {
+        "protocol": "qg", "mode": "base", "batch_size": 16, "lr": 0.2, "qg_momentum": 0.7, "worker_weights": "samples",
+    },
+}  # fmt: skip
+
+RECOGNIZED_BY = ("dataset_path", "text_column", "label_column")
+
+
+def find_defaults(given: Mapping[str, Any]) -> tuple[dict[str, Any], dict[str, Any]]:
+    """Return two groups of defaults that follow from the ``given`` flags: what the data and the algorithm need and a
+    recipe stands for, and what suits them, which a command may replace by defaults of its own."""
+    rules, needed = given.get("rules") or FORMAT, {}
+    if rules >= RECOGNIZED_DATA and given.get("dataset_path") is not None and "dataset_name" not in given:
+        recognize = load(RECOGNITION, "data", "recognition")
+        needed["dataset_name"] = recognize(*(given.get(name) for name in RECOGNIZED_BY))
+    needed |= RECIPES.get(str(given.get("recipe")), {})
+    if given.get("protocol") == "ridge":
+        needed |= RIDGE
+
+    # What suits the data, the network and its trained part; later lines replace earlier ones.
+    name, model = given.get("dataset_name", needed.get("dataset_name")), str(given.get("model"))
+    suitable = dict(OF_DATA.get(str(name), {})) if rules >= DEFAULTS_BY_DATA else {}
+    if suitable and name == "table" and "owner_column" in given:
+        suitable["partition"] = "natural"
+    scored = given.get("model_A") if rules >= HEAD_ON_MAP else None
+    if suitable and name == "text" and (scored or "model" in given):
+        with contextlib.suppress(UsageError):  # a file that is not there is an error where the network is built
+            suitable |= {"partition": "natural"} if models_language(scored or model, rules) else {}
+    if model.startswith("hf:"):  # its weights are the reason to name it
+        suitable |= {"pretrained": True, "trainable": "head"}
+        if name == "text":
+            suitable |= {"trainable": "lora", "tokenizer": model}
+    suitable |= OF_NETWORKS.get(resolve_network(scored or model, rules), {})
+    if (scored or model) == "squeezenet" and rules >= ADAM_FOR_SQUEEZENET and may_use_adam({**needed, **given}):
+        suitable |= SQUEEZENET
+    if {**suitable, **needed, **given}.get("trainable") == "lora":  # --lr alone means the usual AdamW
+        suitable |= {"optimizer": "adamw"} if "lr" in given else LORA
+    return needed, suitable
+
+
+def may_use_adam(flags: Mapping[str, Any]) -> bool:
+    """Return whether Adam suits a whole network under these flags: they ask for it, or nothing in them needs SGD or was
+    chosen for it."""
+    if flags.get("trainable", "all") != "all":
+        return False
+    if "optimizer" in flags:
+        return flags["optimizer"] in ("adam", "adamw")
+    return not flags.keys() & {"lr", "momentum"} and flags.get("protocol", "gossip") in TAKE_ADAMW
+
+
+def describe_recipe(given: Mapping[str, Any]) -> str | None:
+    """Return a line with the flags that ``--recipe`` stands for, or None without one."""
+    name = given.get("recipe")
+    if name not in RECIPES:
+        return None
+    flags = " ".join(f"--{flag} {value}" for flag, value in RECIPES[name].items() if flag not in given)
+    return f"--recipe {name} stands for {flags}"
+
+
+def models_language(model: str, rules: int = FORMAT) -> bool:
+    """Return whether a network models language: it says so itself. (Until format 3 the defaults for that were those of
+    ``gpt`` alone.)"""
+    if rules < NETWORKS_SAY_LANGUAGE or not knows(NETWORKS, model):  # an unknown one is refused later
+        return model == "gpt"
+    return getattr(load(NETWORKS, model, "model"), "learns", "") == "language"

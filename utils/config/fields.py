@@ -1,0 +1,157 @@
+"""A flag: a field of a configuration, with its default, its help and its check."""
+
+from __future__ import annotations
+
+import dataclasses
+import math
+import re
+import typing
+from collections.abc import Callable, Collection, Sequence
+from functools import cache
+from pathlib import Path
+from typing import Any
+
+from decentralized.utils.errors import UsageError, unknown_name
+from decentralized.utils.files import check_text
+from decentralized.utils.registry import also_taken, knows
+from decentralized.utils.stored.formats import FORMAT
+
+Check = tuple[Callable[[Any], bool], str]
+
+LARGEST = 10**15  # every number; integers are exact in float64 and far from the end of int64
+
+POSITIVE: Check = (lambda v: v > 0, "must be greater than 0")
+NOT_NEGATIVE: Check = (lambda v: v >= 0, "must be 0 or greater")
+FRACTION: Check = (lambda v: 0 < v < 1, "must be between 0 and 1, both excluded")
+NOT_ABOVE_ONE: Check = (lambda v: 0 <= v <= 1, "must be at least 0 and at most 1")
+BELOW_ONE: Check = (lambda v: 0 <= v < 1, "must be at least 0 and below 1")
+PIXELS: Check = (lambda v: 1 <= v <= 4096, "must be from 1 to 4096 pixels")
+HERTZ: Check = (lambda v: 1000 <= v <= 384_000, "must be from 1,000 to 384,000 Hz")
+VOCABULARY: Check = (lambda v: 300 <= v <= 1_000_000, "must be from 300 to 1,000,000 tokens")
+SHARE: Check = (lambda v: 0 < v <= 1, "must be above 0 and at most 1")
+BITS: Check = (lambda v: 2 <= v <= 16, "must be from 2 to 16")
+RULES: Check = (lambda v: 1 <= v <= FORMAT, f"must be from 1 to {FORMAT}")
+SEEDS: Check = (lambda v: 1 <= v <= 10_000, "must be from 1 to 10000")  # more are a mistake in typing, days later
+
+
+# Groups of --help in their order. A group that is not here is a command's own, and stands before them.
+GROUPS = (
+    "data", "partition", "network", "algorithm", "graph", "training", "faults", "privacy", "simulated time", "split",
+    "machine", "run", "ledger",
+)  # fmt: skip
+
+MARKS = {
+    "file": "names a file: its content counts, not its path",
+    "own": "each process of a run may have another",
+    "job": "a piece of the run that is computed elsewhere needs it, though it changes no number",
+    "here": "is about this command: neither replayed nor handed on",
+    "named": "has its place in the names of runs",
+}
+
+
+@dataclasses.dataclass(frozen=True)
+class When:
+    """A flag counts where the condition holds; ``needs`` says in words what it needs, with fields of the configuration
+    in braces. Of several on a flag the first that does not hold speaks."""
+
+    counts: Callable[[Any], bool]  # of a Config; flags of main_pruned.py get a PruningConfig
+    needs: str
+
+
+def flag(
+    default: Any,
+    group: str,
+    help: str,
+    *,
+    choices: Collection[str] | None = None,
+    check: Check | None = None,
+    changes_results: bool = True,
+    metavar: str | None = None,
+    when: When | tuple[When, ...] | None = None,
+    marks: str | None = None,
+    common: bool | None = None,
+) -> Any:
+    """A field of a Config. ``choices``: names, or a registry, whose later entries count too. ``changes_results``:
+    whether it changes the numbers of a run; paths, verbosity and plots do not, and are left out when two
+    configurations are compared. ``metavar``: what --help calls its value. ``when``: in which configurations it counts
+    (default: in all). ``marks``: words of :data:`MARKS`. ``common``: whether --help shows a flag of main.py, or only
+    --help_all. A command that declares a flag of another one again takes over what it does not say of these three."""
+    metadata = {
+        "group": group, "help": help, "choices": choices, "check": check, "changes_results": changes_results,
+        "metavar": metavar, "when": (when,) if isinstance(when, When) else when, "marks": marks and marks.split(),
+        "common": common,
+    }  # fmt: skip
+    if unknown := set(metadata["marks"] or ()) - set(MARKS):
+        raise TypeError(f"no such marks: {unknown}")
+    if isinstance(default, list):
+        raise TypeError("use a tuple")
+    return dataclasses.field(default=default, metadata=metadata)
+
+
+def declared(config_class: type, name: str, what: str) -> Sequence[Any]:
+    """What the declaration of a flag says of ``when``, ``marks`` or ``common``, or that of the flag in whose place it
+    stands."""
+    for kind in config_class.__mro__:
+        found = kind.__dict__.get("__dataclass_fields__", {}).get(name)
+        if found is not None and found.metadata[what] is not None:
+            return found.metadata[what]
+    return ()
+
+
+@cache
+def read_type_hints(config_class: type[Any]) -> dict[str, Any]:
+    """Return the types of all fields of a configuration."""
+    return typing.get_type_hints(config_class)
+
+
+def marked(config_class: type, mark: str) -> tuple[str, ...]:
+    """The names of the flags with a mark."""
+    return tuple(f.name for f in dataclasses.fields(config_class) if mark in declared(config_class, f.name, "marks"))
+
+
+def check_fields(config: Any) -> None:
+    """Raises :class:`UsageError` of a value that a flag does not take."""
+    for f in dataclasses.fields(config):
+        value, meta = getattr(config, f.name), f.metadata
+        for number in value if isinstance(value, tuple) else (value,):
+            if isinstance(number, str):
+                check_text(f"--{f.name}", number)
+            if isinstance(number, float) and not math.isfinite(number):
+                raise UsageError(f"--{f.name} {number}: the value must be finite.")
+            if isinstance(number, int | float) and abs(number) >= LARGEST:
+                raise UsageError(f"--{f.name} {number}: the value must be below {LARGEST:.0e}.")
+        for one in value if isinstance(value, tuple) else () if value is None else (value,):
+            if meta["choices"] and not knows(meta["choices"], one):
+                raise unknown_name(f"--{f.name}", str(one), [*meta["choices"], *also_taken(meta["choices"])])
+            if meta["check"] and not meta["check"][0](one):
+                raise UsageError(f"--{f.name} is {one}: it {meta['check'][1]}.")
+
+
+def check_run_name(name: str) -> None:
+    """Raises :class:`UsageError` unless the name is that of a folder in --results_dir (or in folders in it)."""
+    path = Path(name)
+    if path.is_absolute() or ".." in path.parts or not path.parts:
+        raise UsageError(
+            f"--run_name {name!r} is not a folder inside --results_dir: use a name such as first, and set the place "
+            "with --results_dir."
+        )
+
+
+def check_cluster(value: str | None) -> None:
+    """Raises :class:`UsageError` unless the value of --cluster is None or says where tasks run."""
+    if value and not re.fullmatch(r"t(cp|ls)://[^/:]+:[0-9]{1,5}|(local|slurm):[1-9][0-9]{0,3}|recipes", value):
+        raise UsageError(
+            f"--cluster {value}: use tcp://HOST:PORT, tls://HOST:PORT, local:K with K processes, slurm:K with K jobs, "
+            "or recipes to run the job files yourself."
+        )
+
+
+def where(cluster: str | None, options: str | None) -> str | None:
+    """--cluster and --cluster_options as one word, for :mod:`training.remote.cluster`. Raises :class:`UsageError` of
+    options without SLURM."""
+    check_cluster(cluster)
+    if options is None:
+        return cluster
+    if not (cluster or "").startswith("slurm:"):
+        raise UsageError("--cluster_options needs --cluster slurm:K.")
+    return f"{cluster}?{options}"

@@ -1,0 +1,159 @@
+"""A recorded configuration, read again: its fields, and the files that it names.
+
+A config.json may come from anywhere: every value is checked against the type of its field, and what would
+make this machine overwrite a run, or connect to another machine, is not taken from it.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import hashlib
+import reprlib
+import types
+import typing
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from decentralized.utils.config.fields import marked, read_type_hints
+from decentralized.utils.errors import UsageError, unknown_name
+from decentralized.utils.files import parse_json, read_bytes
+from decentralized.utils.stored.formats import check_format
+from decentralized.utils.stored.legacy import check_length, upgraded
+from decentralized.utils.user_code import file_of, is_own
+
+if TYPE_CHECKING:
+    from decentralized.utils.config.training_flags import Config
+
+
+WORDS = ("bytes", "bpe")  # --tokenizer takes them, a network such as hf:NAME, or a file
+
+
+def absolute(config: Config, *others: str) -> dict[str, str]:
+    """The paths in a configuration for a process that runs in another folder: of its data, of the files that count by
+    content, and of ``others``."""
+    names = ("dataset_path", *marked(type(config), "file"), *others)
+    paths = {name: path for name in names if (path := getattr(config, name)) and path not in WORDS}
+    paths = {name: path for name, path in paths.items() if not path.startswith("hf:")}
+    return {name: str(Path(path).resolve()) for name, path in paths.items()}
+
+
+def file_digests(config: Config) -> dict[str, str]:
+    """SHA-256 of the files that the configuration names and whose contents change the numbers, by flag."""
+    names = [name for name in marked(type(config), "file") if name != "topology_file" or config.mode == "file"]
+    paths = {name: getattr(config, name) for name in names}
+    paths |= {name: file_of(value) for name, value in vars(config).items() if is_own(value)}
+    return {
+        name: hashlib.sha256(read_bytes(path, f"--{name}")).hexdigest()
+        for name, path in paths.items()
+        if path and Path(path).is_file()
+    }
+
+
+def read_recorded(path: str) -> dict[str, dict[str, Any]]:
+    """The parts ``config``, ``execution`` and ``files`` of a recorded config.json (a file that holds just the
+    fields will do)."""
+    data = read_bytes(path, "--config", limit=10**7)
+    try:
+        content = parse_json(data)
+        if "config" not in content:
+            content = {"config": content}
+        check_format(path, content)
+        check_length(Path(path), content)
+        content = upgraded(Path(path), content)
+        if "identity" in content and "execution" not in content:
+            content["config"] = {**content["config"], "rules": find_rules(content)}
+        return {name: dict(content.get(name, {})) for name in ("config", "execution", "files")}
+    except UsageError:
+        raise
+    except (ValueError, AttributeError, KeyError, TypeError) as error:
+        raise UsageError(f"--config {path} is not a recorded config.json: {error}.") from error
+
+
+def find_rules(record: dict[str, Any]) -> int:
+    """Return the rules by which the results of an application began: its config.json records no execution."""
+    return record["config"].get("rules") or record.get("format", 2)
+
+
+def rules_begun(folder: Path, config: Config) -> int | None:
+    """The format by whose defaults the results in a folder were begun, 2 at least, if the command line of ``config``
+    can have begun them; None where there are none, or damaged ones. (Until format 3 --dataset_path did not say which
+    data set it is, so a run of another one may be meant where the path has the same name.)"""
+    places = ("stage1", "seed-*/stage1", ".", "seed-*")  # the last two are those of applications
+    found = (file for place in places for file in sorted(folder.glob(f"{place}/config.json")))
+    path = next(filter(Path.is_file, found), None)
+    try:
+        record = read_recorded(str(path)) if path else None
+    except UsageError:  # said where it is read
+        return None
+    if record is None:
+        return None
+    then, paths = record["config"], [record["config"].get("dataset_path"), config.dataset_path]
+    if then.get("dataset_name") != config.dataset_name and len({Path(path or "").resolve().name for path in paths}) > 1:
+        return None
+    return max(2, record["execution"].get("rules") or then.get("rules") or 2)
+
+
+def stage1_at(named: str) -> Path:
+    """The folder of stage 1 that ``--stage1_dir`` names, by itself or by the folder of the run that it is in."""
+    path, inner = Path(named), Path(named, "stage1")
+    return inner if (inner / "config.json").is_file() and not (path / "config.json").is_file() else path
+
+
+def recorded_fields(source: str, record: dict[str, dict[str, Any]], config_class: type) -> dict[str, Any]:
+    """The fields of ``config_class`` that a record replays, as the types that they have; the execution is replayed too.
+    (A replay is a new run, elsewhere; and a file from elsewhere must not make this machine connect to another.)
+    ``source``: what names the record in errors."""
+    values, execution = dict(record["config"]), dict(record["execution"])
+    if execution.get("engine") == "graph" and values.get("engine") == "auto":
+        del execution["engine"]  # chosen for a GPU, which may not be here
+    if execution:
+        execution = {"batch_parts": 1, "rules": 2, **execution}  # older versions cut no batches, and say no rules
+    names = ("engine", "threads", "channels_last", "batch_parts", "rules")
+    values |= {name: execution[name] for name in names if name in execution}
+    hints, here = read_type_hints(config_class), marked(config_class, "here")
+    unknown = sorted(set(values) - set(hints))
+    if unknown and not record["execution"]:  # a record of main_pruned.py holds more than main.py reads
+        raise UsageError(f"{source}: {unknown_name('field', unknown[0], hints)}")
+    return {
+        name: _typed(source, name, value, hints[name])
+        for name, value in values.items()
+        if name in hints and name not in here
+    }
+
+
+def _typed(source: str, name: str, value: Any, hint: Any) -> Any:
+    """A value from JSON as the type of its field; :class:`UsageError` where it is another."""
+    kinds = typing.get_args(hint) if isinstance(hint, types.UnionType) else (hint,)
+    for kind in kinds:
+        if typing.get_origin(kind) is tuple:
+            inner = typing.get_args(kind)[0]
+            if isinstance(value, list):
+                return tuple(_typed(source, name, v, inner) for v in value)
+        elif kind is float and isinstance(value, int | float) and not isinstance(value, bool):
+            return value  # 10 stays 10 and 10.0 stays 10.0: digests of runs tell them apart
+        elif type(value) is kind:
+            return value
+    raise UsageError(f"{source}: {name} is {reprlib.repr(value)}, which is not a valid value of --{name}.")
+
+
+def recorded_files(
+    path: str, record: dict[str, dict[str, Any]], config: Config, given: dict[str, Any]
+) -> dict[str, str]:
+    """Where the files that a record names are now: beside the record, if that is the file it means, or where they
+    were. Raises :class:`UsageError` where one has other contents than it had."""
+    then, moved = record["files"], {}
+    for name in marked(type(config), "file"):
+        file = getattr(config, name)
+        beside = Path(path).parent / Path(file or "").name
+        if file and name not in given and beside.is_file():
+            at_beside = file_digests(dataclasses.replace(config, **{name: str(beside)})).get(name)
+            if at_beside == then.get(name) or not Path(file).is_file():
+                moved[name] = str(beside)
+    now = file_digests(dataclasses.replace(config, **moved))
+    changed = [f"--{k}" for k, digest in now.items() if k not in given and then.get(k, digest) != digest]
+    if changed:
+        raise UsageError(
+            f"--config {path}: the file of {', '.join(changed)} has changed since the run was recorded: restore it, or "
+            "set another file with the flag."
+        )
+    return moved

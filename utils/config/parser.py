@@ -1,0 +1,253 @@
+"""From fields to flags: the parser of a configuration and its ``--help``."""
+
+from __future__ import annotations
+
+import argparse
+import dataclasses
+import os
+import shutil
+import sys
+import textwrap
+import types
+import typing
+from collections.abc import Callable, Iterable, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from decentralized.utils.config.conditions import check_given
+from decentralized.utils.config.defaults import describe_recipe
+from decentralized.utils.config.fields import GROUPS, declared, read_type_hints
+from decentralized.utils.config.from_record import read_recorded, recorded_fields, recorded_files, stage1_at
+from decentralized.utils.config.suggestions import suggest_flag
+from decentralized.utils.errors import UsageError
+from decentralized.utils.process.progress import say_once
+from decentralized.utils.registry import also_taken, spell_dataset
+from decentralized.utils.user_code import allow, is_own
+
+if TYPE_CHECKING:
+    from decentralized.utils.config.training_flags import Config
+
+C = TypeVar("C", bound="Config")
+
+METAVARS = {int: "N", float: "X", str: "NAME"}  # what --help calls a value, where its flag does not say
+
+WIDEST = 100  # columns of --help
+
+EPILOG = """A switch is --flag or --flag True; --no-flag or --flag False turns it off. --no-flag also takes back a
+choice of --config FILE, as in --no-class_weights. Dashes may stand for underscores. A flag that does nothing in a
+configuration is warned about; an unknown one is an error."""
+
+
+class Help(argparse.RawDescriptionHelpFormatter):
+    """The flags in one column and what they do in another."""
+
+    def __init__(self, prog: str):
+        super().__init__(prog, max_help_position=30, width=min(WIDEST, shutil.get_terminal_size((WIDEST, 24)).columns))
+
+    def _format_action_invocation(self, action: argparse.Action) -> str:
+        if isinstance(action, _Boolean):
+            return ", ".join(action.option_strings)
+        return super()._format_action_invocation(action)
+
+    def _fill_text(self, text: str, width: int, indent: str) -> str:
+        blocks = text.strip().split("\n\n")  # prose is wrapped, indented examples are not
+        return "\n\n".join(b if "\n " in f"\n{b}" else textwrap.fill(b, width, break_on_hyphens=False) for b in blocks)
+
+    def _split_lines(self, text: str, width: int) -> list[str]:
+        return textwrap.wrap(" ".join(text.split()), width, break_on_hyphens=False)  # nor inside --no-dirichlet
+
+
+class _ShowHelp(argparse.Action):
+    """Print the help, without the flags in ``const``, and end."""
+
+    def __call__(self, parser, namespace, values, option_string=None):
+        for action in parser._actions:
+            if action.dest in self.const:
+                action.help = argparse.SUPPRESS
+        if self.const:
+            parser.epilog += f"\n\nThis list has the most common flags: --help_all shows {len(self.const)} more."
+        parser.print_help()
+        parser.exit()
+
+
+class Parser(argparse.ArgumentParser):
+    """One whose errors are a :class:`UsageError`, and which takes dashes in the name of a flag for underscores.
+    ``lists_all``: the flag that does."""
+
+    lists_all = "--help"
+
+    def error(self, message: str) -> typing.NoReturn:
+        raise UsageError(f"{message} ({self.lists_all} lists all flags)")
+
+    def spell_flags(self, words: Sequence[str]) -> list[str]:
+        """Return the words of a command line with the names of flags as they are documented: ``--num-workers=8`` as
+        ``--num_workers=8``. Values, and flags that do not exist, stay as they are."""
+        known = {name.replace("-", "_"): name for name in self._option_string_actions}
+
+        def spell(word: str) -> str:
+            name, equals, value = word.partition("=")
+            return known.get(name.replace("-", "_"), name) + equals + value if word.startswith("--") else word
+
+        end = words.index("--") if "--" in words else len(words)  # no flags follow
+        return [*map(spell, words[:end]), *words[end:]]
+
+    def parse_known_args(self, args=None, namespace=None):
+        """Parse, however the flags are spelt."""
+        return super().parse_known_args(self.spell_flags(sys.argv[1:] if args is None else args), namespace)
+
+    def parse_args(self, args=None, namespace=None):
+        """Parse. Raises :class:`UsageError` of unknown flags, with the one that was probably meant."""
+        known, unknown = self.parse_known_args(args, namespace)
+        if unknown:
+            raise unknown_flag(unknown, self.flag_names(known), self.lists_all)
+        return known
+
+    def flag_names(self, parsed: argparse.Namespace) -> list[str]:
+        """Return the names of the flags, without the dashes in front; of a command with subcommands those of the one
+        that was ``parsed``."""
+        for action in self._actions:
+            if isinstance(action, argparse._SubParsersAction):
+                return action.choices[getattr(parsed, action.dest)].flag_names(parsed)
+        return [name[2:] for name in self._option_string_actions if name.startswith("--")]
+
+
+def unknown_flag(words: Sequence[str], names: Iterable[str], lists_all: str = Parser.lists_all) -> UsageError:
+    """The error for what the parser left over: the first flag among it, with the one that was probably meant."""
+    word = next((w for w in words if w.startswith("-")), words[0])
+    name, equals, _ = word.lstrip("-").partition("=")
+    hint = suggest_flag(name, names) if word.startswith("-") or equals else None
+    what = f"unknown flag {word}." if word.startswith("-") else f"'{word}' is neither a flag nor a value of one."
+    return UsageError(f"{what}{f' {hint}' if hint else ''} ({lists_all} lists all flags)")
+
+
+def add_flag(group: Any, f: dataclasses.Field, hint: Any) -> None:
+    """One flag. Nothing is stored unless the user gives it, so that --config can be overridden."""
+    text = f.metadata["help"]
+    if f.metadata["choices"]:
+        text += f": {', '.join([*f.metadata['choices'], *also_taken(f.metadata['choices'])])}"
+    if f.default is not None and f.default is not False and f.default != ():
+        text += f" [{' '.join(f.default) if isinstance(f.default, tuple) else f.default}]"
+    kinds = [k for k in typing.get_args(hint) if k is not types.NoneType] or [hint]
+    common: dict[str, Any] = {"dest": f.name, "default": argparse.SUPPRESS, "help": text}
+    if typing.get_origin(hint) is tuple:
+        kind = typing.get_args(hint)[0]
+        common |= {"nargs": "+", "type": _number(kind), "metavar": METAVARS[kind], "action": _Tuple}
+        group.add_argument(f"--{f.name}", **common)
+    elif kinds[0] is bool:
+        names = [f"--{f.name}", f"--no-{f.name}"]
+        group.add_argument(*names, action=_Boolean, nargs="?", **common)
+    else:
+        metavar = f.metadata["metavar"] or METAVARS[kinds[0]]
+        group.add_argument(f"--{f.name}", type=_number(kinds[0]), metavar=metavar, **common)
+        if f.metadata["choices"] and f.default is None:
+            off = {"action": "store_const", "const": None, "help": argparse.SUPPRESS}
+            group.add_argument(f"--no-{f.name}", **common | off)
+
+
+def _number(kind: type) -> Callable[[str], Any]:
+    if kind is str:
+        return str
+
+    def convert(text: str) -> Any:
+        return kind(text)
+
+    convert.__name__ = {int: "whole number", float: "number"}.get(kind, kind.__name__)
+    return convert
+
+
+class _Tuple(argparse.Action):
+    def __call__(self, parser, namespace, values, option_string=None):
+        setattr(namespace, self.dest, tuple(values))
+
+
+class _Boolean(argparse.Action):
+    """``--flag``, ``--no-flag`` and ``--flag True|False``."""
+
+    def __call__(self, parser, namespace, values, option_string=None):
+        words = {"true": True, "1": True, "yes": True, "false": False, "0": False, "no": False}
+        negated = option_string.startswith("--no-")
+        if values is None:
+            value = True
+        elif values.lower() in words and not negated:
+            value = words[values.lower()]
+        else:
+            parser.error(f"{option_string}: '{values}' must be True or False")
+        setattr(namespace, self.dest, value != negated)
+
+
+def main_fields(config_class: type[Config]) -> list[str]:
+    """The names of the flags that a command shares with main.py."""
+    main = [kind for kind in config_class.__mro__ if dataclasses.is_dataclass(kind)][-1]
+    return [f.name for f in dataclasses.fields(main)]
+
+
+def rare_flags(config_class: type[Config]) -> list[str]:
+    """The names of the flags that --help leaves to --help_all: those of main.py that are not common."""
+    return [name for name in main_fields(config_class) if not declared(config_class, name, "common")]
+
+
+def _stage1_record(given: dict[str, Any]) -> str | None:
+    """The config.json of the run that ``--stage1_dir`` names, where there is one."""
+    path = stage1_at(given.get("stage1_dir") or "") / "config.json"
+    return str(path) if given.get("stage1_dir") and path.is_file() else None
+
+
+def add_flags(parser: Parser, config_class: type[Config]) -> None:
+    """All flags of a configuration in their groups, a command's own groups and the common flags first."""
+    fields, hints = dataclasses.fields(config_class), read_type_hints(config_class)
+    rare = rare_flags(config_class)
+    show: dict[str, Any] = {"action": _ShowHelp, "nargs": 0, "dest": "help", "default": argparse.SUPPRESS}
+    parser.add_argument("-h", "--help", const=rare, help="show the common flags", **show)
+    parser.add_argument("--help_all", const=(), help=f"show all {len(fields)} flags", **show)
+    names = dict.fromkeys(f.metadata["group"] for f in fields)
+    names = [*(name for name in names if name not in GROUPS), *(name for name in GROUPS if name in names)]
+    groups = {name: parser.add_argument_group(name) for name in names}
+    for f in sorted(fields, key=lambda f: f.name in rare):
+        add_flag(groups[f.metadata["group"]], f, hints[f.name])
+
+
+def make_parser(config_class: type[Config], description: str) -> Parser:
+    """Return the parser of a command whose flags are the fields of a configuration."""
+    name = Path(sys.argv[0])
+    module = f"{name.parent.name}.{name.stem}".removesuffix(".__main__")
+    parser = Parser(
+        prog=f"python -m {module}" if (name.parent / "__init__.py").exists() else None,
+        description=description,
+        usage="%(prog)s [--flag value ...]",
+        epilog=EPILOG,
+        formatter_class=Help,
+        allow_abbrev=False,
+        add_help=False,
+    )
+    parser.lists_all = "--help_all"
+    add_flags(parser, config_class)
+    return parser
+
+
+def parse(config_class: type[C], argv: Sequence[str] | None, description: str, varied: bool = False) -> C:
+    """argv as a ``config_class``. ``varied``: what comes out is changed before it is run, so whether a flag counts is
+    not known yet. Raises :class:`UsageError` on unknown flags and bad values, and where flags contradict each other;
+    warns of flags that do nothing."""
+    given = vars(make_parser(config_class, description).parse_args(argv))
+    if "dataset_name" in given:  # defaults follow from it
+        given["dataset_name"] = spell_dataset(given["dataset_name"])
+    for value in filter(is_own, given.values()):
+        allow(value)
+    source = given.get("config") or _stage1_record(given)
+    if source is None:
+        config = config_class(**config_class.choose_defaults(given), **given)
+        if (recipe := describe_recipe(given)) and os.environ.get("RANK", "0") == "0":
+            say_once(recipe)
+    else:
+        record = read_recorded(source)
+        flag = "--config" if "config" in given else "--stage1_dir"
+        recorded = recorded_fields(f"{flag} {source}", record, config_class)
+        if "train_ratio" in given:
+            recorded.pop("choose_ratio", None)  # which would choose it
+        if "config" not in given:  # what is asked of the run is not what was asked of it before
+            recorded = {name: value for name, value in recorded.items() if name in main_fields(config_class)}
+        config = config_class(**{**recorded, **given})
+        config = dataclasses.replace(config, **recorded_files(source, record, config, given))
+    if not varied:
+        check_given(config, {name: value for name, value in given.items() if value is not None})
+    return config

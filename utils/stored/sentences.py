@@ -1,0 +1,334 @@
+"""Sentences about results, for the terminal and for reports."""
+
+from __future__ import annotations
+
+import math
+import shlex
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+
+from decentralized.utils.stored.run_result import Interval, Metric, Result, spell_metric
+
+DIFFERENT = 0.02  # of accuracy, or as a share of another metric: workers that differ by more are mentioned
+BETTER, WORSE, NO_DIFFERENCE = "better than", "worse than", "not significantly different from"
+COMMON = 0.6  # share of the test samples from which a class may drown out the others
+FAR_APART = 0.05  # accuracies of the best and the worst worker, from which other settings are suggested
+
+# ---- a run ----------------------------------------------------------------------------------------------------------
+
+
+def format_value(metric: Metric, value: float | None, deviation: float | None) -> str:
+    """Return a value, or a mean over seeds with its standard deviation."""
+    if deviation is None:
+        return metric.format(value)
+    return f"{metric.format(value)} ± {f'{100 * deviation:.1f}' if metric.is_share else f'{deviation:.2g}'}"
+
+
+def describe_result(result: Result) -> str:
+    """Return how good the model of a run is, or the mean over seeds."""
+    whose = "averaged model" if result.has_consensus else "mean of the workers' own models"
+    others = [f"{spell_metric(name)} {Metric(name).format(other)}" for name, other in result.others.items()]
+    seeds = f"mean and standard deviation of {result.seeds} seeds" if result.deviation is not None else ""
+    constant = f"one answer for all samples{' in some seeds' * (result.seeds > 1)}" if result.is_constant else ""
+    details = "; ".join(filter(None, (whose, ", ".join(others), seeds, constant)))
+    return f"test {result.metric.words} {format_value(result.metric, result.value, result.deviation)} ({details})"
+
+
+def describe_workers(result: Result, alone: float | None = None) -> str:
+    """Return the result of the worst worker, where workers differ, and the mean of workers that were trained ``alone``;
+    empty where there is neither."""
+    parts, metric, values_N = [], result.metric, result.workers_N
+    if values_N is not None and len(values_N) > 1 and np.isfinite(values_N).any():
+        worst = int(np.nanargmin(values_N) if metric.higher_is_better else np.nanargmax(values_N))
+        scale = 1.0 if metric.is_share else max(float(np.nanmax(np.abs(values_N))), 1e-9)
+        if float(np.nanmax(values_N) - np.nanmin(values_N)) > DIFFERENT * scale:
+            parts.append(f"worst worker {metric.format(values_N[worst])} (worker {worst})")
+    if alone is not None:
+        parts.append(f"each worker alone {metric.format(alone)} on average")
+    return "; ".join(parts)
+
+
+def advise_on_workers(result: Result) -> str:
+    """Return which flag would bring the workers together, by the measurements in docs/algorithms-results.md; empty
+    where they agree."""
+    if result.workers_N is None or not result.metric.is_share or not np.isfinite(result.workers_N).any():
+        return ""
+    if np.nanmax(result.workers_N) - np.nanmin(result.workers_N) < FAR_APART:
+        return ""
+    return "workers differ much: --recipe skewed usually brings them together (other ways: docs/algorithms.md)"
+
+
+def describe_constant_answer(summary: Mapping[str, Any], config: Mapping[str, Any]) -> str:
+    """Return that a model gives one answer whatever the sample is, and which flags may help."""
+    tries = ["more --epochs", "a smaller --lr"]
+    if config.get("optimizer") in ("sgd", "nesterov"):
+        tries.append("--optimizer adamw with --lr 0.001")
+    if config.get("protocol") == "ridge":
+        tries = ["a pretrained --model"]
+    commonest = summary.get("commonest") or {}
+    if commonest.get("name") == summary["constant_answer"] and commonest["share"] > COMMON:
+        tries = ["--class_weights balanced"] * (not config.get("class_weights")) + tries
+    return f"the model always gives the same answer ({summary['constant_answer']}): try {', or '.join(tries)}"
+
+
+def describe_length(result: Result) -> str:
+    """Return how long a run was."""
+    is_best = result.rounds < result.rounds_trained
+    best = f" (the best after {result.rounds:.4g} of {result.rounds_trained:.4g} rounds)" if is_best else ""
+    return f"{result.epochs:.4g} epoch{'s' * (result.epochs != 1)}{best} in {result.seconds:.0f} s"
+
+
+def compare_forecasts(result: Result) -> tuple[str, bool] | None:
+    """Return how a model compares with simple models on the same samples, and whether it is better than all of them;
+    None where there are none. Without intervals there are only the values."""
+    metric, own = result.metric, result.value
+    if not result.forecasts or own is None:
+        return None
+    values = ", ".join(f"{name} {metric.format(value, False)}" for name, value in result.forecasts.items())
+    values = f"{metric.words}: model {metric.format(own, False)}, {values}"
+    relations = relate_to_forecasts(result)
+    if not relations:
+        return f"test {values}", False
+    parts = [f"{said} the {name} ({metric.format_change(result.leads[name])})" for name, said in relations.items()]
+    text = f"the model is {' and '.join(parts)}; 95 % intervals over the test samples; {values}"
+    return text, set(relations.values()) == {BETTER}
+
+
+def relate_to_forecasts(result: Result) -> dict[str, str]:
+    """Return whether a model is better than each simple model, worse, or neither."""
+    return {name: describe_relation(lead, result.metric) for name, lead in result.leads.items()}
+
+
+def describe_old_report(folder: Path) -> str:
+    """Return a further line on how to update the report in a folder; empty where there is none."""
+    if not (folder / "report.html").is_file():
+        return ""
+    commands = [f"python -m visualization.{name} {shlex.quote(str(folder))}" for name in ("plot_utils", "report")]
+    return f"\nreport.html is out of date; to draw the plots and write it again: {' && '.join(commands)}"
+
+
+def describe_privacy(found: Mapping[str, Any]) -> str:
+    """Return the privacy loss of a run, from ``privacy`` of its summary."""
+    if found["epsilon"] is None:
+        return f"privacy: none, gradients were only clipped to {found['clip']:g}"
+    return (
+        f"privacy: epsilon {found['epsilon']:.3g} at delta {found['delta']:.2g} for the samples of worker "
+        f"{found['worker']}, the least protected (noise {found['noise']:g}, clip {found['clip']:g})"
+    )
+
+
+# ---- pruning --------------------------------------------------------------------------------------------------------
+
+
+def describe_pruning_method(pruning: Mapping[str, Any]) -> str:
+    """Return the method of a pruning, and in how many steps and by how many folds where there are several."""
+    steps, folds = pruning.get("steps", 1), pruning.get("folds", 1)
+    how = (f" in {steps} steps" if steps > 1 else "") + (f" by {folds} folds" if folds > 1 else "")
+    return pruning["algorithm"] + how
+
+
+def describe_differences(
+    method: str, metric: Metric, over_stage1: Interval | None, over_random: Interval | None, scope: str
+) -> str | None:
+    """Return whether training on the samples that a method keeps is better than on random ones, and than on all.
+    ``scope``: the source of variation that the intervals cover."""
+    others = {"random pruning of the same size": over_random, "training on all samples": over_stage1}
+    changes = {other: change for other, change in others.items() if change is not None}
+    if not changes:
+        return None
+    relations = {other: describe_relation(change, metric) for other, change in changes.items()}
+    if set(relations.values()) == {NO_DIFFERENCE}:
+        parts = [f"{metric.format_change(change)} over {other}" for other, change in changes.items()]
+        return f"pruning by {method} made no measurable difference: {', '.join(parts)}; 95 % intervals {scope}"
+    parts = [f"{relations[other]} {other} ({metric.format_change(change)})" for other, change in changes.items()]
+    return f"pruning by {method}: {', '.join(parts)}; 95 % intervals {scope}"
+
+
+def describe_relation(change: Interval, metric: Metric) -> str:
+    """Return whether a difference is a gain, a loss or neither."""
+    _, low, high = change
+    if not low > 0 and not high < 0:
+        return NO_DIFFERENCE
+    return BETTER if (low > 0) == metric.higher_is_better else WORSE
+
+
+def describe_comparison(record: Mapping[str, Any]) -> str:
+    """Return a comparison of trainings on all samples, on those that a method keeps and on random ones, of one run or
+    over seeds, as one or two lines."""
+    kept = f"{100 * record['ratio']:.4g} % kept by {describe_pruning_method(record)}"
+    metric = Metric.of(record if "metric" in record else record["stage1"])
+    key, values = f"test_{metric.name}", []
+    for stage, name in (("stage1", "all samples"), ("stage2", kept), ("control", "as many at random")):
+        if spread := record.get(f"{stage}_{key}"):
+            values.append(f"{name} {format_value(metric, spread['mean'], spread['std'])}")
+        elif record.get(stage):
+            values.append(f"{name} {metric.format(record[stage][key])}")
+    return "\n".join(filter(None, (f"test {metric.words}: {', '.join(values)}", record["verdict"])))
+
+
+def describe_sweep(record: Mapping[str, Any]) -> str:
+    """Return a table of the test metric, with a row for each method and a column for each share of samples kept."""
+    metric = Metric.of(record)
+    key = f"test_{metric.name}"
+    rows = [[f"test {metric.words}", *(f"{100 * ratio:.4g} % kept" for ratio in record["ratios"])]]
+    for method, entry in record["methods"].items():
+        deviations = entry.get(f"{key}_std") or [None] * len(entry[key])
+        cells = [format_value(metric, value, std) for value, std in zip(entry[key], deviations, strict=True)]
+        rows.append([method, *cells])
+    return align_columns(rows)
+
+
+def align_columns(rows: list[list[str]]) -> str:
+    """Return rows as a table: the first column begins at the left, the others end at the right."""
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+    lines = []
+    for first, *others in rows:
+        cells = [cell.rjust(width) for cell, width in zip(others, widths[1:], strict=True)]
+        lines.append("  ".join([first.ljust(widths[0]), *cells]).rstrip())
+    return "\n".join(lines)
+
+
+def describe_choice(record: Mapping[str, Any]) -> str:
+    """Return the share of samples that ``--choose_ratio`` keeps, and why."""
+    judged = f"{record['folds']} held-out parts of {record['validation_samples']} validation samples"
+    chosen = next((row for row in record["shares"] if row["share"] == record["chosen"]), None)
+    if chosen is not None and record["chosen"] != 1:
+        return f"keeping {100 * record['chosen']:g} %: the loss on {judged} changes by {_format_row(chosen)}"
+    finite = [row for row in record["shares"] if math.isfinite(row["change"])]
+    if not finite:
+        return "keeping all samples: the retrainings without some of them diverged"
+    best = min(finite, key=lambda row: row["change"])
+    return (
+        f"keeping all samples: no pruning lowers the loss on {judged} significantly (the best, {100 * best['share']:g} "
+        f"% kept, changes it by {_format_row(best)})"
+    )
+
+
+def _format_row(row: Mapping[str, Any]) -> str:
+    low, high = row["interval"]
+    return f"{row['change']:+.4f} [{low:+.4f}, {high:+.4f}]"
+
+
+# ---- scores ---------------------------------------------------------------------------------------------------------
+
+GOOD_LDS, FAIR_LDS = 0.8, 0.5  # from which on scores predict retraining well, and partly
+METHODS = {
+    "cascade": "exact derivative (cascade)",
+    "dice": "DICE (dice)",
+    "delete": "TracIn (delete)",
+    "if": "influence function (if)",
+    "random": "random baseline",
+}
+
+
+def name_method(method: str) -> str:
+    """Return a scoring method under the name that the field has for it."""
+    return METHODS.get(method, method)
+
+
+def judge_correlation(lds: float, low: float, high: float) -> str:
+    """Return how well scores predict retraining, from their rank correlation and its 95 % interval."""
+    if high < 0:
+        return "opposite to retraining"
+    if low <= 0:
+        return "no better than chance"
+    return "good" if lds >= GOOD_LDS else "fair" if lds >= FAIR_LDS else "poor"
+
+
+def describe_audit(record: Mapping[str, Any]) -> str:
+    """Return an audit as a table of methods and a few lines."""
+    share = f"{100 * record['fraction']:.3g} %"
+    rows = [["rank correlation (LDS)", "all samples", "95 % interval", "prediction"]]
+    for method, entry in record["methods"].items():
+        low, high = entry["interval"]
+        judged = judge_correlation(entry["lds"], low, high)
+        rows.append([name_method(method), f"{entry['lds']:.3f}", f"[{low:.3f}, {high:.3f}]", judged])
+    lines = [f"scores compared with {record['groups']} retrainings, each without {share} of the samples:"]
+    if queries := record.get("queries"):
+        rows[0].append(f"mean of {len(queries['samples'])} test samples")
+        for row, method in zip(rows[1:], record["methods"], strict=True):
+            one = queries["methods"].get(method)
+            row.append("" if one is None else f"{one['mean']:.3f} [{one['interval'][0]:.3f}, {one['interval'][1]:.3f}]")
+    lines.append(align_columns(rows))
+    if record["diverged"]:
+        groups = ", ".join(map(str, record["diverged"]))
+        lines.append(
+            f"retraining diverged without group {groups}, which counts as the largest rise: take a smaller --lr"
+        )
+    (low, high), mean = record["metasmoothness"]["interval"], record["metasmoothness"]["mean"]
+    lines.append(f"metasmoothness {mean:.2f} [{low:.2f}, {high:.2f}]; the rank correlations above count more")
+    if record["mislabel"]:
+        lines.append(describe_flipped_labels(record["mislabel"]))
+    return "\n".join(lines)
+
+
+def describe_metasmoothness(record: Mapping[str, Any]) -> str:
+    """Return whether scores should predict retraining, from the metasmoothness."""
+    (low, high), mean = record["interval"], record["mean"]
+    if not math.isfinite(mean):
+        return (
+            "No: scores cannot predict retraining here, since a retraining diverged or nothing changed "
+            "(metasmoothness not defined). Take a smaller --lr (docs/influence.md)"
+        )
+    share = f"{100 * record['fraction']:.3g} %"
+    measured = f"metasmoothness {mean:.2f} [{low:.2f}, {high:.2f}] for removing {share} of the samples"
+    if record["smooth"]:
+        return f"Yes: scores should predict retraining ({measured})"
+    eps = "a larger --eps, " if record.get("optimizer") in ("adam", "adamw") else ""
+    return (
+        f"No: scores are unlikely to predict retraining ({measured}). Take {eps}a smaller --lr, fewer --epochs, or a "
+        "smooth --model such as cnn_smooth_stem or mlp_smooth (docs/influence.md)"
+    )
+
+
+def describe_flipped_labels(found: Mapping[str, Mapping[str, float]]) -> str:
+    """Return a line for each method on how many flipped labels are among its lowest scores."""
+    return "\n".join(
+        f"wrong labels: {100 * one['found_as_many']:.0f} % of the samples with the lowest scores by {method}, "
+        f"{100 * one['chance']:.0f} % of all samples (AUROC {one['auroc']:.3f})"
+        for method, one in found.items()
+    )
+
+
+def describe_edge_scores(total_E: np.ndarray, sender_E: np.ndarray, receiver_E: np.ndarray) -> str:
+    """Return the influence of the edges of a graph over a whole run; a positive score lowers the loss."""
+    if not len(total_E):
+        return "the graph has no edges"
+
+    def describe_edge(e: int) -> str:
+        change = "lowered" if total_E[e] > 0 else "raised"
+        return f"{sender_E[e]} -> {receiver_E[e]} ({change} it by {abs(total_E[e]):.3g})"
+
+    together = "lowered" if total_E.sum() > 0 else "raised"
+    return (
+        f"{np.sum(total_E > 0)} of {len(total_E)} edges lowered the validation loss; together the edges {together} it "
+        f"by {abs(total_E.sum()):.3g} (first-order estimate)\n"
+        f"best edge: {describe_edge(int(total_E.argmax()))}; worst edge: {describe_edge(int(total_E.argmin()))}"
+    )
+
+
+def describe_explanations(record: Mapping[str, Any]) -> str:
+    """Return the training samples and the workers behind each prediction, in a few lines each."""
+
+    def quote(entry: Mapping[str, Any]) -> str:
+        return f' "{entry["text"][:40]}"' if "text" in entry else ""
+
+    lines = []
+    for query in record["queries"]:
+        probability = f" ({100 * query['probability']:.0f} %)" if "probability" in query else ""
+        truth = f", label {query['truth']}" if query["truth"] is not None else ""
+        name = query["query"].replace("test ", "test sample ", 1)
+        lines.append(f"{name}: predicted {query['predicted']}{probability}{truth}{quote(query)}")
+        for key, effect in (("harmed", "lowest scores"), ("helped", "highest scores")):
+            samples = [
+                f"sample {one['id']} (label {one['label']}, worker {one['worker']}, {one['source']}){quote(one)}"
+                for one in query[key][:3]
+            ]
+            lines.append(f"  {effect}: {', '.join(samples) or 'none'}")
+        largest = sorted(enumerate(query["workers"]), key=lambda pair: -abs(pair[1]))[:3]
+        owners = [f" ({owner})" for owner in record.get("owners", ())] or [""] * len(query["workers"])
+        lines.append(f"  by worker: {', '.join(f'worker {k}{owners[k]} {total:+.2g}' for k, total in largest)}")
+    return "\n".join(lines)

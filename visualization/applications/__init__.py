@@ -1,0 +1,1 @@
+"""The plots of data valuation, Homogeneous Learning and the ledger."""

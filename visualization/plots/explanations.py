@@ -1,0 +1,60 @@
+"""Which training samples made the model say this: each prediction beside those that score lowest and highest for it.
+
+Legend: Q queries, n samples of the data set.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+import numpy as np
+from matplotlib.figure import Figure
+
+from decentralized.utils.stored.run_files import PathLike
+from decentralized.visualization.drawing.style import BLUE, RED, plain, save, styled
+from decentralized.visualization.plots.contact_sheet import painter
+
+ROWS = 12  # queries that are drawn
+EACH = 4  # training samples of a kind beside each
+
+
+def plot_explanations(record: dict[str, Any], inputs_Q: np.ndarray, inputs_n: np.ndarray, out: PathLike) -> object:
+    """Draw the queries of explain.json and write the plot to ``out``."""
+    return save(draw_explanations(record, inputs_Q, inputs_n), out)
+
+
+@styled
+def draw_explanations(record: dict[str, Any], inputs_Q: np.ndarray, inputs_n: np.ndarray) -> Figure:
+    """A row for each query: its input, and the training samples. ``inputs_Q``: of the queries, ``inputs_n``: of the
+    data set, as contact sheets have them."""
+    queries = record["queries"][:ROWS]
+    ids = [s["id"] for one in queries for kind in ("harmed", "helped") for s in one[kind][:EACH]]
+    paint, painted = painter(np.concatenate([inputs_Q[: len(queries)], inputs_n[ids]]))
+    cell, caption, heading, gap = 1.25, 0.55, 0.4, 0.35  # inches
+    width, height = (2 * EACH + 1) * cell + 2 * gap + 0.1, heading + len(queries) * (cell + caption)
+    figure = Figure(figsize=(width, height))
+    figure.set_layout_engine("none")
+    left = {"query": 0.1, "harmed": 0.1 + cell + gap, "helped": 0.1 + (EACH + 1) * cell + 2 * gap}
+    for kind, text in (("query", "Prediction"), ("harmed", "Training samples with the lowest scores for it"),
+                       ("helped", "Training samples with the highest scores for it")):  # fmt: skip
+        colour = {"harmed": RED, "helped": BLUE}.get(kind, "black")
+        figure.text(left[kind] / width, 1 - 0.12 / height, text, va="top", fontsize=11, color=colour)
+    if painted:
+        figure.text(0.1 / width, 1 - 0.35 / height, painted.lstrip("; "), va="top", fontsize=8)
+    for q, one in enumerate(queries):
+        y = height - heading - (q + 1) * (cell + caption) + 0.05
+        probability = f" ({100 * one['probability']:.0f} %)" if "probability" in one else ""
+        truth = "" if one["truth"] is None else f"\nlabel {plain(one['truth'], 12)}"
+        title = f"{plain(one['query'], 16)}: predicted\n{plain(one['predicted'], 10)}{probability}{truth}"
+        cells = [(left["query"], inputs_Q[q], title)]
+        for kind in ("harmed", "helped"):
+            cells += [
+                (left[kind] + place * cell, inputs_n[s["id"]], f"label {plain(s['label'], 10)}\nworker {s['worker']}")
+                for place, s in enumerate(one[kind][:EACH])
+            ]
+        for x, sample, title in cells:
+            side = cell - 0.2
+            axes = figure.add_axes((x / width, y / height, side / width, side / height))
+            paint(axes, sample)
+            axes.set_title(title, fontsize=9, pad=3)
+    return figure

@@ -1,0 +1,253 @@
+"""The table of figures: what each one needs, how it is drawn, where it stands in the report, and what it shows.
+
+A new plot takes a drawing function and an entry in FIGURES. The commands, ``Run.plot`` and the reports read the table.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import Literal
+
+from matplotlib.figure import Figure
+
+from decentralized.utils.stored.run_files import PathLike, Run, read_confusion
+from decentralized.utils.stored.stage_folders import is_stage, stages_of
+from decentralized.visualization.drawing.picture import Picture
+from decentralized.visualization.drawing.style import save
+from decentralized.visualization.plots.audit_plots import draw_audit, draw_sweep
+from decentralized.visualization.plots.class_plots import draw_class_mix, draw_confusion
+from decentralized.visualization.plots.graph_influence import draw_run_edges, draw_run_node_view
+from decentralized.visualization.plots.overview import draw_overview
+from decentralized.visualization.plots.prediction_plots import draw_areas, draw_predicted
+from decentralized.visualization.plots.pruning_plots import draw_all_comparisons, draw_run_comparison, prunings
+from decentralized.visualization.plots.score_plots import draw_run_scores
+from decentralized.visualization.plots.training_plots import (
+    draw_consensus_distance,
+    draw_finetune,
+    draw_run_stages,
+    draw_run_topology,
+    draw_training,
+)
+from decentralized.visualization.reading.loaders import load_sweep, load_values
+from decentralized.visualization.reading.run_records import Records
+
+
+@dataclass(frozen=True)
+class Plot:
+    """Describe a figure of a run.
+
+    section: heading in the report that it stands under, known or new; without one it is not in the report
+    alt: what it shows, for readers who cannot see it
+    needs: files without which there is no figure, in the folder of the run or in that of its stage
+    draw: makes the figure from the records of a run, or returns None where they have nothing to show. Without it a
+        command draws the figure, which knows more than the records.
+    of: 'stage' has a figure for every training, in its folder plots; 'run' has one in the folder of the run
+    """
+
+    section: str = ""
+    alt: str = ""
+    needs: tuple[str, ...] = ()
+    draw: Callable[..., Figure | None] | None = None
+    of: Literal["stage", "run"] = "stage"
+
+
+# By the name of the PNG file, in the order of the report. A star in the name makes a figure of each file that the star
+# in the first need finds: the drawing function gets this file too, and {} in ``alt`` is what the star stands for.
+FIGURES: dict[str, Plot] = {
+    "overview": Plot(
+        section="Overview",
+        alt="Classes of each worker on the graph, validation curves of the workers, and their gain over training alone",
+        needs=("metrics.jsonl", "partition.npz", "labels.npz"),
+        draw=draw_overview,
+    ),
+    "training": Plot(  # the report has these curves as SVG, and those of the consensus distance
+        needs=("metrics.jsonl",),
+        draw=lambda run: draw_training(run.lines, shown=run.shown),
+    ),
+    "consensus_distance": Plot(
+        needs=("metrics.jsonl",),
+        draw=lambda run: draw_consensus_distance(run.lines),
+    ),
+    "class_mix": Plot(
+        section="Data and owners",
+        alt="Share of each class in each worker's samples",
+        needs=("partition.npz", "labels.npz"),
+        draw=lambda run: draw_class_mix(run.class_counts, run.labels[1], run.shown),
+    ),
+    "topology": Plot(
+        section="Graph",
+        alt="Communication graph, coloured by the metric of each worker",
+        needs=("topology.json",),
+        draw=draw_run_topology,
+    ),
+    "node_view_*": Plot(
+        section="Graph",
+        alt="Influence of each worker's data by {}",
+        needs=("node_view_*.json", "topology.json"),
+        draw=draw_run_node_view,
+        of="run",
+    ),
+    "edges": Plot(
+        section="Graph",
+        alt="Scores of the edges of the graph over time",
+        needs=("influence/edges.zarr", "topology.json"),
+        draw=draw_run_edges,
+        of="run",
+    ),
+    "confusion": Plot(
+        section="Predictions",
+        alt="Confusion matrix and accuracy by class on the test set",
+        needs=("confusion.npz",),
+        draw=lambda run: draw_confusion(*read_confusion(run.stage)),
+    ),
+    "predictions": Plot(
+        section="Predictions",
+        alt="Predicted against true values of the test samples",
+        needs=("predictions.npz",),
+        draw=lambda run: draw_predicted(*load_values(run.stage), run.shown) if run.shown.group == "value" else None,
+    ),
+    "auroc": Plot(
+        section="Predictions",
+        alt="Area under the ROC curve of each label",
+        needs=("summary.json",),
+        draw=lambda run: draw_areas(run.results["auroc"]) if run.results.get("auroc") else None,
+    ),
+    "finetune": Plot(
+        section="Predictions",
+        alt="Each worker before and after fine-tuning on its own data",
+        needs=("summary.json",),
+        draw=lambda run: draw_finetune(run.results["finetune"]) if run.results.get("finetune") else None,
+    ),
+    "stages": Plot(
+        section="Predictions",
+        alt="How the network is cut into stages",
+        needs=("config.json",),
+        draw=draw_run_stages,
+    ),
+    "explain": Plot(
+        section="Why the model said this",
+        alt="Predictions, and the training samples with the lowest and the highest scores for each of them",
+    ),
+    "scores_*": Plot(
+        section="Scores",
+        alt="Distribution of the scores of {}, by class and worker",
+        needs=("influence/*.zarr", "labels.npz"),
+        draw=draw_run_scores,
+        of="run",
+    ),
+    "extremes_*": Plot(
+        section="Scores",
+        alt="The samples with the highest and the lowest scores by {}",
+    ),
+    "audit": Plot(
+        section="Scores compared with retraining",
+        alt="Predicted against actual change of the validation error or loss, for each method",
+        needs=("audit.json", "metrics.jsonl"),
+        draw=lambda run: draw_audit(run.audit, run.shown.loss),
+        of="run",
+    ),
+    "comparison": Plot(
+        section="Pruning and retraining",
+        alt="All prunings of this run side by side",
+        needs=("comparison*.json",),
+        draw=lambda run: draw_all_comparisons(prunings(run.comparisons)) if run.comparisons else None,
+        of="run",
+    ),
+    "comparison_*": Plot(
+        section="Pruning and retraining",
+        alt="Stage 1, random control and stage 2: {}",
+        needs=("comparison_*.json",),
+        draw=draw_run_comparison,
+        of="run",
+    ),
+    "sweep": Plot(
+        section="Pruning and retraining",
+        alt="Test metric by share of samples kept",
+        needs=("sweep.json",),
+        draw=lambda run: draw_sweep(load_sweep(run.folder)),
+        of="run",
+    ),
+    "seeds": Plot("Seeds", "Curves of all seeds, their mean and standard deviation"),
+    "payout": Plot("Payments", "Influence of each worker's data, and its payment"),
+    "values": Plot("Values", "Value of each institution's data by each method and by retraining"),
+    "costs": Plot("Methods", "Error and duration of each method"),
+    "errors": Plot("Methods", "Error of each method, by seed"),
+    "samples": Plot("Samples", "Samples of the highest and lowest value"),
+    "policies": Plot("Policies", "Hops that each policy needs"),
+    "walk": Plot("One episode", "The path of the model from node to node in one episode"),
+    "learning": Plot("Learning", "Learning curve of the agent, by episode"),
+}
+
+
+def draw_figures(stage: PathLike) -> dict[str, Figure]:
+    """Draw the figures of a stage directory, by name. Raises UsageError where it is not one, or a record is damaged."""
+    path = Run(stage).path
+    return dict(_draw("stage", Records(path.parent, path)))
+
+
+def list_figures(folder: PathLike) -> dict[str, Callable[[], Figure | None]]:
+    """Return the figures that a run or one of its stages may have, by name, each with a function that draws it.
+
+    The function returns None where the records have nothing to show.
+    """
+    path = Path(folder)
+    if is_stage(path):
+        run = Records(path.parent, path)
+    else:
+        run = Records(path, next(iter(stages_of(path)), None))
+    kinds = ("stage", "run") if is_stage(run.stage) else ("run",)
+    return {name: draw for of in kinds for name, _, draw in _find(of, run)}
+
+
+def plot_run(run_dir: PathLike) -> list[Path]:
+    """Write the figures of a stage directory to its folder ``plots`` and return their paths."""
+    return [save(figure, Path(run_dir, "plots", f"{name}.png")) for name, figure in draw_figures(run_dir).items()]
+
+
+def plot_folder(folder: PathLike, stage: PathLike | None = None, written: Collection[Path] | None = None) -> list[Path]:
+    """Write the figures of what was computed of a run, or of its seeds, into its folder and return their paths.
+
+    stage: the training, where it is not stage1 in the folder
+    written: draw only figures of these records
+    """
+    run = Records(Path(folder), Path(stage) if stage else None)
+    return [save(figure, run.folder / f"{name}.png") for name, figure in _draw("run", run, written)]
+
+
+def _draw(of: str, run: Records, written: Collection[Path] | None = None) -> Iterator[tuple[str, Figure]]:
+    for name, paths, draw in _find(of, run):
+        if (written is None or not set(written).isdisjoint(paths)) and (figure := draw()) is not None:
+            yield name, figure
+
+
+def _find(of: str, run: Records) -> Iterator[tuple[str, list[Path], Callable[[], Figure | None]]]:
+    """Return name, records and drawing function of each figure whose records are there."""
+    for name, plot in FIGURES.items():
+        found = [run.find(need) for need in plot.needs]
+        if plot.draw is None or plot.of != of or not all(found):
+            continue
+        if "*" in name:
+            records = {name.replace("*", _read_star(plot.needs[0], path)): [path] for path in found[0]}
+        else:
+            records = {name: [path for paths in found for path in paths]}
+        for file, paths in records.items():
+            yield file, paths, partial(plot.draw, run, *(paths[:1] if "*" in name else ()))
+
+
+def _read_star(pattern: str, path: Path) -> str:
+    """Return what the star in a pattern stands for in a path."""
+    return path.stem.removeprefix(Path(pattern).stem.rstrip("*"))
+
+
+def find_pictures(*folders: Path) -> dict[str, list[Picture]]:
+    """Find the figures that were drawn in these folders, by section of the report."""
+    found: dict[str, list[Picture]] = {}
+    for name, plot in FIGURES.items():
+        for path in [path for folder in folders for path in sorted(folder.glob(f"{name}.png"))]:
+            of = _read_star(name, path) if "*" in name else ""
+            found.setdefault(plot.section, []).append(Picture(path, plot.alt.format(of.replace("_", ", ")), of=of))
+    found.pop("", None)
+    return found

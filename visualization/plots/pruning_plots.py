@@ -1,0 +1,242 @@
+"""What pruning was worth: a picture for each pruning of a run, and all of them on one sheet; from records alone.
+
+The validation samples chose what is kept, so they judge nothing here: figures are of the test set, and curves of
+validation samples say that they are. A folder above several seeds has the same sheets over its seeds.
+Legend: S seeds, T logged rounds, R rows.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import numpy as np
+from matplotlib.axes import Axes
+from matplotlib.figure import Figure
+from matplotlib.lines import Line2D
+from matplotlib.patches import Patch
+from matplotlib.ticker import MaxNLocator
+
+from decentralized.utils.stored.sentences import describe_pruning_method, describe_relation
+from decentralized.visualization.drawing.measures import ACCURACY, Measure, Shown, metric_scale
+from decentralized.visualization.drawing.style import (
+    BLACK,
+    BLUE,
+    GREY,
+    LONGEST_LABEL,
+    METHODS,
+    OTHER,
+    RED,
+    Lines,
+    choose_curve,
+    draw_mean_curve,
+    line,
+    loss_scale,
+    note_if_empty,
+    plain,
+    round_ticks,
+    series,
+    styled,
+)
+from decentralized.visualization.plots.several_runs import Final, draw_finals, load_final, rows_of
+from decentralized.visualization.reading.loaders import UNSCORED, load_comparison, load_lines, load_shown
+
+if TYPE_CHECKING:
+    from decentralized.visualization.reading.run_records import Records
+
+LONGEST_TITLE = 120  # letters
+
+
+@dataclass(frozen=True)
+class Stage:
+    """A stage of a pruning, or the same stage of several seeds."""
+
+    name: str
+    runs: Sequence[Lines]  # the metrics lines of each seed
+    final: Final
+    look: dict[str, Any]
+
+
+# ---- one pruning --------------------------------------------------------------------------------
+
+
+def draw_run_comparison(run: Records, path: Path) -> Figure | None:
+    """Draw a ``comparison_METHOD_SHARE.json`` and the runs that it names; None where an older version
+    did not name them. Raises UsageError where a record is missing or damaged.
+    """
+    if path not in run.comparison_paths:
+        return None
+    record = load_comparison(path)
+    ratio = f"{100 * record['ratio']:.4g} % kept"
+    named = {
+        "stage1": ("stage 1, all samples", {"color": BLUE}),
+        "control": (f"random, {ratio}", {"color": GREY, "marker": "X"}),
+        "stage2": (f"{describe_pruning_method(record)}, {ratio}", {"color": RED, "marker": "s"}),
+    }
+    stages = [
+        Stage(name, [load_lines(stage) for stage in record["runs"][key]], _final(record, key), look)
+        for key, (name, look) in named.items()
+        if record["figures"][key] is not None
+    ]
+    shown = replace(load_shown(record["runs"]["stage1"][0]), metric=record["metric"])
+    over, other = record["over_random"], "random pruning"
+    if over is None:
+        over, other = record["over_stage1"], "training on all samples"
+    title = "" if over is None else f"{named['stage2'][0]}: {describe_relation(over, record['metric'])} {other}"
+    return draw_comparison(stages, record["algorithm"] not in UNSCORED, title, shown)
+
+
+@styled
+def draw_comparison(
+    stages: Sequence[Stage], chosen: bool = True, title: str = "", shown: Shown | None = None
+) -> Figure:
+    """The test figure at the end of each stage, and its validation curves over epochs (of stage 1's length).
+
+    ``chosen``: the validation samples decided what is kept. Of one seed a band reaches from the worst worker to the
+    best, of several it is their standard deviation. ``shown``: what figures are, accuracies unless given.
+    """
+    shown = shown or Shown()
+    several = max(len(stage.runs) for stage in stages) > 1
+    figure = Figure(figsize=(11.5, 4.4))
+    final, metric, loss = figure.subplots(1, 3, width_ratios=(2.6, 3, 3))
+    rows = zip(*((stage.final, stage.name, stage.look) for stage in stages), strict=True)
+    draw_finals(final, *rows, measure=shown.metric)
+    final.set_title(f"Test {shown.metric.words}")
+    for axes, measure in (metric, shown.metric), (loss, shown.loss):
+        for stage in stages:
+            _draw_curves(axes, stage, measure.name)
+        axes.set(xlabel="epoch", ylabel=f"validation {measure.words}{measure.units}")
+        axes.set_title(f"Validation {measure.words}" + "\n(its samples were used for pruning)" * chosen)
+        round_ticks(axes)
+        note_if_empty(axes)
+    metric_scale(metric, shown.metric)
+    loss_scale(loss)
+    band = f"± standard deviation over {len(stages[0].runs)} seeds" if several else "from the worst worker to the best"
+    key, _ = choose_curve(stages[0].runs, "loss")
+    thick = "mean of the workers' models" if key == "val_loss" else "averaged model"
+    handles = [Line2D([], [], color=BLACK, linewidth=2.4, label=thick)]
+    handles += [Line2D([], [], color=BLACK, linewidth=0.9, label="mean of the workers")] * (not several)
+    handles += [Patch(color=BLACK, alpha=0.18, linewidth=0, label=band)]
+    figure.legend(handles=handles, loc="outside lower right", ncols=3)
+    if title:
+        figure.suptitle(plain(title, LONGEST_TITLE), x=0.01, ha="left", fontsize=11)
+    return figure
+
+
+def _draw_curves(axes: Axes, stage: Stage, name: str) -> None:
+    """Draw a validation metric of a stage: the averaged model as a thick line, and of a single seed the workers' mean
+    as a thin one with a band of their range (none for the random control)."""
+    look = {"color": stage.look["color"], "linestyle": "--" if stage.look["color"] == GREY else "-"}
+    if len(stage.runs) == 1:
+        line(axes, *series(stage.runs[0], "epoch", f"val_{name}"), linewidth=0.9, **look)
+        if stage.look["color"] != GREY:
+            ends = _range_of_workers(stage.runs[0], f"worker_val_{name}")
+            axes.fill_between(*ends, color=look["color"], alpha=0.18, linewidth=0)
+    key, _ = choose_curve(stage.runs, name)
+    label = plain(stage.name, LONGEST_LABEL)
+    draw_mean_curve(axes, stage.runs, "epoch", key, alpha=0.18, label=label, linewidth=2.4, **look)
+
+
+def _range_of_workers(lines: Lines, key: str) -> tuple[np.ndarray, np.ndarray, np.ndarray]:
+    """Epoch, smallest and largest value over the workers, of the lines that have them."""
+    rows = [(row.get("epoch"), np.array(row.get(key) or [], dtype=float)) for row in lines]
+    rows = [(epoch, values) for epoch, values in rows if epoch is not None and np.isfinite(values).any()]
+    table = [(epoch, np.nanmin(values), np.nanmax(values)) for epoch, values in rows]
+    return tuple(np.array(table, dtype=float).reshape(-1, 3).T)
+
+
+# ---- all prunings of a run ----------------------------------------------------------------------
+
+
+@dataclass(frozen=True)
+class Pruning:
+    """A row of the sheet."""
+
+    name: str
+    final: Final
+    over_random: np.ndarray | None  # mean and ends of the interval; NaN: not known
+    over_stage1: np.ndarray | None
+    look: dict[str, Any]
+    starts_group: bool = False
+    metric: Measure = ACCURACY
+
+
+def prunings(records: Sequence[dict[str, Any]]) -> list[Pruning]:
+    """The rows of what ``load_comparison`` gives: stage 1, then by share kept, the random control of each last."""
+    records = sorted(records, key=describe_pruning_method)
+    records.sort(key=lambda record: (-record["ratio"], _place(record["algorithm"])))
+    rows = [_row("stage 1, all samples", records[0], "stage1", {"color": BLACK})]
+    for ratio in dict.fromkeys(record["ratio"] for record in records):
+        group = [record for record in records if record["ratio"] == ratio]
+        methods = [record["algorithm"] for record in group]
+        entries = [(describe_pruning_method(record), record, "stage2") for record in group]
+        controls = [record for record in group if record["figures"]["control"] is not None]
+        if controls and "random" not in methods:
+            entries.append(("random", controls[0], "control"))
+        for place, (method, record, key) in enumerate(entries):
+            name = "noprune" if method == "noprune" else f"{method}, {100 * ratio:.4g} % kept"
+            look = METHODS.get(method.partition(" ")[0], OTHER)
+            rows.append(_row(name, record, key, look, starts_group=place == 0))
+    return rows
+
+
+def _place(method: str) -> int:
+    return [*METHODS, method].index(method)
+
+
+def _row(name: str, record: dict[str, Any], key: str, look: dict[str, Any], starts_group: bool = False) -> Pruning:
+    over = [record[over] if key == "stage2" else None for over in ("over_random", "over_stage1")]
+    return Pruning(name, _final(record, key), *over, look, starts_group, record["metric"])
+
+
+def _final(record: dict[str, Any], key: str) -> Final:
+    """The recorded figures of a stage; those of accuracy with their interval, where its predictions are there."""
+    return Final(record["figures"][key], load_final(record["runs"][key], record["metric"]).interval)
+
+
+@styled
+def draw_all_comparisons(rows: Sequence[Pruning]) -> Figure:
+    """The test figure of each pruning, and by how much it differs from a random one of its size and from stage 1."""
+    metric = rows[0].metric
+    factor, least, unit = (100, 0.5, "points of ") if metric.is_accuracy else (1, 0.0, "")
+    figure = Figure(figsize=(11.5, 2.0 + 0.3 * len(rows)))
+    final, *differences = figure.subplots(1, 3, width_ratios=(3, 2, 2))
+    looks = [row.look for row in rows]
+    draw_finals(final, [row.final for row in rows], [row.name for row in rows], looks, metric)
+    final.axvline(rows[0].final.mean, color=BLACK, linewidth=1, linestyle=":")
+    final.set_title(f"Test {metric.words} (dotted: stage 1)")
+    scope = "of test samples" if all(len(row.final.values_S) == 1 for row in rows) else "over seeds"
+    for axes, over, title in zip(
+        differences, ("over_random", "over_stage1"), ("Minus random of its size", "Minus stage 1"), strict=True
+    ):
+        axes.axvline(0, color=BLACK, linewidth=1)
+        for place, row in enumerate(rows):
+            if (value := getattr(row, over)) is not None:
+                _difference(axes, place, factor * value, row.look)
+        rows_of(axes, len(rows))
+        axes.margins(x=0.1)
+        low, high = axes.get_xlim()
+        axes.set_xlim(min(low, -least), max(high, least))
+        axes.xaxis.set_major_locator(MaxNLocator(5, steps=[1, 2, 2.5, 5, 10]))
+        axes.set(title=title, xlabel=f"{metric.label(f'{unit}test')}\n95 % interval {scope}")
+    figure.suptitle(
+        "What the prunings of this run were worth, on test samples. Filled marks: the interval leaves zero out",
+        x=0.01, ha="left", fontsize=11,
+    )  # fmt: skip
+    for axes in figure.axes:
+        for place, row in enumerate(rows):
+            if row.starts_group:
+                axes.axhline(place - 0.5, color="#CCCCCC", linewidth=0.8)
+    return figure
+
+
+def _difference(axes: Axes, row: int, points_3: np.ndarray, look: dict[str, Any]) -> None:
+    """A dot and its interval, filled where the interval leaves zero out."""
+    mean, low, high = points_3
+    sure = low > 0 or high < 0
+    if np.isfinite(low):
+        axes.hlines(row, low, high, color=look["color"], linewidth=2.2)
+    fill = look["color"] if sure else "white"
+    axes.plot([mean], [row], look["marker"], color=look["color"], markerfacecolor=fill, markersize=7)

@@ -1,0 +1,330 @@
+"""Several runs on one sheet, side by side or as seeds of one configuration: their curves, and their test results.
+
+Legend: T logged rounds, S seeds, R rows.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import math
+import os
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+from matplotlib.axes import Axes
+from matplotlib.figure import Figure
+from matplotlib.ticker import EngFormatter, MaxNLocator
+
+from decentralized.utils.errors import UsageError
+from decentralized.utils.stored.run_files import PathLike
+from decentralized.utils.stored.stage_folders import seeds_or_stage
+from decentralized.visualization.drawing.measures import ACCURACY, Measure, Shown, metric_scale, number_axis
+from decentralized.visualization.drawing.style import (
+    BLUE,
+    CATEGORIES,
+    LONGEST_LABEL,
+    SKY,
+    Lines,
+    category,
+    choose_curve,
+    draw_mean_curve,
+    legend_below,
+    line,
+    loss_scale,
+    note,
+    plain,
+    round_ticks,
+    save,
+    series,
+    styled,
+)
+from decentralized.visualization.reading.loaders import load_lines, load_right, load_shown, load_summary, was_pruned
+
+LONGEST_FILE_NAME = 80  # letters of the runs' names in that of their sheet
+
+
+def plot_compare(runs: Sequence[PathLike], out: PathLike, loss: bool = False) -> Path:
+    """Draw several runs on one sheet and write it to ``out``, as :func:`draw_runs` does."""
+    return save(draw_runs(runs, loss), out)
+
+
+def draw_runs(runs: Sequence[PathLike], loss: bool = False, names: Sequence[str] | None = None) -> Figure:
+    """Draw several runs on one sheet.
+
+    ``runs``: stage directories, or folders of seeds, which are shown as mean and standard deviation. ``loss``: in the
+    place of their metric. ``names``: what to call them, the different parts of their paths unless given. Raises
+    UsageError where they are not measured alike.
+    """
+    found, stages = run_names(runs), [seeds_or_stage(path) for path in runs]
+    names = found if names is None else names
+    if len(names) != len(runs) or len(set(names)) < len(names):
+        raise UsageError(f"--names takes a different name for each of the {len(runs)} runs")
+    shown = common_measures([stage for each in stages for stage in each])
+    measure = shown.loss if loss else shown.metric
+    lines = [[load_lines(stage) for stage in each] for each in stages]
+    finals = [load_final(each, measure) for each in stages]
+    chosen = any(was_pruned(stage) for each in stages for stage in each)
+    return draw_compare(dict(zip(names, lines, strict=True)), dict(zip(names, finals, strict=True)), measure, chosen)
+
+
+def common_measures(stages: Sequence[PathLike]) -> Shown:
+    """Return the measures that these stages share. Raises UsageError where they differ in it."""
+    shown = [load_shown(stage) for stage in stages]
+    for stage, other in zip(stages, shown, strict=True):
+        if other.both != shown[0].both:
+            metrics = [f"{path}: {one.metric.words}{one.metric.units}" for path, one in
+                       ((stages[0], shown[0]), (stage, other))]  # fmt: skip
+            raise UsageError(f"runs on one sheet must be measured alike ({', '.join(metrics)}); name runs of one task")
+    return shown[0]
+
+
+@styled
+def draw_compare(
+    runs: dict[str, Sequence[Lines]], finals: dict[str, Final], measure: Measure = ACCURACY, chosen: bool = False
+) -> Figure:
+    """Draw the test results of several runs, and validation curves over epochs and, where logged, over simulated
+    time and bytes sent.
+
+    ``runs``: for each the metrics lines of its seeds, one or more. ``virtual_seconds`` and ``bytes`` of a line count
+    from the start of the run. Curves are those of the averaged model, or of the workers' mean where one of the
+    runs has no averaged model. ``chosen``: validation samples decided what some of the runs train on.
+    """
+    is_loss = measure.name == "loss"
+    key, of = choose_curve([lines for each in runs.values() for lines in each], measure.name)
+    panels = [("epoch", "epoch", "Over epochs")]
+    panels += [("virtual_seconds", "simulated time (s)", "Over simulated time")]
+    panels += [("bytes", "bytes sent", "Over bytes sent")]
+    logged = {x for x, *_ in panels if any(len(series(lines, x, key)[0]) for each in runs.values() for lines in each)}
+    panels = [panel for panel in panels if panel[0] in logged | {"epoch"}]
+    figure = Figure(figsize=(4.0 + 3.3 * len(panels), max(4.0, 1.6 + 0.26 * len(runs))))
+    final, *all_axes = figure.subplots(1, 1 + len(panels), width_ratios=(3, *[4] * len(panels)))
+    looks = [category(k) for k in range(len(runs))]
+    draw_finals(final, [finals[name] for name in runs], list(runs), looks, measure)
+    final.set_title(f"Test {measure.words}")
+    for axes, (x, label, title) in zip(all_axes, panels, strict=True):
+        if axes is not all_axes[0]:
+            axes.sharey(all_axes[0])
+            axes.tick_params(axis="y", labelleft=False)
+        missing = 0
+        for look, (name, each) in zip(looks, runs.items(), strict=True):
+            curve = {"label": plain(name, LONGEST_LABEL), "linewidth": 2, **look}
+            missing += not draw_mean_curve(axes, each, x, key, alpha=0.15, **curve)
+        axes.set(xlabel=label, title=title)
+        if missing:
+            text = f"not logged: {missing} of {len(runs)} runs"
+            axes.text(0.98, 0.03, text, transform=axes.transAxes, ha="right", color="#666666", size=9)
+        bytes_scale(axes) if x == "bytes" else round_ticks(axes, most=5, whole=x != "virtual_seconds")
+    choice = "\n(its samples were used for pruning)" * chosen
+    all_axes[0].set_ylabel(f"validation {measure.words}{measure.units}, {of}{choice}")
+    loss_scale(all_axes[0]) if is_loss else metric_scale(all_axes[0], measure)
+    if any(len(each) > 1 for each in runs.values()):
+        all_axes[0].set_title("Over epochs, ± deviation over seeds")
+    if len(runs) > len(CATEGORIES):  # else the colours of the rows say it
+        legend_below(figure, all_axes[0])
+    return figure
+
+
+def bytes_scale(axes: Axes) -> None:
+    """Make the x axis logarithmic from the smallest message on, and zero at the left: little traffic stays readable."""
+    x = np.concatenate([curve.get_xdata() for curve in axes.lines] or [np.empty(0)])
+    sent = x[x > 0]
+    axes.xaxis.set_major_formatter(EngFormatter(unit="B", sep=" "))
+    if not len(sent):
+        axes.set_xticks([0])
+        return
+    low, high = math.floor(math.log10(sent.min())), math.ceil(math.log10(sent.max()))
+    axes.set_xscale("symlog", linthresh=10.0**low, linscale=0.4)
+    axes.xaxis.set_major_formatter(EngFormatter(unit="B", sep=" "))
+    axes.set_xticks([0, *10.0 ** np.arange(low, high + 1, max(1, -(-(high - low) // 4)))])
+    axes.set_xlim(-0.1 * 10.0**low, 1.3 * sent.max())
+    axes.minorticks_off()
+
+
+def plot_seeds(run_dirs: Sequence[PathLike], out: PathLike) -> Path:
+    """Draw the runs of several seeds as mean and standard deviation and write the picture to ``out``."""
+    return save(draw_runs_of_seeds(run_dirs), out)
+
+
+def draw_runs_of_seeds(run_dirs: Sequence[PathLike]) -> Figure:
+    """Draw the runs of several seeds as mean and standard deviation."""
+    _resolve(run_dirs)
+    shown = common_measures(run_dirs)
+    return draw_seeds([load_lines(path) for path in run_dirs], load_final(run_dirs, shown.metric), shown)
+
+
+@styled
+def draw_seeds(runs: Sequence[Lines], final: Final | None = None, shown: Shown | None = None) -> Figure:
+    """Draw the mean over seeds (thick), its sample standard deviation (band) and each seed (thin).
+
+    Validation loss and metric of the averaged model (the workers' mean where there is none) over the epochs
+    that all seeds logged; ``final``: the test figures at the end. ``shown``: what they are, accuracies unless given.
+    """
+    shown = shown or Shown()
+    figure = Figure(figsize=(9, 3.8))
+    for axes, measure in zip(figure.subplots(1, 2), shown.both, strict=True):
+        key, of = choose_curve(runs, measure.name)
+        for k, lines in enumerate(runs):
+            line(axes, *series(lines, "epoch", key), color=SKY, linewidth=0.9, label=None if k else "each seed")
+        look = {"color": BLUE, "linewidth": 2.4, "label": "mean of the seeds"}
+        common = draw_mean_curve(axes, runs, "epoch", key, alpha=0.2, band="± standard deviation", **look)
+        units = measure.units if measure is shown.metric else ""
+        axes.set(xlabel="epoch", ylabel=f"validation {measure.words}{units}, {of}")
+        axes.set_title(f"Validation {measure.words} of {len(runs)} seed{'s' * (len(runs) > 1)}")
+        round_ticks(axes)
+        loss_scale(axes) if measure is shown.loss else metric_scale(axes, measure)
+        if not common:
+            note(axes, "no round that all seeds logged")
+    if final is not None and np.isfinite(final.mean):
+        metric = shown.metric
+        spread = f" ± {metric.text(np.std(final.values_S, ddof=1))}" if len(runs) > 1 else ""
+        said = f"Test {metric.words} at the end: {metric.text(final.mean)}{spread}{metric.units}"
+        figure.suptitle(said, x=0.01, ha="left", fontsize=11)
+    legend_below(figure, figure.axes[0])
+    return figure
+
+
+def run_names(run_dirs: Sequence[PathLike]) -> list[str]:
+    """Return a short name for each run: the parts of its path in which the runs differ."""
+    parts = [path.parts for path in _resolve(run_dirs)]
+    if len(parts) == 1:
+        return ["/".join(parts[0][-2:])]
+    start = len(os.path.commonprefix(parts))
+    end = len(os.path.commonprefix([p[start:][::-1] for p in parts]))
+    names = ["/".join(p[start : len(p) - end]) or p[-1] for p in parts]
+    return names if len(set(names)) == len(names) else [str(path) for path in run_dirs]
+
+
+def _resolve(run_dirs: Sequence[PathLike]) -> list[Path]:
+    """Return the directories without links. Raises UsageError where two are the same."""
+    paths = [Path(path).resolve() for path in run_dirs]
+    if len(set(paths)) < len(paths):
+        raise UsageError("a run is named twice; name each run once")
+    return paths
+
+
+def compare_path(run_dirs: Sequence[PathLike], loss: bool = False) -> Path:
+    """Return the default path of the sheet of these runs: in the folder that they share, under a name made of theirs,
+    so that another comparison gets another file."""
+    folder = shared_folder(run_dirs)
+    paths = [os.path.relpath(path, folder) for path in run_dirs]
+    names = [path.removesuffix(f"{os.sep}stage1") for path in paths]
+    text = "_vs_".join(names)
+    name = re.sub(r"[^\w.=+-]", "_", text, flags=re.ASCII)[:LONGEST_FILE_NAME]
+    if name != text or any("vs" in name for name in names):  # other runs could end up with the same
+        name += "_" + hashlib.sha256(os.fsencode("\0".join(names))).hexdigest()[:8]
+    return folder / f"compare_{name}{'_loss' * loss}.png"
+
+
+def seeds_path(run_dirs: Sequence[PathLike]) -> Path:
+    """Return the default path of the sheet of these seeds: in the folder that they share."""
+    return shared_folder(run_dirs) / "seeds.png"
+
+
+def shared_folder(run_dirs: Sequence[PathLike]) -> Path:
+    """Return the innermost folder that has all these stage directories.
+
+    Raises UsageError where no picture can be written there.
+    """
+    folder = Path(os.path.commonpath([Path(path).absolute().parent for path in run_dirs]))
+    if folder == folder.parent or not os.access(folder, os.W_OK):
+        raise UsageError(f"no sheet can be put in {folder}, the folder that the runs share; say where with --out FILE")
+    here = Path.cwd()
+    return folder.relative_to(here) if folder.is_relative_to(here) else folder
+
+
+
+LONGEST_ROW_NAME = 34
+NORMAL_95 = 1.959963984540054
+
+
+@dataclass(frozen=True)
+class Final:
+    """A test figure at the end: of one run with the ends of its interval where they are known, or of each seed."""
+
+    values_S: np.ndarray  # float; NaN: not finished, or not finite
+    interval: tuple[float, float] | None = None  # of one run: 95 %, over the test samples
+
+    @property
+    def mean(self) -> float:
+        return float(np.mean(self.values_S)) if len(self.values_S) else float("nan")
+
+    @property
+    def ends(self) -> tuple[float, float] | None:
+        """The ends of the bar: the interval of one run, mean ± standard deviation of several."""
+        if len(self.values_S) < 2:
+            return self.interval
+        deviation = float(np.std(self.values_S, ddof=1))
+        return (self.mean - deviation, self.mean + deviation) if np.isfinite(deviation) else None
+
+
+def load_final(run_dirs: Sequence[PathLike], measure: Measure = ACCURACY) -> Final:
+    """The test figure of a run, or of the same run of several seeds; an accuracy of one run with its interval. Raises
+    UsageError where a record is damaged; a run that is not finished has none."""
+    finished = [Path(path, "summary.json").is_file() for path in run_dirs]
+    key = f"test_{measure.name}"
+    values = [load_summary(p).get(key) if there else None for p, there in zip(run_dirs, finished, strict=True)]
+    counts = load_right(run_dirs[0]) if len(run_dirs) == 1 and finished[0] and measure.is_accuracy else None
+    return Final(np.array(values, dtype=float), counts and wilson_interval(*counts))
+
+
+def wilson_interval(right: int, count: int) -> tuple[float, float]:
+    """The ends of the 95 % interval of a share, ``right`` of ``count`` (Wilson 1927): inside [0, 1] and of sensible
+    width also near its ends. Of test samples it covers the choice of the samples, not that of the seed."""
+    share, z2 = right / count, NORMAL_95**2
+    middle = (share + z2 / (2 * count)) / (1 + z2 / count)
+    half = NORMAL_95 * math.sqrt(share * (1 - share) / count + z2 / (4 * count**2)) / (1 + z2 / count)
+    return max(0.0, middle - half), min(1.0, middle + half)
+
+
+def bars_say(finals: Sequence[Final]) -> str:
+    """What the bars of these rows are, in words; empty where there are none."""
+    said = []
+    if any(len(final.values_S) == 1 and final.interval for final in finals):
+        said.append("bar: 95 % interval over the test samples")
+    counts = sorted({len(final.values_S) for final in finals if len(final.values_S) > 1})
+    if counts:
+        said.append(f"bar: ± standard deviation over {', '.join(map(str, counts))} seeds")
+    return "\n".join(said)
+
+
+def draw_finals(
+    axes: Axes,
+    finals: Sequence[Final],
+    names: Sequence[str],
+    looks: Sequence[dict[str, Any]],
+    measure: Measure = ACCURACY,
+) -> None:
+    """A row each, the first on top: its bar, a dot a seed, and the figure in words at the right edge."""
+    for row, (final, look) in enumerate(zip(finals, looks, strict=True)):
+        color = look["color"]
+        if final.ends:
+            axes.hlines(row, *final.ends, color=color, linewidth=2.2)
+        if len(final.values_S) > 1:
+            spread = np.linspace(-0.14, 0.14, len(final.values_S))
+            axes.scatter(final.values_S, row + spread, s=9, color=color, alpha=0.5, linewidths=0)
+        axes.plot([final.mean], [row], look.get("marker", "o"), color=color, markersize=7)
+        known = np.isfinite(final.mean)
+        text = measure.text(final.mean) if known else "no value"
+        axes.text(1.02, row, text, transform=axes.get_yaxis_transform(), va="center", size=9)
+    rows_of(axes, len(names), names)
+    axes.margins(x=0.08)
+    axes.xaxis.set_major_locator(MaxNLocator(4, steps=[1, 2, 5, 10]))
+    number_axis(axes.xaxis, measure)
+    if measure.is_accuracy:
+        low, high = axes.get_xlim()
+        least = max(0.0, 0.02 - (high - low)) / 2  # small differences stay small
+        axes.set_xlim(low - least, high + least)
+    said = [f"test {measure.words} at the end{measure.units}", measure.direction.removeprefix(", "), bars_say(finals)]
+    axes.set_xlabel("\n".join(filter(None, said)))
+
+
+def rows_of(axes: Axes, count: int, names: Sequence[str] | None = None) -> None:
+    """So many rows, the first on top, with or without their names."""
+    axes.set_ylim(count - 0.4, -0.6)
+    axes.set_yticks(range(count), [plain(name, LONGEST_ROW_NAME) for name in names] if names else [""] * count)
+    axes.tick_params(axis="y", left=False)
+    axes.grid(False, axis="y")

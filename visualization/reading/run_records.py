@@ -1,0 +1,191 @@
+"""The records of a run as plots and reports need them.
+
+Legend: N workers, C classes, n samples.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import cached_property
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import numpy as np
+
+from decentralized.utils.config.conditions import asks_graph, has_flags_of
+from decentralized.utils.registry import SERVERS
+from decentralized.utils.stored.run_files import read_json, read_partition
+from decentralized.visualization.drawing.measures import Measure, Shown
+from decentralized.visualization.reading.legacy import first_comparison
+from decentralized.visualization.reading.loaders import (
+    load_audit,
+    load_comparison,
+    load_corruption,
+    load_labels,
+    load_lines,
+    load_node_view,
+    load_partition,
+    load_shown,
+    load_summary,
+)
+from decentralized.visualization.reading.sample_scores import owners_of
+
+
+class Records:
+    """Read the records of a run, each when it is first asked for. Raises UsageError where one is damaged.
+
+    ``folder``: results/NAME, with what was computed of the run; ``stage``: the training, results/NAME/stage1. A folder
+    above several seeds has no stage, but may have records of all seeds.
+    """
+
+    def __init__(self, folder: Path, stage: Path | None = None) -> None:
+        self.folder, self.stage = folder, stage or folder / "stage1"
+
+    def find(self, pattern: str) -> list[Path]:
+        """Return the files of this name, with or without a star, in the folder of the stage or in that of the run."""
+        return [path for folder in (self.stage, self.folder) for path in sorted(folder.glob(pattern))]
+
+    # ---- the training -----------------------------------------------------------------------------
+
+    @cached_property
+    def shown(self) -> Shown:
+        """Return what results are called, and in which unit."""
+        return load_shown(self.stage)
+
+    @property
+    def metric(self) -> Measure:
+        """Return what the run is measured by."""
+        return self.shown.metric
+
+    @cached_property
+    def lines(self) -> list[dict[str, Any]]:
+        """Return the evaluations, as they are drawn."""
+        return load_lines(self.stage)
+
+    @cached_property
+    def summary(self) -> dict[str, Any]:
+        """Return summary.json; empty before the end of the run."""
+        return read_optional(self.stage / "summary.json")
+
+    @cached_property
+    def results(self) -> dict[str, Any]:
+        """Return the results in summary.json that plots show, checked; empty before the end of the run."""
+        return load_summary(self.stage) if (self.stage / "summary.json").is_file() else {}
+
+    @cached_property
+    def alone(self) -> np.ndarray | None:
+        """Return the test metric of each worker that was trained alone [N]; None where none was."""
+        stage = self.folder / "alone"
+        found = load_summary(stage) if (stage / "summary.json").is_file() else {}
+        return found.get(f"worker_test_{self.metric.name}")
+
+    @cached_property
+    def config_file(self) -> dict[str, Any]:
+        """Return config.json."""
+        return read_optional(self.stage / "config.json")
+
+    @property
+    def config(self) -> dict[str, Any]:
+        """Return the value of every flag."""
+        return self.config_file.get("config") or {}
+
+    @cached_property
+    def bad(self) -> dict[str, Any]:
+        """Return which labels were flipped, and whose data were made bad, on purpose."""
+        return load_corruption(self.stage)
+
+    @cached_property
+    def labels(self) -> tuple[np.ndarray, list[str]]:
+        """Return the label of each sample (int [n]) and the names of the classes."""
+        return load_labels(self.stage)
+
+    @cached_property
+    def class_counts(self) -> np.ndarray:
+        """Return how many samples of each class each worker has: int [N, C]."""
+        labels_n, names = self.labels
+        return count_classes(load_partition(self.stage, len(labels_n)), labels_n, len(names))
+
+    @cached_property
+    def owners(self) -> list[str]:
+        """Return the name of each worker."""
+        return owners_of(self.stage, self.workers)
+
+    @property
+    def workers(self) -> int:
+        """Return the number of workers."""
+        found = [len(line[key]) for line in self.lines for key in line if key.startswith("worker_val")]
+        return int(self.config.get("num_workers") or (found[0] if found else 1))
+
+    @property
+    def size(self) -> int | None:
+        """Return the number of training samples; None where no record says it."""
+        return sum(map(len, read_partition(self.stage))) if (self.stage / "partition.npz").is_file() else None
+
+    @property
+    def has_graph(self) -> bool:
+        """Return whether workers have neighbours: a server's clients have none."""
+        known = {"protocol", "chain_order"} <= self.config.keys()
+        return self.workers > 1 and (not known or asks_graph(SimpleNamespace(**self.config)))
+
+    @property
+    def has_server(self) -> bool:
+        """Return whether a server averages the models of the workers."""
+        return "protocol" in self.config and has_flags_of(SimpleNamespace(**self.config), *SERVERS, "fedasync")
+
+    # ---- what was computed of it ------------------------------------------------------------------
+
+    @cached_property
+    def scored(self) -> list[str]:
+        """Return the methods with scores of the samples."""
+        return sorted({path.stem for path in self.folder.glob("influence/*.zarr")} - {"edges"})
+
+    @cached_property
+    def audit(self) -> dict[str, Any] | None:
+        """Return the comparison of scores with retraining, checked; None where there was none."""
+        return load_audit(self.folder) if (self.folder / "audit.json").is_file() else None
+
+    @cached_property
+    def audit_file(self) -> dict[str, Any]:
+        """Return audit.json."""
+        return read_optional(self.folder / "audit.json")
+
+    @cached_property
+    def smoothness(self) -> dict[str, Any]:
+        """Return the metasmoothness; empty where it was not measured."""
+        if found := read_optional(self.folder / "smoothness.json"):
+            return found
+        found = self.audit_file.get("metasmoothness") or {}  # older versions wrote it there only
+        return {**found, "fraction": self.audit_file["fraction"]} if found else {}
+
+    @cached_property
+    def comparison_paths(self) -> list[Path]:
+        """Return the records of the prunings."""
+        found = [path for path in sorted(self.folder.glob("comparison_*.json")) if "runs" in read_json(path)]
+        return found or first_comparison(self.folder)
+
+    @cached_property
+    def comparisons(self) -> list[dict[str, Any]]:
+        """Return the prunings, each compared with the run and with random pruning."""
+        return [load_comparison(path) for path in self.comparison_paths]
+
+    @cached_property
+    def node_views(self) -> dict[str, dict[str, Any]]:
+        """Return the influence of each worker's data, by method."""
+        views = map(load_node_view, sorted(self.folder.glob("node_view_*.json")))
+        return {view["algorithm"]: view for view in views}
+
+
+def read_optional(path: Path) -> dict[str, Any]:
+    """Read a JSON record; empty where there is none."""
+    return read_json(path) if path.is_file() else {}
+
+
+
+
+# ---- class mix ----------------------------------------------------------------------------------
+
+
+def count_classes(shards: Sequence[np.ndarray], labels_n: np.ndarray, classes: int) -> np.ndarray:
+    """Count the samples of each class that each worker has: int64 [N, C]."""
+    return np.stack([np.bincount(labels_n[ids], minlength=classes) for ids in shards])

@@ -1,0 +1,152 @@
+"""The report of a run: what main.py and main_pruned.py left in results/NAME, from records alone."""
+
+from __future__ import annotations
+
+import shlex
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+
+from decentralized.utils.stored.run_files import read_json
+from decentralized.utils.stored.run_result import Result
+from decentralized.utils.stored.sentences import (
+    DIFFERENT,
+    WORSE,
+    compare_forecasts,
+    describe_privacy,
+    relate_to_forecasts,
+)
+from decentralized.utils.user_code import is_own
+from decentralized.visualization.plots.figures import find_pictures
+from decentralized.visualization.plots.several_runs import load_final
+from decentralized.visualization.reading.run_records import Records
+from decentralized.visualization.report import influence, training, wrong_labels
+from decentralized.visualization.report.html_page import Commands, Picture, Report, Section, Text
+from decentralized.visualization.report.summary import (
+    describe_audit,
+    describe_edges,
+    describe_influence,
+    describe_outdated_scores,
+    describe_prunings,
+    describe_smoothness,
+    describe_state,
+    describe_training,
+    find_supported_sums,
+    list_headlines,
+)
+
+UNSCORED = ("fedasync", "choco")  # protocols of older runs, which do not say whether they have a derivative,
+SCORED = {"optimizer": ("sgd", "nesterov", "adam", "adamw"), "aggregation": ("mean",), "init": ("common",),
+          "byzantine": (None,), "dp_noise": (None,)}  # and settings with which the others have one  # fmt: skip
+MOST_NUMBERS = 40_000  # of metrics.jsonl in the embedded data
+
+
+def report_of(folder: Path, stage: Path) -> Report:
+    """Return the report of the run in ``folder``, whose stage 1 is ``stage``. Raises UsageError where a record is
+    damaged."""
+    run = Records(folder, stage)
+    found = wrong_labels.detected(run)
+    there = [*sections(run)]
+    there.insert(2, Section("Wrong labels", wrong_labels.table(found)))
+    there = [section for section in there if section.parts]
+    final = load_final([run.stage], run.metric) if run.summary else None
+    headlines = list_headlines(run, final.interval or _interval(run)) if final else []
+    summary = [*wrong_labels.say_detected(found), *summarize(run)]
+    return Report(folder.resolve().name, summary, there, data(run), headlines)
+
+
+def summarize(run: Records) -> list[Text]:
+    """Return sentences on what was trained, the data that helped, and whether scores predict retraining."""
+    found = [describe_training(run), *describe_state(run)]
+    if run.summary and (compared := compare_forecasts(Result.of(run.summary))):
+        is_worse = WORSE in relate_to_forecasts(Result.of(run.summary)).values()
+        kind = "good" if compared[1] else "bad" if is_worse else "unknown"
+        found.append(Text(f"{compared[0][0].upper()}{compared[0][1:]}.", kind))
+    found += [*training.faults(run), *training.on_purpose(run)]
+    if privacy := run.summary.get("privacy"):
+        found.append(Text(f"{describe_privacy(privacy).capitalize()}; docs/privacy.md says for whom this holds."))
+    found += [*describe_prunings(run.comparisons), *describe_outdated_scores(run)]
+    found += describe_influence(run.node_views, run.owners, run.bad["bad_workers"], find_supported_sums(run))
+    return [*found, *describe_edges(run), describe_audit(run), *describe_smoothness(run)]
+
+
+def _interval(run: Records) -> tuple[float, float] | None:
+    found = run.summary.get(f"test_{run.metric.name}_interval")
+    return tuple(found) if found and None not in found else None
+
+
+def sections(run: Records) -> list[Section]:
+    """Return all of them, with the figures that were drawn; those without records have no parts."""
+    drawn = find_pictures(run.stage / "plots", run.folder)
+
+    def take(section: str) -> list[Picture]:
+        return drawn.pop(section, [])
+
+    predictions = "Confusion and per-class accuracy" if run.metric.is_accuracy else "Predictions"
+    return [
+        Section("Overview", take("Overview")),
+        Section("Training", [*training.curves(run), *take("Training")]),
+        Section("Data and owners", [*take("Data and owners"), training.workers(run)]),
+        Section("Graph", [picture for picture in take("Graph") if shows_graph(run, picture)]),
+        Section(predictions, [*take("Predictions"), *training.right_and_wrong(run)]),
+        Section("Why the model said this", [*take("Why the model said this"), *influence.explanations(run.folder)]),
+        Section("Scores", influence.scores(run, take("Scores"))),
+        Section("Scores compared with retraining", influence.belief(run, take("Scores compared with retraining"))),
+        Section("Pruning and retraining", influence.pruned(run, run.metric, take("Pruning and retraining"))),
+        Section("Payments", influence.paid(run.folder, take("Payments"))),
+        *(Section(title, pictures) for title, pictures in drawn.items()),  # that have a section of their own
+        Section("Reproduce", [commands(run)]),
+        Section("Costs, settings and versions", [training.costs(run), *training.settings(run)], closed=True),
+    ]
+
+
+def shows_graph(run: Records, picture: Picture) -> bool:
+    """Return whether a picture of the graph belongs into the report. The one with the result of each worker does where
+    workers differ; the overview has the graph itself, and a server's clients have none."""
+    if picture.path.stem != "topology":
+        return True
+    figure_N = run.results.get(f"worker_test_{run.metric.name}")
+    if not run.has_graph or figure_N is None or not np.isfinite(figure_N).any():
+        return run.has_graph
+    scale = 1.0 if run.metric.is_accuracy else max(float(np.nanmax(np.abs(figure_N))), 1e-9)
+    return bool(np.nanmax(figure_N) - np.nanmin(figure_N) > DIFFERENT * scale)
+
+
+def commands(run: Records) -> Commands:
+    """What repeats the run, proves its scores, and writes the page again."""
+    config = _quoted(run.stage / "config.json") + "".join(
+        f" --{name} {_quoted(value)}" for name, value in run.config.items() if is_own(value)
+    )  # code of one's own runs only where it is named
+    lines = [(f"python main.py --config {config}", "repeats this run, bitwise identical on the same machine")]
+    for path in sorted(run.folder.glob("stage2_*/config.json")):
+        if any(path.parent in (record["runs"]["stage2"] or []) for record in run.comparisons):
+            lines.append((f"python main.py --config {_quoted(path)}", f"the pruned run {path.parent.name}"))
+    where = f"--config {config} --stage1_dir {_quoted(run.stage)}"
+    if run.audit is None and can_be_scored(run):
+        lines.append((f"python main_pruned.py {where} --audit", "compares scores with actual retraining"))
+    lines.append((f"python -m visualization.report {_quoted(run.folder)}", "writes this page again"))
+    return Commands(lines)
+
+
+def can_be_scored(run: Records) -> bool:
+    """Whether influence methods have the derivative of the run."""
+    if run.summary.get("isolated"):
+        return False
+    if "no_derivative" in run.config_file:
+        return run.config_file["no_derivative"] is None
+    plain = all(run.config.get(name, known[0]) in known for name, known in SCORED.items())
+    return plain and run.config.get("protocol") not in UNSCORED
+
+
+def data(run: Records) -> dict[str, Any]:
+    """The records themselves, as they are in their files; of metrics.jsonl evenly chosen lines, if there are many."""
+    each = max((sum(len(v) if isinstance(v, list) else 1 for v in line.values()) for line in run.lines), default=1)
+    lines = np.linspace(0, len(run.lines) - 1, min(len(run.lines), max(2, MOST_NUMBERS // each))).round().astype(int)
+    found = {"config": run.config_file, "summary": run.summary, "metrics": [run.lines[k] for k in lines]}
+    found |= {"audit": run.audit_file, "comparisons": [read_json(path) for path in run.comparison_paths]}
+    return found
+
+
+def _quoted(path: Path) -> str:
+    return shlex.quote(str(path))

@@ -1,0 +1,146 @@
+"""The report of a run with several seeds: what they have in common, and a link to the report of each.
+
+Legend: S seeds.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+
+from decentralized.utils.statistics import mean_interval
+from decentralized.utils.stored.checked_json import Record
+from decentralized.utils.stored.run_files import read_json
+from decentralized.utils.stored.stage_folders import first_stage
+from decentralized.visualization.drawing.measures import Measure
+from decentralized.visualization.plots.figures import find_pictures
+from decentralized.visualization.plots.several_runs import common_measures
+from decentralized.visualization.reading.run_records import Records
+from decentralized.visualization.report.html_page import Cell, Commands, Headline, Report, Section, Table, Text, number
+from decentralized.visualization.report.influence import pruned
+from decentralized.visualization.report.summary import (
+    describe_answers,
+    describe_other_metrics,
+    describe_outdated_scores,
+    describe_prunings,
+    describe_training,
+)
+from decentralized.visualization.report.training import faults
+from decentralized.visualization.report.wrong_labels import detected, say_detected_over_seeds
+
+FEWEST = 3  # seeds with an interval: that of two is too wide to say anything
+
+
+def report_of_seeds(folder: Path, seeds: Sequence[Path]) -> Report:
+    """The report of the run folder above ``seeds``. Raises UsageError where a record is damaged."""
+    metric = common_measures([first_stage(seed) for seed in seeds]).metric
+    runs = [Records(seed, first_stage(seed)) for seed in seeds]
+    above = Records(folder)
+    lds = _lds(folder, len(seeds))
+    values_S = np.array([_figure(run, metric) for run in runs])
+    said = say_detected_over_seeds([detected(run) for run in runs])
+    said += [describe_training(runs[0]), *_result(metric, values_S, runs)]
+    for run in runs:
+        doubts = (*faults(run), *describe_answers(run), *describe_outdated_scores(run))
+        said += [Text(f"{run.folder.name}: {doubt.text}", doubt.kind) for doubt in doubts]
+    said += describe_prunings(above.comparisons)
+    if not lds and (folder / "audit.json").is_file():
+        said.append(Text("The audit belongs to other seeds: run --audit again.", "unknown"))
+    for name, one_S in lds.items():
+        if name != "random":
+            said.append(Text(f"LDS of {name}: {_mean(one_S, '.2f')} over {len(seeds)} seeds."))
+    table = Table(
+        "Results by seed",
+        ["seed", f"test {metric.words}", "rounds", "seconds", *(f"LDS of {name}" for name in lds)],
+        [
+            [
+                Cell(run.folder.name, href=f"{run.folder.name}/report.html"),
+                Cell(metric.text(value), value) if np.isfinite(value) else Cell("–"),
+                number(run.summary.get("rounds"), "g"), number(run.summary.get("seconds"), ".3g"),
+                *(number(one_S[s], ".3f") for one_S in lds.values()),
+            ]
+            for s, (run, value) in enumerate(zip(runs, values_S.tolist(), strict=True))
+        ],
+    )  # fmt: skip
+    drawn = find_pictures(folder)
+    sections = [
+        Section("Seeds", [table, *drawn.pop("Seeds", [])]),
+        Section("Pruning and retraining", pruned(above, metric, drawn.pop("Pruning and retraining", []))),
+        # New sections; beside a single run in the same folder the other figures are of that run.
+        *(Section(title, pictures) for title, pictures in drawn.items() if not above.stage.is_dir()),
+        Section("Reproduce", [Commands(_commands(folder, seeds))]),
+    ]
+    data = {"seeds": [{"folder": run.folder.name, "summary": run.summary} for run in runs], "lds": lds}
+    data["comparisons"] = [read_json(path) for path in above.comparison_paths]
+    there = [section for section in sections if section.parts]
+    return Report(
+        folder.resolve().name,
+        said,
+        there,
+        data,
+        _headlines(metric, values_S, runs[0].summary.get("has_consensus", True)),
+    )
+
+
+def _commands(folder: Path, seeds: Sequence[Path]) -> list[tuple[str, str]]:
+    config = shlex.quote(str(first_stage(seeds[0]) / "config.json"))
+    return [
+        (f"python main.py --config {config}", f"repeats {seeds[0].name}, bitwise identical on the same machine"),
+        (f"python -m visualization.report {shlex.quote(str(folder))}", "writes this page again"),
+    ]
+
+
+def _figure(run: Records, metric: Measure) -> float:
+    value = run.results.get(f"test_{metric.name}")
+    return float("nan") if value is None else float(value)
+
+
+def _headlines(metric: Measure, values_S: np.ndarray, has_consensus: bool) -> list[Headline]:
+    """Return the mean over the seeds that have ended, with its interval from three on."""
+    known_S = values_S[np.isfinite(values_S)]
+    if not len(known_S):
+        return []
+    note = f"{len(known_S)} seeds: {', '.join(metric.text(value) for value in known_S[:5])}"
+    if len(known_S) >= FEWEST:
+        _, low, high = mean_interval(known_S.tolist())
+        note = f"mean of {len(known_S)} seeds, 95 % interval {metric.text(low)} to {metric.text(high)}, standard "
+        note += f"deviation {metric.text(known_S.std(ddof=1))}"
+    whose = "averaged model" if has_consensus else "mean of the workers' own models"
+    return [Headline(f"test {metric.words}", metric.format(known_S.mean()), f"{whose}, {note}")]
+
+
+def _result(metric: Measure, values_S: np.ndarray, runs: Sequence[Records]) -> list[Text]:
+    """Return lines where seeds have no result, and on the metrics beside accuracy."""
+    known_S, figures = values_S[np.isfinite(values_S)], [run.results for run in runs if run.results]
+    if not len(known_S):
+        return [Text("No seed has ended with a finite test metric.", "unknown")]
+    missing = len(values_S) - len(known_S)
+    found = [Text(f"{missing} of {len(values_S)} seeds have not ended, or diverged.", "unknown")] if missing else []
+    beside = {n: float(np.mean([f["beside"].get(n, np.nan) for f in figures])) for n in figures[0]["beside"]}
+    return [*found, *describe_other_metrics(metric, float(known_S.mean()), beside, figures[0]["commonest"])]
+
+
+def _lds(folder: Path, seeds: int) -> dict[str, list[float]]:
+    """The LDS of each seed, by method; empty without an audit of these seeds."""
+    path = folder / "audit.json"
+    if not path.is_file():
+        return {}
+    methods = Record(path, read_json(path)).part("methods")
+    found: dict[str, Any] = {}
+    for name in methods.values:
+        found[name] = methods.part(name).part("lds").numbers("values").tolist()
+    return found if all(len(values) == seeds for values in found.values()) else {}
+
+
+def _mean(values: Sequence[float], spec: str) -> str:
+    known = [value for value in values if np.isfinite(value)]
+    if not known:
+        return "undefined"
+    if len(known) < FEWEST:
+        return " and ".join(f"{value:{spec}}" for value in known).replace("-", "−")
+    mean, low, high = mean_interval(known)
+    return f"{mean:{spec}} [{low:{spec}}, {high:{spec}}]".replace("-", "−")
