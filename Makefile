@@ -43,20 +43,20 @@ $(VENV)/homogeneous: $(VENV)/core requirements/homogeneous.txt
 	$(VENV)/bin/pip install --quiet -r requirements/homogeneous.txt -c requirements/constraints.txt
 	@touch $@
 
-homogeneous: $(VENV)/homogeneous  ## an agent learns which node trains next (docs/homogeneous.md)
+homogeneous: $(VENV)/homogeneous  ## an agent learns which node trains next (docs/manual/homogeneous.md)
 	$(RUN) -m homogeneous --resume
 
 $(VENV)/privacy: $(VENV)/core requirements/privacy.txt
 	$(VENV)/bin/pip install --quiet -r requirements/privacy.txt -c requirements/constraints.txt
 	@touch $@
 
-privacy: $(VENV)/privacy  ## what --dp_noise needs: Opacus counts epsilon (docs/privacy.md)
+privacy: $(VENV)/privacy  ## what --dp_noise needs: Opacus counts epsilon (docs/manual/privacy.md)
 
 $(VENV)/ledger: $(VENV)/core requirements/ledger.txt
 	$(VENV)/bin/pip install --quiet -r requirements/ledger.txt -c requirements/constraints.txt
 	@touch $@
 
-ledger: $(VENV)/ledger  ## what records, contracts and payouts need (docs/ledger.md)
+ledger: $(VENV)/ledger  ## what records, contracts and payouts need (docs/manual/ledger.md)
 
 test: $(VENV)/dev  ## the fast tests, one process a core
 	$(RUN) -m pytest -n auto --dist worksteal
@@ -111,7 +111,7 @@ $(VENV)-federated/done: requirements/federated.txt requirements.txt
 	$(VENV)-federated/bin/pip install --quiet -r requirements/federated.txt
 	@touch $@
 
-federated: $(VENV)-federated/done  ## Flower, in an environment of its own (docs/federated.md)
+federated: $(VENV)-federated/done  ## Flower, in an environment of its own (docs/manual/federated.md)
 
 lint: $(VENV)/dev
 	$(VENV)/bin/ruff check .

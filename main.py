@@ -1,5 +1,5 @@
-"""Train workers without a server: `python main.py --help`. The code is in decentralized/main.py, and docs/design.md
-leads from there to the gradient."""
+"""Train workers without a server: `python main.py --help`. The code is in decentralized/main.py, and
+docs/development/design.md leads from there to the gradient."""
 
 from decentralized.utils.process.command import begin, leave
 

@@ -112,7 +112,8 @@ def score_by_cascade(trajectory: Trajectory, options: Options, progress: Progres
         warnings.warn(
             f"cascade scores are unreliable for this run: they predict a loss change of {change:.2g} for removing "
             f"{100 * REMOVED:.0f} % of the samples, at a loss of {loss:.2g}. Use a smaller --lr, fewer --epochs, or a "
-            "smooth network: --model resnet9_smooth, cnn_smooth_stem, mlp_smooth or gpt_smooth (docs/influence.md)",
+            "smooth network: --model resnet9_smooth, cnn_smooth_stem, mlp_smooth or gpt_smooth "
+            "(docs/manual/influence.md)",
             stacklevel=2,
         )
     return scores_n

@@ -84,7 +84,7 @@ def score_by_last_layer(trajectory: Trajectory, options: Options, progress: Prog
     if ratio >= UNRELIABLE:
         warnings.warn(
             f"scores of 'if' may be unreliable: the last layer has not converged (gradient ratio {ratio:.2f}, should "
-            f"be below {UNRELIABLE:g}). Train longer, average more often, or use 'cascade' (docs/influence.md)",
+            f"be below {UNRELIABLE:g}). Train longer, average more often, or use 'cascade' (docs/manual/influence.md)",
             stacklevel=2,
         )
     progress(1)

@@ -37,7 +37,7 @@ from decentralized.utils.stored.formats import RECORDED_READING
 from decentralized.utils.user_code import is_own
 
 EMBEDDED = {"air": Path(__file__).parent / "air"}  # what the package brings along
-CHANGE = "change what its reader returns (docs/api.md, \"Your own data\")"
+CHANGE = "change what its reader returns (docs/manual/api.md, \"Your own data\")"
 PACKAGED = {"elpv": ("elpv_dataset", "data")}  # an installed package, and the folder in it
 
 

@@ -1,7 +1,7 @@
 """Learning without a central server, with data attribution.
 
     import decentralized as dl
-    run = dl.train("digits", workers=8, graph="ring", epochs=20)       # docs/api.md
+    run = dl.train("digits", workers=8, graph="ring", epochs=20)       # docs/manual/api.md
 
 Importing the package loads no PyTorch: that happens when a function is asked for.
 

@@ -54,7 +54,8 @@ def main(argv: list[str]) -> int:
     model = open_model(arguments.model)
     if model.kind not in PREDICTIONS:
         raise UsageError(
-            f"{arguments.model} does not record how files are converted to samples: use it in Python (docs/runs.md), "
+            f"{arguments.model} does not record how files are converted to samples: use it in Python "
+            "(docs/manual/runs.md), "
             "or train it again."
         )
     if model.kind != "text" and not arguments.files:

@@ -31,7 +31,8 @@ def given(arrays: Arrays) -> Arrays:
         what = "nothing" if arrays is None else f"a {type(arrays).__name__}"
         raise UsageError(
             f"the reader of the data set returned {what}: return "
-            'data.arrays.Arrays(inputs, targets, test inputs, test targets, task) (docs/api.md, "Your own data").'
+            'data.arrays.Arrays(inputs, targets, test inputs, test targets, task) '
+            '(docs/manual/api.md, "Your own data").'
         )
     inputs = [arrays.inputs_n, arrays.test_inputs_m]
     notes: tuple[str, ...] = ()

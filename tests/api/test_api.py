@@ -1,4 +1,4 @@
-"""The Python of docs/api.md, of that page as it was released, and of the notebook, run as it stands."""
+"""The Python of docs/manual/api.md, of that page as it was released, and of the notebook, run as it stands."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from decentralized.utils.config.training_flags import Config
 from decentralized.utils.errors import UsageError
 from tests import ROOT
 
-PAGES = ("docs/api.md", "tests/released/api.md", "tests/released/api-5cf48c2.md")
+PAGES = ("docs/manual/api.md", "tests/released/api.md", "tests/released/api-5cf48c2.md")
 TUTORIAL = ROOT / "examples" / "tutorial.ipynb"
 
 

@@ -290,7 +290,7 @@ def test_one_walk_is_enough_and_other_data_are_refused(tmp_path, capsys):
 
 
 def test_the_commands_of_its_page_are_understood():
-    page = (ROOT / "docs" / "homogeneous.md").read_text()
+    page = (ROOT / "docs" / "manual" / "homogeneous.md").read_text()
     commands = re.findall(r"python -m homogeneous\b([^`#\n]*)", page)
     assert len(commands) >= 4
     for words in commands:

@@ -1,4 +1,5 @@
-"""To add something takes one file (or function) and one line: as docs/api.md says, tried on a copy of the project."""
+"""To add something takes one file (or function) and one line: as docs/manual/api.md says, tried on a copy of the
+project."""
 
 from __future__ import annotations
 

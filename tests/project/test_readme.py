@@ -19,7 +19,7 @@ from decentralized.valuation.args import ValuationConfig
 from decentralized.visualization import runs as visualization_runs
 from tests import ROOT
 
-PAGES = [ROOT / "README.md", *sorted((ROOT / "examples").glob("*/README.md")), *sorted((ROOT / "docs").glob("*.md"))]
+PAGES = [ROOT / "README.md", *sorted((ROOT / "examples").glob("*/README.md")), *sorted(ROOT.glob("docs/*/*.md"))]
 WORDS = r"(?: [^`#|\n]+(?:\\\n[^`#|\n]+)*)?"  # over several lines where they end in a backslash
 COMMAND = re.compile(rf"python main(?:_pruned)?\.py{WORDS}")
 
@@ -83,7 +83,7 @@ FEWER = ("--audit_groups", "3", "--methods", "cascade", "random")
 def test_commands_on_the_digits_run(typed, tmp_path: Path):
     """Each with fewer epochs, samples and groups."""
     program, *words = shlex.split(typed)[1:]
-    network = re.search(r"```python\n(# my_net\.py\n.*?)```", (ROOT / "docs" / "networks.md").read_text(), re.S)
+    network = re.search(r"```python\n(# my_net\.py\n.*?)```", (ROOT / "docs/manual/networks.md").read_text(), re.S)
     (tmp_path / "my_net.py").write_text(network[1])
     words = [word.replace("my_net.py", str(tmp_path / "my_net.py")) for word in words]
     words += ["--results_dir", str(tmp_path), *SHORTER]

@@ -301,8 +301,9 @@ def choose_ratio(stage1: Stage1, method: str) -> tuple[float, dict[str, Any]]:
     1 where none does.
 
     Scores fit the quirks of the samples that judge them, and their sums promise gains that are not there (digits
-    without wrong labels, 143 validation samples: docs/influence-results.md). So each fold of the validation set judges
-    the prunings that the other folds propose, by a retraining without these samples: cross-fitting.
+    without wrong labels, 143 validation samples: docs/measurements/influence-results.md). So each fold of the
+    validation set judges the prunings that the other folds propose, by a retraining without these samples:
+    cross-fitting.
     """
     config, worker_n, ids = stage1.config, stage1.run.worker_of_n.cpu(), stage1.job.train_ids
     F, ratios = count_choosing_folds(config), sorted(set(config.choose_ratio), reverse=True)

@@ -14,7 +14,7 @@ v = -1 on a random group and h = 1/2: the group is switched off in two halves, w
 The size of the step matters: gradients of a ReLU network jump where a unit switches, so that with smaller steps the
 jumps, not the slope, decide (digits, MLP: 0.9 at the size of a group, 0.4 at a thousandth of it).
 
-The limits are from the measurements in docs/influence-results.md.
+The limits are from the measurements in docs/measurements/influence-results.md.
 
 Legend: M groups, g samples of a group, n samples, N workers, P trainable floats.
 """
@@ -96,7 +96,7 @@ def warn_of_unreliable_scores(stage1: Stage1) -> None:
             "wrong labels: use a better --model"
         )
     if lines:
-        warnings.warn(f"{'; '.join(lines)} (docs/influence.md)", stacklevel=2)
+        warnings.warn(f"{'; '.join(lines)} (docs/manual/influence.md)", stacklevel=2)
 
 
 def find_doubt(stage1: Stage1, method: str) -> str | None:

@@ -38,7 +38,7 @@ SQUEEZENET = {"optimizer": "adamw", "lr": 0.002, "batch_size": 8}  # without Bat
 TAKE_ADAMW = set(BUILT_IN) - {"qg", "fedprox", "scaffold"}  # algorithms; nothing is known of a user's own
 LORA = {"optimizer": "adamw", "lr": 0.01, "eps": 0.01}  # with which scores predict retraining
 RIDGE = {"trainable": "head", "mode": "base", "epochs": 1}  # one pass over the data, and averages that are exact
-RECIPES: dict[str, dict[str, Any]] = {  # measured in docs/algorithms-results.md
+RECIPES: dict[str, dict[str, Any]] = {  # measured in docs/measurements/algorithms-results.md
     "skewed": {
         "protocol": "qg", "mode": "base", "batch_size": 16, "lr": 0.2, "qg_momentum": 0.7, "worker_weights": "samples",
     },

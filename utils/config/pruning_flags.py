@@ -14,8 +14,8 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import INFLUENCE, NETWORKS
 from decentralized.utils.stored.formats import DEFAULTS_OF_RECOGNIZED, FORMAT, IMAGE_DEFAULTS_TO_SCORE
 
-# How the command main_pruned.py trains on images: scores predict this training (docs/influence.md). All of it, or
-# nothing.
+# How the command main_pruned.py trains on images: scores predict this training (docs/manual/influence.md). All of it,
+# or nothing.
 IMAGE_DEFAULTS = {"model": "cnn_smooth_stem", "batch_size": 8, "lr": 0.004, "wd": 0.02, "epochs": 20}
 EXCLUDING = {  # flags that choose another network, optimizer or length: none of these defaults is taken beside them
     *IMAGE_DEFAULTS, "model_A", "model_B", "pretrained", "weights", "optimizer", "momentum", "restarts", "milestones",
@@ -128,7 +128,7 @@ class PruningConfig(Config):
     )
     edges: bool = flag(
         False, "influence", "estimate how much each edge of the graph changed the validation loss, in every round "
-        "(docs/influence.md)", changes_results=False, when=on.SCORES,
+        "(docs/manual/influence.md)", changes_results=False, when=on.SCORES,
     )
     memory_gb: float = flag(
         4.0, "influence", "memory for recorded states and parallel retrainings, in gigabytes",

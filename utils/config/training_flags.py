@@ -2,7 +2,7 @@
 
 Every flag is a field of a frozen dataclass, with its default, its group in ``--help``, its help and
 its check. ``utils.config.parser.parse`` turns argv into the dataclass; ``--config FILE`` starts from a recorded run's
-config.json. To add a flag, add a field; docs/api.md, "Extend the project", names what else it may need.
+config.json. To add a flag, add a field; docs/manual/api.md, "Extend the project", names what else it may need.
 """
 
 from __future__ import annotations
@@ -236,7 +236,7 @@ class Config:
     )
     smooth_layers: bool = flag(
         False, "network", "make training smoother, for more reliable influence scores: GELU for ReLU, average "
-        "for max-pooling, and larger initial weights before BatchNorm (docs/influence.md)",
+        "for max-pooling, and larger initial weights before BatchNorm (docs/manual/influence.md)",
     )
     init: str = flag(
         "common", "network", "initial parameters: the same for all workers, or different ones (per_worker)",
@@ -303,7 +303,7 @@ class Config:
     # protocols
     recipe: str | None = flag(
         None, "algorithm", "settings that go together, which are printed: skewed, for workers with different classes "
-        "(docs/algorithms.md)", choices=tuple(RECIPES), changes_results=False, common=True,
+        "(docs/manual/algorithms.md)", choices=tuple(RECIPES), changes_results=False, common=True,
     )
     order: str = flag(
         "atc", "algorithm", "gossip: adapt-then-combine (atc: local steps, then averaging) or combine-then-adapt (cta: "
@@ -532,7 +532,8 @@ class Config:
 
     # run
     protocol: str = flag(
-        "gossip", "algorithm", "training algorithm (docs/algorithms.md)", choices=PROTOCOLS, marks="named", common=True
+        "gossip", "algorithm", "training algorithm (docs/manual/algorithms.md)", choices=PROTOCOLS, marks="named",
+        common=True,
     )
     results_dir: str = flag(
         "results", "run", "folder of all runs", changes_results=False, metavar="FOLDER", when=on.OWN_PLACE, common=True
@@ -574,7 +575,7 @@ class Config:
     tensorboard: bool = flag(False, "run", "the same as --log tensorboard", changes_results=False)
     ledger: str | None = flag(
         None, "ledger", "record the steps of all workers in a signed ledger in FOLDER "
-        "(docs/ledger.md)", metavar="FOLDER",
+        "(docs/manual/ledger.md)", metavar="FOLDER",
         changes_results=False,
     )
     ledger_keys: str | None = flag(

@@ -13,7 +13,7 @@
 What an older version stored opens in every later one, and a run continues by the rules that it began with
 (``Execution.rules``), as does its replay. The names below say from which format on a rule holds; other files compare a
 run's ``rules`` with them. Whoever changes a format or a rule adds a line here, the code that reads the older one, and a
-small stored run to tests/released/. docs/formats.md has the table for users.
+small stored run to tests/released/. docs/development/formats.md has the table for users.
 """
 
 from __future__ import annotations

@@ -52,13 +52,13 @@ def describe_workers(result: Result, alone: float | None = None) -> str:
 
 
 def advise_on_workers(result: Result) -> str:
-    """Return which flag would bring the workers together, by the measurements in docs/algorithms-results.md; empty
-    where they agree."""
+    """Return which flag would bring the workers together, by the measurements in
+    docs/measurements/algorithms-results.md; empty where they agree."""
     if result.workers_N is None or not result.metric.is_share or not np.isfinite(result.workers_N).any():
         return ""
     if np.nanmax(result.workers_N) - np.nanmin(result.workers_N) < FAR_APART:
         return ""
-    return "workers differ much: --recipe skewed usually brings them together (other ways: docs/algorithms.md)"
+    return "workers differ much: --recipe skewed usually brings them together (other ways: docs/manual/algorithms.md)"
 
 
 def describe_constant_answer(summary: Mapping[str, Any], config: Mapping[str, Any]) -> str:
@@ -271,7 +271,7 @@ def describe_metasmoothness(record: Mapping[str, Any]) -> str:
     if not math.isfinite(mean):
         return (
             "No: scores cannot predict retraining here, since a retraining diverged or nothing changed "
-            "(metasmoothness not defined). Take a smaller --lr (docs/influence.md)"
+            "(metasmoothness not defined). Take a smaller --lr (docs/manual/influence.md)"
         )
     share = f"{100 * record['fraction']:.3g} %"
     measured = f"metasmoothness {mean:.2f} [{low:.2f}, {high:.2f}] for removing {share} of the samples"
@@ -280,7 +280,7 @@ def describe_metasmoothness(record: Mapping[str, Any]) -> str:
     eps = "a larger --eps, " if record.get("optimizer") in ("adam", "adamw") else ""
     return (
         f"No: scores are unlikely to predict retraining ({measured}). Take {eps}a smaller --lr, fewer --epochs, or a "
-        "smooth --model such as cnn_smooth_stem or mlp_smooth (docs/influence.md)"
+        "smooth --model such as cnn_smooth_stem or mlp_smooth (docs/manual/influence.md)"
     )
 
 

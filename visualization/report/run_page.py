@@ -65,7 +65,8 @@ def summarize(run: Records) -> list[Text]:
         found.append(Text(f"{compared[0][0].upper()}{compared[0][1:]}.", kind))
     found += [*training.faults(run), *training.on_purpose(run)]
     if privacy := run.summary.get("privacy"):
-        found.append(Text(f"{describe_privacy(privacy).capitalize()}; docs/privacy.md says for whom this holds."))
+        guarantee = describe_privacy(privacy).capitalize()
+        found.append(Text(f"{guarantee}; docs/manual/privacy.md says for whom this holds."))
     found += [*describe_prunings(run.comparisons), *describe_outdated_scores(run)]
     found += describe_influence(run.node_views, run.owners, run.bad["bad_workers"], find_supported_sums(run))
     return [*found, *describe_edges(run), describe_audit(run), *describe_smoothness(run)]
