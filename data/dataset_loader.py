@@ -33,7 +33,6 @@ from decentralized.data.tasks.classification import Classification
 from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import DATASETS, load, spell_dataset
-from decentralized.utils.stored.formats import RECORDED_READING
 from decentralized.utils.user_code import is_own
 
 EMBEDDED = {"air": Path(__file__).parent / "air"}  # what the package brings along
@@ -148,7 +147,7 @@ def _decoded(name: str, arrays: Arrays, options: ReadOptions) -> Arrays:
             "other classes"
         )
         arrays = replace(arrays, notes=(*arrays.notes, alone))
-    if arrays.pictures and not arrays.reading and options.rules >= RECORDED_READING:
+    if arrays.pictures and not arrays.reading and options.rules.has_recorded_reading:
         arrays = replace(arrays, reading=Reading(fit=options.image_fit or "stretch", ground=255).record())
     if options.image_size is None:
         return replace(arrays, notes=(*arrays.notes, *say_copies(arrays)))

@@ -31,7 +31,7 @@ from decentralized.training.setup.execution import find_device
 from decentralized.training.storage.run_folder import find_run_folder
 from decentralized.training.storage.stored_run import use_stored_defaults
 from decentralized.utils.config.parser import parse
-from decentralized.utils.config.training_flags import Config, differences, resolve_rules
+from decentralized.utils.config.training_flags import Config, differences
 from decentralized.utils.digest import digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.workers.engines.row_layout import RowLayout
@@ -101,7 +101,7 @@ def _split(flags: str) -> list[str]:
 
 def execution(config: Config) -> Execution:
     """One row at a time on this machine, nothing measured: a client's process lives for one message."""
-    device, rules = str(find_device(config.device)), resolve_rules(config)
+    device, rules = str(find_device(config.device)), config.rules_in_force
     return Execution(device, "loop", 1, bool(config.channels_last), rules=rules)
 
 

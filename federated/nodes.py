@@ -105,7 +105,7 @@ class Nodes:
 
     def _ask(self, nodes: list[int], kind: str, content: dict) -> Asked:
         """Send each node the same content and a challenge of its own."""
-        questions, rules = [Question(self.run, node) for node in nodes], self.job.execution.rules
+        questions, rules = [Question(self.run, node) for node in nodes], int(self.job.execution.rules)
         messages = [
             Message(
                 RecordDict(content | {"question": ConfigRecord({"challenge": question.challenge, "rules": rules})}),

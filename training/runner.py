@@ -26,10 +26,9 @@ from decentralized.training.storage.same_run import check_same_run
 from decentralized.training.storage.stored_run import check_other_seeds, read_stored_run, use_stored_length
 from decentralized.training.trainer import train
 from decentralized.utils.config.fields import marked
-from decentralized.utils.config.training_flags import Config, resolve_rules
+from decentralized.utils.config.training_flags import Config
 from decentralized.utils.errors import LEDGER, UsageError, check_installed
 from decentralized.utils.process.progress import within
-from decentralized.utils.stored.formats import ENDS_AT_BEST_ROUND
 from decentralized.utils.stored.run_files import read_json, read_result, write_json
 from decentralized.utils.stored.run_result import BESIDE, Metric
 from decentralized.workers.parallel import distributed
@@ -57,8 +56,8 @@ def prepare_run(config: Config, run_dir: Path, execution: Execution | None = Non
     stored = read_stored_run(config, run_dir)
     if stored is not None:
         execution = stored.execution
-    rules = resolve_rules(config) if stored is None else stored.execution.rules
-    if config.ledger and config.patience and rules >= ENDS_AT_BEST_ROUND:
+    rules = config.rules_in_force if stored is None else stored.execution.rules
+    if config.ledger and config.patience and rules.has_end_at_best_round:
         raise UsageError("--ledger signs the last round, but --patience keeps the best one: remove one of them.")
     job = build(config if stored is None else stored.config, execution)
     check_algorithm(job)

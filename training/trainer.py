@@ -44,7 +44,6 @@ from decentralized.utils.early_stopping import EarlyStopping
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.held_signals import HeldSignals
 from decentralized.utils.process.progress import Progress, bar, ignored, say, say_once
-from decentralized.utils.stored.formats import CURVES_OF_SHORT_RUNS, ENDS_AT_BEST_ROUND, NO_FALSE_CONSENSUS
 from decentralized.utils.stored.run_files import read_result, write_json, write_labels, write_partition, write_sources
 from decentralized.workers.fleet import Fleet
 from decentralized.workers.parallel import distributed
@@ -128,10 +127,10 @@ class Trainer:
         self.fleet: Fleet = job.make_fleet()
         self.stopping = EarlyStopping(self.config.patience, self.config.min_delta)
         self.shared = self.protocol.shared
-        self.has_consensus = self.config.rules < NO_FALSE_CONSENSUS or self.protocol.has_consensus(job)
+        self.has_consensus = not self.config.rules_in_force.has_consensus_check or self.protocol.has_consensus(job)
         every = self.config.eval_every or self.protocol.evaluate_every
         workers = 0 if self.shared else self.config.num_workers
-        fewest = FEWEST_TIMES if self.config.rules >= CURVES_OF_SHORT_RUNS else 1
+        fewest = FEWEST_TIMES if self.config.rules_in_force.has_curves_of_short_runs else 1
         self.evaluations = plan_evaluations(job, self.rounds, workers, every, self.has_consensus, fewest)
         self.task = job.dataset.task
         self.observers = [] if self.is_finished else observers_of(self)
@@ -306,7 +305,7 @@ class Trainer:
         self._losses = []
         if self.done > 0:
             loss = distributed.share_json(of_result["loss"])
-            ends_at_best = self.config.patience > 0 and self.config.rules >= ENDS_AT_BEST_ROUND
+            ends_at_best = self.config.patience > 0 and self.config.rules_in_force.has_end_at_best_round
             self.stopped = self.stopping.update(loss, self.done if ends_at_best else 0)
 
     def _count_costs(self, event: Round) -> None:

@@ -12,7 +12,7 @@ from typing import Any
 from torch import Tensor
 
 from decentralized.data.tasks.task import Task
-from decentralized.utils.stored.formats import FORMAT
+from decentralized.utils.stored.formats import FORMAT, Rules
 
 
 @dataclass(frozen=True)
@@ -41,7 +41,7 @@ class ReadOptions:
     date_order: str | None = None
     decimal_mark: str | None = None
     find_missing: bool = True
-    rules: int = FORMAT
+    rules: Rules = Rules(FORMAT)
     image_fit: str | None = None
     sample_rate: int = 8000
     language: bool = False
@@ -51,6 +51,9 @@ class ReadOptions:
     text_column: str | None = None
     label_column: str | None = None
     owner_column: str | None = None
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "rules", Rules(self.rules))
 
 
 @dataclass(frozen=True, eq=False)

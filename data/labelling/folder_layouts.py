@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING
 from decentralized.data.core.file_search import displayable, find_files, listed, say_skipped, visible
 from decentralized.utils.errors import UsageError
 from decentralized.utils.files import read_bytes
-from decentralized.utils.stored.formats import FURTHER_PARTS, LABELS_AS_VALUES
+from decentralized.utils.stored.formats import FORMAT, Rules
 
 if TYPE_CHECKING:
     pass
@@ -43,7 +43,7 @@ def labelled_files(path: Path, kind: Kind, rules: int, label_column: str | None 
     if not path.is_dir():
         raise UsageError(f"{kind.dataset}: the folder {path} does not exist; {_expected(path, kind)}")
     found = _walk(path, kind, rules)
-    if rules >= LABELS_AS_VALUES:
+    if Rules(rules).has_labels_as_values:
         found.samples = [replace(one, label=unicodedata.normalize("NFC", one.label)) for one in found.samples]
     if not found.samples:
         there = f", but {count_endings(found.others)}: {kind.convert}" if found.others else ""
@@ -85,7 +85,7 @@ def _walk(path: Path, kind: Kind, rules: int) -> Found:
     parts = [(folder, PARTS[folder.name.lower()]) for folder in folders if folder.name.lower() in PARTS]
     if all(part != "train" for _, part in parts):
         return _classes(path, "", kind)
-    if rules < FURTHER_PARTS:
+    if not Rules(rules).has_further_parts:
         parts = [(folder, part) for folder, part in parts if folder.name in ("train", "test")]
     found = Found([], others)
     for folder, part in parts:
@@ -115,7 +115,7 @@ def _classes(path: Path, part: str, kind: Kind) -> Found:
     others = [file for file in beside if file not in loose]
     notes = _say_without(within, kind)
     if not part and len(holding) == 1 and not loose:
-        inner = _walk(holding[0], kind, FURTHER_PARTS)
+        inner = _walk(holding[0], kind, FORMAT)
         rest = [file for folder, (_, rest) in within.items() if folder != holding[0] for file in rest]
         notes = [f"{note}; only {displayable(holding[0].name)} is read" for note in notes]
         return replace(inner, others=inner.others + others + rest, notes=notes + inner.notes)

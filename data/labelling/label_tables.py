@@ -35,7 +35,7 @@ from decentralized.data.labelling.sample_list import (
 from decentralized.data.tables.cell_values import numbers
 from decentralized.data.tables.table_files import LINES, Table, is_table, plain_name, read_table, suffix_of
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.formats import LABELS_AS_VALUES, NAMES_BELOW_TITLES
+from decentralized.utils.stored.formats import Rules
 
 
 def label_by_tables(path: Path, found: Found, kind: Kind, rules: int, label_column: str | None) -> bool:
@@ -72,7 +72,7 @@ def label_by_tables(path: Path, found: Found, kind: Kind, rules: int, label_colu
     found.notes += [f"labels are read from {names}{of_columns}", *notes]
     unknown = [sample.file for sample in found.samples if get_stem(sample.file) not in rows]
     found.skipped += say_skipped(unknown, f"not in {names}", f"{kind.many} that are not in {names}")
-    if rules >= LABELS_AS_VALUES:
+    if Rules(rules).has_labels_as_values:
         labelled = normalize_rows(rows)
         without = [sample.file for sample in found.samples if get_stem(sample.file) in rows.keys() - labelled.keys()]
         found.skipped += say_skipped(without, "without a label", f"{kind.many} without a label")
@@ -115,7 +115,7 @@ def read_rows_of_files(table: Table, stems: set[str], rules: int, label_column: 
         return {}
     is_named_R = files.isin(stems)
     first = int(is_named_R.to_numpy().argmax())
-    above = first - 1 if rules >= NAMES_BELOW_TITLES else 0
+    above = first - 1 if Rules(rules).has_names_below_titles else 0
     header = [str(cell) for cell in cells.iloc[above]] if first else [f"column {k + 1}" for k in cells]
     plain = list(map(plain_name, header))
     named = cells[is_named_R]
@@ -130,12 +130,12 @@ def read_rows_of_files(table: Table, stems: set[str], rules: int, label_column: 
     else:
         asked = []
         labels = next((cells.columns[plain.index(name)] for name in LABEL_COLUMNS if name in plain), None)
-    if labels is None and rules >= LABELS_AS_VALUES:
+    if labels is None and Rules(rules).has_labels_as_values:
         if found := read_label_columns(titled, asked):
             pairs = zip(files[is_named_R], found, part_R, strict=True)
             return {stem: replace(sample, part=of) for stem, sample, of in pairs if sample.label}
     if labels is None:
-        labels = find_fitting_column(named[others], header if rules >= LABELS_AS_VALUES else None, table.file)
+        labels = find_fitting_column(named[others], header if Rules(rules).has_labels_as_values else None, table.file)
     if labels is None:
         return {}
     rows: dict[str, Sample] = {}

@@ -27,7 +27,6 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.files import read_bytes
 from decentralized.utils.process.machine import cores, memory
 from decentralized.utils.process.progress import bar
-from decentralized.utils.stored.formats import PIXELS_AS_SEEN
 
 if TYPE_CHECKING:
     from torch import Tensor
@@ -94,7 +93,7 @@ class Reading:
 def read_pictures(files: list[str], options: ReadOptions) -> Decoded:
     """The images of a data set. Pixels say whether an image has colour (until format 2 its file did), and where hardly
     any has, C = 1."""
-    if options.rules < PIXELS_AS_SEEN:
+    if not options.rules.has_pixels_as_seen:
         decoded, pictures = _decode_all(files, Reading(options.image_size), options.progress, by_pixels=False)
         if decoded.inputs.max() < 16 and any(picture.deep for picture in pictures):
             note = "all images are nearly black, because their files use 12 of 16 bits: convert them to 8 bits"

@@ -22,7 +22,7 @@ from decentralized.data.tasks.language import NOTHING, Language
 from decentralized.data.tasks.task import Task
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.machine import memory
-from decentralized.utils.stored.formats import HELD_OUT_TEXTS
+from decentralized.utils.stored.formats import Rules
 
 TEST_SHARE = 0.2  # of each owner's text, where nothing says what is for testing
 
@@ -43,7 +43,7 @@ def text(path: Path, options: ReadOptions) -> Arrays:
             f"text: {path} contains no texts to train on{''.join(f'; left out: {note}' for note in skipped)}"
         )
     notes: list[str] = []
-    if options.language and options.rules >= HELD_OUT_TEXTS:
+    if options.language and options.rules.has_held_out_texts:
         texts, notes = _cut_for_testing(texts, options.context)
     rules = options.tokenizer
     if rules == LEARNED:
@@ -61,9 +61,9 @@ def text(path: Path, options: ReadOptions) -> Arrays:
 def _texts_to_learn_from(texts: Sequence[Text], rules: int) -> Iterator[str]:
     """Return what a tokenizer may learn from, which is neither for validation nor for testing."""
     for one in texts:
-        if rules < HELD_OUT_TEXTS and one.part != "test":
+        if not Rules(rules).has_held_out_texts and one.part != "test":
             yield one.text
-        elif rules >= HELD_OUT_TEXTS and one.part not in ("val", "test"):
+        elif Rules(rules).has_held_out_texts and one.part not in ("val", "test"):
             yield _halves(one)[0]
 
 
@@ -99,7 +99,7 @@ def _language(texts: list[Text], tokenizer: Tokenizer, options: ReadOptions) -> 
     inputs_kT, targets_kT, counts = pieces(tokens, T, tokenizer.size - 1, cuts)
     sources = named_pieces([one.file for one in texts], counts)
     targets_k = torch.from_numpy(targets_kT)
-    if options.rules < HELD_OUT_TEXTS:
+    if not options.rules.has_held_out_texts:
         of, notes = _divided([one for one, count in zip(texts, counts, strict=True) for _ in range(count)])
         judged = [k for k, one in enumerate(texts) if one.part == "test"] or range(len(texts))
         size = sum(len(texts[k].text.encode()) for k in judged) / sum(len(tokens[k]) + 1 for k in judged)

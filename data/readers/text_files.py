@@ -36,7 +36,6 @@ from decentralized.data.tables.table_files import (
 )
 from decentralized.utils.errors import UsageError, in_short
 from decentralized.utils.files import parse_json, read_bytes
-from decentralized.utils.stored.formats import LABELS_AS_VALUES, TEXTS_IN_ORDER
 
 TABLES = (".csv", ".tsv", ".parquet", *LINES, *SHEETS)
 TEXT_COLUMNS = (
@@ -196,7 +195,7 @@ def _of_tables(path: Path, tables: Iterable[tuple[Table, str]], options: ReadOpt
             found.samples.append(Text(source, name, of, row.findings, text=words, owner=displayable(who)))
     if not options.language:
         before = {sample.label for sample in found.samples}
-        if options.rules >= LABELS_AS_VALUES:
+        if options.rules.has_labels_as_values:
             labels = normalize_labels([sample.label for sample in found.samples])
             found.samples = [replace(one, label=label) for one, label in zip(found.samples, labels, strict=True)]
         without = [sample.file for sample in found.samples if not sample.label]
@@ -208,7 +207,7 @@ def _of_tables(path: Path, tables: Iterable[tuple[Table, str]], options: ReadOpt
         raise UsageError(f"text: {path} has no texts{' with labels' if not options.language else ''}; {EXPECTED}")
     if not options.language:
         order = {sample.file: i for i, sample in enumerate(found.samples)}
-        divide(path, found, ROWS, by_hand=False, in_order=options.rules >= TEXTS_IN_ORDER)
+        divide(path, found, ROWS, by_hand=False, in_order=options.rules.has_texts_in_order)
         found.samples.sort(key=lambda sample: (sample.part == "test", order[sample.file]))
     return found
 

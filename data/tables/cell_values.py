@@ -18,7 +18,7 @@ from dataclasses import dataclass
 import numpy as np
 import pandas as pd
 
-from decentralized.utils.stored.formats import FORMAT, OWN_NOTATION
+from decentralized.utils.stored.formats import FORMAT, Rules
 
 MISSING = frozenset(
     "|na|nan|n/a|n.a.|#n/a|#na|#nv|null|#null!|none|nil|missing|-|--|---|–|—|?|.|..|...|#value!|#ref!|#div/0!|#num!"
@@ -172,7 +172,8 @@ def times(column: pd.Series, rules: int = FORMAT) -> Times:
     texts = column[rest_R].str.lower()
     for pattern, begin in PERIODS:
         texts = texts.str.replace(pattern, begin, regex=True)
-    parts = texts.str.extract("".join(("^", BEFORE if rules >= OWN_NOTATION else OLD_BEFORE, DATE.pattern, "$")))
+    before = BEFORE if Rules(rules).has_own_notation else OLD_BEFORE
+    parts = texts.str.extract("".join(("^", before, DATE.pattern, "$")))
     day_codes, dates = pd.factorize(parts["date"].fillna(""))
     clock_codes, clocks = pd.factorize(parts["time"].fillna(""))
     clock_R = np.array([_clock(text) for text in clocks])[clock_codes]

@@ -31,7 +31,7 @@ import pandas as pd
 
 from decentralized.utils.errors import UsageError, in_short
 from decentralized.utils.files import LARGEST_FILE, parse_json, read_bytes
-from decentralized.utils.stored.formats import FILLED_CELLS, FORMAT, PLAIN_QUOTES
+from decentralized.utils.stored.formats import FORMAT, Rules
 
 MOST_ROWS = 5_000_000
 FEW_COLUMNS = 100
@@ -157,7 +157,7 @@ def read_table(file: Path, whole: bool = False, rules: int = FORMAT, beginning: 
     text, encoding = text_of(file, beginning)
     hint = re.match(r"sep=(.)\n", text)  # for Excel
     separator = hint[1] if hint else _separator(file, text)
-    if rules >= PLAIN_QUOTES and _has_plain_quotes(text, separator):
+    if Rules(rules).has_plain_quotes and _has_plain_quotes(text, separator):
         text = text.replace('"', PLAIN_QUOTE)
     cells, line_R = _cells(file, text, separator)
     notes = [f"columns separated by {NAMED[separator]}"] if separator in NAMED else []
@@ -401,7 +401,7 @@ def _sheet(rules: int, rows: int | None, file: Path, data: bytes) -> tuple[pd.Da
     )
     if rows is not None and sum(map(len, sheets.values())) > max(map(len, sheets.values())):
         return _sheet(rules, None, file, data)  # which one is the fullest is seen at the end
-    if rules < FILLED_CELLS:  # pandas reads empty cells as '', so the largest rectangle was taken
+    if not Rules(rules).has_filled_cells:  # pandas reads empty cells as '', so the largest rectangle was taken
         filled = {str(name): int(sheet.notna().sum().sum()) for name, sheet in sheets.items()}
     else:
         filled = {str(name): _count_filled(sheet) for name, sheet in sheets.items()}

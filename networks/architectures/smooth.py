@@ -23,7 +23,7 @@ from torch.nn.modules.batchnorm import _BatchNorm
 from torch.nn.modules.conv import _ConvNd
 
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.formats import ALL_ROUGH_LAYERS, FORMAT
+from decentralized.utils.stored.formats import FORMAT, Rules
 
 SCALE = 0.2  # of the inputs of the last layer, after global average pooling
 MAP_SIDE = 4  # the most rows and columns of a feature map that the last layer reads
@@ -174,7 +174,7 @@ def enlarge_weights(model: nn.Module, inputs: Tensor) -> None:
 def smooth_layers(model: nn.Module, rules: int = FORMAT) -> None:
     """Replace ReLU, and activations with corners like it, by GELU, and max-pooling by average pooling, in place. Raises
     UsageError where the network has no such layers, unless it has GELU and BatchNorm (:func:`enlarge_weights`)."""
-    is_older = rules < ALL_ROUGH_LAYERS
+    is_older = not Rules(rules).has_all_rough_layers
     kinds: tuple[type[nn.Module], ...]
     kinds = (*ROUGH, nn.MaxPool2d) if is_older else (*ROUGH, nn.Hardsigmoid, *POOLINGS, *ADAPTIVE_POOLINGS)
     layers = model.named_modules(remove_duplicate=is_older)

@@ -168,8 +168,9 @@ def trim(folder: Path) -> None:
 
 def is_known(name: str) -> bool:
     """Return whether the version has the rule of a kind."""
-    formats = Path("utils/formats.py")
-    return name not in RULES or (formats.is_file() and RULES[name] in formats.read_text())
+    formats = Path("utils/formats.py")  # where the rules were until format 8
+    is_newer = Path("utils/stored/formats.py").is_file()
+    return name not in RULES or is_newer or (formats.is_file() and RULES[name] in formats.read_text())
 
 
 def main() -> None:

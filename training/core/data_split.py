@@ -24,7 +24,6 @@ from decentralized.utils.config.training_flags import Config
 from decentralized.utils.errors import UsageError
 from decentralized.utils.files import read_lines
 from decentralized.utils.random import derive_seed
-from decentralized.utils.stored.formats import EXACT_SUBSET, FORMAT, LABELS_AS_VALUES, REFUSED_CONSTANTS
 
 C = TypeVar("C", bound=Config)
 
@@ -45,7 +44,7 @@ class DataSplit:
 def load_data(config: Config) -> Dataset:
     """Return the data set that the configuration names."""
     columns: dict[str, Any] = {}
-    if config.dataset_name in ("imagefolder", "audiofolder") and (config.rules or FORMAT) >= LABELS_AS_VALUES:
+    if config.dataset_name in ("imagefolder", "audiofolder") and config.rules_in_force.has_labels_as_values:
         columns = {"label_column": config.label_column}
     if config.dataset_name == "table":
         columns = {name: getattr(config, name) for name in ("label_column", "owner_column")}
@@ -70,7 +69,7 @@ def load_data(config: Config) -> Dataset:
         decimal_mark=config.decimal_mark,
         find_missing=config.find_missing,
         **columns,
-        rules=config.rules or FORMAT,
+        rules=config.rules_in_force,
     )
 
 
@@ -79,7 +78,7 @@ def split_ids(config: Config, dataset: Dataset) -> tuple[Tensor, Tensor]:
     train_ids, val_ids = validation_split(dataset, config.val_fraction, derive_seed(config.seed, "split"))
     if config.max_train is not None:
         strata_n = dataset.task.strata(dataset.targets_n)
-        draw = subset if (config.rules or FORMAT) >= EXACT_SUBSET else first_subset
+        draw = subset if config.rules_in_force.has_exact_subset else first_subset
         train_ids = train_ids[draw(strata_n[train_ids], config.max_train, derive_seed(config.seed, "subset"))]
     return train_ids, val_ids
 
@@ -114,7 +113,7 @@ def split_data(config: Config) -> DataSplit:
     """Load the data, hold out the validation samples, and split the others over the workers."""
     dataset = load_data(config)
     train_ids, val_ids = split_ids(config, dataset)
-    if (config.rules or FORMAT) >= REFUSED_CONSTANTS:
+    if config.rules_in_force.has_refused_constants:
         check_inputs_differ(dataset, train_ids)
     owner_n = None if dataset.owners is None else dataset.owners.owner_n[train_ids].numpy()
     positions = partition(

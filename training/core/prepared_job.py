@@ -28,6 +28,7 @@ from decentralized.utils.config.training_flags import Config
 from decentralized.utils.errors import UsageError
 from decentralized.utils.random import derive_seed
 from decentralized.utils.scheduler import learning_rate
+from decentralized.utils.stored.formats import Rules
 from decentralized.workers.engines.engine import Engine
 from decentralized.workers.fleet import Fleet
 from decentralized.workers.optimizers import Optimizer
@@ -50,17 +51,19 @@ class Execution:
     threads: int
     channels_last: bool
     batch_parts: int = 1  # runs of older versions do not record it
-    rules: int = 2  # nor this: the format whose rules the run follows (utils/stored/formats.py)
+    rules: Rules = Rules(2)  # nor this: the format whose rules the run follows
 
     def __post_init__(self) -> None:
-        kinds = {"device": str, "engine": str, "threads": int, "channels_last": bool, "batch_parts": int, "rules": int}
+        kinds = {"device": str, "engine": str, "threads": int, "channels_last": bool, "batch_parts": int}
         odd = [name for name, kind in kinds.items() if type(getattr(self, name)) is not kind]
-        if odd or min(self.threads, self.batch_parts) < 1:
+        if odd or type(self.rules) not in (int, Rules) or min(self.threads, self.batch_parts) < 1:
             raise TypeError(f"no execution: {vars(self)}")  # of a damaged record
+        object.__setattr__(self, "rules", Rules(self.rules))
 
     def to_json(self) -> dict[str, Any]:
         """As records and digests have it: what older versions did not know is left out where it is as it was then."""
-        return {name: value for name, value in vars(self).items() if (name, value) != ("rules", 2)}
+        values = {**vars(self), "rules": int(self.rules)}
+        return {name: value for name, value in values.items() if (name, value) != ("rules", 2)}
 
 
 @dataclass

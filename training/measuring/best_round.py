@@ -14,7 +14,6 @@ from decentralized.training.protocols import Round, load_protocol
 from decentralized.training.protocols.links import BEST_ROUND
 from decentralized.training.storage import checkpoint
 from decentralized.utils.config.conditions import EXCHANGED
-from decentralized.utils.stored.formats import AVERAGE_AT_ANY_END
 from decentralized.workers.fleet import Fleet
 
 BEFORE = "before."  # begins the names of these tensors in a checkpoint
@@ -23,7 +22,7 @@ BEFORE = "before."  # begins the names of these tensors in a checkpoint
 def is_averaged_at_best(job: Job) -> bool:
     """Return whether all workers are averaged in the round that ``--patience`` chooses."""
     is_asked = job.config.final_average and job.config.patience > 0
-    return is_asked and job.execution.rules >= AVERAGE_AT_ANY_END and EXCHANGED.counts(job.config)
+    return is_asked and job.execution.rules.has_average_at_any_end and EXCHANGED.counts(job.config)
 
 
 def copy_state_before(fleet: Fleet) -> dict[str, Tensor]:

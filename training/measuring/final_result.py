@@ -22,7 +22,6 @@ from decentralized.training.measuring.simple_models import predict_by_simple_for
 from decentralized.training.setup.build import sizes_of, start_of
 from decentralized.training.setup.privacy import spent, steps_made
 from decentralized.utils.statistics import paired_interval
-from decentralized.utils.stored.formats import SIMPLE_FORECASTS, SIMPLE_MODELS
 from decentralized.utils.stored.run_files import write_confusion, write_json, write_predictions
 from decentralized.utils.stored.run_result import Interval
 from decentralized.utils.stored.sentences import describe_constant_answer
@@ -62,11 +61,11 @@ def compare_with_simple_models(job: Job, predicted_m: np.ndarray | None) -> dict
     the model with these predictions has (None: the result is a mean over several models)."""
     data, targets_m = job.dataset, job.dataset.test_targets_m.numpy()
     ids = job.train_ids[job.sample_weights_n[job.train_ids] > 0]
-    for key, since, predict in (
-        ("simple_forecasts", SIMPLE_FORECASTS, predict_by_simple_forecasts),
-        ("simple_models", SIMPLE_MODELS, predict_by_simple_models),
+    for key, is_named, predict in (
+        ("simple_forecasts", job.execution.rules.has_simple_forecasts, predict_by_simple_forecasts),
+        ("simple_models", job.execution.rules.has_simple_models, predict_by_simple_models),
     ):
-        if job.config.rules >= since and (simple := predict(data, ids)):
+        if is_named and (simple := predict(data, ids)):
             found: dict[str, Any] = {key: {name: data.task.score(one, targets_m) for name, one in simple.items()}}
             if predicted_m is not None and len(targets_m) >= FEWEST_TO_COMPARE:
                 found["leads"] = {

@@ -39,7 +39,6 @@ from decentralized.utils.config.training_flags import Config, is_robust
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.devices import send
 from decentralized.utils.registry import PROTOCOLS, load
-from decentralized.utils.stored.formats import AVERAGE_AT_ANY_END
 from decentralized.workers.fleet import Fleet
 from decentralized.workers.mixing import without_workers
 from decentralized.workers.rounds import begin_round, end_round
@@ -263,7 +262,7 @@ def mix_round(fleet: Fleet, job: Job, plan: RoundPlan, r: int) -> None:
         key = ("without workers", id(plan.mixing), *sorted(fleet.isolated))
         matrix = job.engine.kept(key, plan.mixing, lambda: without_workers(plan.mixing, fleet.isolated))
         rounds = load_protocol(config.protocol).rounds(job)
-        if job.execution.rules >= AVERAGE_AT_ANY_END and is_final_average(job, r, rounds):
+        if job.execution.rules.has_average_at_any_end and is_final_average(job, r, rounds):
             matrix = average_without(config.num_workers, fleet.isolated)
         around = dataclasses.replace(around, mixing=matrix)
     if averages and (config.aggregation != "mean" or job.byzantine is not None):

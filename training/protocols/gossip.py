@@ -27,9 +27,8 @@ from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import Protocol, RoundPlan
 from decentralized.training.protocols.links import choose_exchange, is_final_average
 from decentralized.training.protocols.recurrence import Carried
-from decentralized.utils.config.training_flags import Config, resolve_rules
+from decentralized.utils.config.training_flags import Config
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.formats import SMALL_SHARE_IN_D2
 from decentralized.workers.compression import Compressor
 from decentralized.workers.fleet import Fleet
 
@@ -233,7 +232,7 @@ class D2(Gossip):
             smallest = float(np.linalg.eigvalsh(job.topology.matrices[0].toarray())[0])
             if smallest > self.smallest_eigenvalue + 1e-9:
                 return 0.0
-            if resolve_rules(job.config) < SMALL_SHARE_IN_D2:
+            if not job.execution.rules.has_small_share_in_d2:
                 return 0.5
             return (self.safe_eigenvalue - smallest) / (1 - smallest)
 

@@ -19,7 +19,6 @@ from decentralized.communication.graph_files import ROW_SUM_TOLERANCE
 from decentralized.training.core.prepared_job import Job
 from decentralized.utils.errors import UsageError
 from decentralized.utils.random import uniform
-from decentralized.utils.stored.formats import AVERAGE_AT_ANY_END
 
 BEST_ROUND = "averaged_after"  # in job.decisions: the round at which --patience has ended a run with --final_average
 
@@ -40,7 +39,7 @@ def is_final_average(job: Job, r: int, rounds: int) -> bool:
     if not job.config.final_average:
         return False
     early = (job.config.max_rounds, *job.decisions.get(BEST_ROUND, ()))
-    return r + 1 in (rounds, *job.restarts) or (job.execution.rules >= AVERAGE_AT_ANY_END and r + 1 in early)
+    return r + 1 in (rounds, *job.restarts) or (job.execution.rules.has_average_at_any_end and r + 1 in early)
 
 
 def average_without(N: int, isolated: set[int]) -> sparse.csr_array:

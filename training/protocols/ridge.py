@@ -25,7 +25,6 @@ from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import Protocol, Round, RoundPlan
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.devices import send
-from decentralized.utils.stored.formats import RELATIVE_CONSTANTS, RIDGE_FOLLOWS_FLAGS
 from decentralized.workers.fleet import Fleet
 
 PENALTIES = torch.logspace(-7, 2, 46, dtype=torch.float64)  # for features of variance 1
@@ -218,7 +217,7 @@ class Ridge(Protocol):
             rounds = min(MOST_ROUNDS, 10 * period)
         else:
             rounds = min(MOST_ROUNDS, period * math.ceil(math.log(EXACT) / math.log(1 - gap)))
-        return min(rounds, job.config.max_rounds or rounds) if job.execution.rules >= RIDGE_FOLLOWS_FLAGS else rounds
+        return min(rounds, job.config.max_rounds or rounds) if job.execution.rules.has_flags_in_ridge else rounds
 
     def plan(self, job: Job, r: int) -> RoundPlan:
         """Return a round without local steps."""
@@ -250,7 +249,7 @@ class Ridge(Protocol):
 
     def weigh_classes(self, job: Job) -> Tensor:
         """Return the weight [n] that ``--class_weights`` gives each sample, float64 on the CPU."""
-        if job.execution.rules < RIDGE_FOLLOWS_FLAGS:
+        if not job.execution.rules.has_flags_in_ridge:
             return torch.ones(len(job.dataset.targets_n), dtype=torch.float64)
         return job.once("class weights", lambda: job.samples.task.weights(job.samples.targets_n).cpu())
 
@@ -290,7 +289,7 @@ class Ridge(Protocol):
     def solve_layer(self, job: Job, sums_S: Tensor, penalty: float | None) -> tuple[dict[str, Tensor], float]:
         """Return the last layer for averaged sums, and its penalty."""
         G, C = job.samples.shape[0] + 1, job.dataset.task.num_outputs
-        rounding = ROUNDING if job.execution.rules >= RELATIVE_CONSTANTS else 0.0
+        rounding = ROUNDING if job.execution.rules.has_relative_constants else 0.0
         solution = solve_ridge(Sums.from_vector(sums_S, G, C), job.config.num_workers, penalty, rounding)
         scale = choose_scale(solution) if job.dataset.task.one_class else 1.0
         return {"weight": scale * solution.weight_CF, "bias": scale * solution.bias_C}, solution.penalty

@@ -26,7 +26,6 @@ from decentralized.training.protocols.recurrence import Carried
 from decentralized.utils.config.training_flags import Config
 from decentralized.utils.errors import UsageError
 from decentralized.utils.random import permutations
-from decentralized.utils.stored.formats import FORMAT, SERVER_KEEPS_STATISTICS, WEIGHTED_VARIATES
 from decentralized.workers.fleet import Fleet
 
 
@@ -124,7 +123,7 @@ class FedAvg(Protocol):
 
     def run(self, fleet: Fleet, job: Job, first: int = 0) -> Iterator[Round]:
         """Train round by round. Raise :class:`UsageError` where format 1 would have moved the statistics otherwise."""
-        moves_statistics = (job.config.rules or FORMAT) < SERVER_KEEPS_STATISTICS and fleet.layout.D > fleet.layout.P
+        moves_statistics = not job.execution.rules.has_plain_server_statistics and fleet.layout.D > fleet.layout.P
         if moves_statistics and job.config.server_momentum:
             raise UsageError(
                 "this run was started by an older version, whose --server_momentum wrongly changed BatchNorm's "
@@ -243,7 +242,7 @@ class Scaffold(FedAvg):
         distance_N = np.array([distance_of[k] for k in steps_N.tolist()])  # K of each worker
         per_move_N = sampled_N / np.maximum(distance_N, 1) * per_rate(lr)
         N, step = job.config.num_workers, job.config.server_lr
-        equal = (job.config.rules or FORMAT) < WEIGHTED_VARIATES
+        equal = not job.execution.rules.has_weighted_variates
         everybody = job.once("mean", lambda: averaging(N) if equal else average_of(job, np.arange(N)))
         return (
             Line("change", before=per_move_N, rows=-per_move_N, common=-sampled_N),  # c_k+ - c_k

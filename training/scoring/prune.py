@@ -206,7 +206,7 @@ def configure_stage2(stage1: Stage1, ratio: float, kept: Path | None) -> Pruning
         changes = {"epochs": config.stage2_epochs, "restarts": (), "max_rounds": None}
     if config.chooses:
         changes |= {"choose_ratio": (), "train_ratio": ratio}  # the record says what it was made with
-    changes["rules"] = stage1.job.execution.rules  # also with another network, and under --overwrite
+    changes["rules"] = int(stage1.job.execution.rules)  # also with another network, and under --overwrite
     model, keep_samples = config.model_B or config.model, None if kept is None else str(kept)
     return dataclasses.replace(config, model=model, patience=0, keep_samples=keep_samples, ledger=None, **changes)
 

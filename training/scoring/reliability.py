@@ -48,7 +48,6 @@ from decentralized.utils.digest import digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import Progress, bar, ignored
 from decentralized.utils.statistics import mean_interval
-from decentralized.utils.stored.formats import ENLARGED_WEIGHTS
 from decentralized.utils.stored.run_files import read_json, write_json
 
 SMOOTH = 0.3  # below it the LDS of cascade was mostly below 0.8, above it mostly above
@@ -109,7 +108,7 @@ def find_doubt(stage1: Stage1, method: str) -> str | None:
         return None if low > 0 else f"the rank correlation in the audit of this run, {lds:.2f}, is not significant"
     job, config = stage1.job, stage1.config
     distance = config.lr / (1 - config.momentum) * stage1.run.num_steps
-    if config.smooth_layers and job.execution.rules >= ENLARGED_WEIGHTS and has_batch_norm(job.model):
+    if config.smooth_layers and job.execution.rules.has_enlarged_weights and has_batch_norm(job.model):
         distance /= ENLARGED**2  # a step turns larger weights less, and has a smaller gradient there
     is_sgd = config.optimizer in ("sgd", "nesterov")
     if method in ("dice", "delete") and is_sgd and distance > FARTHEST_FIRST_ORDER:

@@ -46,7 +46,7 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import bar, say, within
 from decentralized.utils.random import permutations
 from decentralized.utils.registry import INFLUENCE
-from decentralized.utils.stored.formats import IMAGE_DEFAULTS_TO_SCORE, JUDGED_BY_ERROR, NewerFormat
+from decentralized.utils.stored.formats import NewerFormat, Rules
 from decentralized.utils.stored.run_files import read_result
 from decentralized.utils.stored.score_files import describe_weights, read_scores, write_scores
 from decentralized.utils.stored.tensor_files import Unfinished
@@ -338,7 +338,7 @@ def choose_objective(config: PruningConfig, job: Job) -> str:
     has_classes = job.dataset.task.one_class
     if config.objective == "error" and not has_classes:
         raise UsageError("--objective error needs one class per sample: use --objective loss.")
-    is_error = has_classes and job.execution.rules >= JUDGED_BY_ERROR
+    is_error = has_classes and job.execution.rules.is_judged_by_error
     return config.objective or ("error" if is_error else "loss")
 
 
@@ -409,7 +409,7 @@ def use_settings_of_run(config: PruningCommand, argv: Sequence[str] | None) -> P
         return config
     if config.run_name is None and (config.rules or config.model != IMAGE_DEFAULTS["model"]):
         return config
-    older = parse(type(config), [*words, "--rules", str(IMAGE_DEFAULTS_TO_SCORE - 1)], "", varied=True)
+    older = parse(type(config), [*words, "--rules", str(Rules.before("has_image_defaults_to_score"))], "", varied=True)
     folder = find_run_folder(config if config.run_name else use_model_a(older))
     records = [folder / "stage1" / "config.json", *sorted(folder.glob("seed-*/stage1/config.json"))]
     path = next(filter(Path.is_file, records), None)
@@ -417,7 +417,7 @@ def use_settings_of_run(config: PruningCommand, argv: Sequence[str] | None) -> P
         return config
     try:
         record = read_recorded(str(path))
-        if config.run_name is None and record["execution"].get("rules", 2) >= IMAGE_DEFAULTS_TO_SCORE:
+        if config.run_name is None and Rules(record["execution"].get("rules", 2)).has_image_defaults_to_score:
             return config
         found = recorded_fields(str(path), record, type(config))
     except UsageError:

@@ -39,21 +39,13 @@ from decentralized.training.setup.execution import (
 from decentralized.training.setup.privacy import by_chance, make_private, privacy_of
 from decentralized.training.setup.stage_plan import record_of, stages_of
 from decentralized.utils.config.defaults import OF_NETWORKS
-from decentralized.utils.config.training_flags import Config, resolve_rules
+from decentralized.utils.config.training_flags import Config
 from decentralized.utils.digest import digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.machine import cores
 from decentralized.utils.random import derive_seed
 from decentralized.utils.registry import NETWORKS
-from decentralized.utils.stored.formats import (
-    ENLARGED_WEIGHTS,
-    FORMAT,
-    IMAGENET_COLOURS,
-    OWN_SMOOTH_WEIGHTS,
-    SEEDED_DROPOUT,
-    SHARED_FROZEN,
-    resolve_network,
-)
+from decentralized.utils.stored.formats import FORMAT, resolve_network
 from decentralized.utils.stored.provenance import provenance
 from decentralized.workers.engines.row_layout import shell
 from decentralized.workers.parallel import distributed
@@ -69,8 +61,8 @@ def build(config: Config, execution: Execution | None = None, kept_ids: Tensor |
     Raises :class:`UsageError` where the configuration does not fit the data or the machine, and where processes
     that train together do not agree.
     """
-    rules = execution.rules if execution else resolve_rules(config)
-    config = resolve_workers(dataclasses.replace(config, rules=rules))
+    rules = execution.rules if execution else config.rules_in_force
+    config = resolve_workers(dataclasses.replace(config, rules=int(rules)))
 
     split = split_data(config)
     dataset, task = split.dataset, split.dataset.task
@@ -90,7 +82,7 @@ def build(config: Config, execution: Execution | None = None, kept_ids: Tensor |
     for model in models:
         in_precision(model, samples.dtype)
     pixels: Any = getattr(models[0], "pixels", None)  # by which the data were normalized that its weights come from
-    if config.pretrained and rules >= IMAGENET_COLOURS and pixels is not None:
+    if config.pretrained and rules.has_imagenet_colours and pixels is not None:
         mean_C, std_C = map(torch.tensor, pixels)
         samples, test_samples = (
             dataclasses.replace(part, mean_C=mean_C, std_C=std_C) for part in (samples, test_samples)
@@ -109,7 +101,7 @@ def build(config: Config, execution: Execution | None = None, kept_ids: Tensor |
         )
         models = [make_last_layer(model, frozen) for model in models]
         inputs_4 = samples.plain(used_ids[:4])[0].to(next(models[0].parameters()).dtype)
-    if rules >= SHARED_FROZEN and config.stages == 1 and len(models) == 1:
+    if rules.has_shared_frozen and config.stages == 1 and len(models) == 1:
         share_frozen_parts(models[0])
         if shared := frozen.body.state_dict() if frozen else list_shared_tensors(models[0]):
             identity = identify_run(config, dataset.fingerprint, shards, digest_tensors(shared))
@@ -196,7 +188,7 @@ def make_topology(config: Config, dataset: Dataset, owners: list[int] | None) ->
         config.num_workers,
         derive_seed(config.seed, "topology") % 2**32,
         path=config.topology_file,
-        rules=resolve_rules(config),
+        rules=config.rules_in_force,
         neighbors=config.neighbors,
         base_neighbors=config.base_neighbors,
         torus=config.torus,
@@ -234,13 +226,13 @@ def make_network(
 ) -> nn.Module:
     """Return the network that worker k of a run of this seed starts from."""
     start = start_of(seed, k)
-    sizes, rules = sizes_of(config, vocabulary), resolve_rules(config)
+    sizes, rules = sizes_of(config, vocabulary), config.rules_in_force
     model = load_model(
         config.model, task.num_outputs, shape, config.pretrained, start, sizes, config.smooth_layers, rules
     )
-    if rules < OWN_SMOOTH_WEIGHTS and config.model == "cnn_smooth":
+    if not rules.has_own_smooth_weights and config.model == "cnn_smooth":
         initialize_as_pytorch(model, start)
-    if config.smooth_layers and not config.pretrained and rules >= ENLARGED_WEIGHTS:
+    if config.smooth_layers and not config.pretrained and rules.has_enlarged_weights:
         enlarge_weights(model, blank(model, shape))
     return model
 
@@ -248,7 +240,7 @@ def make_network(
 def warn_of_large_rate(config: Config) -> None:
     """Warn where a network with a learning rate of its own takes several times larger steps, as under a recipe or as
     ``--model_B``."""
-    own = OF_NETWORKS.get(resolve_network(config.model, resolve_rules(config)))
+    own = OF_NETWORKS.get(resolve_network(config.model, config.rules_in_force))
     if not own or config.trainable != "all" or own.get("optimizer", config.optimizer) != config.optimizer:
         return
     if config.lr * (1 - Config.momentum) > 4 * own["lr"] * (1 - config.momentum):
@@ -275,9 +267,9 @@ def seed_dropout(config: Config, model: nn.Module, inputs_4: Tensor) -> None:
     in a way that no seed decides."""
     if not is_random(model, inputs_4):  # asked first: it loads nothing, and most networks draw nothing
         return
-    if resolve_rules(config) >= SEEDED_DROPOUT:
+    if config.rules_in_force.has_seeded_dropout:
         hashed(model, inputs_4)
-    if resolve_rules(config) < SEEDED_DROPOUT or is_random(model, inputs_4):
+    if not config.rules_in_force.has_seeded_dropout or is_random(model, inputs_4):
         raise UsageError(
             f"{config.model} is not reproducible: a layer draws its own random numbers or counts its calls. Use "
             "PyTorch's dropout, attention and stochastic depth, which follow --seed, and remove other random layers."

@@ -12,7 +12,7 @@ from torch import nn
 from decentralized.data.core.batches import Batches, Samples
 from decentralized.training.core.prepared_job import Execution
 from decentralized.training.protocols import load_protocol
-from decentralized.utils.config.training_flags import Config, resolve_rules
+from decentralized.utils.config.training_flags import Config
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.command import undo_at_end
 from decentralized.utils.process.machine import cores
@@ -87,7 +87,7 @@ def choose_new_execution(config: Config, model: nn.Module, samples: Samples, bat
     engine, channels_last = distributed.share_json(chosen)
     parts = choose_batch_parts(config, model, samples, batches, engine, threads * processes)
     own = "cuda" if device.type == "cuda" and "LOCAL_RANK" in os.environ else str(device)
-    return Execution(own, engine, threads, channels_last, parts, resolve_rules(config))
+    return Execution(own, engine, threads, channels_last, parts, config.rules_in_force)
 
 
 def choose_batch_parts(

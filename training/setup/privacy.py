@@ -20,9 +20,8 @@ from torch import Tensor, nn
 
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import load_protocol
-from decentralized.utils.config.training_flags import Config, resolve_rules
+from decentralized.utils.config.training_flags import Config
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.formats import BATCHES_BY_CHANCE
 from decentralized.workers.private_step import Privacy
 from decentralized.workers.tuning import splits
 
@@ -35,7 +34,7 @@ def privacy_of(config: Config) -> Privacy | None:
 def by_chance(config: Config) -> bool:
     """Whether samples are drawn into batches by chance: those of private runs. (Those of older rules went through
     their shards in passes.)"""
-    return config.dp_noise is not None and resolve_rules(config) >= BATCHES_BY_CHANCE
+    return config.dp_noise is not None and config.rules_in_force.has_batches_by_chance
 
 
 def check_accountant(config: Config) -> None:

@@ -8,15 +8,7 @@ from typing import Any
 
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import BUILT_IN, NETWORKS, RECOGNITION, knows, load
-from decentralized.utils.stored.formats import (
-    ADAM_FOR_SQUEEZENET,
-    DEFAULTS_BY_DATA,
-    FORMAT,
-    HEAD_ON_MAP,
-    NETWORKS_SAY_LANGUAGE,
-    RECOGNIZED_DATA,
-    resolve_network,
-)
+from decentralized.utils.stored.formats import FORMAT, Rules, resolve_network
 
 SERIES = {
     "partition": "natural", "model": "lstm_ar", "mode": "exponential", "neighbors": 8, "epochs": 10, "batch_size": 8,
@@ -50,8 +42,8 @@ RECOGNIZED_BY = ("dataset_path", "text_column", "label_column")
 def find_defaults(given: Mapping[str, Any]) -> tuple[dict[str, Any], dict[str, Any]]:
     """Return two groups of defaults that follow from the ``given`` flags: what the data and the algorithm need and a
     recipe stands for, and what suits them, which a command may replace by defaults of its own."""
-    rules, needed = given.get("rules") or FORMAT, {}
-    if rules >= RECOGNIZED_DATA and given.get("dataset_path") is not None and "dataset_name" not in given:
+    rules, needed = Rules(given.get("rules") or FORMAT), {}
+    if rules.has_recognized_data and given.get("dataset_path") is not None and "dataset_name" not in given:
         recognize = load(RECOGNITION, "data", "recognition")
         needed["dataset_name"] = recognize(*(given.get(name) for name in RECOGNIZED_BY))
     needed |= RECIPES.get(str(given.get("recipe")), {})
@@ -60,10 +52,10 @@ def find_defaults(given: Mapping[str, Any]) -> tuple[dict[str, Any], dict[str, A
 
     # What suits the data, the network and its trained part; later lines replace earlier ones.
     name, model = given.get("dataset_name", needed.get("dataset_name")), str(given.get("model"))
-    suitable = dict(OF_DATA.get(str(name), {})) if rules >= DEFAULTS_BY_DATA else {}
+    suitable = dict(OF_DATA.get(str(name), {})) if rules.has_defaults_by_data else {}
     if suitable and name == "table" and "owner_column" in given:
         suitable["partition"] = "natural"
-    scored = given.get("model_A") if rules >= HEAD_ON_MAP else None
+    scored = given.get("model_A") if rules.has_head_on_map else None
     if suitable and name == "text" and (scored or "model" in given):
         with contextlib.suppress(UsageError):  # a file that is not there is an error where the network is built
             suitable |= {"partition": "natural"} if models_language(scored or model, rules) else {}
@@ -72,7 +64,7 @@ def find_defaults(given: Mapping[str, Any]) -> tuple[dict[str, Any], dict[str, A
         if name == "text":
             suitable |= {"trainable": "lora", "tokenizer": model}
     suitable |= OF_NETWORKS.get(resolve_network(scored or model, rules), {})
-    if (scored or model) == "squeezenet" and rules >= ADAM_FOR_SQUEEZENET and may_use_adam({**needed, **given}):
+    if (scored or model) == "squeezenet" and rules.has_adam_for_squeezenet and may_use_adam({**needed, **given}):
         suitable |= SQUEEZENET
     if {**suitable, **needed, **given}.get("trainable") == "lora":  # --lr alone means the usual AdamW
         suitable |= {"optimizer": "adamw"} if "lr" in given else LORA
@@ -101,6 +93,6 @@ def describe_recipe(given: Mapping[str, Any]) -> str | None:
 def models_language(model: str, rules: int = FORMAT) -> bool:
     """Return whether a network models language: it says so itself. (Until format 3 the defaults for that were those of
     ``gpt`` alone.)"""
-    if rules < NETWORKS_SAY_LANGUAGE or not knows(NETWORKS, model):  # an unknown one is refused later
+    if not Rules(rules).has_declared_language or not knows(NETWORKS, model):  # an unknown one is refused later
         return model == "gpt"
     return getattr(load(NETWORKS, model, "model"), "learns", "") == "language"

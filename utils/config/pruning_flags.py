@@ -12,7 +12,7 @@ from decentralized.utils.config.fields import FRACTION, NOT_NEGATIVE, POSITIVE, 
 from decentralized.utils.config.training_flags import Config
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import INFLUENCE, NETWORKS
-from decentralized.utils.stored.formats import DEFAULTS_OF_RECOGNIZED, FORMAT, IMAGE_DEFAULTS_TO_SCORE
+from decentralized.utils.stored.formats import FORMAT, Rules
 
 # How the command main_pruned.py trains on images: scores predict this training (docs/manual/influence.md). All of it,
 # or nothing.
@@ -208,10 +208,10 @@ class PruningCommand(PruningConfig):
     @classmethod
     def choose_defaults(cls, given: Mapping[str, Any]) -> dict[str, Any]:
         """Also the defaults for images, where no flag that they would not fit is ``given``."""
-        rules, defaults = given.get("rules") or FORMAT, super().choose_defaults(given)
-        recognized = defaults.get("dataset_name") if rules >= DEFAULTS_OF_RECOGNIZED else None
+        rules, defaults = Rules(given.get("rules") or FORMAT), super().choose_defaults(given)
+        recognized = defaults.get("dataset_name") if rules.has_defaults_of_recognized else None
         is_other_data = given.get("dataset_name", recognized) in NOT_IMAGES
-        if rules < IMAGE_DEFAULTS_TO_SCORE or given.keys() & EXCLUDING or is_other_data:
+        if not rules.has_image_defaults_to_score or given.keys() & EXCLUDING or is_other_data:
             return defaults
         return defaults | IMAGE_DEFAULTS
 

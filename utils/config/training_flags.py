@@ -47,7 +47,7 @@ from decentralized.utils.registry import (
     TOPOLOGIES,
     spell_dataset,
 )
-from decentralized.utils.stored.formats import FORMAT
+from decentralized.utils.stored.formats import FORMAT, Rules
 
 
 @dataclass(frozen=True)
@@ -623,6 +623,11 @@ class Config:
             return "dirichlet"
         return "preference" if self.nonIID else "iid"
 
+    @property
+    def rules_in_force(self) -> Rules:
+        """The rules that ``--rules`` asks for, or today's."""
+        return Rules(self.rules or FORMAT)
+
     def training(self) -> Config:
         """Return the configuration of the runs that are trained; an application has flags of its own beside it."""
         return self
@@ -760,10 +765,3 @@ def check_schedule(config: Config, microbatches: int) -> None:
                 f"--schedule interleaved with {pipeline} processes needs --microbatches to be a multiple of {rounds}, "
                 f"but this run has {microbatches}: change it, or use --schedule gpipe."
             )
-
-
-
-
-def resolve_rules(config: Config) -> int:
-    """Return the format whose rules a run of this configuration follows."""
-    return config.rules or FORMAT

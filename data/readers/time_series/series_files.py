@@ -28,7 +28,6 @@ from decentralized.data.tables.table_files import SAMPLE, Table, one_line, plain
 from decentralized.data.tables.time_columns import WRITTEN, Timed, order_of, seconds_by, with_times
 from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.utils.process.machine import memory
-from decentralized.utils.stored.formats import OWN_NOTATION
 
 SITE_NAMES = {
     "site", "station", "location", "city", "country", "region", "place", "sensor", "device", "machine", "meter",
@@ -89,18 +88,18 @@ def read_series(files: Sequence[Path], options: ReadOptions, known: Mapping[str,
     order = order_of(found, options.date_order) if found[0].dated else None
     seconds = [seconds_by(one, order or order_of([one], options.date_order)) for one in found]
     written = None
-    if options.rules >= OWN_NOTATION:
+    if options.rules.has_own_notation:
         found, written = write_numbers_plainly(found, None if known else options.decimal_mark)
         found = [replace(one, table=replace(one.table, cells=spell_alike(one.table.cells))) for one in found]
     found, names, left_out = _same_columns([_without_row_numbers(one) for one in found])
     mark = _mark(found, names, options.decimal_mark, new=known is not None)
-    if options.rules >= OWN_NOTATION:
+    if options.rules.has_own_notation:
         found, names = join_site_columns(found, seconds, names, known["layout"] if known else options.sites)
     if known is None:
         names = _target_first(found[0].table, names, options.target_column)
         layout = _layout(found, seconds, names, mark, options)
         names = [name for name in names if name != layout]
-        if options.rules >= OWN_NOTATION and options.target_column is None and layout != "columns":
+        if options.rules.has_own_notation and options.target_column is None and layout != "columns":
             names = put_measured_first(found[0].table.cells, names)
     else:
         layout, names = _as_known(found[0].table, names, known)
@@ -114,7 +113,7 @@ def read_series(files: Sequence[Path], options: ReadOptions, known: Mapping[str,
     notes = _notes(found, order, mark, left_out, layout, names, calendar)
     values_DSF, times_D = _on_grid(found, sites, calendar, notes)
     stand_ins = [] if not options.find_missing else known["missing"] if known else find_stand_ins(values_DSF)
-    if options.rules >= OWN_NOTATION and 0 in stand_ins and calendar.dated and is_weekly(values_DSF, times_D):
+    if options.rules.has_own_notation and 0 in stand_ins and calendar.dated and is_weekly(values_DSF, times_D):
         stand_ins.remove(0)
     notes += _without(values_DSF, stand_ins, columns)
     unit = found[0].units.get(names[0], "") or next(iter(UNIT.findall(names[0])), "")

@@ -24,7 +24,7 @@ from decentralized.data.readers.time_series.site_positions import read_places
 from decentralized.data.tables.table_files import is_table, read_table
 from decentralized.data.tasks.regression import Regression
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.formats import ANY_TABLES, FORMAT, WITHOUT_README
+from decentralized.utils.stored.formats import FORMAT, Rules
 
 TEST_SHARE = 0.25  # of the time
 MOST_GAPS = 2  # missing values in what a window shows
@@ -50,11 +50,11 @@ def timeseries(path: Path, options: ReadOptions) -> Arrays:
     """Your own series: tables in ``path``, with a column of times and columns of numbers, of which the first or
     ``--target_column`` is predicted. A site is a file, a column, or what a column says (``--sites``).
     ``positions.csv`` (site, and longitude, latitude or x, y) says where sites are."""
-    if options.rules < ANY_TABLES:
+    if not options.rules.has_any_tables:
         sites, values_DSF, seconds_D, (places, degrees) = read_first(path)
         return windows("timeseries", sites, values_DSF, seconds_D, places, degrees, options)
     files = series_files(path, options.rules)
-    about = [str(file) for file in series_files(path, ANY_TABLES) if file not in files]
+    about = [str(file) for file in series_files(path, Rules.before("has_ignored_readme")) if file not in files]
     series = read_series(files, options)
     where = next((file for file in sorted(path.glob(f"{POSITIONS}.*")) if is_table(file)), None)
     positions = read_table(where, rules=options.rules) if where else None
@@ -74,7 +74,7 @@ def series_files(path: Path, rules: int = FORMAT) -> list[Path]:
     found = [path] if path.is_file() else path.glob("*") if path.is_dir() else []
     named = (file for file in found if is_table(file) and not file.name.startswith((".", "~$")) and file.is_file())
     files = sorted((file for file in named if file.name.partition(".")[0] != POSITIONS), key=lambda file: file.name)
-    if rules >= WITHOUT_README:
+    if Rules(rules).has_ignored_readme:
         files = [file for file in files if not is_about(file.name)] or files
     if not files:
         raise UsageError(
