@@ -13,7 +13,7 @@ import torch
 from torch import Tensor
 
 from decentralized.data.dataset_loader import Dataset
-from decentralized.utils.config.bad_workers import bad_workers
+from decentralized.utils.bad_workers import bad_workers
 from decentralized.utils.errors import UsageError
 from decentralized.utils.random import integers, permutations, uniform
 

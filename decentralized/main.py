@@ -18,14 +18,14 @@ from typing import TYPE_CHECKING, Any
 from decentralized.utils.process.command import command, explain_interrupt
 
 if TYPE_CHECKING:
-    from decentralized.utils.config.training_flags import Config
+    from decentralized.utils.config import Config
 
 
 @command
 def main(argv: list[str]) -> None:
     """Parse, train, report."""
+    from decentralized.utils.config import Config
     from decentralized.utils.config.parser import parse
-    from decentralized.utils.config.training_flags import Config
 
     config = parse(Config, argv, __doc__)
     from decentralized.training.core.data_split import resolve_workers

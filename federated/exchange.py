@@ -30,8 +30,8 @@ from decentralized.training.protocols.server import FedAvg
 from decentralized.training.setup.execution import find_device
 from decentralized.training.storage.run_folder import find_run_folder
 from decentralized.training.storage.stored_run import use_stored_defaults
+from decentralized.utils.config import Config, differences
 from decentralized.utils.config.parser import parse
-from decentralized.utils.config.training_flags import Config, differences
 from decentralized.utils.digest import digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.workers.engines.row_layout import RowLayout

@@ -19,7 +19,7 @@ from decentralized.federated.nodes import Nodes
 from decentralized.training.runner import prepare_run
 from decentralized.training.storage.run_folder import find_run_folder, lock_run_folder
 from decentralized.training.trainer import Trainer
-from decentralized.utils.config.training_flags import Config
+from decentralized.utils.config import Config
 from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.run_result import Result
 from decentralized.utils.stored.sentences import describe_result

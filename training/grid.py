@@ -24,10 +24,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from decentralized.utils.config import Config
 from decentralized.utils.config.fields import flag, marked, where
 from decentralized.utils.config.from_record import absolute, rules_begun
 from decentralized.utils.config.parser import make_parser, parse
-from decentralized.utils.config.training_flags import Config
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.command import command, explain_interrupt, leave
 from decentralized.utils.registry import PICTURES, load

@@ -14,7 +14,7 @@ from typing import Any
 from decentralized.training.core.prepared_job import Execution
 from decentralized.training.runner import train_run
 from decentralized.training.storage.stored_run import read_run_record
-from decentralized.utils.config.training_flags import Config
+from decentralized.utils.config import Config
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import within
 from decentralized.utils.stored.run_files import read_summary

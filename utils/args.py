@@ -1,3 +1,3 @@
-"""The code is in utils/config/training_flags.py."""
+"""The code is in utils/config/: the flags in a file for each subject, and Config in its __init__.py."""
 
-from decentralized.utils.config.training_flags import Config  # noqa: F401
+from decentralized.utils.config import Config  # noqa: F401

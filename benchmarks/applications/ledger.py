@@ -55,7 +55,7 @@ def stretch(folder: Path, with_ledger: bool, settings: dict, rounds: int) -> Cal
     from decentralized.ledger.signing.observer import LedgerObserver
     from decentralized.training.setup.build import build
     from decentralized.training.trainer import Trainer
-    from decentralized.utils.config.training_flags import Config
+    from decentralized.utils.config import Config
 
     ledger = {"ledger": str(folder / "ledger")} if with_ledger else {}
     trainer = Trainer(build(Config(**settings, **ledger)), folder / "run")

@@ -24,7 +24,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from decentralized.utils.config.training_flags import Config
+    from decentralized.utils.config import Config
 
 os.environ.setdefault("OMP_NUM_THREADS", "1")
 
@@ -177,8 +177,8 @@ def arguments(argv: list[str]) -> tuple[argparse.Namespace, list[str]]:
 
 def main(argv: list[str] | None = None) -> int:
     """Parse, run, print."""
+    from decentralized.utils.config import Config
     from decentralized.utils.config.parser import parse
-    from decentralized.utils.config.training_flags import Config
     from decentralized.utils.errors import UsageError, refusal
 
     asked, rest = arguments(sys.argv[1:] if argv is None else argv)

@@ -33,8 +33,8 @@ from decentralized.networks.blocks import blocks_of
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import load_protocol
 from decentralized.training.setup.build import build
+from decentralized.utils.config import Config
 from decentralized.utils.config.parser import parse
-from decentralized.utils.config.training_flags import Config
 from decentralized.utils.errors import UsageError, refusal
 from decentralized.utils.process.progress import bar
 from decentralized.utils.statistics import mean_interval

@@ -33,8 +33,8 @@ def main() -> int:
     """Parse, run, print."""
     from decentralized.training.runner import train_run
     from decentralized.training.storage.run_folder import find_run_folder
+    from decentralized.utils.config import Config
     from decentralized.utils.config.parser import parse
-    from decentralized.utils.config.training_flags import Config
     from decentralized.utils.errors import UsageError
     from decentralized.visualization.plot_utils import plot_compare
 

@@ -65,8 +65,8 @@ def measure_run(flags: Sequence[str]) -> tuple[float, float, float]:
 
     from decentralized.training.protocols import load_protocol
     from decentralized.training.setup.build import build
+    from decentralized.utils.config import Config
     from decentralized.utils.config.parser import parse
-    from decentralized.utils.config.training_flags import Config
     from decentralized.workers.evaluation import predictions
 
     config = parse(Config, flags, __doc__ or "", varied=True)

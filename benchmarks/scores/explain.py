@@ -41,7 +41,7 @@ def main(argv: list[str] | None = None) -> int:
     from decentralized.training.scoring.recorded_run import RecordedRun
     from decentralized.training.scoring.retrain import choose_fleet_size, train_replicas
     from decentralized.training.setup.build import build
-    from decentralized.utils.config.training_flags import Config
+    from decentralized.utils.config import Config
 
     job = build(Config(model=asked.model, num_workers=6, epochs=asked.epochs, quiet=True, threads=1))
     run = RecordedRun(job, load_protocol(job.config.protocol).rounds(job))

@@ -30,7 +30,7 @@ from decentralized.training.protocols.gossip import Gossip
 from decentralized.training.scoring.recorded_run import RecordedRun
 from decentralized.training.setup.build import build
 from decentralized.training.storage import checkpoint
-from decentralized.utils.config.training_flags import Config
+from decentralized.utils.config import Config
 from decentralized.utils.process.progress import Progress, ignored
 from decentralized.workers.derivatives import piece_size
 from decentralized.workers.engines.engine import Engine

@@ -72,7 +72,7 @@ def main(argv: list[str] | None = None) -> int:
     """Parse, take turns, print."""
     from decentralized.benchmarks.common import median_ratio, spread, take_turns
     from decentralized.training.setup.build import build
-    from decentralized.utils.config.training_flags import Config
+    from decentralized.utils.config import Config
 
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--num_workers", type=int, default=16, help="workers of the fleet (default: 16)")

@@ -25,7 +25,7 @@ from typing import TYPE_CHECKING, Any
 from decentralized.benchmarks.learning.algorithms import ALGORITHMS
 
 if TYPE_CHECKING:
-    from decentralized.utils.config.training_flags import Config
+    from decentralized.utils.config import Config
 
 os.environ.setdefault("OMP_NUM_THREADS", "1")
 
@@ -60,8 +60,8 @@ def rounds_of(base: Config, changes: dict[str, Any], rounds: int) -> Callable[[]
 def main(argv: list[str] | None = None) -> int:
     """Parse, measure, print."""
     from decentralized.benchmarks.common import median_ratio, spread, take_turns
+    from decentralized.utils.config import Config
     from decentralized.utils.config.parser import parse
-    from decentralized.utils.config.training_flags import Config
     from decentralized.utils.errors import UsageError, refusal
 
     parser = argparse.ArgumentParser(

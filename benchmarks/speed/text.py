@@ -77,8 +77,8 @@ def main(argv: list[str] | None = None) -> int:
     """Parse, measure, print."""
     from decentralized.benchmarks.common import median_ratio, take_turns
     from decentralized.training.setup.build import build
+    from decentralized.utils.config import Config
     from decentralized.utils.config.parser import parse
-    from decentralized.utils.config.training_flags import Config
     from decentralized.utils.errors import UsageError, refusal
 
     parser = argparse.ArgumentParser(

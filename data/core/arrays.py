@@ -7,50 +7,36 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from torch import Tensor
 
 from decentralized.data.tasks.task import Task
+from decentralized.utils.config.data_flags import ReaderFlags
+from decentralized.utils.config.fields import fix_order
 from decentralized.utils.stored.formats import FORMAT, Rules
+
+if TYPE_CHECKING:
+    InOrder = object
+else:  # as released; new options follow
+    InOrder = fix_order("""
+        image_size download progress history horizon seconds target_column sites date_order decimal_mark find_missing
+        rules image_fit sample_rate language tokenizer vocabulary context text_column label_column owner_column
+    """)
 
 
 @dataclass(frozen=True)
-class ReadOptions:
-    """What a reader may be asked for. ``image_size``: pixels a side; ``image_fit``: how images that are no squares get
-    them. ``download``: fetch what is missing. ``history`` and ``horizon``: steps of a time series that a sample shows,
-    and that are to be predicted. ``seconds``: the longest audio clip; ``sample_rate``: its values a second. ``rules``:
-    the format whose rules the run follows (:mod:`utils.stored.formats`).
+class ReadOptions(ReaderFlags, InOrder):
+    """What a reader may be asked for: the flags of ``ReaderFlags`` (utils/config/data_flags.py), of which None leaves a
+    choice to what the files say, and ``tokenizer`` is what :mod:`data.readers.tokens` takes, or 'bpe'.
 
-    Of tables with time series: ``target_column`` is forecast; ``sites`` is 'files', 'columns' or the name of a column;
-    ``date_order`` ymd, dmy or mdy; ``decimal_mark`` point or comma; None leaves each to what the tables say.
-    ``find_missing``: look for numbers that stand for missing ones.
+    ``seconds``: the longest audio clip (--sound_seconds). ``rules``: those that the run follows. ``language``: of a
+    text, what comes next is asked for, not a class."""
 
-    Of texts: ``language``: what comes next is asked for, not a class; ``tokenizer``: what :mod:`data.readers.tokens`
-    takes, or 'bpe' for one of ``vocabulary`` tokens that is learned; ``context``: the tokens of a sample; and the
-    columns of tables, None where their names say it."""
-
-    image_size: int | None = None
-    download: bool = False
     progress: bool = True
-    history: int = 14
-    horizon: int = 3
     seconds: float = 3.0
-    target_column: str | None = None
-    sites: str | None = None
-    date_order: str | None = None
-    decimal_mark: str | None = None
-    find_missing: bool = True
     rules: Rules = Rules(FORMAT)
-    image_fit: str | None = None
-    sample_rate: int = 8000
     language: bool = False
-    tokenizer: str = "bytes"
-    vocabulary: int = 1024
-    context: int = 256
-    text_column: str | None = None
-    label_column: str | None = None
-    owner_column: str | None = None
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "rules", Rules(self.rules))

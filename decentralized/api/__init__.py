@@ -16,8 +16,8 @@ from decentralized.training.core.data_split import resolve_workers
 from decentralized.training.runner import train_seeds
 from decentralized.training.storage.run_folder import find_run_folder, lock_run_folder
 from decentralized.training.storage.stored_run import use_stored_defaults
+from decentralized.utils.config import Config
 from decentralized.utils.config.parser import parse
-from decentralized.utils.config.training_flags import Config
 from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.utils.process.command import restore_settings
 from decentralized.utils.registry import DATASETS, knows, spell_dataset

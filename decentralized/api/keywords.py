@@ -10,8 +10,8 @@ import warnings
 from collections.abc import Iterator, Mapping
 from typing import Any
 
+from decentralized.utils.config import Config
 from decentralized.utils.config.suggestions import suggest_flag
-from decentralized.utils.config.training_flags import Config
 from decentralized.utils.errors import UsageError
 
 

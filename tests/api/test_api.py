@@ -11,7 +11,7 @@ from unittest import mock
 import pytest
 
 from decentralized.utils import registry
-from decentralized.utils.config.training_flags import Config
+from decentralized.utils.config import Config
 from decentralized.utils.errors import UsageError
 from tests import ROOT
 

@@ -11,9 +11,9 @@ from decentralized import main
 from decentralized.data.recognition import recognize
 from decentralized.homogeneous.args import WalkConfig
 from decentralized.training.grid import cells_of, command_of
+from decentralized.utils.config import Config
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
-from decentralized.utils.config.training_flags import Config
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import RECOGNITION
 from decentralized.valuation.args import ValuationConfig

@@ -243,7 +243,7 @@ def test_text_files_say_their_encoding():
 
 
 KNOW_ENGINES = {
-    "workers/engines/engine.py", "workers/tuning.py", "utils/config/conditions.py", "utils/config/from_record.py",
+    "workers/engines/engine.py", "workers/tuning.py", "utils/config/run_flags.py", "utils/config/from_record.py",
 }  # fmt: skip
 
 

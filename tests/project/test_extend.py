@@ -1,5 +1,5 @@
-"""To add something takes one file (or function) and one line: as docs/manual/api.md says, tried on a copy of the
-project."""
+"""To add something takes one file (or function) and one line: as docs/development/extending.md says, tried on a copy
+of the project."""
 
 from __future__ import annotations
 
@@ -157,7 +157,7 @@ METHOD = Method(at_the_end, reads=("target",))
     ),
 }
 
-FLAG = '    toy: float = flag(1.0, "run", "how much of a toy", check=POSITIVE, when=on.only("protocol", "toy"))\n'
+FLAG = '    toy: float = flag(1.0, help="how much of a toy", check=POSITIVE, when=only("protocol", "toy"))\n'
 
 
 @pytest.fixture(scope="module")
@@ -175,8 +175,8 @@ def extended(tmp_path_factory) -> Path:
         entries, end, rest = entries.partition("\n}\n")
         assert start and end, name
         registry.write_text(f"{head}{start}{entries}\n    {line}{end}{rest}")
-    flags = copy / "utils" / "config" / "training_flags.py"
-    flags.write_text(flags.read_text().replace("\n    def __post_init__", f"{FLAG}\n    def __post_init__", 1))
+    flags = copy / "utils" / "config" / "algorithm_flags.py"
+    flags.write_text(flags.read_text().replace("    finetune: int", f"{FLAG}    finetune: int", 1))
     return copy
 
 
@@ -215,7 +215,7 @@ def places(extended: Path) -> dict[str, int]:
 
 def test_each_takes_one_file_and_one_line(extended):
     files = {file for file, _, _ in PIECES.values()}
-    edited = {"utils/registry.py": len(PIECES), "utils/config/training_flags.py": 1}
+    edited = {"utils/registry.py": len(PIECES), "utils/config/algorithm_flags.py": 1}
     assert places(extended) == {**dict.fromkeys(files, -1), **edited}
 
 

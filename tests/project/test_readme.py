@@ -12,9 +12,9 @@ import pytest
 from decentralized import main, main_pruned
 from decentralized.data import index as data_index, resize as data_resize
 from decentralized.training.grid import cells_of
+from decentralized.utils.config import Config
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
-from decentralized.utils.config.training_flags import Config
 from decentralized.valuation.args import ValuationConfig
 from decentralized.visualization import runs as visualization_runs
 from tests import ROOT

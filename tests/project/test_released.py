@@ -24,8 +24,8 @@ from decentralized.training.job import main as job
 from decentralized.training.prediction.trained_model import open_model
 from decentralized.training.setup.build import make_network
 from decentralized.training.storage.application_folder import use_stored_rules
+from decentralized.utils.config import Config
 from decentralized.utils.config.parser import parse
-from decentralized.utils.config.training_flags import Config
 from decentralized.utils.errors import UsageError
 from decentralized.utils.random import derive_seed
 from decentralized.utils.stored.formats import FORMAT

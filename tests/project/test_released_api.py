@@ -15,7 +15,7 @@ import pytest
 import torch
 
 from decentralized.utils import registry
-from decentralized.utils.config.training_flags import Config
+from decentralized.utils.config import Config
 from tests.project.released_api import Flag, is_command, now, released
 
 

@@ -14,9 +14,9 @@ from decentralized.training.scoring.stage1 import open_stage1
 from decentralized.training.setup.build import build
 from decentralized.training.train_alone import train_baselines
 from decentralized.training.trainer import Trainer, train
+from decentralized.utils.config import Config
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
-from decentralized.utils.config.training_flags import Config
 from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.formats import FORMAT
 from decentralized.utils.user_code import is_own

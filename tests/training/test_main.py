@@ -20,10 +20,10 @@ from decentralized.homogeneous.args import PaperConfig, WalkConfig
 from decentralized.training.grid import GridConfig
 from decentralized.training.setup import execution as training_execution
 from decentralized.utils import registry
+from decentralized.utils.config import Config
 from decentralized.utils.config.fields import GROUPS
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
-from decentralized.utils.config.training_flags import Config
 from decentralized.utils.stored.run_files import read_labels, read_partition, read_topology
 from decentralized.valuation.args import ValuationConfig
 from tests import ROOT, command

@@ -20,8 +20,8 @@ from decentralized.training.scoring.retrain import retrain
 from decentralized.training.setup.build import build
 from decentralized.training.setup.execution import Execution
 from decentralized.training.storage import checkpoint
+from decentralized.utils.config import Config
 from decentralized.utils.config.parser import parse
-from decentralized.utils.config.training_flags import Config
 from decentralized.workers.engines.engine import Engine
 from decentralized.workers.fleet import Fleet
 from decentralized.workers.tuning import batch_parts, products

@@ -22,7 +22,7 @@ from decentralized.training.protocols import check_differentiable, load_protocol
 from decentralized.training.setup.build import build
 from decentralized.training.setup.privacy import epsilon, spent, steps_made
 from decentralized.training.storage import checkpoint
-from decentralized.utils.config.training_flags import Config
+from decentralized.utils.config import Config
 from decentralized.utils.errors import UsageError
 from decentralized.utils.random import normals
 from decentralized.utils.stored.sentences import describe_privacy

@@ -9,6 +9,7 @@ import dataclasses
 import reprlib
 import warnings
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, TypeVar
 
 import torch
@@ -19,10 +20,13 @@ from decentralized.data.corruption import corrupt
 from decentralized.data.dataset_loader import Dataset, load_dataset
 from decentralized.data.partition import owners_by_size, partition
 from decentralized.data.readers.tokens import rules_of
+from decentralized.utils.config import Config
+from decentralized.utils.config.data_flags import ReaderFlags, ShardFlags
 from decentralized.utils.config.defaults import models_language
-from decentralized.utils.config.training_flags import Config
+from decentralized.utils.config.fields import select_group
 from decentralized.utils.errors import UsageError
 from decentralized.utils.files import read_lines
+from decentralized.utils.process.command import compute_once
 from decentralized.utils.random import derive_seed
 
 C = TypeVar("C", bound=Config)
@@ -42,35 +46,15 @@ class DataSplit:
 
 
 def load_data(config: Config) -> Dataset:
-    """Return the data set that the configuration names."""
-    columns: dict[str, Any] = {}
-    if config.dataset_name in ("imagefolder", "audiofolder") and config.rules_in_force.has_labels_as_values:
-        columns = {"label_column": config.label_column}
-    if config.dataset_name == "table":
-        columns = {name: getattr(config, name) for name in ("label_column", "owner_column")}
-    if config.dataset_name == "text":
-        names = ("vocabulary", "context", "text_column", "label_column", "owner_column")
-        columns = {name: getattr(config, name) for name in names}
-        columns |= {"language": models_language(config.model), "tokenizer": rules_of(config.tokenizer)}
-    return load_dataset(
-        config.dataset_name,
-        config.dataset_path,
-        image_size=config.image_size,
-        image_fit=config.image_fit,
-        download=config.download,
-        progress=not config.quiet,
-        history=config.history,
-        horizon=config.horizon,
-        seconds=config.sound_seconds,
-        sample_rate=config.sample_rate,
-        target_column=config.target_column,
-        sites=config.sites,
-        date_order=config.date_order,
-        decimal_mark=config.decimal_mark,
-        find_missing=config.find_missing,
-        **columns,
-        rules=config.rules_in_force,
-    )
+    """Return the data set that the configuration names. A command reads it once, however many runs it builds."""
+    name, rules = config.dataset_name, config.rules_in_force
+    options = {**select_group(config, ReaderFlags), "seconds": config.sound_seconds, "rules": rules}
+    if name in ("imagefolder", "audiofolder") and not rules.has_labels_as_values:
+        options["label_column"] = None
+    if name == "text":
+        options |= {"language": models_language(config.model), "tokenizer": rules_of(config.tokenizer)}
+    read = partial(load_dataset, name, config.dataset_path, progress=not config.quiet, **options)
+    return compute_once("data set", (name, config.dataset_path, options), read)
 
 
 def split_ids(config: Config, dataset: Dataset) -> tuple[Tensor, Tensor]:
@@ -121,12 +105,7 @@ def split_data(config: Config) -> DataSplit:
         dataset.task.strata(dataset.targets_n)[train_ids].numpy(),
         config.num_workers,
         derive_seed(config.seed, "partition") % 2**32,
-        alpha=config.alpha,
-        min_shard=max(1, config.min_shard),  # a worker without samples cannot train
-        self_balancing=config.self_balancing,
-        node_datasize=config.node_datasize,
-        sizes=config.sizes,
-        shards_per_worker=config.shards_per_worker,
+        **select_group(config, ShardFlags) | {"min_shard": max(1, config.min_shard)},  # nobody trains without samples
         owner_n=owner_n,
     )
     shards = [train_ids[torch.from_numpy(s)] for s in positions]

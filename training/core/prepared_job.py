@@ -23,8 +23,8 @@ from decentralized.data.dataset_loader import Dataset
 from decentralized.training.core.data_split import read_sample_ids, warn_of_other_ids
 from decentralized.training.core.frozen_features import FrozenNetwork
 from decentralized.training.core.run_identity import Identity
+from decentralized.utils.config import Config
 from decentralized.utils.config.conditions import WITHOUT_SERVER
-from decentralized.utils.config.training_flags import Config
 from decentralized.utils.errors import UsageError
 from decentralized.utils.random import derive_seed
 from decentralized.utils.scheduler import learning_rate

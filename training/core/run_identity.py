@@ -9,26 +9,24 @@ Legend: N workers.
 
 from __future__ import annotations
 
-import dataclasses
 import warnings
 from collections.abc import Mapping, Sequence
 from typing import Any
 
 from torch import Tensor
 
-from decentralized.data.core.arrays import ReadOptions
 from decentralized.data.dataset_loader import data_differences
-from decentralized.utils.config.fields import marked
+from decentralized.utils.config import Config
+from decentralized.utils.config.data_flags import ReaderFlags
+from decentralized.utils.config.fields import marked, read_type_hints
 from decentralized.utils.config.from_record import file_digests
-from decentralized.utils.config.training_flags import Config
 from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.run_files import read_json
 from decentralized.utils.user_code import is_own, short
 
 Identity = dict[str, Any]
-READ = {f.name for f in dataclasses.fields(ReadOptions)} - {"rules", "download", "progress"}
-OF_DATA = READ & {f.name for f in dataclasses.fields(Config)} | {"dataset_name", "dataset_path", "sound_seconds"}
+OF_DATA = {*read_type_hints(ReaderFlags), "dataset_name", "dataset_path", "sound_seconds"} - {"download"}
 
 
 def identify_run(

@@ -10,7 +10,7 @@ from typing import Any, Protocol
 
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import Round
-from decentralized.utils.config.training_flags import Config
+from decentralized.utils.config import Config
 from decentralized.utils.errors import check_installed
 from decentralized.utils.process.progress import bar
 from decentralized.utils.registry import OBSERVERS, load

@@ -18,8 +18,8 @@ from decentralized.data.readers.image_files import Reading, decode_as
 from decentralized.data.tasks.task import Task, task_of
 from decentralized.networks import read_trained
 from decentralized.training.core.data_split import load_data
+from decentralized.utils.config import Config
 from decentralized.utils.config.parser import parse
-from decentralized.utils.config.training_flags import Config
 from decentralized.utils.errors import UsageError
 
 # Legend: k files, C channels, K classes, H height, W width, T steps, F features.

@@ -34,8 +34,9 @@ from decentralized.attribution.trajectory import Step
 from decentralized.communication.linear_round import LinearRound, Lines
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols.links import average_without, is_final_average
+from decentralized.utils.config import Config
+from decentralized.utils.config.algorithm_flags import is_robust
 from decentralized.utils.config.conditions import asks_graph
-from decentralized.utils.config.training_flags import Config, is_robust
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.devices import send
 from decentralized.utils.registry import PROTOCOLS, load

@@ -27,7 +27,7 @@ from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import Protocol, RoundPlan
 from decentralized.training.protocols.links import choose_exchange, is_final_average
 from decentralized.training.protocols.recurrence import Carried
-from decentralized.utils.config.training_flags import Config
+from decentralized.utils.config import Config
 from decentralized.utils.errors import UsageError
 from decentralized.workers.compression import Compressor
 from decentralized.workers.fleet import Fleet

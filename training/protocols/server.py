@@ -23,7 +23,7 @@ from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import Protocol, Round, RoundPlan, finished, local_epoch_steps, train_round
 from decentralized.training.protocols.gossip import per_rate
 from decentralized.training.protocols.recurrence import Carried
-from decentralized.utils.config.training_flags import Config
+from decentralized.utils.config import Config
 from decentralized.utils.errors import UsageError
 from decentralized.utils.random import permutations
 from decentralized.workers.fleet import Fleet

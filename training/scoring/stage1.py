@@ -37,10 +37,9 @@ from decentralized.training.storage.run_folder import find_run_folder
 from decentralized.training.storage.same_run import check_same_run
 from decentralized.training.storage.stored_run import StoredRun, read_stored_run, use_stored_defaults
 from decentralized.training.trainer import train
-from decentralized.utils.config import conditions as on
 from decentralized.utils.config.from_record import read_recorded, recorded_fields, stage1_at
 from decentralized.utils.config.parser import make_parser, parse
-from decentralized.utils.config.pruning_flags import EXCLUDING, IMAGE_DEFAULTS, PruningCommand, PruningConfig
+from decentralized.utils.config.pruning_flags import EXCLUDING, IF, IMAGE_DEFAULTS, PruningCommand, PruningConfig
 from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import bar, say, within
@@ -194,7 +193,7 @@ def run_stage1(config: PruningConfig, run_dir: Path | None = None) -> dict[str, 
 def check_scorable(config: PruningConfig) -> None:
     """Raises :class:`UsageError` where no influence method could score the run, before it is trained."""
     check_differentiable(config)
-    if config.if_backend == "pydvl" and on.IF.counts(config):
+    if config.if_backend == "pydvl" and IF.counts(config):
         load_ekfac()
     if config.edges and not load_protocol(config.protocol).has_edges:
         raise UsageError(

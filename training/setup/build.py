@@ -38,8 +38,11 @@ from decentralized.training.setup.execution import (
 )
 from decentralized.training.setup.privacy import by_chance, make_private, privacy_of
 from decentralized.training.setup.stage_plan import record_of, stages_of
+from decentralized.utils.config import Config
+from decentralized.utils.config.algorithm_flags import ShapeFlags
 from decentralized.utils.config.defaults import OF_NETWORKS
-from decentralized.utils.config.training_flags import Config
+from decentralized.utils.config.fields import select_group
+from decentralized.utils.config.network_flags import SizeFlags
 from decentralized.utils.digest import digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.machine import cores
@@ -189,10 +192,7 @@ def make_topology(config: Config, dataset: Dataset, owners: list[int] | None) ->
         derive_seed(config.seed, "topology") % 2**32,
         path=config.topology_file,
         rules=config.rules_in_force,
-        neighbors=config.neighbors,
-        base_neighbors=config.base_neighbors,
-        torus=config.torus,
-        branches=config.branches,
+        **select_group(config, ShapeFlags),
         positions_NX=None if positions is None else positions[owners].numpy(),
     )
 
@@ -258,7 +258,7 @@ def start_of(seed: int, k: int = 0) -> int:
 
 def sizes_of(config: Config, vocabulary: int) -> dict[str, int]:
     """Return the sizes that a network is asked for beside the shape of its samples."""
-    sizes = {"vocabulary": vocabulary, "layers": config.layers, "heads": config.heads, "width": config.width}
+    sizes = {"vocabulary": vocabulary, **select_group(config, SizeFlags)}
     return {name: size for name, size in sizes.items() if size}
 
 

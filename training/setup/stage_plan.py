@@ -12,7 +12,8 @@ from torch import nn
 
 from decentralized.training.core.prepared_job import Execution, in_processes
 from decentralized.training.protocols import load_protocol
-from decentralized.utils.config.training_flags import Config, check_schedule
+from decentralized.utils.config import Config
+from decentralized.utils.config.network_flags import check_schedule
 from decentralized.utils.errors import UsageError
 from decentralized.workers.engines.engine import IN_PARTS, cuts_batches
 from decentralized.workers.engines.row_layout import RowLayout

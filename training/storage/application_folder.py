@@ -25,8 +25,8 @@ from decentralized.training.storage.stored_run import (
     is_continued,
     use_stored_defaults,
 )
+from decentralized.utils.config import Config
 from decentralized.utils.config.from_record import find_rules
-from decentralized.utils.config.training_flags import Config
 from decentralized.utils.process.command import explain_interrupt
 from decentralized.utils.process.pending_results import ResultsMissing, run_each
 from decentralized.utils.process.progress import within

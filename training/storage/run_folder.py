@@ -14,10 +14,10 @@ from pathlib import Path
 from typing import Any
 
 from decentralized.training.core.run_identity import list_changed_settings
+from decentralized.utils.config import Config
 from decentralized.utils.config.conditions import asks_graph
 from decentralized.utils.config.fields import marked
 from decentralized.utils.config.from_record import file_digests
-from decentralized.utils.config.training_flags import Config
 from decentralized.utils.digest import digest_json
 from decentralized.utils.process.lock import locked
 from decentralized.utils.user_code import short

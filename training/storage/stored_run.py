@@ -21,10 +21,10 @@ from decentralized.data.dataset_loader import data_differences
 from decentralized.training.core.prepared_job import Execution
 from decentralized.training.core.run_identity import Identity
 from decentralized.training.storage.run_folder import find_run_folder, list_derived_files, list_summaries
+from decentralized.utils.config import Config, differences
 from decentralized.utils.config.fields import marked, read_type_hints
 from decentralized.utils.config.from_record import file_digests, rules_begun
 from decentralized.utils.config.parser import parse
-from decentralized.utils.config.training_flags import Config, differences
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say_once
 from decentralized.utils.stored.formats import FORMAT

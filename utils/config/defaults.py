@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from decentralized.utils.errors import UsageError
+from decentralized.utils.process.command import compute_once
 from decentralized.utils.registry import BUILT_IN, NETWORKS, RECOGNITION, knows, load
 from decentralized.utils.stored.formats import FORMAT, Rules, resolve_network
 
@@ -44,8 +45,8 @@ def find_defaults(given: Mapping[str, Any]) -> tuple[dict[str, Any], dict[str, A
     recipe stands for, and what suits them, which a command may replace by defaults of its own."""
     rules, needed = Rules(given.get("rules") or FORMAT), {}
     if rules.has_recognized_data and given.get("dataset_path") is not None and "dataset_name" not in given:
-        recognize = load(RECOGNITION, "data", "recognition")
-        needed["dataset_name"] = recognize(*(given.get(name) for name in RECOGNIZED_BY))
+        recognize, asked = load(RECOGNITION, "data", "recognition"), [given.get(name) for name in RECOGNIZED_BY]
+        needed["dataset_name"] = compute_once("kind of data", asked, lambda: recognize(*asked))
     needed |= RECIPES.get(str(given.get("recipe")), {})
     if given.get("protocol") == "ridge":
         needed |= RIDGE

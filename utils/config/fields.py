@@ -1,21 +1,30 @@
-"""A flag: a field of a configuration, with its default, its help and its check."""
+"""A flag: a field of a configuration, with its default, its help and its check; and a group of flags.
+
+    @flag_group("data", when=only("dataset_name", "audiofolder"))
+    class AudioFlags:
+        sample_rate: int = flag(8000, help="audio: sampling rate in Hz", check=HERTZ)
+
+A configuration derives from its groups. A group's ``check_together``, if it has one, gets the whole configuration.
+"""
 
 from __future__ import annotations
 
 import dataclasses
 import math
 import re
+import types
 import typing
 from collections.abc import Callable, Collection, Sequence
 from functools import cache
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar, dataclass_transform
 
 from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.utils.files import check_text
 from decentralized.utils.registry import also_taken, knows
 from decentralized.utils.stored.formats import FORMAT
 
+G = TypeVar("G")
 Check = tuple[Callable[[Any], bool], str]
 
 LARGEST = 10**15  # every number; integers are exact in float64 and far from the end of int64
@@ -60,8 +69,8 @@ class When:
 
 def flag(
     default: Any,
-    group: str,
-    help: str,
+    group: str = "",
+    help: str = "",
     *,
     choices: Collection[str] | None = None,
     check: Check | None = None,
@@ -71,7 +80,8 @@ def flag(
     marks: str | None = None,
     common: bool | None = None,
 ) -> Any:
-    """A field of a Config. ``choices``: names, or a registry, whose later entries count too. ``changes_results``:
+    """A field of a Config. ``group``: its section in --help, unless :func:`flag_group` gives it.
+    ``choices``: names, or a registry, whose later entries count too. ``changes_results``:
     whether it changes the numbers of a run; paths, verbosity and plots do not, and are left out when two
     configurations are compared. ``metavar``: what --help calls its value. ``when``: in which configurations it counts
     (default: in all). ``marks``: words of :data:`MARKS`. ``common``: whether --help shows a flag of main.py, or only
@@ -88,12 +98,46 @@ def flag(
     return dataclasses.field(default=default, metadata=metadata)
 
 
+@dataclass_transform(frozen_default=True)
+def flag_group(section: str, when: When | None = None, changes_results: bool = True) -> Callable[[type[G]], type[G]]:
+    """Make a class of flags a frozen dataclass whose flags share a section of --help, and a condition, which is asked
+    before their own. ``changes_results``: False where none of them does."""
+
+    def make_group(group: type[G]) -> type[G]:
+        for field in vars(group).values():
+            if isinstance(field, dataclasses.Field):
+                own = field.metadata
+                shared = {"group": section, "changes_results": changes_results and own["changes_results"]}
+                conditions = {"when": (when, *(own["when"] or ()))} if when else {}
+                field.metadata = types.MappingProxyType({**own, **shared, **conditions})
+        return dataclasses.dataclass(frozen=True)(group)
+
+    return make_group
+
+
+def fix_order(names: str) -> type:
+    """Return a class that, as the last base of a dataclass, puts these of its fields first and in this order."""
+    return dataclasses.make_dataclass("InOrder", [(name, Any, None) for name in names.split()], frozen=True)
+
+
+def check_groups(config: Any) -> None:
+    """Raise :class:`UsageError` where a group of a configuration finds settings that do not go together."""
+    for group in reversed(type(config).__mro__):
+        if "check_together" in vars(group):
+            group.check_together(config)
+
+
+def select_group(config: Any, group: type) -> dict[str, Any]:
+    """Return the values that a configuration has for the flags of a group, by name."""
+    return {name: getattr(config, name) for name in read_type_hints(group)}
+
+
 def declared(config_class: type, name: str, what: str) -> Sequence[Any]:
     """What the declaration of a flag says of ``when``, ``marks`` or ``common``, or that of the flag in whose place it
     stands."""
     for kind in config_class.__mro__:
         found = kind.__dict__.get("__dataclass_fields__", {}).get(name)
-        if found is not None and found.metadata[what] is not None:
+        if found is not None and found.metadata.get(what) is not None:
             return found.metadata[what]
     return ()
 

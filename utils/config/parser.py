@@ -12,8 +12,9 @@ import types
 import typing
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, TypeVar
 
+from decentralized.utils.config import Config
 from decentralized.utils.config.conditions import check_given
 from decentralized.utils.config.defaults import describe_recipe
 from decentralized.utils.config.fields import GROUPS, declared, read_type_hints
@@ -24,10 +25,7 @@ from decentralized.utils.process.progress import say_once
 from decentralized.utils.registry import also_taken, spell_dataset
 from decentralized.utils.user_code import allow, is_own
 
-if TYPE_CHECKING:
-    from decentralized.utils.config.training_flags import Config
-
-C = TypeVar("C", bound="Config")
+C = TypeVar("C", bound=Config)
 
 METAVARS = {int: "N", float: "X", str: "NAME"}  # what --help calls a value, where its flag does not say
 
@@ -175,15 +173,14 @@ class _Boolean(argparse.Action):
         setattr(namespace, self.dest, value != negated)
 
 
-def main_fields(config_class: type[Config]) -> list[str]:
-    """The names of the flags that a command shares with main.py."""
-    main = [kind for kind in config_class.__mro__ if dataclasses.is_dataclass(kind)][-1]
-    return [f.name for f in dataclasses.fields(main)]
+def main_fields() -> list[str]:
+    """The names of the flags of main.py, which other commands share."""
+    return [f.name for f in dataclasses.fields(Config)]
 
 
 def rare_flags(config_class: type[Config]) -> list[str]:
     """The names of the flags that --help leaves to --help_all: those of main.py that are not common."""
-    return [name for name in main_fields(config_class) if not declared(config_class, name, "common")]
+    return [name for name in main_fields() if not declared(config_class, name, "common")]
 
 
 def _stage1_record(given: dict[str, Any]) -> str | None:
@@ -245,7 +242,7 @@ def parse(config_class: type[C], argv: Sequence[str] | None, description: str, v
         if "train_ratio" in given:
             recorded.pop("choose_ratio", None)  # which would choose it
         if "config" not in given:  # what is asked of the run is not what was asked of it before
-            recorded = {name: value for name, value in recorded.items() if name in main_fields(config_class)}
+            recorded = {name: value for name, value in recorded.items() if name in main_fields()}
         config = config_class(**{**recorded, **given})
         config = dataclasses.replace(config, **recorded_files(source, record, config, given))
     if not varied:

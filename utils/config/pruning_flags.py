@@ -4,12 +4,22 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-from decentralized.utils.config import conditions as on
+from decentralized.utils.config import RELEASED, Config
 from decentralized.utils.config.defaults import OF_DATA
-from decentralized.utils.config.fields import FRACTION, NOT_NEGATIVE, POSITIVE, SHARE, Check, flag, where
-from decentralized.utils.config.training_flags import Config
+from decentralized.utils.config.fields import (
+    FRACTION,
+    NOT_NEGATIVE,
+    POSITIVE,
+    SHARE,
+    Check,
+    When,
+    fix_order,
+    flag,
+    flag_group,
+    where,
+)
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import INFLUENCE, NETWORKS
 from decentralized.utils.stored.formats import FORMAT, Rules
@@ -28,147 +38,197 @@ STAGE: Check = (lambda v: v in (1, 2), "must be 1 (train) or 2 (score, prune, re
 RANKED: Check = (lambda v: v >= 3, "must be 3 or greater: a rank correlation needs points")
 
 
-@dataclass(frozen=True)
-class PruningConfig(Config):
-    """A training configuration, and what to do with the trained run."""
+def _prunes(c: Any) -> bool:
+    return c.prunes_by not in (None, "noprune")
+
+
+def _retrains(c: Any) -> bool:
+    return c.prunes_by is not None or bool(c.sweep)
+
+
+def _methods(c: Any) -> set[str | None]:
+    """The methods whose scores are asked for."""
+    return {c.prunes_by, *(c.methods if c.audit or c.sweep else ())}
+
+
+def _scores_that_prune(c: Any) -> set[str | None]:
+    return {c.prunes_by, *(c.methods if c.sweep else ())} - {"random", "noprune", None}
+
+
+SCORES = When(lambda c: getattr(c, "stage", 2) == 2, "--stage 1 only trains the run")
+PRUNES = When(
+    _prunes, "no single method prunes here (add --pruning_algorithm METHOD; --sweep has its own shares)"
+)
+FIXED = When(lambda c: not getattr(c, "chooses", False), "--choose_ratio determines it")
+CHOOSES = When(
+    lambda c: _prunes(c) and c.prunes_by != "random",
+    "no single method prunes by scores here (add --pruning_algorithm METHOD)",
+)
+PRUNES_BY_SCORES = When(
+    lambda c: bool(_scores_that_prune(c)), "nothing is pruned by scores here (add --pruning_algorithm METHOD or "
+    "--sweep)"
+)
+SCOPED = When(lambda c: _prunes(c) or bool(c.sweep), "nothing is pruned here (add --pruning_algorithm METHOD)")
+CONTROLLED = When(
+    lambda c: _prunes(c) and c.prunes_by != "random" and (c.train_ratio < 1 or c.chooses),
+    "random pruning is only trained for comparison with another --pruning_algorithm and a --train_ratio below 1",
+)
+RETRAINS = When(_retrains, "there is no stage 2 here (add --pruning_algorithm METHOD or --sweep)")
+COMPARES = When(lambda c: c.audit or bool(c.sweep), "it needs --audit or --sweep")
+DICE = When(lambda c: "dice" in _methods(c), "it needs the method dice (--pruning_algorithm dice)")
+DELETE = When(lambda c: "delete" in _methods(c), "it needs the method delete (--pruning_algorithm delete)")
+IF = When(lambda c: "if" in _methods(c), "it needs the method if (--pruning_algorithm if)")
+OBJECTIVE = When(
+    lambda c: c.audit or getattr(c, "edges", False) or bool(_methods(c) - {"random", "noprune", None}),
+    "it affects only scores, --audit and --edges",
+)
+UNAUDITED = When(lambda c: not c.audit, "--audit includes it")
+AUDITED = When(lambda c: c.audit, "it needs --audit")
+MASKS = When(lambda c: getattr(c, "audit", True) or c.smoothness, "it needs --audit or --smoothness")
+
+
+@flag_group("pruning", changes_results=False)
+class StageFlags:
+    """Which run is scored, and whether it is only trained."""
 
     stage: int = flag(
-        2, "pruning", "1: train a run and keep its states for scoring; 2: score, prune, retrain and compare (after "
-        "stage 1, if needed)", check=STAGE, changes_results=False,
-    )
-    pruning_algorithm: str | None = flag(
-        None, "pruning", "scoring method for pruning; noprune retrains on all samples (default: cascade, or no pruning "
-        "with --audit, --smoothness, --sweep, --edges or --explain)", choices=METHODS,
-        changes_results=False, when=on.SCORES,
-    )
-    train_ratio: float = flag(
-        0.95, "pruning", "share of the training samples to keep", check=SHARE, changes_results=False,
-        when=(on.SCORES, on.PRUNES, on.FIXED),
-    )
-    choose_ratio: tuple[float, ...] = flag(
-        (), "pruning", "choose the share to keep from these by cross-validation instead of --train_ratio, as in 0.95 "
-        "0.9 0.85 0.75 0.6; all samples are kept unless a share is significantly "
-        "better", check=FRACTION, changes_results=False,
-        when=(on.SCORES, on.CHOOSES),
-    )
-    prune_steps: int = flag(
-        1, "pruning", "prune in N steps, with new scores for each step",
-        check=POSITIVE, changes_results=False, when=(on.SCORES, on.PRUNES_BY_SCORES),
-    )
-    val_folds: int = flag(
-        1, "pruning", "compute scores for N parts of the validation set separately and prune by mean / standard error, "
-        "which keeps samples whose scores are mostly noise", check=POSITIVE,
-        changes_results=False, when=(on.SCORES, on.PRUNES_BY_SCORES),
-    )
-    control: bool = flag(
-        True, "pruning", "also retrain after random pruning of the same size, for comparison",
-        changes_results=False, when=(on.SCORES, on.CONTROLLED),
-    )
-    prune_scope: str = flag(
-        "worker", "pruning", "prune the lowest scores of each worker (worker), or of all workers together (global)",
-        choices=("worker", "global"), changes_results=False, when=(on.SCORES, on.SCOPED),
+        2, help="1: train a run and keep its states for scoring; 2: score, prune, retrain and compare (after stage 1, "
+        "if needed)", check=STAGE,
     )
     model_A: str | None = flag(
-        None, "pruning", "network of stage 1, the run that is scored (default: --model)", choices=NETWORKS,
-        changes_results=False,
-    )
-    model_B: str | None = flag(
-        None, "pruning", "network of stage 2 (default: that of stage 1)", choices=NETWORKS, changes_results=False,
-        when=(on.SCORES, on.RETRAINS),
+        None, help="network of stage 1, the run that is scored (default: --model)", choices=NETWORKS,
     )
     stage1_dir: str | None = flag(
-        None, "pruning", "score this finished run (results/NAME) with its settings; results are written beside it",
-        changes_results=False, metavar="FOLDER",
+        None, help="score this finished run (results/NAME) with its settings; results are written beside it",
+        metavar="FOLDER",
+    )
+
+
+@flag_group("pruning", when=SCORES, changes_results=False)
+class SelectionFlags:
+    """Which samples are kept, and how stage 2 is trained on them."""
+
+    pruning_algorithm: str | None = flag(
+        None, help="scoring method for pruning; noprune retrains on all samples (default: cascade, or no pruning with "
+        "--audit, --smoothness, --sweep, --edges or --explain)", choices=METHODS,
+    )
+    train_ratio: float = flag(0.95, help="share of the training samples to keep", check=SHARE, when=(PRUNES, FIXED))
+    choose_ratio: tuple[float, ...] = flag(
+        (), help="choose the share to keep from these by cross-validation instead of --train_ratio, as in 0.95 0.9 "
+        "0.85 0.75 0.6; all samples are kept unless a share is significantly better", check=FRACTION, when=CHOOSES,
+    )
+    prune_steps: int = flag(
+        1, help="prune in N steps, with new scores for each step", check=POSITIVE, when=PRUNES_BY_SCORES,
+    )
+    val_folds: int = flag(
+        1, help="compute scores for N parts of the validation set separately and prune by mean / standard error, "
+        "which keeps samples whose scores are mostly noise", check=POSITIVE, when=PRUNES_BY_SCORES,
+    )
+    control: bool = flag(
+        True, help="also retrain after random pruning of the same size, for comparison", when=CONTROLLED,
+    )
+    prune_scope: str = flag(
+        "worker", help="prune the lowest scores of each worker (worker), or of all workers together (global)",
+        choices=("worker", "global"), when=SCOPED,
+    )
+    model_B: str | None = flag(
+        None, help="network of stage 2 (default: that of stage 1)", choices=NETWORKS, when=RETRAINS,
     )
     stage2_epochs: float | None = flag(
-        None, "pruning", "epochs of stage 2, each with as many steps as in stage 1 (default: as many as in stage 1)",
-        check=POSITIVE, changes_results=False, when=(on.SCORES, on.RETRAINS),
+        None, help="epochs of stage 2, each with as many steps as in stage 1 (default: as many as in stage 1)",
+        check=POSITIVE, when=RETRAINS,
     )
     sweep: tuple[float, ...] = flag(
-        (), "pruning", "prune to each of these shares, as in 0.9 0.6 0.2, with each of --methods, and plot the test "
-        "metric", check=SHARE, changes_results=False, when=on.SCORES,
+        (), help="prune to each of these shares, as in 0.9 0.6 0.2, with each of --methods, and plot the test metric",
+        check=SHARE,
     )
     methods: tuple[str, ...] = flag(
-        tuple(INFLUENCE), "pruning", "scoring methods to compare with --audit and --sweep", choices=INFLUENCE,
-        changes_results=False, when=(on.SCORES, on.COMPARES),
+        tuple(INFLUENCE), help="scoring methods to compare with --audit and --sweep", choices=INFLUENCE, when=COMPARES,
     )
+
+
+@flag_group("influence", when=SCORES, changes_results=False)
+class InfluenceFlags:
+    """What scores refer to, and the options of their methods."""
 
     dice_hops: int = flag(
-        1, "influence", "dice: r, number of gossip steps over which the influence of a sample is followed",
-        check=POSITIVE, changes_results=False, when=(on.SCORES, on.DICE),
+        1, help="dice: r, number of gossip steps over which the influence of a sample is followed", check=POSITIVE,
+        when=DICE,
     )
-    dice_rounds: int = flag(
-        5, "influence", "dice: number of training steps to score, evenly spaced", check=POSITIVE,
-        changes_results=False, when=(on.SCORES, on.DICE),
-    )
+    dice_rounds: int = flag(5, help="dice: number of training steps to score, evenly spaced", check=POSITIVE, when=DICE)
     delete_checkpoints: int = flag(
-        10, "influence", "delete: number of checkpoints for the sum of gradient products (as in TracIn), evenly "
-        "spaced", check=POSITIVE, changes_results=False, when=(on.SCORES, on.DELETE),
+        10, help="delete: number of checkpoints for the sum of gradient products (as in TracIn), evenly spaced",
+        check=POSITIVE, when=DELETE,
     )
     if_backend: str = flag(
-        "own", "influence", "if: use this project's implementation (own), or EkfacInfluence of pyDVL, which needs a "
-        "separate environment (requirements/numpy1.txt)", choices=("own", "pydvl"),
-        changes_results=False, when=(on.SCORES, on.IF),
+        "own", help="if: use this project's implementation (own), or EkfacInfluence of pyDVL, which needs a separate "
+        "environment (requirements/numpy1.txt)", choices=("own", "pydvl"), when=IF,
     )
     target: str = flag(
-        "nodes", "influence", "models that scores refer to: those of all workers (nodes), their average "
-        "(consensus), or that of one worker (worker:K); if and delete use the averaged model for nodes",
-        changes_results=False, when=(on.SCORES, on.OBJECTIVE),
+        "nodes", help="models that scores refer to: those of all workers (nodes), their average (consensus), or that "
+        "of one worker (worker:K); if and delete use the averaged model for nodes", when=OBJECTIVE,
     )
     objective: str | None = flag(
-        None, "influence", "what scores refer to on the validation samples: the loss, or the expected error, which "
-        "wrong labels among these samples hardly change (default for classes: error)", choices=("loss", "error"),
-        changes_results=False, when=(on.SCORES, on.OBJECTIVE),
+        None, help="what scores refer to on the validation samples: the loss, or the expected error, which wrong "
+        "labels among these samples hardly change (default for classes: error)", choices=("loss", "error"),
+        when=OBJECTIVE,
     )
     explain: tuple[str, ...] = flag(
-        (), "influence", "find the training samples with the largest effect on predictions: 'wrong' for wrong "
-        "predictions on the test set, numbers of test samples, or files",
-        changes_results=False, metavar="wrong|ID|FILE",
-        when=on.SCORES, common=True,
+        (), help="find the training samples with the largest effect on predictions: 'wrong' for wrong predictions on "
+        "the test set, numbers of test samples, or files", metavar="wrong|ID|FILE", common=True,
     )
     edges: bool = flag(
-        False, "influence", "estimate how much each edge of the graph changed the validation loss, in every round "
-        "(docs/manual/influence.md)", changes_results=False, when=on.SCORES,
+        False, help="estimate how much each edge of the graph changed the validation loss, in every round "
+        "(docs/manual/influence.md)",
     )
     memory_gb: float = flag(
-        4.0, "influence", "memory for recorded states and parallel retrainings, in gigabytes",
-        check=POSITIVE, changes_results=False, when=on.SCORES,
+        4.0, help="memory for recorded states and parallel retrainings, in gigabytes", check=POSITIVE,
     )
 
+
+@flag_group("audit", when=SCORES, changes_results=False)
+class AuditFlags:
+    """How scores are compared with retraining."""
+
     audit: bool = flag(
-        False, "audit", "compare the scores with retraining after removing random groups of samples (linear "
-        "datamodeling score, LDS)", changes_results=False, when=on.SCORES,
+        False, help="compare the scores with retraining after removing random groups of samples (linear datamodeling "
+        "score, LDS)",
     )
     smoothness: bool = flag(
-        False, "audit", "estimate whether scores will predict retraining (metasmoothness) without computing them; "
-        "included in --audit",
-        changes_results=False, when=(on.SCORES, on.UNAUDITED),
+        False, help="estimate whether scores will predict retraining (metasmoothness) without computing them; "
+        "included in --audit", when=UNAUDITED,
     )
-    audit_groups: int = flag(
-        40, "audit", "number of groups, each with one retraining", check=RANKED, changes_results=False,
-        when=(on.SCORES, on.AUDITED),
-    )
-    audit_fraction: float = flag(
-        0.05, "audit", "share of the training samples in each group", check=FRACTION, changes_results=False,
-        when=(on.SCORES, on.MASKS),
-    )
-    audit_seed: int = flag(
-        0, "audit", "random seed of the groups", check=NOT_NEGATIVE, changes_results=False,
-        when=(on.SCORES, on.MASKS),
-    )
+    audit_groups: int = flag(40, help="number of groups, each with one retraining", check=RANKED, when=AUDITED)
+    audit_fraction: float = flag(0.05, help="share of the training samples in each group", check=FRACTION, when=MASKS)
+    audit_seed: int = flag(0, help="random seed of the groups", check=NOT_NEGATIVE, when=MASKS)
     audit_queries: int = flag(
-        50, "audit", "number of test samples whose losses are also compared one by one (0: "
-        "none)", check=NOT_NEGATIVE, changes_results=False, when=(on.SCORES, on.AUDITED),
+        50, help="number of test samples whose losses are also compared one by one (0: none)", check=NOT_NEGATIVE,
+        when=AUDITED,
     )
     cluster: str | None = flag(
-        None, "audit", "run the retrainings elsewhere: local:K (K processes on this machine), slurm:K (K jobs), "
+        None, help="run the retrainings elsewhere: local:K (K processes on this machine), slurm:K (K jobs), "
         "tcp://HOST:PORT or tls://HOST:PORT (a Dask scheduler), or recipes (job files for python -m training.job)",
-        changes_results=False, metavar="ADDRESS", when=(on.SCORES, on.MASKS), marks="here",
+        metavar="ADDRESS", marks="here", when=MASKS,
     )
     cluster_options: str | None = flag(
-        None, "audit", "--cluster slurm:K: YAML file with queue, memory, walltime, job_extra_directives",
-        changes_results=False, metavar="FILE", when=(on.SCORES, on.MASKS), marks="here",
+        None, help="--cluster slurm:K: YAML file with queue, memory, walltime, job_extra_directives", metavar="FILE",
+        marks="here", when=MASKS,
     )
+
+
+if TYPE_CHECKING:
+    InOrder = object
+else:  # as released; new flags follow
+    InOrder = fix_order(f"""{RELEASED}
+    stage pruning_algorithm train_ratio choose_ratio prune_steps val_folds control prune_scope model_A model_B
+    stage1_dir stage2_epochs sweep methods dice_hops dice_rounds delete_checkpoints if_backend target objective explain
+    edges memory_gb audit smoothness audit_groups audit_fraction audit_seed audit_queries cluster cluster_options
+    """)
+
+
+@dataclass(frozen=True)
+class PruningConfig(AuditFlags, InfluenceFlags, SelectionFlags, StageFlags, Config, InOrder):
+    """A training configuration, and what to do with the trained run."""
 
     @property
     def prunes_by(self) -> str | None:

@@ -21,6 +21,9 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
     from types import FrameType, TracebackType
+    from typing import Any, TypeVar
+
+    T = TypeVar("T")
 
 NOT_DETERMINISTIC = "does not have a deterministic implementation"  # in PyTorch's errors under --deterministic
 OUT_OF_MEMORY = ("can't allocate memory", "out of memory")  # in PyTorch's errors, on a CPU and on a GPU
@@ -28,6 +31,7 @@ INTERRUPTED = 130  # the exit code after Ctrl-C
 
 _loaded_since = time.time()  # modules of this project were loaded later
 _changed_settings: contextlib.ExitStack | None = None  # of the command that is running
+_computed: dict[str, tuple[object, Any]] = {}  # by it: the last arguments and result for each subject
 
 
 # ---- the process ----------------------------------------------------------------------------------------------
@@ -212,3 +216,16 @@ def undo_at_end(undo: Callable[[], object]) -> None:
     is that of a program which calls the project's functions, and stays."""
     if _changed_settings is not None:
         _changed_settings.callback(undo)
+
+
+def compute_once(subject: str, arguments: object, compute: Callable[[], T]) -> T:
+    """Return the result of ``compute``, which nobody may change. The running command keeps the last one of each subject
+    until it ends, and returns it again for equal ``arguments``. Without a command nothing is kept: files may change
+    between the calls of a program."""
+    if _changed_settings is None:
+        return compute()
+    if subject not in _computed or _computed[subject][0] != arguments:
+        _computed.pop(subject, None)  # first, so that two data sets are never in memory
+        _computed[subject] = arguments, compute()
+        undo_at_end(lambda: _computed.pop(subject, None))
+    return _computed[subject][1]

@@ -8,9 +8,9 @@ import pytest
 
 from decentralized.training.scoring.stage1 import use_settings_of_run
 from decentralized.training.storage.run_folder import find_run_folder
+from decentralized.utils.config import Config
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import IMAGE_DEFAULTS, PruningCommand, PruningConfig
-from decentralized.utils.config.training_flags import Config
 from decentralized.utils.stored.run_files import write_json
 from tests.command import arguments, load, train
 

@@ -5,8 +5,8 @@ import dataclasses
 import pytest
 
 from decentralized.training.storage.run_folder import name_run
+from decentralized.utils.config import Config
 from decentralized.utils.config.parser import parse
-from decentralized.utils.config.training_flags import Config
 
 NAMES = {
     "": "digits_cnn_ring8_dirichlet0.8_seed0",

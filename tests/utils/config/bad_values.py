@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import dataclasses
 
+from decentralized.utils.config import Config
 from decentralized.utils.config.pruning_flags import PruningConfig
-from decentralized.utils.config.training_flags import Config
 
 HUGE = "1" + "0" * 30  # more than 64 bits
 COUNT = ("0", "-1", "1.5", "many", "", "nan")  # whole numbers above 0

@@ -9,9 +9,9 @@ import decentralized as dl
 from decentralized import main, main_pruned
 from decentralized.data.dataset_loader import load_dataset
 from decentralized.training.setup.execution import set_tf32
+from decentralized.utils.config import Config
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningCommand
-from decentralized.utils.config.training_flags import Config
 from decentralized.utils.process.command import restore_settings
 from decentralized.utils.registry import NETWORKS
 from decentralized.valuation.args import ValuationConfig

@@ -4,23 +4,25 @@ from __future__ import annotations
 
 import dataclasses
 import json
+import re
 import warnings
 from types import SimpleNamespace
 
 import pytest
 
 from decentralized import main_pruned
-from decentralized.utils.config.conditions import asks_graph
-from decentralized.utils.config.fields import declared
+from decentralized.utils.config import Config
+from decentralized.utils.config.conditions import asks_graph, only
+from decentralized.utils.config.fields import POSITIVE, declared, flag, flag_group, select_group
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
-from decentralized.utils.config.training_flags import Config
 from decentralized.utils.errors import UsageError
 from decentralized.valuation.args import ValuationConfig
 from tests import keep_fast
 from tests.command import metrics, refused, same_tensors, train
 
-# flag -> [(a command line in which it does nothing, one in which it counts)], one for each condition that it has
+# flag -> [(a command line in which it does nothing, one in which it counts)], as far as they show a condition that
+# no other flag has shown, or are needed to show that the flag changes no result there
 EXAMPLES: dict[str, list[tuple[str, str]]] = {
     "history": [("--history 7", "--history 7 --dataset_name air")],
     "horizon": [("--horizon 2", "--horizon 2 --dataset_name timeseries")],
@@ -47,7 +49,7 @@ EXAMPLES: dict[str, list[tuple[str, str]]] = {
     "decimal_mark": [("--decimal_mark comma", "--decimal_mark comma --dataset_name timeseries")],
     "find_missing": [("--no-find_missing", "--no-find_missing --dataset_name timeseries")],
     "tokenizer": [("--tokenizer bpe", "--tokenizer bpe --dataset_name text")],
-    "vocabulary": [("--vocabulary 500", "--vocabulary 500 --tokenizer bpe --dataset_name text")],
+    "vocabulary": [("--vocabulary 500 --dataset_name text", "--vocabulary 500 --tokenizer bpe --dataset_name text")],
     "context": [("--context 64", "--context 64 --dataset_name text")],
     "text_column": [("--text_column words", "--text_column words --dataset_name text")],
     "label_column": [("--label_column kind", "--label_column kind --dataset_name text")],
@@ -129,8 +131,6 @@ EXAMPLES: dict[str, list[tuple[str, str]]] = {
     "compare_alone": [("--compare_alone --protocol local", "--compare_alone")],
     "finetune_head": [("--finetune_head", "--finetune_head --finetune 1")],
     "ledger_keys": [("--ledger_keys x", "--ledger_keys x --ledger y")],
-    "ledger_every": [("--ledger_every 2", "--ledger_every 2 --ledger y")],
-    "ledger_states": [("--ledger_states 2", "--ledger_states 2 --ledger y")],
     "beta2": [("--beta2 0.9", "--beta2 0.9 --optimizer adam")],
     "eps": [("--eps 1e-7", "--eps 1e-7 --optimizer adamw")],
     "gamma": [
@@ -156,101 +156,57 @@ EXAMPLES: dict[str, list[tuple[str, str]]] = {
     ],
     "batch_parts": [("--batch_parts 2 --stages 2", "--batch_parts 2")],
     "microbatches": [("--microbatches 4", "--microbatches 4 --stages 2")],
-    "schedule": [("--schedule gpipe", "--schedule gpipe --stages 2")],
-    "split_labels": [("--split_labels first", "--split_labels first --stages 3")],
-    "split_at": [("--split_at 4", "--split_at 4 --stages 2")],
     "run_name": [("--run_name a --stage1_dir x", "--run_name a")],
     "results_dir": [("--results_dir a --stage1_dir x", "--results_dir a")],
     "model": [("--model mlp --model_A cnn", "--model mlp --model_A mlp")],
     "pruning_algorithm": [("--pruning_algorithm if --stage 1", "--pruning_algorithm if --stage 2")],
     "train_ratio": [
-        ("--train_ratio 0.7 --stage 1", "--train_ratio 0.7"),
         ("--train_ratio 0.7 --audit", "--train_ratio 0.7 --audit --pruning_algorithm if"),
         ("--train_ratio 0.7 --pruning_algorithm noprune", "--train_ratio 0.7 --pruning_algorithm random"),
         ("--train_ratio 0.7 --choose_ratio 0.9", "--train_ratio 0.7"),
     ],
     "control": [
-        ("--no-control --stage 1", "--no-control"),
         ("--no-control --pruning_algorithm random", "--no-control --pruning_algorithm if"),
         ("--no-control --train_ratio 1", "--no-control --train_ratio 0.9"),
         ("--no-control --sweep 0.9", "--no-control --sweep 0.9 --pruning_algorithm if"),
     ],
-    "prune_scope": [
-        ("--prune_scope global --stage 1", "--prune_scope global"),
-        ("--prune_scope global --audit", "--prune_scope global --sweep 0.9"),
-    ],
-    "model_B": [
-        ("--model_B mlp --stage 1", "--model_B mlp"),
-        ("--model_B mlp --audit", "--model_B mlp --pruning_algorithm noprune"),
-    ],
-    "stage2_epochs": [
-        ("--stage2_epochs 3 --stage 1", "--stage2_epochs 3"),
-        ("--stage2_epochs 3 --audit", "--stage2_epochs 3 --sweep 0.9"),
-    ],
-    "sweep": [("--sweep 0.9 --stage 1", "--sweep 0.9")],
-    "methods": [
-        ("--methods if --audit --stage 1", "--methods if --audit"),
-        ("--methods if", "--methods if --sweep 0.5"),
-    ],
+    "prune_scope": [("--prune_scope global --audit", "--prune_scope global --sweep 0.9")],
+    "model_B": [("--model_B mlp --audit", "--model_B mlp --pruning_algorithm noprune")],
+    "stage2_epochs": [("--stage2_epochs 3 --audit", "--stage2_epochs 3 --sweep 0.9")],
+    "methods": [("--methods if", "--methods if --sweep 0.5")],
     "dice_hops": [
-        ("--dice_hops 2 --stage 1", "--dice_hops 2 --pruning_algorithm dice"),
         ("--dice_hops 2", "--dice_hops 2 --audit"),
         ("--dice_hops 2 --audit --methods if", "--dice_hops 2 --audit --methods if dice"),
     ],
-    "dice_rounds": [
-        ("--dice_rounds 2 --stage 1", "--dice_rounds 2 --pruning_algorithm dice"),
-        ("--dice_rounds 2 --pruning_algorithm if", "--dice_rounds 2 --sweep 0.5"),
-    ],
-    "if_backend": [
-        ("--if_backend pydvl --stage 1", "--if_backend pydvl --pruning_algorithm if"),
-        ("--if_backend pydvl --pruning_algorithm dice", "--if_backend pydvl --audit"),
-    ],
-    "delete_checkpoints": [
-        ("--delete_checkpoints 2 --stage 1", "--delete_checkpoints 2 --pruning_algorithm delete"),
-        ("--delete_checkpoints 2 --pruning_algorithm if", "--delete_checkpoints 2 --sweep 0.5"),
-    ],
+    "dice_rounds": [("--dice_rounds 2 --pruning_algorithm if", "--dice_rounds 2 --sweep 0.5")],
+    "if_backend": [("--if_backend pydvl --pruning_algorithm dice", "--if_backend pydvl --audit")],
+    "delete_checkpoints": [("--delete_checkpoints 2 --pruning_algorithm if", "--delete_checkpoints 2 --sweep 0.5")],
     "target": [
-        ("--target consensus --stage 1", "--target consensus"),
         ("--target consensus --pruning_algorithm random", "--target consensus --pruning_algorithm if"),
     ],
     "objective": [
-        ("--objective error --stage 1", "--objective error"),
         ("--objective error --pruning_algorithm random", "--objective error --pruning_algorithm if"),
     ],
-    "edges": [("--edges --stage 1", "--edges")],
-    "explain": [("--explain wrong --stage 1", "--explain wrong")],
-    "memory_gb": [("--memory_gb 1 --stage 1", "--memory_gb 1")],
-    "audit": [("--audit --stage 1", "--audit")],
     "prune_steps": [
         ("--prune_steps 2 --audit", "--prune_steps 2"),
         ("--prune_steps 2 --pruning_algorithm random", "--prune_steps 2 --pruning_algorithm random --sweep 0.5"),
-        ("--prune_steps 2 --stage 1", "--prune_steps 2 --sweep 0.5 --methods if"),
     ],
     "choose_ratio": [
         ("--choose_ratio 0.9 --audit", "--choose_ratio 0.9"),
         ("--choose_ratio 0.9 --pruning_algorithm random", "--choose_ratio 0.9 --pruning_algorithm if"),
-        ("--choose_ratio 0.9 --stage 1", "--choose_ratio 0.9 --audit --pruning_algorithm if"),
     ],
     "val_folds": [
         ("--val_folds 2 --audit", "--val_folds 2"),
         ("--val_folds 2 --pruning_algorithm random", "--val_folds 2 --pruning_algorithm random --sweep 0.5"),
-        ("--val_folds 2 --stage 1", "--val_folds 2 --sweep 0.5 --methods if"),
     ],
     "smoothness": [("--smoothness --stage 1", "--smoothness"), ("--smoothness --audit", "--smoothness --edges")],
     "audit_groups": [("--audit_groups 5 --audit --stage 1", "--audit_groups 5 --audit"), ("--audit_groups 5", "")],
-    "audit_queries": [("--audit_queries 5 --audit --stage 1", "--audit_queries 5 --audit"), ("--audit_queries 5", "")],
     "audit_fraction": [
-        ("--audit_fraction 0.1 --stage 1", "--audit_fraction 0.1 --audit"),
         ("--audit_fraction 0.1 --sweep 0.5", "--audit_fraction 0.1 --sweep 0.5 --audit"),
         ("--audit_fraction 0.1", "--audit_fraction 0.1 --smoothness"),
     ],
-    "audit_seed": [("--audit_seed 1 --stage 1", "--audit_seed 1 --audit"), ("--audit_seed 1", "")],
-    "cluster": [
-        ("--cluster local:2 --stage 1", "--cluster local:2 --audit"),
-        ("--cluster local:2 --sweep 0.5", "--cluster local:2 --sweep 0.5 --audit"),
-    ],
+    "cluster": [("--cluster local:2 --sweep 0.5", "--cluster local:2 --sweep 0.5 --audit")],
     "cluster_options": [
-        ("--cluster slurm:2 --cluster_options a.yaml --stage 1", "--cluster slurm:2 --cluster_options a.yaml --audit"),
         ("--cluster slurm:2 --cluster_options a.yaml", "--cluster slurm:2 --cluster_options a.yaml --smoothness"),
     ],
     "overwrite": [("--overwrite --audit", "--overwrite --audit --sweep 0.9")],
@@ -269,8 +225,37 @@ def said(words: str) -> list[str]:
 
 
 def test_every_condition_has_examples():
-    flags = {f.name for f in dataclasses.fields(PruningConfig) if declared(PruningConfig, f.name, "when")}
-    assert EXAMPLES.keys() == flags and {f.name for f in dataclasses.fields(Config)} & flags
+    """A new flag with a condition that others have, such as that of its group, needs none."""
+    conditions = {row for f in dataclasses.fields(PruningConfig) for row in declared(PruningConfig, f.name, "when")}
+    shown = {find_reason(name, silent) for name, examples in EXAMPLES.items() for silent, _ in examples}
+    assert [row.needs for row in conditions - shown] == []
+
+
+def find_reason(name: str, words: str):
+    """Return the condition for which a flag does nothing in a command line."""
+    config = dataclasses.replace(PruningConfig(), **typed(words))
+    return next(row for row in declared(PruningConfig, name, "when") if not row.counts(config))
+
+
+def test_a_group_gives_its_flags_a_section_a_condition_and_a_check():
+    @flag_group("toys", when=only("protocol", "qg"))
+    class ToyFlags:
+        toy: int = flag(1, help="how many", check=POSITIVE, when=only("mode", "star"))
+
+        def check_together(self):
+            if self.toy > self.num_workers:
+                raise UsageError("--toy is above --num_workers")
+
+    @dataclasses.dataclass(frozen=True)
+    class WithToys(ToyFlags, Config):
+        pass
+
+    for words, reason in ("--toy 2", "--protocol qg"), ("--toy 2 --protocol qg", "--mode star"):
+        with pytest.warns(UserWarning, match=f"--toy has no effect here: it needs {reason}"):
+            assert select_group(parse(WithToys, words.split(), ""), ToyFlags) == {"toy": 2}
+    for toy, line in (0, "greater than 0"), (9, "above --num_workers"):
+        with pytest.raises(UsageError, match=line):
+            WithToys(toy=toy)
 
 
 def test_a_flag_that_is_declared_anew_keeps_its_conditions_and_marks():
@@ -280,14 +265,10 @@ def test_a_flag_that_is_declared_anew_keeps_its_conditions_and_marks():
 
 @pytest.mark.parametrize("name", EXAMPLES)
 def test_flags_without_effect(name):
-    spoke = set()
     for silent, counted in EXAMPLES[name]:
         lines = [line for line in said(silent) if line.startswith((f"--{name} ", f"--no-{name} "))]
         assert len(lines) == 1 and "{" not in lines[0] and "\n" not in lines[0], silent
         assert not [line for line in said(counted) if line.startswith((f"--{name} ", f"--no-{name} "))], counted
-        config = dataclasses.replace(PruningConfig(), **typed(silent))
-        spoke.add(next(row for row in declared(PruningConfig, name, "when") if not row.counts(config)))
-    assert spoke == set(declared(PruningConfig, name, "when")), "an example for each condition"
 
 
 def typed(words: str) -> dict:
@@ -380,7 +361,7 @@ def test_only_the_first_process_warns(monkeypatch):
 NUMERIC = {f.name for f in dataclasses.fields(Config) if f.metadata["changes_results"]}
 HARMLESS = [
     words for name in EXAMPLES.keys() & NUMERIC for words, _ in EXAMPLES[name]
-    if "no effect" in said(words)[-1] and not any(w in words for w in ("topology_file", "cuda", "model", "imagefolder"))
+    if "no effect" in said(words)[-1] and not re.search("topology_file|cuda|model|imagefolder|name text", words)
 ]  # fmt: skip
 
 

@@ -12,8 +12,8 @@ from types import SimpleNamespace
 import pytest
 
 from decentralized import main, main_pruned
+from decentralized.utils.config import Config
 from decentralized.utils.config.pruning_flags import PruningConfig
-from decentralized.utils.config.training_flags import Config
 from decentralized.utils.errors import UsageError
 from tests import ROOT
 from tests.command import arguments, refused

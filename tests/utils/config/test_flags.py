@@ -11,10 +11,10 @@ from decentralized.data import resize
 from decentralized.homogeneous.args import PaperConfig, config_class as walk_class
 from decentralized.ledger.__main__ import _parser as ledger_parser
 from decentralized.training import grid, job, predict
+from decentralized.utils.config import Config
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.config.suggestions import FLAG, HINTS, suggest_flag
-from decentralized.utils.config.training_flags import Config
 from decentralized.utils.errors import UsageError
 from decentralized.valuation.args import ValuationConfig
 from decentralized.visualization import plot_utils, runs, samples

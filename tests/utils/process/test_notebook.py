@@ -14,9 +14,9 @@ import pytest
 
 from decentralized.training.core.data_split import resolve_workers
 from decentralized.training.storage.run_folder import name_run
+from decentralized.utils.config import Config
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningCommand
-from decentralized.utils.config.training_flags import Config
 from decentralized.utils.process.command import command, leave
 from decentralized.utils.process.machine import cores
 from decentralized.utils.process.progress import bar

@@ -138,8 +138,8 @@ def test_a_report_needs_no_other_file_and_tells_what_each_picture_shows(pruned):
 
 @pytest.mark.slow
 def test_its_commands_are_commands(pruned):
+    from decentralized.utils.config import Config
     from decentralized.utils.config.parser import parse
-    from decentralized.utils.config.training_flags import Config
 
     html = Page(pruned / "report.html").html
     lines = re.findall(r"<code>python main\.py (.*?)</code>", html)

@@ -13,7 +13,7 @@ from torch import nn
 from decentralized import main
 from decentralized.networks import load_model
 from decentralized.networks.blocks import blocks_of
-from decentralized.utils.config.training_flags import Config
+from decentralized.utils.config import Config
 from decentralized.utils.errors import UsageError
 from decentralized.visualization.plot_utils import plot_run
 from decentralized.workers.engines.engine import Engine

@@ -1,0 +1,145 @@
+"""The flags of the network: its architecture, its first weights, what of it is trained, and its stages."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from decentralized.utils.config.conditions import only
+from decentralized.utils.config.fields import POSITIVE, When, flag, flag_group
+from decentralized.utils.errors import UsageError
+from decentralized.utils.registry import NETWORKS
+
+TRAINS = When(
+    lambda c: getattr(c, "model_A", None) in (None, c.model), "--model_A {model_A} replaces it"
+)
+SIZED = When(
+    lambda c: c.model in ("transformer", "gpt", "gpt_smooth", "mlp_deep") or ":" in c.model,
+    "--model {model} has a fixed size",
+)
+STAGED = When(lambda c: c.stages > 1, "it needs --stages 2 or more")
+
+
+@flag_group("network")
+class ModelFlags:
+    """The network and how it begins."""
+
+    model: str = flag("cnn", help="network architecture", choices=NETWORKS, marks="named", common=True, when=TRAINS)
+    pretrained: bool = flag(
+        False, help="start from published weights and their normalization (squeezenet, shufflenet, resnet*, "
+        "densenet121, torchvision:NAME, timm:NAME, hf:NAME)",
+    )
+    weights: str | None = flag(
+        None, help="start from the weights in FILE, a state_dict in safetensors or torch.save format (layers of other "
+        "shapes are initialized at random)", metavar="FILE", marks="file",
+    )
+    trainable: str = flag(
+        "all", help="what is trained: the whole network; only its last layer (head), with a frozen network that "
+        "computes the features of each sample once; or small matrices beside frozen layers (lora)",
+        choices=("all", "head", "lora"), common=True,
+    )
+    lora_rank: int = flag(
+        8, help="--trainable lora: rank of the matrices", check=POSITIVE, when=only("trainable", "lora"),
+    )
+    smooth_layers: bool = flag(
+        False, help="make training smoother, for more reliable influence scores: GELU for ReLU, average for "
+        "max-pooling, and larger initial weights before BatchNorm (docs/manual/influence.md)",
+    )
+    init: str = flag(
+        "common", help="initial parameters: the same for all workers, or different ones (per_worker)",
+        choices=("common", "per_worker"),
+    )
+
+
+@flag_group("network", when=SIZED)
+class SizeFlags:
+    """The sizes of networks: each gets those by name that its function takes."""
+
+    layers: int | None = flag(None, help="transformer, gpt: number of layers (default: 4)", check=POSITIVE)
+    heads: int | None = flag(None, help="transformer, gpt: attention heads (default: 4)", check=POSITIVE)
+    width: int | None = flag(
+        None, help="transformer, gpt: width of a layer, a multiple of the heads (default: 128)", check=POSITIVE,
+    )
+
+
+@flag_group("split", changes_results=False)
+class SplitFlags:
+    """Whether the network is cut into stages."""
+
+    stages: int = flag(
+        1, help="split the network into N stages (pipeline parallelism); under torchrun each has its own process",
+        check=POSITIVE,
+    )
+
+    def check_together(self: Any) -> None:
+        """Raise :class:`UsageError` where these flags contradict each other or other flags."""
+        if self.stages > 1:
+            check_stages(self)
+
+
+@flag_group("split", when=STAGED, changes_results=False)
+class PipelineFlags:
+    """How the stages of a network work together."""
+
+    microbatches: int = flag(
+        1, help="--stages: microbatches per batch, which the stages process in parallel", check=POSITIVE,
+    )
+    schedule: str = flag(
+        "gpipe", help="--stages: pipeline schedule: all forward passes first (gpipe), alternating forward and "
+        "backward passes (1f1b), or the same with two stages per process (interleaved)",
+        choices=("gpipe", "1f1b", "interleaved"),
+    )
+    split_labels: str = flag(
+        "last", help="--stages: which end of the network has the labels; with first, its process also computes the "
+        "last stage (U-shaped split learning)", choices=("last", "first"),
+    )
+    split_at: tuple[str, ...] = flag(
+        (), help="--stages: names of the modules at which the second and later stages begin (default: equal numbers "
+        "of multiplications)",
+    )
+
+
+class NetworkFlags(ModelFlags, SizeFlags, SplitFlags, PipelineFlags):
+    """All groups of this file."""
+
+
+def check_stages(config: Any) -> None:
+    """Raises :class:`UsageError` of settings that do not fit a network in several stages."""
+    if config.split_at and len(config.split_at) != config.stages - 1:
+        raise UsageError(
+            f"--split_at has {len(config.split_at)} names, but --stages {config.stages} needs {config.stages - 1}: one "
+            "for each stage except the first."
+        )
+    check_schedule(config, config.microbatches)
+    if config.split_labels == "first" and (config.stages < 3 or config.schedule != "gpipe"):
+        raise UsageError(
+            "--split_labels first needs --stages 3 or more, because the first and last stage have the same owner, and "
+            "--schedule gpipe."
+        )
+    if config.protocol == "fedasync":
+        raise UsageError("--stages cannot be combined with --protocol fedasync.")
+    if config.engine == "measure":
+        raise UsageError("--stages cannot be combined with --engine measure: use --engine threads or loop.")
+    for name, given in (("amp", config.amp), ("dp_noise", config.dp_noise is not None)):
+        if given:
+            raise UsageError(f"--stages cannot be combined with --{name}: remove one of them.")
+
+
+def check_schedule(config: Any, microbatches: int) -> None:
+    """Raises :class:`UsageError` where the schedule cannot have that many stages or microbatches."""
+    if config.schedule == "1f1b" and microbatches < config.stages:
+        raise UsageError(
+            f"--schedule 1f1b needs at least {config.stages} --microbatches, one per stage, but this run has "
+            f"{microbatches}: add some, or use --schedule gpipe."
+        )
+    if config.schedule == "interleaved":
+        pipeline = config.stages // 2
+        if config.stages % 2 or pipeline < 2:
+            raise UsageError(
+                f"--schedule interleaved needs an even number of --stages, 4 or more, not {config.stages}."
+            )
+        rounds = max(1, microbatches // pipeline)
+        if microbatches % rounds:
+            raise UsageError(
+                f"--schedule interleaved with {pipeline} processes needs --microbatches to be a multiple of {rounds}, "
+                f"but this run has {microbatches}: change it, or use --schedule gpipe."
+            )

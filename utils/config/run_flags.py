@@ -1,0 +1,167 @@
+"""The flags of a run as such: its seeds, its folder, what it records, and the machine that computes it."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from decentralized.utils.config.conditions import SENDS
+from decentralized.utils.config.fields import (
+    NOT_NEGATIVE,
+    POSITIVE,
+    RULES,
+    SEEDS,
+    When,
+    check_run_name,
+    flag,
+    flag_group,
+)
+from decentralized.utils.errors import UsageError
+from decentralized.utils.registry import ENGINES
+
+OWN_PLACE = When(lambda c: getattr(c, "stage1_dir", None) is None, "results are written beside --stage1_dir")
+GPU = When(lambda c: c.device != "cpu", "it applies to GPUs")
+FLOAT32 = When(lambda c: c.dtype == "float32", "it cannot change --dtype {dtype}")
+CONVOLUTIONS = When(
+    lambda c: not (getattr(c, "model_A", None) or c.model).startswith(("mlp", "lstm", "gru")),
+    "the network has no convolutions",
+)
+THREADED = (
+    When(lambda c: c.engine not in ("loop", "graph"), "--engine {engine} uses one thread"),
+    When(lambda c: not c.device.startswith("cuda"), "training on a GPU uses one thread"),
+)
+UNSTAGED = When(lambda c: c.stages == 1, "--microbatches sets it for split networks")
+SIGNED = When(lambda c: c.ledger is not None, "it needs --ledger")
+REPLACES = When(
+    lambda c: not hasattr(c, "stage") or c.stage == 1 or c.prunes_by is not None or bool(c.sweep),  # of main_pruned.py
+    "an audit does not replace a run (--stage 1 --overwrite trains stage 1 again)",
+)
+
+
+@flag_group("run")
+class FolderFlags:
+    """Which run this is, and what becomes of one that is stored."""
+
+    seed: int = flag(
+        0, help="random seed of the partition, initialization, batches and graph", check=NOT_NEGATIVE, marks="named",
+        common=True,
+    )
+    seeds: int = flag(
+        1, help="train N runs with the seeds --seed, --seed + 1, ... and report mean and standard deviation",
+        check=SEEDS, changes_results=False, common=True,
+    )
+    results_dir: str = flag(
+        "results", help="folder of all runs", changes_results=False, metavar="FOLDER", common=True, when=OWN_PLACE,
+    )
+    run_name: str | None = flag(
+        None, help="folder of this run in --results_dir (default: named after its main settings)",
+        changes_results=False, marks="here", common=True, when=OWN_PLACE,
+    )
+    config: str | None = flag(
+        None, help="repeat a recorded run from its config.json; other flags override its settings",
+        changes_results=False, metavar="FILE", common=True,
+    )
+    resume: bool = flag(
+        False, help="continue this run from its last checkpoint, or start it if there is none", changes_results=False,
+        marks="here", common=True,
+    )
+    overwrite: bool = flag(
+        False, help="replace this run if it exists", changes_results=False, marks="here", common=True, when=REPLACES,
+    )
+
+    def check_together(self: Any) -> None:
+        """Raise :class:`UsageError` where these flags contradict each other or other flags."""
+        if self.run_name is not None:
+            check_run_name(self.run_name)
+        if self.resume and self.overwrite:
+            raise UsageError("--resume and --overwrite contradict each other: remove one of them.")
+
+
+@flag_group("run")
+class RecordFlags:
+    """What a run measures, writes and shows."""
+
+    checkpoint_every: int | None = flag(
+        None, help="rounds between checkpoints (default: at most one checkpoint per minute)", check=POSITIVE,
+        changes_results=False,
+    )
+    eval_every: int | None = flag(
+        None, help="rounds between evaluations (default: one epoch, or more if evaluation would take much of the time)",
+        check=POSITIVE,
+    )
+    plots: bool = flag(True, help="write plots and report.html at the end", changes_results=False, common=True)
+    compare_alone: bool | None = flag(
+        None, help="also train each worker alone, to show what it gains from the others (default: if the run took "
+        "less than 20 seconds)", changes_results=False, common=True, when=SENDS,
+    )
+    log: tuple[str, ...] = flag(
+        (), help="also log metrics to TensorBoard or Weights & Biases (wandb: offline)",
+        choices=("tensorboard", "wandb"), changes_results=False,
+    )
+    tensorboard: bool = flag(False, help="the same as --log tensorboard", changes_results=False)
+    quiet: bool = flag(False, help="no progress bars", changes_results=False, marks="own")
+
+
+@flag_group("machine")
+class MachineFlags:
+    """Where and how steps are computed."""
+
+    device: str = flag(
+        "auto", help="device: auto, cpu, cuda or cuda:K", changes_results=False, marks="own", common=True,
+    )
+    amp: bool = flag(False, help="mixed precision with bfloat16", when=FLOAT32)
+    tf32: bool = flag(True, help="allow TensorFloat-32 for convolutions on a GPU", when=GPU)
+    dtype: str = flag("float32", help="floating-point type of parameters and inputs", choices=("float32", "float64"))
+    deterministic: bool = flag(
+        False, help="refuse GPU kernels whose results may differ between runs", changes_results=False, marks="job",
+    )
+    threads: int | None = flag(
+        None, help="number of threads that train workers in parallel (default: one per core)", check=POSITIVE,
+        changes_results=False, marks="own", when=THREADED,
+    )
+    engine: str = flag(
+        "auto", help="execution of the local steps: one worker after another in several threads (threads) or one "
+        "(loop), all in one batch (vmap), as a CUDA graph (graph), chosen by a rule for the network and device (auto) "
+        "or the fastest in a trial (measure)", changes_results=False, choices=ENGINES,
+    )
+    channels_last: bool | None = flag(
+        None, help="use the channels_last memory format for convolutions (default: on)", changes_results=False,
+        when=CONVOLUTIONS,
+    )
+    batch_parts: int | None = flag(
+        None, help="cut each batch into N parts that threads compute in parallel, for runs with fewer workers than "
+        "threads (default: chosen by network and batch size)", check=POSITIVE, changes_results=False, when=UNSTAGED,
+    )
+    rules: int | None = flag(
+        None, help="reproduce runs of format N, without later corrections that changed results (default: the current "
+        "format; a replay keeps its own)", check=RULES, changes_results=False,
+    )
+
+
+@flag_group("ledger", changes_results=False)
+class LedgerFlags:
+    """The signed ledger."""
+
+    ledger: str | None = flag(
+        None, help="record the steps of all workers in a signed ledger in FOLDER (docs/manual/ledger.md)",
+        metavar="FOLDER",
+    )
+    ledger_keys: str | None = flag(
+        None, help="folder with the private keys of this machine's workers, from 'python -m ledger keys' (default: "
+        "new ones beside the ledger)", metavar="FOLDER", marks="own", when=SIGNED,
+    )
+    ledger_every: int = flag(1, help="rounds between two records", check=POSITIVE, when=SIGNED)
+    ledger_states: int | None = flag(
+        None, help="rounds between states that are kept for replay (default: square root of the number of rounds)",
+        check=POSITIVE, when=SIGNED,
+    )
+
+    def check_together(self: Any) -> None:
+        """Raise :class:`UsageError` where these flags contradict each other or other flags."""
+        if self.ledger is not None and self.seeds > 1:
+            raise UsageError("--ledger records only one run: remove --seeds.")
+        if self.ledger is not None and self.order == "cta":
+            raise UsageError("--ledger cannot be combined with --order cta: use --order atc.")
+
+
+class RunFlags(FolderFlags, RecordFlags, MachineFlags, LedgerFlags):
+    """All groups of this file."""
