@@ -19,6 +19,7 @@ from decentralized.ledger.payment.paying import claim
 from decentralized.ledger.signing.keys import make_keys, read_keys, read_public
 from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.utils.process.progress import bar
+from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import write_json
 from decentralized.visualization.applications.payout_plot import plot_payout
 from decentralized.visualization.report import write_report
@@ -136,7 +137,7 @@ def pay_run(arguments: argparse.Namespace) -> int:
     print(paying.table(record))
     print(f"{folder / paying.PAYOUT}, {plot_payout(folder)}"
           + ("; simulation only: nothing was paid (--rpc URL pays)" if arguments.rpc is None else ""))  # fmt: skip
-    if (folder / "report.html").is_file():
+    if RunFolder(folder).report_path.is_file():
         print(f"report: {write_report(folder)}")
     return 0
 

@@ -27,6 +27,7 @@ from decentralized.utils.config.fields import where
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import bar
 from decentralized.utils.registry import VALUATIONS, load
+from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_record, write_json
 from decentralized.utils.stored.score_files import read_scores, write_scores
 from decentralized.utils.stored.sentences import describe_privacy
@@ -50,7 +51,7 @@ def run(config: ValuationConfig, argv: Sequence[str]) -> None:
         if config.seeds > 1:
             summary = over_seeds(records)
             seeds = list(range(config.seed, config.seed + config.seeds))
-            write_json(folder / "summary.json", {"seeds": seeds, "methods": summary})
+            write_json(RunFolder(folder).summary_path, {"seeds": seeds, "methods": summary})
             if summary:
                 print(f"\n{table_over_seeds(summary, config.seeds)}")
             if config.plots:

@@ -20,6 +20,7 @@ from matplotlib.ticker import MaxNLocator
 
 from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.checked_json import damaged
+from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import PathLike, read_record
 from decentralized.visualization.drawing.measures import Measure, number_axis
 from decentralized.visualization.drawing.style import LONGEST_LABEL, category, note, plain, save, styled
@@ -51,10 +52,10 @@ def sum_up(folder: PathLike, plots: bool = True) -> list[str]:
     """Return the table of a grid's runs and, with ``plots``, write grid.png and index.html; as lines to be printed.
     Raises UsageError where a record is damaged."""
     folder = Path(folder)
-    record = read_record(folder / "grid.json", "axes", "runs")
+    record = read_record(RunFolder(folder).grid_path, "axes", "runs")
     points = _points(folder, record)
     if not points:
-        raise UsageError(f"no run of {folder / 'grid.json'} has been trained")
+        raise UsageError(f"no run of {RunFolder(folder).grid_path} has been trained")
     rows = [row for _, row in points]
     lines = [table(rows)]
     if plots:
@@ -74,7 +75,7 @@ def _points(folder: Path, record: dict[str, Any]) -> list[tuple[dict[str, str], 
             rows = rows_of(folder / run["folder"], folder)
             points += [(dict(run["settings"]), row) for row in rows if row.name == run["folder"]]
     except (TypeError, KeyError, AttributeError, ValueError) as error:
-        raise damaged(folder / "grid.json", "'axes' and 'runs' must say which values each run has") from error
+        raise damaged(RunFolder(folder).grid_path, "'axes' and 'runs' must say which values each run has") from error
     return points
 
 

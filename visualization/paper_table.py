@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from decentralized.utils.errors import UsageError
+from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import write_atomically
 from decentralized.utils.stored.run_result import spell_metric
 from decentralized.visualization.grid_summary import spell_flag
@@ -70,7 +71,7 @@ def write_paper_table(path: Path, rows: Sequence[Row]) -> Path:
 
 def _read_rows(rows: Sequence[Row]) -> _Table:
     settings = differing(rows)
-    of_grid = all((row.folder.parent / "grid.json").is_file() for row in rows)
+    of_grid = all(RunFolder(row.folder).parent.grid_path.is_file() for row in rows)
     values = [[_spell_value(row.config.get(name)) for name in settings] for row in rows]
     has_names = not of_grid or len({tuple(line) for line in values}) < len(rows)  # a grid's are its settings
     has_seeds = any(len(row.values) > 1 for row in rows)

@@ -21,8 +21,8 @@ from decentralized.utils.config.parser import Parser
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.command import command, leave
-from decentralized.utils.stored.checked_json import Record, damaged
-from decentralized.utils.stored.run_files import PathLike, read_json
+from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.run_files import PathLike
 from decentralized.utils.stored.run_result import Metric, spell_metric
 from decentralized.utils.stored.stage_folders import seeds_of, stages_of
 from decentralized.visualization.drawing.fonts import measure_text
@@ -79,7 +79,7 @@ class Row:
     def best(self) -> tuple[str, float]:
         """Return the method whose scores predict retraining best, and its LDS."""
         known = {name: value for name, value in self.lds.items() if name != "random" and math.isfinite(value)}
-        name = max(known, key=known.get, default="")
+        name = max(known, key=known.__getitem__, default="")
         return name, known.get(name, math.nan)
 
 
@@ -97,11 +97,11 @@ def find_runs(root: PathLike) -> list[Row]:
 
 def _folders(folder: Path, depth: int) -> Iterator[Path]:
     """Return the run folders in a folder, itself included, by name."""
-    if (folder / "metrics.jsonl").is_file():
+    if RunFolder(folder).has_metrics:
         yield folder.parent
         return
     inner = sorted(path for path in folder.iterdir() if path.is_dir() and not path.is_symlink())
-    own = [path for path in inner if re.fullmatch(r"seed-\d+|stage\d.*", path.name)]
+    own = [path for path in inner if RunFolder(path).is_seed or re.match(r"stage\d", path.name)]
     beside = ("influence", "plots", "jobs", *(["alone"] if own else []))  # of the run in this folder
     others = [path for path in inner if path not in own and path.name not in beside]
     found = [run for path in others for run in (_folders(path, depth - 1) if depth else ())]
@@ -116,51 +116,32 @@ def rows_of(folder: Path, root: Path) -> list[Row]:
     """Return the row of a run, and of each of its prunings."""
     runs = seeds_of(folder) or [folder]
     names = sorted({stage.name for run in runs for stage in stages_of(run)})
-    lds = _lds(folder)
+    lds = {name: mean for name, (mean, _) in RunFolder(folder).read_lds().items()}
     rows = []
     for name in names:
-        stages = [run / name for run in runs if (run / name / "metrics.jsonl").is_file()]
+        stages = [stage for run in runs if (stage := RunFolder(run / name)).has_metrics]
         label = folder.resolve().name if folder in (root, root.parent) else os.path.relpath(folder, root)
-        row = _row(label if name == "stage1" else f"{label} {name}", folder, stages)
-        row.lds = lds if name == "stage1" else {}
+        row = _row(label if stages[0].is_stage1 else f"{label} {name}", folder, stages)
+        row.lds = lds if stages[0].is_stage1 else {}
         rows.append(row)
     return rows
 
 
-def _row(label: str, folder: Path, stages: Sequence[Path]) -> Row:
+def _row(label: str, folder: Path, stages: Sequence[RunFolder]) -> Row:
     """Return the row of a stage, with all its seeds."""
-    path = stages[0] / "config.json"
-    record = read_json(path) if path.is_file() else {}
-    config = record.get("config") or {}
-    if not isinstance(config, dict):
-        raise damaged(path, "its 'config' is not a JSON object")
-    pruning = record.get("pruning") or {}
+    setup = stages[0].read_setup()
+    config, pruning = setup["config"], setup["pruning"] or {}
     config = {name: value for name, value in config.items() if pruning or name not in PRUNED}
     config = {**config, "pruning": pruning.get("algorithm"), "kept": pruning.get("ratio"), "seeds": len(stages)}
-    summaries = [Record(stage / "summary.json", read_json(stage / "summary.json"))
-                 for stage in stages if (stage / "summary.json").is_file()]  # fmt: skip
-    metric = vars(Metric.of(summaries[0].values)) if summaries else {"name": "", "unit": "", "higher_is_better": True}
-    key = f"test_{metric['name']}"
+    results = [result for stage in stages if (result := stage.read_result())]
+    metric = vars(results[0].metric if results else Metric(""))
+    values = [float(one.value) for one in results if one.value is not None and one.metric.name == metric["name"]]
 
     def mean(name: str) -> float:
-        known = [summary.number(name) for summary in summaries if summary.has(name)]
+        known = [float(value) for result in results if not math.isnan(value := getattr(result, name))]
         return statistics.mean(known) if known else math.nan
 
-    values = [summary.number(key) for summary in summaries if summary.has(key)]
     return Row(label, folder, config, metric, values, mean("rounds"), mean("bytes"), mean("seconds"))
-
-
-def _lds(folder: Path) -> dict[str, float]:
-    """Return the LDS of each method in the audit of a run, or of its seeds."""
-    path = folder / "audit.json"
-    if not path.is_file():
-        return {}
-    methods, found = Record(path, read_json(path)).part("methods"), {}
-    for name in methods.values:
-        method = methods.part(name)
-        over_seeds = isinstance(method.values.get("lds"), dict)
-        found[name] = method.part("lds").number("mean", False) if over_seeds else method.number("lds", known=False)
-    return found
 
 
 def differing(rows: Sequence[Row]) -> list[str]:
@@ -319,7 +300,7 @@ def write_index(path: PathLike, rows: Sequence[Row], title: str, picture: Path |
     settings, lines, best = differing(rows), [], find_best(rows) if len(rows) > 1 else []
     columns = columns_of(rows, settings)
     for row in rows:
-        report = row.folder / "report.html"
+        report = RunFolder(row.folder).report_path
         link = address(report, Path(path)) if report.is_file() else ""
         numbers = {"seeds": len(row.values), "rounds": row.rounds, "bytes": row.bytes, "seconds": row.seconds}
         numbers["LDS"] = row.best[1]

@@ -37,6 +37,7 @@ from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.utils.process.command import restore_settings
 from decentralized.utils.registry import DATASETS, NETWORKS
+from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_json, read_metrics, read_partition, read_result
 from decentralized.utils.stored.run_result import Result
 from decentralized.utils.stored.sentences import describe_length, describe_result
@@ -59,7 +60,7 @@ class Run:
         if not stages and not self.seeds:
             raise UsageError(f"{folder} contains no run: give a folder such as results/NAME.")
         self._stage = stages[0] if stages else None
-        self.folder = Path(folder).parent if Path(folder).name == "stage1" else Path(folder)
+        self.folder = Path(folder).parent if RunFolder(folder).is_stage1 else Path(folder)
         self._data, self.verdict = data, verdict
 
     @property
@@ -71,19 +72,19 @@ class Run:
 
     @property
     def _has_ended(self) -> bool:
-        return (self._stage or self.folder).joinpath("summary.json").is_file()
+        return RunFolder(self._stage or self.folder).is_finished
 
     # ---- what the run recorded --------------------------------------------------------------------
 
     @cached_property
     def summary(self) -> dict[str, Any]:
         """The results: metrics on the test set, those of each worker, costs."""
-        return read_json(self.folder / "summary.json") if self.seeds else read_result(self.stage)
+        return read_json(RunFolder(self.folder).summary_path) if self.seeds else read_result(self.stage)
 
     @cached_property
     def record(self) -> dict[str, Any]:
         """What the run was made with (config.json; of several seeds that of the first)."""
-        return read_json((self._stage or self.seeds[0].stage) / "config.json")
+        return read_json(RunFolder(self._stage or self.seeds[0].stage).config_path)
 
     @property
     def config(self) -> dict[str, Any]:
@@ -114,7 +115,7 @@ class Run:
 
     @cached_property
     def _trained(self) -> TrainedModel:
-        return open_model(self.stage / "model.safetensors")
+        return open_model(RunFolder(self.stage).model_path)
 
     @cached_property
     def model(self) -> Model:
@@ -287,7 +288,7 @@ class Worker:
         trained = copy.deepcopy(self.run._trained)
         done = read_result(self.run.stage)["rounds"]
         try:
-            rows_ND = checkpoint.read_round(self.run.stage / checkpoint.FOLDER, done).tensors["rows"]
+            rows_ND = checkpoint.read_round(RunFolder(self.run.stage).checkpoints_path, done).tensors["rows"]
         except ValueError as error:
             raise UsageError(f"the workers' models are missing: {error}.") from error
         network = trained.network if trained.features is None else find_head(trained.network)[1]

@@ -34,6 +34,7 @@ from decentralized.utils.config.from_record import read_recorded, recorded_field
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import Progress, ignored
 from decentralized.utils.random import permutations
+from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.workers.fleet import Fleet
 
 
@@ -54,7 +55,7 @@ class Again:
 
 def job_of(checked: Checked, dataset_path: str | None = None, threads: int | None = None) -> Job:
     """The run of a ledger, built here. Raises :class:`UsageError` where the data are not here, or others."""
-    path = str(checked.folder / "config.json")
+    path = str(RunFolder(checked.folder).config_path)
     record = read_recorded(path)
     given = {"dataset_path": dataset_path} if dataset_path else {}
     config = Config(**{**recorded_fields(path, record, Config), **given})

@@ -31,6 +31,7 @@ from decentralized.ledger.signing.signed_records import (
 )
 from decentralized.ledger.signing.store import Store
 from decentralized.utils.errors import UsageError
+from decentralized.utils.stored.folder_reader import RunFolder
 
 
 class Wrong(Exception):
@@ -73,7 +74,7 @@ def verify(folder: Path, keys: list[str] | None = None, anchors: Iterable[str] =
 
     ledger = Ledger(folder)
     lines = ledger.rounds()
-    config = read_record(folder / "config.json", "config", "identity", "execution")
+    config = read_record(RunFolder(folder).config_path, "config", "identity", "execution")
     workers, every = settings_of(config, folder)
     public, addresses = (told[:workers] for told in read_public(folder / PUBLIC))
     if len(public) < workers:
@@ -81,7 +82,7 @@ def verify(folder: Path, keys: list[str] | None = None, anchors: Iterable[str] =
     for k, key in enumerate(public if keys is not None else ()):
         if keys[k : k + 1] != [key]:
             raise Wrong(f"the key of worker {k} differs from its known key", k)
-    run = hashlib.sha256((folder / "config.json").read_bytes()).hexdigest()
+    run = hashlib.sha256(RunFolder(folder).config_path.read_bytes()).hexdigest()
     found = in_rounds(ledger, public, run)
     known = {line["chain"] for line in lines}
     before, previous, chain, records = {}, dict.fromkeys(range(len(public)), NO_RECORD), NO_RECORD, []
@@ -136,7 +137,7 @@ def settings_of(config: dict[str, Any], folder: Path) -> tuple[int, int]:
     workers, every = (fields.get(name) for name in ("num_workers", "ledger_every"))
     identity = config["identity"] if isinstance(config["identity"], dict) else {}
     if not all(type(n) is int and n > 0 for n in (workers, every)) or not isinstance(identity.get("digest"), str):
-        raise UsageError(f"{folder / 'config.json'} is damaged: it is not the record of a run.")
+        raise UsageError(f"{RunFolder(folder).config_path} is damaged: it is not the record of a run.")
     return workers, every
 
 

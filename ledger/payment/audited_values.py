@@ -20,6 +20,7 @@ import numpy as np
 from decentralized.ledger.checking.verify import Checked, Wrong, check_store, verify
 from decentralized.utils.digest import digest_tensors
 from decentralized.utils.errors import UsageError
+from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_json, read_record
 from decentralized.utils.stored.score_files import is_outdated, read_scores
 
@@ -51,7 +52,7 @@ def audited(
     """The values of a run in ``folder`` (results/NAME). Raises :class:`NotAudited` where one of the conditions does
     not hold; with ``force`` those that do not are told in ``doubts``. Raises :class:`UsageError` where there
     are no values at all."""
-    stage1 = read_record(folder / "stage1" / "config.json", "config", "identity")
+    stage1 = read_record(RunFolder(folder).stage1.config_path, "config", "identity")
     doubts: list[str] = []
 
     def condition(holds: bool, otherwise: str) -> None:
@@ -94,15 +95,13 @@ def of_scores(
     folder: Path, method: str, run: str, condition: Condition, min_lds: float
 ) -> tuple[np.ndarray, dict[str, Any]]:
     """Scores summed by worker, and their audit."""
-    found = read_scores(folder / "influence" / f"{method}.zarr")
+    scores_path = RunFolder(folder).locate_scores(method)
+    found = read_scores(scores_path)
     if found["settings"].get("run") != run:
-        raise UsageError(
-            f"{folder / 'influence' / method}.zarr contains scores of a different run: compute them with "
-            "main_pruned.py."
-        )
-    config = read_record(folder / "stage1" / "config.json", "config")["config"]
+        raise UsageError(f"{scores_path} contains scores of a different run: compute them with main_pruned.py.")
+    config = read_record(RunFolder(folder).stage1.config_path, "config")["config"]
     values_N = np.bincount(found["worker"], found["scores"], minlength=config["num_workers"])
-    path = folder / "audit.json"
+    path = RunFolder(folder).audit_path
     record = read_json(path) if path.exists() else {"methods": {}}
     try:
         entry = record["methods"].get(method)
@@ -132,7 +131,7 @@ def of_valuation(
     seeds = sorted(place.glob("seed-*/valuation.json"))
     paths = [place / "valuation.json", *seeds]
     for path in filter(Path.exists, paths):
-        if read_record(path.parent / "config.json", "identity")["identity"]["digest"] == run:
+        if read_record(RunFolder(path.parent).config_path, "identity")["identity"]["digest"] == run:
             break
     else:
         raise UsageError(f"{place} has no values of this run: compute them with python -m valuation, the flags of the "
@@ -140,7 +139,7 @@ def of_valuation(
     found = read_record(path, "methods")["methods"].get(method)
     if found is None:
         raise UsageError(f"{path} has no values of the method {method}.")
-    summary = read_json(place / "summary.json") if (place / "summary.json").exists() else {}
+    summary = read_json(RunFolder(place).summary_path) if RunFolder(place).is_finished else {}
     figures = summary.get("methods", {}).get(method, {}).get("relative_l1")
     condition(figures is not None, f"{method} has not been compared with exact Shapley values over several seeds (add "
         "--seeds 5)")

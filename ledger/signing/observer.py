@@ -40,6 +40,7 @@ from decentralized.training.storage.checkpoint import snapshot_interval
 from decentralized.training.trainer import Trainer
 from decentralized.utils.errors import UsageError
 from decentralized.utils.files import replaced
+from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.provenance import provenance
 from decentralized.utils.stored.run_files import read_json, read_record, write_json
 from decentralized.workers.parallel import distributed
@@ -64,7 +65,7 @@ class LedgerObserver(Observer):
         """Check that the folder is this run's, and write how it starts."""
         self.keys = self._keys()
         distributed.run_on_rank_0(self._claim)
-        self.run = _file_digest(self.folder / "config.json")
+        self.run = _file_digest(RunFolder(self.folder).config_path)
         self.ledger, self.store = Ledger(self.folder, distributed.rank()), Store(self.folder / "store")
         self.ledger.go_on()
         self.digests = StateDigests(self.fleet)
@@ -94,11 +95,11 @@ class LedgerObserver(Observer):
     def _claim(self) -> None:
         """The folder is new, or this run's."""
         self.folder.mkdir(parents=True, exist_ok=True)
-        record = self.folder / "config.json"
-        own = read_json(self.run_dir / "config.json")
+        record = RunFolder(self.folder).config_path
+        own = read_json(RunFolder(self.run_dir).config_path)
         if not record.exists():
             with replaced(record) as temporary:
-                shutil.copyfile(self.run_dir / "config.json", temporary)
+                shutil.copyfile(RunFolder(self.run_dir).config_path, temporary)
         then = read_record(record, "config", "identity")
         if then["identity"] != own["identity"]:
             raise UsageError(f"--ledger {self.folder} contains the ledger of a different run: choose another folder.")
@@ -114,7 +115,7 @@ class LedgerObserver(Observer):
 
     def _start(self) -> dict[int, dict[str, Any]]:
         """What each worker states before the first round."""
-        own = read_json(self.folder / "config.json")
+        own = read_json(RunFolder(self.folder).config_path)
         environment = {**provenance(), "execution": own["execution"], "cpu": torch.backends.cpu.get_cpu_capability()}
         return {
             k: {

@@ -12,10 +12,10 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import UsageError, write_confusion, write_json, write_labels, write_partition
 from decentralized.visualization.plots.figures import plot_folder, plot_run
 from decentralized.visualization.plots.several_runs import plot_compare, plot_seeds
-from decentralized.visualization.reading import loaders as checked
 from tests.visualization.plots.test_influence_plots import audit_of, node_view, write
 from tests.visualization.plots.test_plots import CLASSES, make_run
 
@@ -64,14 +64,14 @@ def plot_one(name: str) -> Callable[[Path], list[Path]]:
 
 
 LOADED_BY = {
-    "stage1/metrics.jsonl": lambda root: checked.load_lines(root / "stage1"),
-    "stage1/summary.json": lambda root: checked.load_summary(root / "stage1"),
-    "stage1/topology.json": lambda root: checked.load_topology(root / "stage1"),
-    "stage1/corruption.json": lambda root: checked.load_corruption(root / "stage1"),
-    "node_view_dice.json": lambda root: checked.load_node_view(root / "node_view_dice.json"),
-    "audit.json": checked.load_audit,
-    "comparison_if_0.6.json": lambda root: checked.load_comparison(root / "comparison_if_0.6.json"),
-    "sweep.json": checked.load_sweep,
+    "stage1/metrics.jsonl": lambda root: RunFolder(root).stage1.read_evaluations(),
+    "stage1/summary.json": lambda root: RunFolder(root).stage1.read_result(),
+    "stage1/topology.json": lambda root: RunFolder(root).stage1.read_graph(),
+    "stage1/corruption.json": lambda root: RunFolder(root).stage1.read_corruption(),
+    "node_view_dice.json": lambda root: RunFolder.read_node_view(root / "node_view_dice.json"),
+    "audit.json": lambda root: RunFolder(root).read_audit(),
+    "comparison_if_0.6.json": lambda root: RunFolder.read_comparison(root / "comparison_if_0.6.json"),
+    "sweep.json": lambda root: RunFolder(root).read_sweep(),
 }
 DRAWN_BY = {
     "stage1/metrics.jsonl": lambda root: plot_run(root / "stage1"),

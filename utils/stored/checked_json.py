@@ -1,14 +1,28 @@
-"""A record of a run, every value checked: a damaged file is one line of text, never a traceback."""
+"""Read JSON and check it against annotations: a damaged file is one line that names file and key, never a traceback.
+
+A kind is str, bool, float, one of the aliases below, a TypedDict or dataclass of kinds, `list[kind]`, `dict[str, kind]`
+or `kind | None`. NumPy is loaded when the first list of numbers is read.
+"""
 
 from __future__ import annotations
 
-from typing import Any
-
-import numpy as np
+import dataclasses
+import math
+from collections.abc import Mapping, Sized
+from functools import cache, partial
+from types import NoneType
+from typing import TYPE_CHECKING, Annotated, Any, TypeVar, get_args, get_origin, get_type_hints
 
 from decentralized.utils.errors import UsageError
-from decentralized.utils.files import PathLike
+from decentralized.utils.files import PathLike, parse_json, read_bytes
+from decentralized.utils.stored.formats import check_format
 
+if TYPE_CHECKING:
+    from numpy import ndarray as Array
+else:
+    Array = Any
+
+T = TypeVar("T")
 LARGEST = 1e200  # figures beyond it are as good as infinite: the margins of a plot would overflow
 BEYOND = 2**53  # whole numbers from here on are not exact in float64
 
@@ -18,108 +32,172 @@ def damaged(path: PathLike, reason: str) -> UsageError:
     return UsageError(f"{path} is damaged ({reason}): restore it, or write it again with --overwrite")
 
 
+def read_json(path: PathLike) -> dict[str, Any]:
+    """The JSON object in a file. Raises UsageError where it is missing, damaged or something else."""
+    data = read_bytes(path, limit=math.inf)
+    try:
+        record = parse_json(data)
+    except ValueError as error:
+        raise damaged(path, str(error)) from error
+    if not isinstance(record, dict):
+        raise damaged(path, "it is not a JSON object")
+    check_format(path, record)
+    return record
+
+
+def read_lines(path: PathLike) -> list[tuple[dict[str, Any], bytes]]:
+    """Read each complete line of a log of rounds, parsed and as its bytes."""
+    raw_lines = read_bytes(path, limit=math.inf).splitlines(keepends=True)
+    lines = []
+    for number, raw in enumerate(raw_lines, start=1):
+        try:
+            line = parse_json(raw)
+            complete = raw.endswith(b"\n") and isinstance(line, dict) and type(line.get("round")) is int
+        except ValueError:
+            complete = False
+        if complete:
+            lines.append((line, raw))
+        elif number < len(raw_lines):
+            raise damaged(path, f"line {number} is not a JSON object with a whole number 'round'")
+    return lines
+
+
+# ---- kinds of values ----------------------------------------------------------------------------
+
+
+class _Misfit(Exception):
+    """A value is not what the message says."""
+
+
+def _expect(value: T, fits: object, what: str) -> T:
+    if not fits:
+        raise _Misfit(what)
+    return value
+
+
+def _check_number(value: Any, is_known: bool = False) -> float:
+    _expect(value, value is None or isinstance(value, float) or type(value) is int and abs(value) < 2**63, "a number")
+    is_finite = value is not None and abs(value) <= LARGEST
+    return _expect(value if is_finite else math.nan, is_finite or not is_known, "a number")
+
+
+def _check_count(value: Any, least: int = 0) -> int:
+    return _expect(value, type(value) is int and least <= value < BEYOND, f"a whole number of at least {least}")
+
+
+def _check_numbers(values: Any, is_known: bool = False, least: float = -math.inf, length: int | None = None) -> Array:
+    import numpy as np
+
+    what = "a list of numbers" + f" of at least {least}" * (least > -math.inf)
+    _expect(values, isinstance(values, list | tuple) and not any(isinstance(v, list) for v in values), what)
+    array = np.array([np.nan if value is None else value for value in values])
+    array = _expect(array, array.dtype.kind in "iuf", what).astype(np.float64)  # no text, objects, numbers over 64 bits
+    array[~(np.abs(array) <= LARGEST)] = np.nan
+    _expect(array, not (array < least).any() and not (is_known and np.isnan(array).any()), what)
+    return _expect(array, length in (None, len(array)), f"of length {length}")
+
+
+def _check_indices(values: Any) -> Array:
+    array = _check_numbers(values, is_known=True)
+    fits = ((array >= 0) & (array < BEYOND) & (array == array.round())).all()
+    return _expect(array, fits, "a list of whole numbers from 0 on").astype("int64")
+
+
+def _check_texts(values: Any) -> list[str]:
+    return _expect(values, isinstance(values, list) and all(isinstance(v, str) for v in values), "a list of strings")
+
+
+# Records hold null for a number that was not finite. It comes back as NaN, and is damage in a plain `float`.
+Number = Annotated[float, _check_number]
+Numbers = Annotated[Array, _check_numbers]  # float64
+KnownNumbers = Annotated[Array, partial(_check_numbers, is_known=True)]
+Deviations = Annotated[Array, partial(_check_numbers, least=0)]
+Ends = Annotated[list[float], lambda values: _check_numbers(values, length=2).tolist()]  # of an interval
+Estimate = Annotated[Array, partial(_check_numbers, length=3)]  # a mean, and the ends of its interval
+Count = Annotated[int, _check_count]
+Positive = Annotated[int, partial(_check_count, least=1)]
+Indices = Annotated[Array, _check_indices]  # int64
+Ids = Annotated[list[int], lambda values: _check_indices(values).tolist()]
+_PLAIN = {
+    Any: lambda value: value,
+    str: lambda value: _expect(value, isinstance(value, str), "a string"),
+    bool: lambda value: _expect(value, isinstance(value, bool), "true or false"),
+    float: partial(_check_number, is_known=True),
+    list[str]: _check_texts,
+}
+
+
+@dataclasses.dataclass(frozen=True)
+class Key:
+    """Annotate a field with its key in the file, where {} is the name of the metric, or with what stands for null."""
+
+    name: str = ""
+    default: Any = None
+
+
 class Record:
-    """A JSON object whose values are asked for by key and kind.
+    """A JSON object. ``name``: its place in the file; ``metric``: the name that is part of some keys."""
 
-    Every question raises UsageError where the value is missing or of another kind; ``name`` is the
-    object's place in the file, for the message.
-    """
+    def __init__(self, path: PathLike, values: Any, name: str = "", metric: str = "") -> None:
+        self.path, self.values, self.name, self.metric = path, values, name, metric
+        self.check(isinstance(values, Mapping), f"{name or 'it'} is not a JSON object")
 
-    def __init__(self, path: PathLike, values: Any, name: str = "") -> None:
-        self.path, self.name = path, name
-        if not isinstance(values, dict):
-            raise damaged(path, f"{name or 'it'} is not a JSON object")
-        self.values: dict[str, Any] = values
+    def check(self, fits: object, reason: str) -> None:
+        """Raise UsageError where something does not fit."""
+        if not fits:
+            raise damaged(self.path, reason)
+
+    def check_length(self, name: str, values: Sized | None, length: int) -> None:
+        """Raise UsageError where a list has another length."""
+        self.check(values is None or len(values) == length, f"{name} is not of length {length}")
 
     def has(self, key: str) -> bool:
-        """Whether there is a value other than null."""
+        """Return whether there is a value other than null."""
         return self.values.get(key) is not None
 
-    def text(self, key: str) -> str:
-        """A text."""
-        return self._expect(isinstance(self._value(key), str), key, "not a string")
+    def get(self, key: str, kind: Any) -> Any:
+        """Return a value of a kind, which may be `Record`. Raise UsageError where it is missing or of another."""
+        self.check(key in self.values or _is_optional(kind), f"{self.name or 'it'} has no '{key}'")
+        return self._convert(kind, self.values.get(key), f"{self.name}.{key}" if self.name else key)
 
-    def count(self, key: str, least: int = 0) -> int:
-        """A whole number, ``least`` or more."""
-        value = self._value(key)
-        whole = isinstance(value, int) and not isinstance(value, bool)
-        return self._expect(whole and least <= value < BEYOND, key, f"not a whole number of at least {least}")
+    def convert(self, kind: type[T], **known: Any) -> T:
+        """Return the object as a TypedDict or dataclass, of which some fields may be known."""
+        for field, (annotation, key, has_default) in _list_fields(kind).items():  # type: ignore[arg-type]
+            name = (key.name or field).format(self.metric)
+            if field in known or (has_default and not self.has(name)):
+                continue
+            is_stored = self.has(name) or key.default is None
+            known[field] = self.get(name, annotation) if is_stored else self._convert(annotation, key.default, name)
+        return kind(**known)
 
-    def switch(self, key: str) -> bool:
-        """True or false."""
-        return self._expect(isinstance(self._value(key), bool), key, "neither true nor false")
-
-    def number(self, key: str, known: bool = True) -> float:
-        """A number; with ``known=False`` null is one, NaN."""
-        number_1 = _numbers([self._value(key)])
-        fits = number_1 is not None and not (known and np.isnan(number_1[0]))
-        self._expect(fits, key, "not a number")
-        assert number_1 is not None
-        return float(number_1[0])
-
-    def numbers(self, key: str, length: int | None = None, known: bool = False, least: float = -np.inf) -> np.ndarray:
-        """A list of numbers (float64), of this length if one is given; null is NaN unless all must be ``known``."""
-        numbers_k = _numbers(self._value(key))
-        fits = numbers_k is not None and not (numbers_k < least).any() and not (known and np.isnan(numbers_k).any())
-        self._expect(fits, key, "not a list of numbers" + f" of at least {least}" * (least > -np.inf))
-        assert numbers_k is not None
-        self._expect(length in (None, len(numbers_k)), key, f"not of length {length}")
-        return numbers_k
-
-    def table(self, key: str, size: int) -> np.ndarray:
-        """As many lists of numbers as each has numbers (float64 [size, size])."""
-        rows = self._value(key)
-        rows = [_numbers(row) for row in rows] if isinstance(rows, list) else []
-        fits = len(rows) == size and all(row is not None and len(row) == size for row in rows)
-        self._expect(fits, key, f"not a table of {size} x {size} numbers")
-        return np.array(rows)
-
-    def texts(self, key: str) -> list[str]:
-        """A list of texts."""
-        values = self._value(key)
-        fits = isinstance(values, list) and all(isinstance(value, str) for value in values)
-        return self._expect(fits, key, "not a list of strings")
-
-    def indices(self, key: str, below: int = BEYOND) -> np.ndarray:
-        """A list of whole numbers from 0 on (int64), all under ``below``."""
-        numbers_k = self.numbers(key, known=True)
-        fits = ((numbers_k >= 0) & (numbers_k < below) & (numbers_k == np.floor(numbers_k))).all()
-        self._expect(bool(fits), key, f"not a list of whole numbers from 0 to {below - 1}")
-        return numbers_k.astype(np.int64)
-
-    def part(self, key: str) -> Record:
-        """A JSON object in this one."""
-        return Record(self.path, self._value(key), self._name(key))
-
-    def parts(self, key: str) -> list[Record]:
-        """A list of JSON objects."""
-        values = self._value(key)
-        self._expect(isinstance(values, list), key, "not a list")
-        return [Record(self.path, value, f"{self._name(key)}[{k}]") for k, value in enumerate(values)]
-
-    def _value(self, key: str) -> Any:
-        if key not in self.values:
-            raise damaged(self.path, f"{self.name or 'it'} has no '{key}'")
-        return self.values[key]
-
-    def _expect(self, fits: bool, key: str, otherwise: str) -> Any:
-        if not fits:
-            raise damaged(self.path, f"{self._name(key)} is {otherwise}")
-        return self.values[key]
-
-    def _name(self, key: str) -> str:
-        return f"{self.name}.{key}" if self.name else key
+    def _convert(self, kind: Any, value: Any, name: str) -> Any:
+        origin, parts = get_origin(kind), get_args(kind)
+        try:
+            if origin is Annotated:
+                return parts[1](value) if callable(parts[1]) else self._convert(parts[0], value, name)
+            if NoneType in parts:
+                return None if value is None else self._convert(parts[0], value, name)
+            if kind in _PLAIN:
+                return _PLAIN[kind](value)  # type: ignore[operator]
+            if origin is list:
+                _expect(value, isinstance(value, list), "a list")
+                return [self._convert(parts[0], one, f"{name}[{k}]") for k, one in enumerate(value)]
+        except _Misfit as misfit:
+            raise damaged(self.path, f"{name} is not {misfit}") from None
+        part = Record(self.path, value, name, self.metric)
+        if origin is dict:
+            return {key: part.get(key, parts[1]) for key in value}
+        return part if kind is Record else part.convert(kind)
 
 
-def _numbers(values: Any) -> np.ndarray | None:
-    """A list of numbers and nulls as float64, what is not finite as NaN; None where it is something else."""
-    if not isinstance(values, list):
-        return None
-    try:
-        array = np.array([np.nan if value is None else value for value in values])
-    except (ValueError, OverflowError):  # lists in the list
-        return None
-    if array.ndim != 1 or array.dtype.kind not in "iuf":  # text, truth values, objects, numbers of over 64 bits
-        return None
-    array = array.astype(np.float64)
-    return np.where(np.abs(array) <= LARGEST, array, np.nan)
+def _is_optional(kind: Any) -> bool:
+    return _is_optional(get_args(kind)[0]) if get_origin(kind) is Annotated else NoneType in get_args(kind)
+
+
+@cache
+def _list_fields(kind: type) -> dict[str, tuple[Any, Key, bool]]:
+    """List the fields of a class, each with its kind, its key, and whether the class has a default for it."""
+    return {
+        field: (hint, next((note for note in get_args(hint) if isinstance(note, Key)), Key()), hasattr(kind, field))
+        for field, hint in get_type_hints(kind, include_extras=True).items()
+    }

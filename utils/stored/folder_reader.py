@@ -1,4 +1,5 @@
-"""The folder of a run: the names of its files and folders. It loads neither NumPy nor PyTorch.
+"""The folder of a run: the names of its files and folders, and its JSON files as typed records. Importing this loads
+neither NumPy nor PyTorch. Arrays are read by run_files.py and score_files.py.
 
     results/NAME                                    a run: it holds stages and what was computed of them, or seeds
     results/NAME/stage1, stage2_<method>_<share>    a stage: one training
@@ -10,6 +11,11 @@ from __future__ import annotations
 import os
 import re
 from pathlib import Path
+
+from decentralized.utils.errors import UsageError
+from decentralized.utils.stored import schema
+from decentralized.utils.stored.checked_json import Number, Numbers, Record, read_json, read_lines
+from decentralized.utils.stored.run_result import Metric, Result
 
 
 class _Entry:
@@ -23,7 +29,10 @@ class _Entry:
 
 
 class RunFolder:
-    """A stage, a run, or the folder above the seeds of a run. It need not exist, and it serves as a path."""
+    """A stage, a run, or the folder above the seeds of a run. It need not exist, and it serves as a path.
+
+    Reading raises UsageError where a file is damaged, or is missing and the result cannot be None or empty.
+    """
 
     # of a stage
     config_path = _Entry("config.json")
@@ -77,6 +86,17 @@ class RunFolder:
         """List the stored scores, of samples and of edges."""
         return sorted(self.influence_path.glob("*.zarr"))
 
+    def list_node_views(self) -> list[Path]:
+        """List the records of the influence of each worker's data."""
+        return sorted(self.path.glob(self.locate_node_view("*").name))
+
+    def list_comparisons(self) -> list[Path]:
+        """List the comparisons of prunings that name their runs; format 1 kept only the last one, which does not."""
+        paths, last = sorted(self.path.glob(self.locate_comparison("*").name)), self.last_comparison_path
+        if not paths and last.is_file() and "runs" not in read_json(last):
+            return [last]
+        return [path for path in paths if "runs" in read_json(path)]
+
     # ---- how far it has come ----------------------------------------------------------------------
 
     @property
@@ -93,6 +113,23 @@ class RunFolder:
     def is_finished(self) -> bool:
         """Return whether this stage, or all seeds below this folder, have ended."""
         return self.summary_path.is_file()
+
+    @property
+    def has_labels(self) -> bool:
+        """Return whether the stage says which label and which worker each sample has."""
+        return self.labels_path.is_file() and self.partition_path.is_file()
+
+    def check_stage(self) -> None:
+        """Raise UsageError unless it is a stage whose training has begun."""
+        if not self.has_metrics and self.has_run:
+            raise UsageError(
+                f"the run {self} has no metrics.jsonl: train it again with --overwrite, or start it with --resume if "
+                "it was never trained."
+            )
+        if not self.has_metrics:
+            raise UsageError(
+                f"there is no metrics.jsonl in {self}: give the folder of a run, such as results/NAME/stage1"
+            )
 
     # ---- stages and seeds -------------------------------------------------------------------------
 
@@ -146,3 +183,86 @@ class RunFolder:
     def list_first_stages(self) -> list[RunFolder]:
         """List stage 1 of this run and of each of its seeds, where it was begun."""
         return [run.stage1 for run in (self, *self.list_seeds()) if run.stage1.has_run]
+
+    # ---- the records of a stage -------------------------------------------------------------------
+
+    def read_setup(self) -> schema.Setup:
+        """Read what the run was made with; every value is empty where that is not recorded."""
+        record = _open(self.config_path) if self.has_run else Record(self.config_path, {})
+        setup = record.convert(schema.Setup)
+        record.check(setup["task"] is None or setup["task"]["metrics"], "task.metrics is empty")
+        return setup
+
+    def read_metric(self) -> Metric:
+        """Read what the run is measured by: as its task says, or its summary, or else accuracy."""
+        if task := self.read_setup()["task"]:
+            return Metric(**task["metrics"][0])
+        return result.metric if (result := self.read_result()) else Metric()
+
+    def read_result(self) -> Result | None:
+        """Read the result of a stage, or of all seeds; None before the end."""
+        return Result.of(read_json(self.summary_path), self.summary_path) if self.is_finished else None
+
+    def read_evaluations(self) -> list[schema.Evaluation]:
+        """Read the curves of the training, an entry for each logged round."""
+        self.check_stage()
+        path = self.metrics_path
+        lines = [Record(path, line, f"line {k}") for k, (line, _) in enumerate(read_lines(path), start=1)]
+        return schema.convert_evaluations(lines, self.read_metric().name)
+
+    def read_graph(self) -> schema.Graph:
+        """Read the communication graph."""
+        return schema.convert_graph(_open(self.topology_path))
+
+    def read_corruption(self) -> schema.Corruption:
+        """Read what was made bad on purpose."""
+        if not self.corruption_path.exists():
+            return {"flipped": [], "bad_workers": []}
+        return _open(self.corruption_path).convert(schema.Corruption)
+
+    # ---- the records of a run ---------------------------------------------------------------------
+
+    def read_audit(self) -> schema.Audit | None:
+        """Read the comparison of the scores of one run with retraining."""
+        return schema.convert_audit(_open(self.audit_path)) if self.audit_path.is_file() else None
+
+    def read_lds(self) -> dict[str, tuple[float, list[float]]]:
+        """Read the LDS of each method in the audit of a run or of its seeds: the mean, and that of each seed."""
+        found = {}
+        methods = _open(self.audit_path).get("methods", dict[str, Record]) if self.audit_path.is_file() else {}
+        for name, method in methods.items():
+            if isinstance(method.values.get("lds"), dict):
+                spread = method.get("lds", Record)
+                found[name] = spread.get("mean", Number), spread.get("values", Numbers).tolist()
+            else:
+                found[name] = method.get("lds", Number), []
+        return found
+
+    def read_sweep(self) -> schema.Sweep:
+        """Read the results by the share of samples kept."""
+        return schema.convert_sweep(_open(self.sweep_path))
+
+    def read_explanations(self) -> list[schema.Explanation]:
+        """Read the predictions that were explained."""
+        return _open(self.explain_path).get("queries", list[schema.Explanation])
+
+    @staticmethod
+    def read_node_view(path: Path) -> schema.NodeView:
+        """Read one of `list_node_views`."""
+        return schema.convert_node_view(_open(path))
+
+    @staticmethod
+    def read_comparison(path: Path) -> schema.Comparison:
+        """Read one of `list_comparisons`."""
+        from decentralized.utils.stored.legacy import with_runs  # it asks this class for paths
+
+        return schema.convert_comparison(Record(path, with_runs(path, read_json(path))))
+
+    @staticmethod
+    def read_shares(path: Path) -> schema.Shares | None:
+        """Read how the share of one of `list_comparisons` was chosen; None where it was given."""
+        return _open(path).get("shares", schema.Shares | None)
+
+
+def _open(path: Path) -> Record:
+    return Record(path, read_json(path))

@@ -12,6 +12,8 @@ from pathlib import Path
 from typing import Any
 
 from decentralized.utils.errors import UsageError
+from decentralized.utils.stored.checked_json import read_json
+from decentralized.utils.stored.folder_reader import RunFolder
 
 
 def is_first(record: Mapping[str, Any]) -> bool:
@@ -30,7 +32,7 @@ def upgraded(path: Path, record: dict[str, Any]) -> dict[str, Any]:
     if pruning is not None:
         config["max_rounds"] = _rounds_of_stage1(path.parent)
         if pruning["algorithm"] != "noprune":
-            kept = path.with_name("kept_samples.txt")
+            kept = RunFolder(path.parent).kept_samples_path
             ids = sorted(i for shard in read_partition(path.parent) for i in shard.tolist())
             text = kept_text(pruning["algorithm"], ids)
             if not kept.exists():
@@ -53,10 +55,21 @@ def kept_text(method: str, ids: list[int]) -> bytes:
     return (f"# {len(ids)} samples that {method} keeps\n" + "\n".join(map(str, ids)) + "\n").encode()
 
 
+def with_runs(path: Path, record: dict[str, Any]) -> dict[str, Any]:
+    """The comparison with what later versions add: ``runs`` and, over several seeds, ``algorithm`` and ``ratio``."""
+    if "runs" in record:
+        return record
+    seeds = [seed for seed in RunFolder(path.parent).list_seeds() if seed.last_comparison_path.is_file()]
+    if "seeds" in record and seeds:
+        record = read_json(seeds[0].last_comparison_path) | record
+    method = record.get("algorithm")
+    pruned = "stage2_noprune" if method == "noprune" else f"stage2_{method}_{record.get('ratio', 1):g}"
+    within = [f"{seed.path.name}/" for seed in seeds] if "seeds" in record else [""]
+    return {**record, "runs": {"stage1": [f"{w}stage1" for w in within], "stage2": [w + pruned for w in within]}}
+
+
 def _rounds_of_stage1(stage2: Path) -> int | None:
     """The rounds of a pruned run whose stage 1 stopped early."""
-    from decentralized.utils.stored.run_files import read_json
-
-    summary = stage2.with_name("stage1") / "summary.json"
-    stage1 = read_json(summary) if summary.exists() else {}
+    first = RunFolder(stage2).parent.stage1
+    stage1 = read_json(first.summary_path) if first.is_finished else {}
     return stage1.get("rounds") if stage1.get("stopped_early") else None

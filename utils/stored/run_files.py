@@ -1,8 +1,7 @@
 """Reading and writing a run directory: JSON, metrics lines, the partition, the labels.
 
 Everything is replaced atomically, so a kill or a full disk leaves the previous content, and nothing
-is ever unpickled. Files of one stage directory: config.json, metrics.jsonl, summary.json,
-partition.npz, labels.npz (optional), sources.txt (not in old runs), topology.json.
+is ever unpickled. `RunFolder` has the names of the files.
 Legend: N workers, n samples.
 """
 
@@ -13,17 +12,16 @@ import json
 import math
 import os
 from collections.abc import Callable, Sequence
-from functools import cached_property
 from pathlib import Path
 from typing import Any, BinaryIO
 
 import numpy as np
 
 from decentralized.utils.errors import UsageError
-from decentralized.utils.files import PathLike, parse_json, read_bytes, replaced
-from decentralized.utils.stored.checked_json import Record, damaged
-from decentralized.utils.stored.formats import check_format
-from decentralized.utils.stored.run_result import Metric
+from decentralized.utils.files import PathLike, read_bytes, replaced
+from decentralized.utils.stored.checked_json import Record, damaged, read_json, read_lines
+from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.run_result import Ending, find_metric
 
 
 def write_atomically(path: PathLike, write: Callable[[BinaryIO], object]) -> None:
@@ -51,19 +49,6 @@ def write_json(path: PathLike, obj: Any) -> None:
     else:
         text = json.dumps(obj, allow_nan=False)
     write_atomically(path, lambda file: file.write(f"{text}\n".encode()))
-
-
-def read_json(path: PathLike) -> dict[str, Any]:
-    """The JSON object in a file. Raises UsageError where it is missing, damaged or something else."""
-    data = _read_bytes(path)
-    try:
-        record = parse_json(data)
-    except ValueError as error:
-        raise damaged(path, str(error)) from error
-    if not isinstance(record, dict):
-        raise damaged(path, "it is not a JSON object")
-    check_format(path, record)
-    return record
 
 
 class MetricsLog:
@@ -94,109 +79,82 @@ class MetricsLog:
 
     def read(self) -> list[dict[str, Any]]:
         """All complete lines. Raises UsageError where the file is missing or damaged before its last line."""
-        return [line for line, _ in self._lines()]
+        return [line for line, _ in read_lines(self.path)]
 
     def cut_after(self, round: int) -> None:
         """Drop the lines later than ``round`` and a torn last line, atomically; the rest keeps its bytes."""
         if not self.path.exists():
             return
-        data = b"".join(raw for line, raw in self._lines() if line["round"] <= round)
+        data = b"".join(raw for line, raw in read_lines(self.path) if line["round"] <= round)
         if len(data) != self.path.stat().st_size:
             write_atomically(self.path, lambda file: file.write(data))
-
-    def _lines(self) -> list[tuple[dict[str, Any], bytes]]:
-        """Each complete line, parsed and as its bytes."""
-        raw_lines = _read_bytes(self.path).splitlines(keepends=True)
-        lines = []
-        for number, raw in enumerate(raw_lines, start=1):
-            try:
-                line = parse_json(raw)
-                complete = raw.endswith(b"\n") and isinstance(line, dict) and type(line.get("round")) is int
-            except ValueError:
-                complete = False
-            if complete:
-                lines.append((line, raw))
-            elif number < len(raw_lines):
-                raise damaged(self.path, f"line {number} is not a JSON object with a whole number 'round'")
-        return lines
 
 
 def read_metrics(run_dir: PathLike) -> list[dict[str, Any]]:
     """The lines of a stage directory's metrics.jsonl (one a logged round)."""
-    return MetricsLog(Path(run_dir, "metrics.jsonl")).read()
+    return MetricsLog(RunFolder(run_dir).metrics_path).read()
 
 
 def read_summary(run_dir: PathLike) -> dict[str, Any]:
     """The final figures of a stage (summary.json)."""
-    return read_json(Path(run_dir, "summary.json"))
+    return read_json(RunFolder(run_dir).summary_path)
 
 
 def read_result(run_dir: PathLike) -> dict[str, Any]:
     """summary.json of a finished run. Raises UsageError where a value that others are compared with is missing or
     is none (a loss and a distance may be null: they were not finite)."""
-    path = Path(run_dir, "summary.json")
+    path = RunFolder(run_dir).summary_path
     record = Record(path, read_json(path))
-    metric = metric_in(record)
-    for name in ("epochs", "seconds", f"test_{metric['name']}"):
-        record.number(name)
-    for name in ("test_loss", "consensus_distance"):
-        record.number(name, known=False)
-    record.count("rounds")
-    record.switch("stopped_early")
+    record.metric = find_metric(record).name
+    record.convert(Ending)
     return record.values
-
-
-def metric_in(record: Record) -> dict[str, Any]:
-    """The metric that a record names; accuracy, if it names none."""
-    return metric_from(record.part("metric")) if record.has("metric") else vars(Metric())
-
-
-def metric_from(record: Record) -> dict[str, Any]:
-    """A metric as records hold it."""
-    higher = record.switch("higher_is_better")
-    return {"name": record.text("name"), "higher_is_better": higher, "unit": record.text("unit")}
 
 
 def read_topology(run_dir: PathLike) -> dict[str, Any]:
     """The graph and its mixing matrices (topology.json; row = receiver)."""
-    return read_record(Path(run_dir, "topology.json"), "mode", "num_workers", "matrices")
+    return read_record(RunFolder(run_dir).topology_path, "mode", "num_workers", "matrices")
 
 
 def write_partition(run_dir: PathLike, shards: Sequence[np.ndarray]) -> None:
     """Write the sample ids of each worker (N integer arrays) as partition.npz."""
     arrays = {f"worker_{k:04d}": np.asarray(ids, dtype=np.int64) for k, ids in enumerate(shards)}
-    _write_npz(Path(run_dir, "partition.npz"), arrays)
+    _write_npz(RunFolder(run_dir).partition_path, arrays)
 
 
 def read_partition(run_dir: PathLike) -> list[np.ndarray]:
     """The sample ids of each worker: N int64 arrays, worker 0 first."""
-    path = Path(run_dir, "partition.npz")
+    path = RunFolder(run_dir).partition_path
     arrays = _read_npz(path)
-    return [_list_of(np.int64, path, arrays, f"worker_{k:04d}") for k in range(len(arrays))]
+    shards = [_list_of(np.int64, path, arrays, f"worker_{k:04d}") for k in range(len(arrays))]
+    if not shards or any(ids.min(initial=0) < 0 for ids in shards):
+        raise damaged(path, "sample ids must be whole numbers from 0 on" if shards else "it holds no worker")
+    return shards
 
 
 def write_labels(run_dir: PathLike, labels_n: np.ndarray, class_names: Sequence[str]) -> None:
     """Write the train labels by sample id, and the names of the classes, as labels.npz."""
     labels_n, names = np.asarray(labels_n, dtype=np.int64), np.array(list(class_names), dtype=str)
-    _write_npz(Path(run_dir, "labels.npz"), {"labels": labels_n, "class_names": names})
+    _write_npz(RunFolder(run_dir).labels_path, {"labels": labels_n, "class_names": names})
 
 
 def read_labels(run_dir: PathLike) -> tuple[np.ndarray, list[str]]:
     """The label of each train sample id (int64 [n]) and the names of the classes."""
-    path = Path(run_dir, "labels.npz")
+    path = RunFolder(run_dir).labels_path
     arrays = _read_npz(path)
-    names = _list_of(np.str_, path, arrays, "class_names")
-    return _list_of(np.int64, path, arrays, "labels"), names.tolist()
+    names, labels_n = _list_of(np.str_, path, arrays, "class_names"), _list_of(np.int64, path, arrays, "labels")
+    if labels_n.min(initial=0) < 0 or labels_n.max(initial=0) >= len(names):
+        raise damaged(path, f"labels must be the numbers of its {len(names)} class names")
+    return labels_n, names.tolist()
 
 
-def write_sources(run_dir: PathLike, sources: Sequence[str], name: str = "sources.txt") -> None:
+def write_sources(run_dir: PathLike, sources: Sequence[str], name: PathLike = RunFolder.sources_path) -> None:
     """Write where each train sample lies (its file, say) as sources.txt: a line a sample, in the order of their ids.
     ``name``: of another file with a line for each sample, as texts.txt is."""
     text = "".join(f"{source}\n" for source in sources)
     write_atomically(Path(run_dir, name), lambda file: file.write(text.encode()))
 
 
-def read_sources(run_dir: PathLike, name: str = "sources.txt") -> list[str] | None:
+def read_sources(run_dir: PathLike, name: PathLike = RunFolder.sources_path) -> list[str] | None:
     """Where each train sample lies, by sample id [n]; None for a run that does not record it."""
     path = Path(run_dir, name)
     if not path.is_file():
@@ -210,12 +168,12 @@ def read_sources(run_dir: PathLike, name: str = "sources.txt") -> list[str] | No
 def write_confusion(run_dir: PathLike, counts_CC: np.ndarray, class_names: Sequence[str]) -> None:
     """Write how often each true class (row) was taken for each class (column), and their names, as confusion.npz."""
     counts_CC, names = np.asarray(counts_CC, dtype=np.int64), np.array(list(class_names), dtype=str)
-    _write_npz(Path(run_dir, "confusion.npz"), {"counts": counts_CC, "class_names": names})
+    _write_npz(RunFolder(run_dir).confusion_path, {"counts": counts_CC, "class_names": names})
 
 
 def read_confusion(run_dir: PathLike) -> tuple[np.ndarray, list[str]]:
     """The confusion matrix on the test set (int64 [C, C], row = true class) and the names of the classes."""
-    path = Path(run_dir, "confusion.npz")
+    path = RunFolder(run_dir).confusion_path
     arrays = _read_npz(path)
     if not {"counts", "class_names"} <= arrays.keys():
         raise damaged(path, "'counts' or 'class_names' is missing")
@@ -230,12 +188,12 @@ def read_confusion(run_dir: PathLike) -> tuple[np.ndarray, list[str]]:
 def write_predictions(run_dir: PathLike, targets_m: np.ndarray, predicted_m: np.ndarray) -> None:
     """Write what each test sample is and what the run's model takes it for, as predictions.npz."""
     arrays = {"targets": np.asarray(targets_m), "predicted": np.asarray(predicted_m)}
-    _write_npz(Path(run_dir, "predictions.npz"), arrays)
+    _write_npz(RunFolder(run_dir).predictions_path, arrays)
 
 
 def read_predictions(run_dir: PathLike) -> tuple[np.ndarray, np.ndarray]:
     """The test samples' targets [m] and what the run's model makes of them [m]."""
-    path = Path(run_dir, "predictions.npz")
+    path = RunFolder(run_dir).predictions_path
     arrays = _read_npz(path)
     targets_m, predicted_m = (arrays.get(name, np.array("")) for name in ("targets", "predicted"))
     numbers = all(array.ndim > 0 and array.dtype.kind in "iufb" for array in (targets_m, predicted_m))
@@ -251,54 +209,6 @@ def read_record(path: PathLike, *keys: str) -> dict[str, Any]:
     if absent:
         raise damaged(path, f"'{absent[0]}' is missing")
     return record
-
-
-class Run:
-    """Read-only view of one stage directory; each file is read when first asked for.
-
-    Raises UsageError for a directory that holds no metrics.jsonl, and for a file that is asked for
-    and is missing or damaged. ``labels`` is None where the optional labels.npz is not there.
-    """
-
-    def __init__(self, path: PathLike) -> None:
-        self.path = Path(path)
-        if not self.has("metrics.jsonl") and self.has("config.json"):
-            raise UsageError(
-                f"the run {path} has no metrics.jsonl: train it again with --overwrite, or start it with --resume if "
-                "it was never trained."
-            )
-        if not self.has("metrics.jsonl"):
-            raise UsageError(
-                f"there is no metrics.jsonl in {path}: give the folder of a run, such as results/NAME/stage1"
-            )
-
-    def has(self, name: str) -> bool:
-        """Whether the directory holds the file ``name``."""
-        return (self.path / name).is_file()
-
-    @cached_property
-    def config(self) -> dict[str, Any]:
-        return read_json(self.path / "config.json")
-
-    @cached_property
-    def metrics(self) -> list[dict[str, Any]]:
-        return read_metrics(self.path)
-
-    @cached_property
-    def summary(self) -> dict[str, Any]:
-        return read_summary(self.path)
-
-    @cached_property
-    def partition(self) -> list[np.ndarray]:
-        return read_partition(self.path)
-
-    @cached_property
-    def topology(self) -> dict[str, Any]:
-        return read_topology(self.path)
-
-    @cached_property
-    def labels(self) -> tuple[np.ndarray, list[str]] | None:
-        return read_labels(self.path) if self.has("labels.npz") else None
 
 
 def strict_json(obj: Any) -> Any:
@@ -318,7 +228,7 @@ def _read_bytes(path: PathLike) -> bytes:
     return read_bytes(path, limit=math.inf)  # a run writes as much as it needs
 
 
-def _write_npz(path: Path, arrays: dict[str, np.ndarray]) -> None:
+def _write_npz(path: Path, arrays: dict[str, Any]) -> None:
     buffer = io.BytesIO()  # a zip archive that fails halfway on a full disk complains again at its end
     np.savez(buffer, **arrays)
     write_atomically(path, lambda file: file.write(buffer.getbuffer()))
@@ -335,7 +245,7 @@ def _read_npz(path: Path) -> dict[str, np.ndarray]:
         raise damaged(path, str(error).splitlines()[0] if str(error) else type(error).__name__) from error
 
 
-def _list_of(kind: type, path: Path, arrays: dict[str, np.ndarray], name: str) -> np.ndarray:
+def _list_of(kind: type[np.generic], path: Path, arrays: dict[str, np.ndarray], name: str) -> np.ndarray:
     """The one-dimensional array of that kind; damaged where it is missing or another."""
     array = arrays.get(name)
     if not isinstance(array, np.ndarray) or array.ndim != 1 or not np.issubdtype(array.dtype, kind):

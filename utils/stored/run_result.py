@@ -1,4 +1,4 @@
-"""Results of runs as typed records.
+"""The result of a run, summary.json, as a typed record.
 
 Legend: N workers.
 """
@@ -8,9 +8,10 @@ from __future__ import annotations
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Annotated, Any, TypedDict
 
-import numpy as np
+from decentralized.utils.files import PathLike
+from decentralized.utils.stored.checked_json import Count, Estimate, Key, Number, Numbers, Record
 
 SPELLED = {"rmse": "RMSE", "mae": "MAE", "macro_auroc": "macro AUROC", "macro_f1": "macro F1"}  # others are their words
 BESIDE = ("balanced_accuracy", "macro_f1")  # of accuracy, which says little where one class is common
@@ -65,6 +66,45 @@ class Metric:
         return f"{mean:+.{digits}f} {unit}{ends}"
 
 
+class StoredMetric(TypedDict):
+    name: str
+    higher_is_better: bool
+    unit: str
+
+
+def find_metric(record: Record) -> Metric:
+    """Return the metric that a record names; accuracy, if it names none."""
+    return Metric(**(record.get("metric", StoredMetric | None) or {}))
+
+
+class Finetuning(TypedDict):
+    """The accuracy of each worker before and after it trained on its own data [N]."""
+
+    before: Numbers
+    after: Numbers
+    epochs: Count
+    head_only: Annotated[bool, Key(default=False)]
+
+
+class Commonest(TypedDict):
+    """The most frequent answer, and the share of the test samples that it is right on."""
+
+    name: str
+    share: float
+
+
+class Ending(TypedDict):
+    """What the summary of a finished training has at least."""
+
+    epochs: float
+    seconds: float
+    value: Annotated[float, Key("test_{}")]
+    test_loss: Number
+    consensus_distance: Number
+    rounds: Count
+    stopped_early: bool
+
+
 @dataclass(frozen=True)
 class Result:
     """The result of a run on the test samples; of several seeds the means, with standard deviations.
@@ -74,43 +114,44 @@ class Result:
     forecasts: the metric of simple models on the same samples, by name
     leads: the model's metric minus each of these, with a paired interval, where that was recorded
     is_constant: the model, or that of a seed, gives one answer for all test samples
+    areas: under the ROC curve, by label
     """
 
     metric: Metric
-    value: float | None
-    seeds: int = 1
-    deviation: float | None = None
+    value: Annotated[float | None, Key("test_{}")]
+    seeds: Count = 1
+    deviation: Annotated[Number | None, Key("test_{}_std")] = None
     others: Mapping[str, float] = field(default_factory=dict)
-    workers_N: np.ndarray | None = None
+    workers_N: Annotated[Numbers | None, Key("worker_test_{}")] = None
     has_consensus: bool = True
-    epochs: float = math.nan
-    rounds: float = 0
-    rounds_trained: float = 0
-    seconds: float = math.nan
+    epochs: Number = math.nan
+    rounds: Number = math.nan
+    rounds_trained: Number = math.nan
+    seconds: Number = math.nan
     forecasts: Mapping[str, float] = field(default_factory=dict)
-    privacy: Mapping[str, Any] | None = None
+    privacy: dict[str, Any] | None = None
     leads: Mapping[str, Interval] = field(default_factory=dict)
     is_constant: bool = False
+    loss: Annotated[Number | None, Key("test_loss")] = None
+    bytes: Number = math.nan
+    areas: Annotated[dict[str, Number] | None, Key("test_auroc_by_class")] = None
+    commonest: Commonest | None = None
+    finetune: Finetuning | None = None
 
     @classmethod
-    def of(cls, summary: Mapping[str, Any]) -> Result:
-        """Return the result that a summary.json holds."""
-        metric = Metric.of(summary)
-        workers = summary.get(f"worker_test_{metric.name}")
-        return cls(
+    def of(cls, summary: Mapping[str, Any], path: PathLike = "the summary") -> Result:
+        """Return the result that a summary holds. Raise UsageError where a value is damaged."""
+        metric = find_metric(Record(path, summary))
+        record = Record(path, {"rounds_trained": summary.get("rounds"), **summary}, metric=metric.name)
+        simple = "simple_forecasts" if summary.get("simple_forecasts") else "simple_models"
+        result = record.convert(
+            cls,
             metric=metric,
-            value=summary[f"test_{metric.name}"],
-            seeds=summary.get("seeds", 1),
-            deviation=summary.get(f"test_{metric.name}_std"),
-            others={name: summary[f"test_{name}"] for name in BESIDE if summary.get(f"test_{name}") is not None},
-            workers_N=None if workers is None else np.array(workers, dtype=float),
-            has_consensus=summary.get("has_consensus", True),
-            epochs=summary["epochs"],
-            rounds=summary["rounds"],
-            rounds_trained=summary.get("rounds_trained", summary["rounds"]),
-            seconds=summary["seconds"],
-            forecasts=summary.get("simple_forecasts") or summary.get("simple_models") or {},
-            privacy=summary.get("privacy"),
+            others={name: record.get(f"test_{name}", Number) for name in BESIDE if record.has(f"test_{name}")},
+            forecasts=record.get(simple, dict[str, Number] | None) or {},
+            leads={name: tuple(lead) for name, lead in (record.get("leads", dict[str, Estimate] | None) or {}).items()},
             is_constant="constant_answer" in summary,
-            leads={name: tuple(np.array(lead, dtype=float)) for name, lead in (summary.get("leads") or {}).items()},
         )
+        if result.finetune:
+            record.check_length("finetune.after", result.finetune["after"], len(result.finetune["before"]))
+        return result

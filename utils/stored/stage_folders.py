@@ -1,32 +1,27 @@
-"""From the folders that a user names to the stage directories in them.
-
-    results/NAME/stage1, stage2_<method>_<share>    stage directories: they hold metrics.jsonl
-    results/NAME                                    a run folder: it holds stages, or seeds
-    results/NAME/seed-<s>                           the run folder of one of several seeds
-"""
+"""From the folders that a user names to the stage directories in them."""
 
 from __future__ import annotations
 
 import difflib
-import re
 from collections.abc import Sequence
 from pathlib import Path
 
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.run_files import PathLike
+from decentralized.utils.files import PathLike
+from decentralized.utils.stored.folder_reader import RunFolder
 
 MOST_LISTED_RUNS = 5  # of those that an error suggests
 
 
 def stages_of(folder: PathLike) -> list[Path]:
     """The folder itself if it is a stage directory, else the stages right in it: stage1, then every stage2_*."""
-    return [Path(folder)] if is_stage(folder) else sorted(f.parent for f in Path(folder).glob("stage*/metrics.jsonl"))
+    run = RunFolder(folder)
+    return [run.path] if run.has_metrics else [stage.path for stage in run.list_stages() if stage.has_metrics]
 
 
 def seeds_of(folder: PathLike) -> list[Path]:
     """The run folders of the seeds in this folder, in the order of the seeds."""
-    seeds = {path.parent.parent for path in Path(folder).glob("seed-*/stage*/metrics.jsonl")}
-    return sorted(seeds, key=lambda path: [int(digits) for digits in re.findall(r"\d+", path.name)])
+    return [seed.path for seed in RunFolder(folder).list_seeds() if any(map(is_stage, seed.list_stages()))]
 
 
 def first_stage(folder: PathLike) -> Path:
@@ -69,4 +64,4 @@ def no_run(folder: PathLike) -> UsageError:
 
 def is_stage(folder: PathLike) -> bool:
     """Whether a folder is that of a training."""
-    return Path(folder, "metrics.jsonl").is_file()
+    return RunFolder(folder).has_metrics

@@ -1,6 +1,6 @@
 """What a figure is called, in which unit, whether more of it is better, and how axes and texts show it.
 
-Records say which metric a run is measured by (checked.py reads them); nothing here or beside takes it for accuracy.
+Records say which metric a run is measured by (`read_shown`); nothing here or beside takes it for accuracy.
 """
 
 from __future__ import annotations
@@ -12,6 +12,8 @@ from matplotlib.axes import Axes
 from matplotlib.axis import Axis
 from matplotlib.ticker import PercentFormatter, ScalarFormatter
 
+from decentralized.utils.files import PathLike
+from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_result import Metric, spell_metric
 from decentralized.visualization.drawing.style import plain
 
@@ -24,6 +26,11 @@ class Measure(Metric):
     """A metric, or a loss, as plots and reports show it. ``long``: its full name, for an axis."""
 
     long: str = ""
+
+    @classmethod
+    def wrap(cls, metric: Metric) -> Measure:
+        """Return the metric of a record as plots show it."""
+        return cls(**vars(metric))
 
     @property
     def words(self) -> str:
@@ -106,6 +113,14 @@ def shown_of(kind: str, metric: Measure, outputs: tuple[str, ...] = ()) -> Shown
     if kind == "regression":
         stratum += metric.units
     return Shown(metric, LOSSES.get(kind, OTHER_LOSS), group, stratum, outputs)
+
+
+def read_shown(stage: PathLike) -> Shown:
+    """Read what the pictures of a stage show; those of older runs, which name no task, show accuracy."""
+    task, metric = RunFolder(stage).read_setup()["task"], Measure.wrap(RunFolder(stage).read_metric())
+    if task:
+        return shown_of(task["kind"], metric, tuple(task["names"]))
+    return Shown() if metric == ACCURACY else shown_of("", metric)
 
 
 def number_axis(axis: Axis, measure: Measure) -> None:

@@ -24,6 +24,7 @@ from matplotlib.ticker import LogLocator, MaxNLocator, NullFormatter
 
 from decentralized.utils.registry import INFLUENCE
 from decentralized.utils.stored.run_files import PathLike, write_atomically
+from decentralized.utils.stored.schema import Graph
 from decentralized.visualization.drawing.fonts import (
     add_fonts,
     has_postscript_font,
@@ -274,7 +275,7 @@ def legend_below(figure: Figure, axes: Axes) -> None:
 # ---- graphs ----------------------------------------------------------------------------------------
 
 
-def graph_edges(topology: dict[str, Any]) -> tuple[np.ndarray, np.ndarray]:
+def graph_edges(topology: Graph) -> tuple[np.ndarray, np.ndarray]:
     """Return the pairs that weigh each other alike (int [E, 2]) and the (sender, receiver) pairs of the rest.
 
     Weights are sums over the period; a worker's weight on itself is not an edge.

@@ -8,21 +8,20 @@ Legend: n samples, M groups of the audit, R ratios.
 
 from __future__ import annotations
 
-from typing import Any
-
 import numpy as np
 from matplotlib.figure import Figure
 from matplotlib.lines import Line2D
 from matplotlib.ticker import MaxNLocator, PercentFormatter
 
-from decentralized.visualization.drawing.measures import ACCURACY, LOSS, Measure, metric_scale
+from decentralized.utils.stored.schema import Audit, Sweep
+from decentralized.visualization.drawing.measures import LOSS, Measure, metric_scale
 from decentralized.visualization.drawing.style import BLACK, GREY, METHODS, OTHER, note, plain, power_ticks, styled
 
 # ---- audit --------------------------------------------------------------------------------------
 
 
 @styled
-def draw_audit(audit: dict[str, Any], loss: Measure = LOSS) -> Figure:
+def draw_audit(audit: Audit, loss: Measure = LOSS) -> Figure:
     """Draw a panel for each method: predicted (own scale) against actual change of F for each masked group.
 
     Grey lines: zero; dashed: predicted = actual. Either is left out where it is out of view, or nearly. Retrainings
@@ -85,28 +84,26 @@ def _padded(values: np.ndarray) -> tuple[float, float]:
 
 
 @styled
-def draw_sweep(sweep: dict[str, Any]) -> Figure:
+def draw_sweep(sweep: Sweep) -> Figure:
     """Draw the test result of stage 2 over the share of samples kept, a line for each method; bars: ± deviation."""
-    metric: Measure = sweep.get("metric", ACCURACY)
-    key = f"test_{metric.name}"
-    ratio_R = np.array(sweep["ratios"], dtype=float)
+    metric, ratio_R = Measure.wrap(sweep["metric"]), sweep["ratios"]
     order_R = np.argsort(ratio_R)
     figure = Figure(figsize=(6.8, 4.3))
     axes = figure.subplots()
-    notes = [f"mean over {sweep['seeds']} seeds"] if (sweep.get("seeds") or 1) > 1 else []
-    if any(method.get(f"{key}_std") is not None for method in sweep["methods"].values()):
+    notes = [f"mean over {sweep['seeds']} seeds"] if (sweep["seeds"] or 1) > 1 else []
+    if any(method["deviation_R"] is not None for method in sweep["methods"].values()):
         notes.append("bars: ± standard deviation")
     for k, (name, method) in enumerate(sweep["methods"].items()):
         look = {"linestyle": "-", **METHODS.get(name, OTHER)}
-        mean_R, deviation_R = np.array(method[key], dtype=float), method.get(f"{key}_std")
+        mean_R, deviation_R = method["mean_R"], method["deviation_R"]
         if deviation_R is not None:
-            deviation_R = np.array(deviation_R, dtype=float)[order_R]
+            deviation_R = deviation_R[order_R]
         shift = 0.004 * (k - (len(sweep["methods"]) - 1) / 2)  # bars of several methods side by side
         axes.errorbar(
             ratio_R[order_R] + shift * (deviation_R is not None), mean_R[order_R], deviation_R, label=plain(name),
             linewidth=2, markersize=6, capsize=2, elinewidth=1, zorder=2 - (name == "random"), **look,
         )  # fmt: skip
-    full, deviation = float(sweep["stage1"][key]), sweep["stage1"].get(f"{key}_std")
+    full, deviation = sweep["stage1"]["mean"], sweep["stage1"]["deviation"]
     digits = ".1%" if metric.is_accuracy else ".4g"
     label = f"no pruning ({full:{digits}})"
     if deviation is not None:

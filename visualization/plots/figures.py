@@ -13,7 +13,8 @@ from typing import Literal
 
 from matplotlib.figure import Figure
 
-from decentralized.utils.stored.run_files import PathLike, Run, read_confusion
+from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.run_files import PathLike, read_confusion
 from decentralized.utils.stored.stage_folders import is_stage, stages_of
 from decentralized.visualization.drawing.picture import Picture
 from decentralized.visualization.drawing.style import save
@@ -21,7 +22,7 @@ from decentralized.visualization.plots.audit_plots import draw_audit, draw_sweep
 from decentralized.visualization.plots.class_plots import draw_class_mix, draw_confusion
 from decentralized.visualization.plots.graph_influence import draw_run_edges, draw_run_node_view
 from decentralized.visualization.plots.overview import draw_overview
-from decentralized.visualization.plots.prediction_plots import draw_areas, draw_predicted
+from decentralized.visualization.plots.prediction_plots import draw_areas, draw_run_predicted
 from decentralized.visualization.plots.pruning_plots import draw_all_comparisons, draw_run_comparison, prunings
 from decentralized.visualization.plots.score_plots import draw_run_scores
 from decentralized.visualization.plots.training_plots import (
@@ -31,7 +32,6 @@ from decentralized.visualization.plots.training_plots import (
     draw_run_topology,
     draw_training,
 )
-from decentralized.visualization.reading.loaders import load_sweep, load_values
 from decentralized.visualization.reading.run_records import Records
 
 
@@ -107,19 +107,19 @@ FIGURES: dict[str, Plot] = {
         section="Predictions",
         alt="Predicted against true values of the test samples",
         needs=("predictions.npz",),
-        draw=lambda run: draw_predicted(*load_values(run.stage), run.shown) if run.shown.group == "value" else None,
+        draw=draw_run_predicted,
     ),
     "auroc": Plot(
         section="Predictions",
         alt="Area under the ROC curve of each label",
         needs=("summary.json",),
-        draw=lambda run: draw_areas(run.results["auroc"]) if run.results.get("auroc") else None,
+        draw=lambda run: draw_areas(run.result.areas) if run.result.areas else None,
     ),
     "finetune": Plot(
         section="Predictions",
         alt="Each worker before and after fine-tuning on its own data",
         needs=("summary.json",),
-        draw=lambda run: draw_finetune(run.results["finetune"]) if run.results.get("finetune") else None,
+        draw=lambda run: draw_finetune(run.result.finetune) if run.result.finetune else None,
     ),
     "stages": Plot(
         section="Predictions",
@@ -167,7 +167,7 @@ FIGURES: dict[str, Plot] = {
         section="Pruning and retraining",
         alt="Test metric by share of samples kept",
         needs=("sweep.json",),
-        draw=lambda run: draw_sweep(load_sweep(run.folder)),
+        draw=lambda run: draw_sweep(run.run_folder.read_sweep()),
         of="run",
     ),
     "seeds": Plot("Seeds", "Curves of all seeds, their mean and standard deviation"),
@@ -184,7 +184,8 @@ FIGURES: dict[str, Plot] = {
 
 def draw_figures(stage: PathLike) -> dict[str, Figure]:
     """Draw the figures of a stage directory, by name. Raises UsageError where it is not one, or a record is damaged."""
-    path = Run(stage).path
+    path = Path(stage)
+    RunFolder(path).check_stage()
     return dict(_draw("stage", Records(path.parent, path)))
 
 

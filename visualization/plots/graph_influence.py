@@ -18,6 +18,7 @@ from matplotlib.lines import Line2D
 from matplotlib.patches import FancyArrowPatch
 
 from decentralized.utils.errors import UsageError
+from decentralized.utils.stored.schema import Graph, NodeView
 from decentralized.utils.stored.score_files import EDGES, read_scores
 from decentralized.visualization.drawing.style import (
     BLACK,
@@ -33,7 +34,6 @@ from decentralized.visualization.drawing.style import (
     round_ticks,
     styled,
 )
-from decentralized.visualization.reading.loaders import load_node_view, load_topology
 
 if TYPE_CHECKING:
     from decentralized.visualization.reading.run_records import Records
@@ -52,7 +52,7 @@ def draw_run_node_view(run: Records, path: Path) -> Figure:
 
     Raises UsageError where a record is missing or damaged, or the two are of different runs.
     """
-    view, topology = load_node_view(path), load_topology(run.stage)
+    view, topology = run.run_folder.read_node_view(path), run.stage_folder.read_graph()
     scored, there = len(view["worker_influence"]), topology["num_workers"]
     if scored != there:
         raise UsageError(f"{path} is of {scored} workers, {run.stage} of {there}; score this run again")
@@ -60,7 +60,7 @@ def draw_run_node_view(run: Records, path: Path) -> Figure:
 
 
 @styled
-def draw_node_view(view: dict[str, Any], topology: dict[str, Any]) -> Figure:
+def draw_node_view(view: NodeView, topology: Graph) -> Figure:
     """Draw the influence of each worker's data, sorted, and on the graph the workers that it helped and harmed.
 
     ``view['table'][j][k]`` is how much the data of worker j helped worker k within ``view['hops']``
@@ -113,7 +113,7 @@ def _bars(axes: Axes, influence_N: np.ndarray, colour_N4: np.ndarray, bad: Colle
 
 def _ripples(
     axes: Axes,
-    topology: dict[str, Any],
+    topology: Graph,
     table_NN: np.ndarray | None,
     colour_N4: np.ndarray,
     bad: Collection[int],
@@ -208,8 +208,8 @@ def _heat_map(figure: Figure, axes: Axes, table_NN: np.ndarray, bad: Collection[
 def draw_run_edges(run: Records) -> Figure:
     """Draw the influence of a run's edges, influence/edges.zarr, on its graph and over time. Raises UsageError where a
     record is missing or damaged, or the two are of different runs."""
-    path = run.folder / "influence" / "edges.zarr"
-    record, topology = read_scores(path, ("helped",), EDGES), load_topology(run.stage)
+    path = run.run_folder.edges_path
+    record, topology = read_scores(path, ("helped",), EDGES), run.stage_folder.read_graph()
     ends = np.concatenate([record["receiver"], record["sender"]])
     if record["helped"].ndim != 2 or len(ends) != 2 * record["helped"].shape[1]:
         raise UsageError(f"{path} is damaged: its lists differ in length; --edges computes them again")
@@ -220,7 +220,7 @@ def draw_run_edges(run: Records) -> Figure:
 
 @styled
 def draw_edge_influence(
-    helped_TE: np.ndarray, receiver_E: np.ndarray, sender_E: np.ndarray, topology: dict[str, Any]
+    helped_TE: np.ndarray, receiver_E: np.ndarray, sender_E: np.ndarray, topology: Graph
 ) -> Figure:
     """Draw the effect of each edge over all rounds on the graph, and beside it the edges with the largest ones by
     rounds, and the sum of all edges. Positive = the edge lowered the final validation loss."""
@@ -248,7 +248,7 @@ def draw_edge_influence(
 
 
 def _draw_edges_on_graph(
-    axes: Axes, total_E: np.ndarray, receiver_E: np.ndarray, sender_E: np.ndarray, topology: dict[str, Any]
+    axes: Axes, total_E: np.ndarray, receiver_E: np.ndarray, sender_E: np.ndarray, topology: Graph
 ) -> None:
     N = topology["num_workers"]
     pairs_E2 = np.stack([sender_E, receiver_E], 1)

@@ -33,7 +33,6 @@ from decentralized.visualization.drawing.style import (
     styled,
     worker_lines,
 )
-from decentralized.visualization.reading.loaders import load_topology
 
 if TYPE_CHECKING:
     from decentralized.visualization.reading.run_records import Records
@@ -45,14 +44,14 @@ MOST_NAMED_CLASSES = 20
 
 def draw_overview(run: Records) -> Figure | None:
     """Draw the overview of a run; None where it has a single worker."""
-    if run.workers < 2 or not all((run.stage / name).is_file() for name in ("labels.npz", "partition.npz")):
+    if run.workers < 2 or not run.stage_folder.has_labels:
         return None
     return _draw(run)
 
 
 @styled
 def _draw(run: Records) -> Figure:
-    own, alone = run.results.get(f"worker_test_{run.metric.name}"), run.alone
+    own, alone = run.result.workers_N, run.alone
     has_gain = own is not None and alone is not None and len(own) == len(alone)
     figure = Figure(figsize=(13.5 if has_gain else 9.4, 4.7))
     data, curves, *gain = figure.subplots(1, 3 if has_gain else 2, width_ratios=(1.15, 1, 1)[: 3 if has_gain else 2])
@@ -70,8 +69,8 @@ def draw_owned_data(axes: Axes, run: Records) -> None:
     counts_NC, (_, names) = run.class_counts, run.labels
     N, C = counts_NC.shape
     mode, edges_E2 = "", np.empty((0, 2), int)
-    if run.has_graph and (run.stage / "topology.json").is_file():
-        topology = load_topology(run.stage)
+    if run.has_graph and run.stage_folder.topology_path.is_file():
+        topology = run.stage_folder.read_graph()
         mode, edges_E2 = topology["mode"], np.concatenate(graph_edges(topology))
     place_N2, is_torus = place_workers(mode, N, edges_E2)
     nearest, size_N = measure_spacing(place_N2), counts_NC.sum(1)

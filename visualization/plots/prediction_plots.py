@@ -15,13 +15,26 @@ from matplotlib.colors import LogNorm
 from matplotlib.figure import Figure
 from matplotlib.ticker import MaxNLocator
 
+from decentralized.utils.stored.checked_json import damaged
+from decentralized.utils.stored.run_files import read_predictions
 from decentralized.visualization.drawing.measures import Shown
 from decentralized.visualization.drawing.style import BLACK, BLUE, GREY, RED, note, plain, save, styled
+from decentralized.visualization.reading.run_records import Records
 
 MOST_PANELS = 4  # outputs of a regression that get a panel, evenly spread
 MOST_DOTS = 2_000  # above it dots become a density
 MOST_NAMED_FINDINGS = 60
 VIEW = (0.002, 0.998)  # quantiles that axes show: a single storm must not shrink the rest
+
+
+def draw_run_predicted(run: Records) -> Figure | None:
+    """Draw the predictions of a regression; None for other tasks."""
+    if run.shown.group != "value":
+        return None
+    targets_m2C, predicted_mC = (values.astype(np.float64) for values in read_predictions(run.stage))
+    if targets_m2C.ndim != 3 or targets_m2C.shape[1] != 2 or targets_m2C[:, 0].shape != predicted_mC.shape:
+        raise damaged(run.stage_folder.predictions_path, "'targets' must be [m, 2, C] and 'predicted' [m, C]")
+    return draw_predicted(targets_m2C, predicted_mC, run.shown)
 
 
 @styled

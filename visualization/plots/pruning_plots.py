@@ -19,8 +19,10 @@ from matplotlib.lines import Line2D
 from matplotlib.patches import Patch
 from matplotlib.ticker import MaxNLocator
 
+from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.schema import Comparison
 from decentralized.utils.stored.sentences import describe_pruning_method, describe_relation
-from decentralized.visualization.drawing.measures import ACCURACY, Measure, Shown, metric_scale
+from decentralized.visualization.drawing.measures import ACCURACY, Measure, Shown, metric_scale, read_shown
 from decentralized.visualization.drawing.style import (
     BLACK,
     BLUE,
@@ -40,8 +42,7 @@ from decentralized.visualization.drawing.style import (
     series,
     styled,
 )
-from decentralized.visualization.plots.several_runs import Final, draw_finals, load_final, rows_of
-from decentralized.visualization.reading.loaders import UNSCORED, load_comparison, load_lines, load_shown
+from decentralized.visualization.plots.several_runs import UNSCORED, Final, draw_finals, load_final, rows_of
 
 if TYPE_CHECKING:
     from decentralized.visualization.reading.run_records import Records
@@ -68,7 +69,8 @@ def draw_run_comparison(run: Records, path: Path) -> Figure | None:
     """
     if path not in run.comparison_paths:
         return None
-    record = load_comparison(path)
+    record = RunFolder.read_comparison(path)
+    metric = Measure.wrap(record["metric"])
     ratio = f"{100 * record['ratio']:.4g} % kept"
     named = {
         "stage1": ("stage 1, all samples", {"color": BLUE}),
@@ -76,15 +78,15 @@ def draw_run_comparison(run: Records, path: Path) -> Figure | None:
         "stage2": (f"{describe_pruning_method(record)}, {ratio}", {"color": RED, "marker": "s"}),
     }
     stages = [
-        Stage(name, [load_lines(stage) for stage in record["runs"][key]], _final(record, key), look)
+        Stage(name, [RunFolder(stage).read_evaluations() for stage in record["runs"][key]], _final(record, key), look)
         for key, (name, look) in named.items()
         if record["figures"][key] is not None
     ]
-    shown = replace(load_shown(record["runs"]["stage1"][0]), metric=record["metric"])
+    shown = replace(read_shown(record["runs"]["stage1"][0]), metric=metric)
     over, other = record["over_random"], "random pruning"
     if over is None:
         over, other = record["over_stage1"], "training on all samples"
-    title = "" if over is None else f"{named['stage2'][0]}: {describe_relation(over, record['metric'])} {other}"
+    title = "" if over is None else f"{named['stage2'][0]}: {describe_relation(over, metric)} {other}"
     return draw_comparison(stages, record["algorithm"] not in UNSCORED, title, shown)
 
 
@@ -163,8 +165,8 @@ class Pruning:
     metric: Measure = ACCURACY
 
 
-def prunings(records: Sequence[dict[str, Any]]) -> list[Pruning]:
-    """The rows of what ``load_comparison`` gives: stage 1, then by share kept, the random control of each last."""
+def prunings(records: Sequence[Comparison]) -> list[Pruning]:
+    """The rows of comparisons: stage 1, then by share kept, the random control of each last."""
     records = sorted(records, key=describe_pruning_method)
     records.sort(key=lambda record: (-record["ratio"], _place(record["algorithm"])))
     rows = [_row("stage 1, all samples", records[0], "stage1", {"color": BLACK})]
@@ -186,14 +188,14 @@ def _place(method: str) -> int:
     return [*METHODS, method].index(method)
 
 
-def _row(name: str, record: dict[str, Any], key: str, look: dict[str, Any], starts_group: bool = False) -> Pruning:
+def _row(name: str, record: Comparison, key: str, look: dict[str, Any], starts_group: bool = False) -> Pruning:
     over = [record[over] if key == "stage2" else None for over in ("over_random", "over_stage1")]
-    return Pruning(name, _final(record, key), *over, look, starts_group, record["metric"])
+    return Pruning(name, _final(record, key), *over, look, starts_group, Measure.wrap(record["metric"]))
 
 
-def _final(record: dict[str, Any], key: str) -> Final:
+def _final(record: Comparison, key: str) -> Final:
     """The recorded figures of a stage; those of accuracy with their interval, where its predictions are there."""
-    return Final(record["figures"][key], load_final(record["runs"][key], record["metric"]).interval)
+    return Final(record["figures"][key], load_final(record["runs"][key], Measure.wrap(record["metric"])).interval)
 
 
 @styled

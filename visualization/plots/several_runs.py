@@ -20,9 +20,11 @@ from matplotlib.figure import Figure
 from matplotlib.ticker import EngFormatter, MaxNLocator
 
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.run_files import PathLike
+from decentralized.utils.stored.checked_json import damaged
+from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.run_files import PathLike, read_predictions
 from decentralized.utils.stored.stage_folders import seeds_or_stage
-from decentralized.visualization.drawing.measures import ACCURACY, Measure, Shown, metric_scale, number_axis
+from decentralized.visualization.drawing.measures import ACCURACY, Measure, Shown, metric_scale, number_axis, read_shown
 from decentralized.visualization.drawing.style import (
     BLUE,
     CATEGORIES,
@@ -42,8 +44,8 @@ from decentralized.visualization.drawing.style import (
     series,
     styled,
 )
-from decentralized.visualization.reading.loaders import load_lines, load_right, load_shown, load_summary, was_pruned
 
+UNSCORED = ("random", "noprune")  # ways of pruning in which no score has a say
 LONGEST_FILE_NAME = 80  # letters of the runs' names in that of their sheet
 
 
@@ -65,15 +67,21 @@ def draw_runs(runs: Sequence[PathLike], loss: bool = False, names: Sequence[str]
         raise UsageError(f"--names takes a different name for each of the {len(runs)} runs")
     shown = common_measures([stage for each in stages for stage in each])
     measure = shown.loss if loss else shown.metric
-    lines = [[load_lines(stage) for stage in each] for each in stages]
+    lines = [[RunFolder(stage).read_evaluations() for stage in each] for each in stages]
     finals = [load_final(each, measure) for each in stages]
     chosen = any(was_pruned(stage) for each in stages for stage in each)
     return draw_compare(dict(zip(names, lines, strict=True)), dict(zip(names, finals, strict=True)), measure, chosen)
 
 
+def was_pruned(stage: PathLike) -> bool:
+    """Return whether scores, and so the validation samples, decided what a stage trains on."""
+    pruning = RunFolder(stage).read_setup()["pruning"]
+    return pruning is not None and pruning.get("algorithm") not in UNSCORED
+
+
 def common_measures(stages: Sequence[PathLike]) -> Shown:
     """Return the measures that these stages share. Raises UsageError where they differ in it."""
-    shown = [load_shown(stage) for stage in stages]
+    shown = [read_shown(stage) for stage in stages]
     for stage, other in zip(stages, shown, strict=True):
         if other.both != shown[0].both:
             metrics = [f"{path}: {one.metric.words}{one.metric.units}" for path, one in
@@ -153,7 +161,8 @@ def draw_runs_of_seeds(run_dirs: Sequence[PathLike]) -> Figure:
     """Draw the runs of several seeds as mean and standard deviation."""
     _resolve(run_dirs)
     shown = common_measures(run_dirs)
-    return draw_seeds([load_lines(path) for path in run_dirs], load_final(run_dirs, shown.metric), shown)
+    lines = [RunFolder(path).read_evaluations() for path in run_dirs]
+    return draw_seeds(lines, load_final(run_dirs, shown.metric), shown)
 
 
 @styled
@@ -264,11 +273,15 @@ class Final:
 def load_final(run_dirs: Sequence[PathLike], measure: Measure = ACCURACY) -> Final:
     """The test figure of a run, or of the same run of several seeds; an accuracy of one run with its interval. Raises
     UsageError where a record is damaged; a run that is not finished has none."""
-    finished = [Path(path, "summary.json").is_file() for path in run_dirs]
-    key = f"test_{measure.name}"
-    values = [load_summary(p).get(key) if there else None for p, there in zip(run_dirs, finished, strict=True)]
-    counts = load_right(run_dirs[0]) if len(run_dirs) == 1 and finished[0] and measure.is_accuracy else None
-    return Final(np.array(values, dtype=float), counts and wilson_interval(*counts))
+    results = [RunFolder(path).read_result() for path in run_dirs]
+    values = [result and (result.loss if measure.name == "loss" else result.value) for result in results]
+    values_S, path = np.array(values, dtype=float), RunFolder(run_dirs[0]).predictions_path
+    if len(results) > 1 or not results[0] or not measure.is_accuracy or not path.is_file():
+        return Final(values_S)
+    targets_m, predicted_m = read_predictions(run_dirs[0])
+    if targets_m.ndim != 1 or not len(targets_m) or predicted_m.ndim != 1:
+        raise damaged(path, "'targets' and 'predicted' must be lists, and not empty")
+    return Final(values_S, wilson_interval(int((targets_m == predicted_m).sum()), len(targets_m)))
 
 
 def wilson_interval(right: int, count: int) -> tuple[float, float]:

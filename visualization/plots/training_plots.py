@@ -5,7 +5,7 @@ Legend: N workers, T logged rounds, E edges, S stages.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import numpy as np
 from matplotlib.cm import ScalarMappable
@@ -13,7 +13,8 @@ from matplotlib.colors import Normalize
 from matplotlib.figure import Figure
 
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.checked_json import Record
+from decentralized.utils.stored.run_result import Finetuning, Result
+from decentralized.utils.stored.schema import Graph, NetworkStage
 from decentralized.visualization.drawing.measures import (
     ACCURACY,
     BRIGHT_IS_GOOD,
@@ -47,7 +48,6 @@ from decentralized.visualization.drawing.style import (
     styled,
     worker_lines,
 )
-from decentralized.visualization.reading.loaders import load_topology
 
 if TYPE_CHECKING:
     from decentralized.visualization.reading.run_records import Records
@@ -113,10 +113,11 @@ def draw_consensus_distance(lines: Lines, x: str = "round") -> Figure:
     return figure
 
 
-def worker_figures(lines: Lines, summary: dict[str, Any], measure: Measure = ACCURACY) -> tuple[np.ndarray | None, str]:
+def worker_figures(lines: Lines, result: Result) -> tuple[np.ndarray | None, str]:
     """Return the latest result of each worker (float [N]) and what it is: test, else the last validation."""
-    if summary.get(f"worker_test_{measure.name}") is not None:
-        return summary[f"worker_test_{measure.name}"], f"test {measure.words}"
+    measure = Measure.wrap(result.metric)
+    if result.workers_N is not None:
+        return result.workers_N, f"test {measure.words}"
     for row in reversed(lines):
         if row.get(f"worker_val_{measure.name}"):
             return np.array(row[f"worker_val_{measure.name}"], dtype=float), f"validation {measure.words}"
@@ -130,7 +131,7 @@ def draw_run_topology(run: Records) -> Figure | None:
     """
     if not run.has_graph:
         return None
-    topology, (figure_N, what) = load_topology(run.stage), worker_figures(run.lines, run.results, run.metric)
+    topology, (figure_N, what) = run.stage_folder.read_graph(), worker_figures(run.lines, run.result)
     if figure_N is not None and len(figure_N) != topology["num_workers"]:
         raise UsageError(
             f"topology.json of {run.stage} is of {topology['num_workers']} workers, the {what} of {len(figure_N)}: "
@@ -141,7 +142,7 @@ def draw_run_topology(run: Records) -> Figure | None:
 
 @styled
 def draw_topology(
-    topology: dict[str, Any], figure_N: np.ndarray | None = None, what: str = "", measure: Measure = ACCURACY
+    topology: Graph, figure_N: np.ndarray | None = None, what: str = "", measure: Measure = ACCURACY
 ) -> Figure:
     """Draw the graph (all edges of one period), each worker coloured by its figure: the better, the brighter.
 
@@ -182,7 +183,7 @@ def draw_topology(
     return figure
 
 
-def _topology_title(topology: dict[str, Any], left_out: str) -> str:
+def _topology_title(topology: Graph, left_out: str) -> str:
     mode, workers, gap = topology["mode"], topology["num_workers"], topology.get("spectral_gap")
     title = f"{GRAPH_TITLES.get(mode) or plain(mode)} of {workers:,} worker{'s' * (workers != 1)}"
     if gap is not None:
@@ -193,10 +194,10 @@ def _topology_title(topology: dict[str, Any], left_out: str) -> str:
 
 
 @styled
-def draw_finetune(record: dict[str, Any]) -> Figure:
+def draw_finetune(record: Finetuning) -> Figure:
     """Draw a line for each worker, from its accuracy before fine-tuning to that after it, in the order of the accuracy
     before. ``record``: 'finetune' of summary.json."""
-    before_N, after_N = (np.asarray(record[when], dtype=float) for when in ("before", "after"))
+    before_N, after_N = np.asarray(record["before"], dtype=float), np.asarray(record["after"], dtype=float)
     order = np.argsort(before_N, kind="stable")
     before_N, after_N, place_N = before_N[order], after_N[order], np.arange(len(order))
     figure = Figure(figsize=(max(5.0, min(12.0, 2 + 0.3 * len(order))), 3.6), layout="constrained")
@@ -222,16 +223,16 @@ def draw_finetune(record: dict[str, Any]) -> Figure:
 
 def draw_run_stages(run: Records) -> Figure | None:
     """Draw the stages of a run's network; None where it was not cut."""
-    record = Record(run.stage / "config.json", run.config_file)
-    return draw_stages(record.parts("stages")) if record.has("stages") else None
+    stages = run.stage_folder.read_setup()["stages"]
+    return None if stages is None else draw_stages(stages)
 
 
 @styled
-def draw_stages(stages: list[Record]) -> Figure:
+def draw_stages(stages: list[NetworkStage]) -> Figure:
     """Draw the share of the work and of the parameters in each stage of a network. ``stages``: those of config.json."""
-    shares_S = [stage.number("share") for stage in stages]
-    parameters_S = [stage.count("parameters") for stage in stages]
-    blocks = [stage.texts("blocks") or ["-"] for stage in stages]
+    shares_S = [stage["share"] for stage in stages]
+    parameters_S = [stage["parameters"] for stage in stages]
+    blocks = [stage["blocks"] or ["-"] for stage in stages]
     S, total = len(stages), max(1, sum(parameters_S))
     figure = Figure(figsize=(7.5, max(2.2, min(9.0, 0.6 * S + 1.4))))
     axes = figure.subplots()

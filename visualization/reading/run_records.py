@@ -15,32 +15,24 @@ import numpy as np
 
 from decentralized.utils.config.conditions import asks_graph, has_flags_of
 from decentralized.utils.registry import SERVERS
-from decentralized.utils.stored.run_files import read_json, read_partition
-from decentralized.visualization.drawing.measures import Measure, Shown
-from decentralized.visualization.reading.legacy import first_comparison
-from decentralized.visualization.reading.loaders import (
-    load_audit,
-    load_comparison,
-    load_corruption,
-    load_labels,
-    load_lines,
-    load_node_view,
-    load_partition,
-    load_shown,
-    load_summary,
-)
-from decentralized.visualization.reading.sample_scores import owners_of
+from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.run_files import read_json, read_labels, read_partition
+from decentralized.utils.stored.run_result import Result
+from decentralized.utils.stored.schema import Audit, Comparison, Corruption, Evaluation, NodeView
+from decentralized.visualization.drawing.measures import Measure, Shown, read_shown
+from decentralized.visualization.reading.sample_scores import owners_of, read_shards
 
 
 class Records:
-    """Read the records of a run, each when it is first asked for. Raises UsageError where one is damaged.
+    """Keep the records of a run, each read when it is first asked for. Raises UsageError where one is damaged.
 
     ``folder``: results/NAME, with what was computed of the run; ``stage``: the training, results/NAME/stage1. A folder
     above several seeds has no stage, but may have records of all seeds.
     """
 
     def __init__(self, folder: Path, stage: Path | None = None) -> None:
-        self.folder, self.stage = folder, stage or folder / "stage1"
+        self.folder, self.stage = folder, stage or RunFolder(folder).stage1.path
+        self.run_folder, self.stage_folder = RunFolder(self.folder), RunFolder(self.stage)
 
     def find(self, pattern: str) -> list[Path]:
         """Return the files of this name, with or without a star, in the folder of the stage or in that of the run."""
@@ -51,7 +43,7 @@ class Records:
     @cached_property
     def shown(self) -> Shown:
         """Return what results are called, and in which unit."""
-        return load_shown(self.stage)
+        return read_shown(self.stage)
 
     @property
     def metric(self) -> Measure:
@@ -59,52 +51,61 @@ class Records:
         return self.shown.metric
 
     @cached_property
-    def lines(self) -> list[dict[str, Any]]:
+    def lines(self) -> list[Evaluation]:
         """Return the evaluations, as they are drawn."""
-        return load_lines(self.stage)
+        return self.stage_folder.read_evaluations()
 
     @cached_property
     def summary(self) -> dict[str, Any]:
         """Return summary.json; empty before the end of the run."""
-        return read_optional(self.stage / "summary.json")
+        return read_optional(self.stage_folder.summary_path)
+
+    @cached_property
+    def result(self) -> Result:
+        """Return the result; it has no values before the end of the run."""
+        return self.stage_folder.read_result() or Result(self.metric, None)
 
     @cached_property
     def results(self) -> dict[str, Any]:
-        """Return the results in summary.json that plots show, checked; empty before the end of the run."""
-        return load_summary(self.stage) if (self.stage / "summary.json").is_file() else {}
+        """Return the result as the dictionary that users' plots get; empty before the end of the run."""
+        result, name, common = self.result, self.metric.name, self.result.commonest
+        found = {
+            f"test_{name}": result.value, f"worker_test_{name}": result.workers_N, "test_loss": result.loss,
+            "beside": result.others, "commonest": common and (common["name"], common["share"]),
+            "finetune": result.finetune, "auroc": result.areas,
+        }  # fmt: skip
+        return found if self.stage_folder.is_finished else {}
 
     @cached_property
     def alone(self) -> np.ndarray | None:
         """Return the test metric of each worker that was trained alone [N]; None where none was."""
-        stage = self.folder / "alone"
-        found = load_summary(stage) if (stage / "summary.json").is_file() else {}
-        return found.get(f"worker_test_{self.metric.name}")
+        return result.workers_N if (result := self.run_folder.alone.read_result()) else None
 
     @cached_property
     def config_file(self) -> dict[str, Any]:
         """Return config.json."""
-        return read_optional(self.stage / "config.json")
-
-    @property
-    def config(self) -> dict[str, Any]:
-        """Return the value of every flag."""
-        return self.config_file.get("config") or {}
+        return read_optional(self.stage_folder.config_path)
 
     @cached_property
-    def bad(self) -> dict[str, Any]:
+    def config(self) -> dict[str, Any]:
+        """Return the value of every flag."""
+        return self.stage_folder.read_setup()["config"]
+
+    @cached_property
+    def bad(self) -> Corruption:
         """Return which labels were flipped, and whose data were made bad, on purpose."""
-        return load_corruption(self.stage)
+        return self.stage_folder.read_corruption()
 
     @cached_property
     def labels(self) -> tuple[np.ndarray, list[str]]:
         """Return the label of each sample (int [n]) and the names of the classes."""
-        return load_labels(self.stage)
+        return read_labels(self.stage)
 
     @cached_property
     def class_counts(self) -> np.ndarray:
         """Return how many samples of each class each worker has: int [N, C]."""
         labels_n, names = self.labels
-        return count_classes(load_partition(self.stage, len(labels_n)), labels_n, len(names))
+        return count_classes(read_shards(self.stage, len(labels_n)), labels_n, len(names))
 
     @cached_property
     def owners(self) -> list[str]:
@@ -120,7 +121,7 @@ class Records:
     @property
     def size(self) -> int | None:
         """Return the number of training samples; None where no record says it."""
-        return sum(map(len, read_partition(self.stage))) if (self.stage / "partition.npz").is_file() else None
+        return sum(map(len, read_partition(self.stage))) if self.stage_folder.partition_path.is_file() else None
 
     @property
     def has_graph(self) -> bool:
@@ -138,22 +139,22 @@ class Records:
     @cached_property
     def scored(self) -> list[str]:
         """Return the methods with scores of the samples."""
-        return sorted({path.stem for path in self.folder.glob("influence/*.zarr")} - {"edges"})
+        return sorted({path.stem for path in self.run_folder.list_scores()} - {RunFolder.edges_path.stem})
 
     @cached_property
-    def audit(self) -> dict[str, Any] | None:
+    def audit(self) -> Audit | None:
         """Return the comparison of scores with retraining, checked; None where there was none."""
-        return load_audit(self.folder) if (self.folder / "audit.json").is_file() else None
+        return self.run_folder.read_audit()
 
     @cached_property
     def audit_file(self) -> dict[str, Any]:
         """Return audit.json."""
-        return read_optional(self.folder / "audit.json")
+        return read_optional(self.run_folder.audit_path)
 
     @cached_property
     def smoothness(self) -> dict[str, Any]:
         """Return the metasmoothness; empty where it was not measured."""
-        if found := read_optional(self.folder / "smoothness.json"):
+        if found := read_optional(self.run_folder.smoothness_path):
             return found
         found = self.audit_file.get("metasmoothness") or {}  # older versions wrote it there only
         return {**found, "fraction": self.audit_file["fraction"]} if found else {}
@@ -161,29 +162,24 @@ class Records:
     @cached_property
     def comparison_paths(self) -> list[Path]:
         """Return the records of the prunings."""
-        found = [path for path in sorted(self.folder.glob("comparison_*.json")) if "runs" in read_json(path)]
-        return found or first_comparison(self.folder)
+        return self.run_folder.list_comparisons()
 
     @cached_property
-    def comparisons(self) -> list[dict[str, Any]]:
+    def comparisons(self) -> list[Comparison]:
         """Return the prunings, each compared with the run and with random pruning."""
-        return [load_comparison(path) for path in self.comparison_paths]
+        found = map(RunFolder.read_comparison, self.comparison_paths)
+        return [one | {"metric": Measure.wrap(one["metric"])} for one in found]
 
     @cached_property
-    def node_views(self) -> dict[str, dict[str, Any]]:
+    def node_views(self) -> dict[str, NodeView]:
         """Return the influence of each worker's data, by method."""
-        views = map(load_node_view, sorted(self.folder.glob("node_view_*.json")))
+        views = map(RunFolder.read_node_view, self.run_folder.list_node_views())
         return {view["algorithm"]: view for view in views}
 
 
 def read_optional(path: Path) -> dict[str, Any]:
     """Read a JSON record; empty where there is none."""
     return read_json(path) if path.is_file() else {}
-
-
-
-
-# ---- class mix ----------------------------------------------------------------------------------
 
 
 def count_classes(shards: Sequence[np.ndarray], labels_n: np.ndarray, classes: int) -> np.ndarray:

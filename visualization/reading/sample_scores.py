@@ -10,11 +10,11 @@ import numpy as np
 
 from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.utils.registry import INFLUENCE
-from decentralized.utils.stored.checked_json import Record, damaged
-from decentralized.utils.stored.run_files import PathLike, read_json, read_sources
+from decentralized.utils.stored.checked_json import damaged
+from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.run_files import PathLike, read_labels, read_partition, read_sources
 from decentralized.utils.stored.score_files import is_outdated, read_scores
 from decentralized.utils.stored.stage_folders import no_run, seeds_of, stages_of
-from decentralized.visualization.reading.loaders import load_labels, load_partition
 
 
 @dataclass(frozen=True)
@@ -36,16 +36,16 @@ def load_rows(run: PathLike, method: str | None = None) -> list[Row]:
     Raises UsageError where something is missing, damaged, or of another run.
     """
     stage = _stage(run)
-    for name in ("labels.npz", "partition.npz"):
-        if not (stage / name).is_file():
-            raise UsageError(f"there is no {stage / name}, which holds owners or labels: start the run again")
+    folder = RunFolder(stage)
+    for path in (folder.labels_path, folder.partition_path):
+        if not path.is_file():
+            raise UsageError(f"there is no {path}, which holds owners or labels: start the run again")
     path = find_scores(stage, method)
-    record, (labels_n, names) = read_scores(path), load_labels(stage)
-    config = read_json(stage / "config.json").get("config") if (stage / "config.json").is_file() else None
-    if isinstance(config, dict) and is_outdated(record["settings"], config):
+    record, (labels_n, names) = read_scores(path), read_labels(stage)
+    if (config := folder.read_setup()["config"]) and is_outdated(record["settings"], config):
         warnings.warn(f"{path} ignores the weights of the samples; {_how_to_score(stage, path.stem)}", stacklevel=2)
     worker_n = np.full(len(labels_n), -1)
-    for k, ids in enumerate(load_partition(stage, len(labels_n))):
+    for k, ids in enumerate(read_shards(stage, len(labels_n))):
         worker_n[ids] = k
     ids_m, scores_m = record["sample_id"], record["scores"]
     inside = len(ids_m) == 0 or (ids_m.min() >= 0 and ids_m.max() < len(labels_n))
@@ -53,23 +53,33 @@ def load_rows(run: PathLike, method: str | None = None) -> list[Row]:
         raise UsageError(f"{path} is of other samples than {stage}; {_how_to_score(stage, method or 'cascade')}")
     sources, owners = read_sources(stage), owners_of(stage, int(record["worker"].max(initial=0)) + 1)
     if sources is not None and len(sources) not in (1, len(labels_n)):  # 1: an empty file, the data set does not say
-        raise damaged(stage / "sources.txt", f"it has {len(sources)} lines for {len(labels_n)} samples")
+        raise damaged(folder.sources_path, f"it has {len(sources)} lines for {len(labels_n)} samples")
     if sources is None or len(sources) < len(labels_n):
         sources = [""] * len(labels_n)
-    texts = read_sources(stage, "texts.txt") or [""] * len(labels_n)
+    texts = read_sources(stage, RunFolder.texts_path) or [""] * len(labels_n)
     if len(texts) != len(labels_n):
-        raise damaged(stage / "texts.txt", f"it has {len(texts)} lines for {len(labels_n)} samples")
+        raise damaged(folder.texts_path, f"it has {len(texts)} lines for {len(labels_n)} samples")
     return [
         Row(int(i), float(scores_m[at]), owners[record["worker"][at]], names[labels_n[i]], sources[i], texts[i])
         for at, i in sorted(enumerate(ids_m.tolist()), key=lambda pair: pair[1])
     ]
 
 
+def read_shards(stage: Path, samples: int) -> list[np.ndarray]:
+    """Read the sample ids of each worker, all of them among the data set's ``samples``."""
+    shards = read_partition(stage)
+    if (largest := max(int(ids.max(initial=-1)) for ids in shards)) >= samples:
+        raise UsageError(
+            f"partition.npz names sample {largest}, labels.npz ends at {samples - 1}: "
+            "they are of different runs; restore one of them"
+        )
+    return shards
+
+
 def find_scores(stage: Path, method: str | None) -> Path:
     """The scores of a method, beside the stage or in it; those under the default options, where there are others."""
-    folders = (stage.parent / "influence", stage / "influence")
-    files = (path for folder in reversed(folders) for path in sorted(folder.glob("*.zarr")))
-    there = {path.stem: path for path in files if path.stem != "edges"}  # which are no samples'
+    files = (path for folder in (stage, stage.parent) for path in RunFolder(folder).list_scores())
+    there = {path.stem: path for path in files if path.name != RunFolder.edges_path.name}  # which are no samples'
     named = ", ".join(sorted(there))
     if not there:
         raise UsageError(f"{stage} has no scores; {_how_to_score(stage, method or 'cascade')}")
@@ -100,18 +110,16 @@ def _stage(run: PathLike) -> Path:
 
 def owners_of(stage: Path, workers: int) -> list[str]:
     """What each worker is called: its number, and whose data it has where config.json says so."""
-    path = stage / "config.json"
-    record = Record(path, read_json(path)) if path.is_file() else None
-    if record is None or not record.has("owners"):
+    names = RunFolder(stage).read_setup()["owners"]
+    if names is None:
         return [str(k) for k in range(workers)]
-    names = record.texts("owners")
     if len(names) < workers:
-        raise damaged(path, f"it names {len(names)} owners of {workers} workers")
+        raise damaged(RunFolder(stage).config_path, f"it names {len(names)} owners of {workers} workers")
     return [f"{k} {name}" for k, name in enumerate(names)]
 
 
 def _how_to_score(stage: Path, method: str) -> str:
     return (
-        f"compute them: python main_pruned.py --config {stage / 'config.json'} --stage1_dir {stage} "
+        f"compute them: python main_pruned.py --config {RunFolder(stage).config_path} --stage1_dir {stage} "
         f"--pruning_algorithm {method.partition('-')[0]}"
     )

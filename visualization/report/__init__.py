@@ -7,7 +7,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from decentralized.utils.stored.run_files import PathLike
+from decentralized.utils.files import PathLike
+from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.stage_folders import no_run, seeds_of, stages_of
 
 if TYPE_CHECKING:
@@ -36,9 +37,9 @@ def write_report(folder: PathLike, stage1: PathLike | None = None) -> Path:
     from decentralized.visualization.report.html_page import write
 
     folder = Path(folder)
-    if (folder / "metrics.jsonl").is_file():  # a stage
-        folder, stage1 = folder.parent, folder if folder.name == "stage1" else stage1
-    return write(_report_of(folder, stage1 and Path(stage1)), folder / "report.html")
+    if RunFolder(folder).has_metrics:
+        folder, stage1 = folder.parent, folder if RunFolder(folder).is_stage1 else stage1
+    return write(_report_of(folder, Path(stage1) if stage1 else None), RunFolder(folder).report_path)
 
 
 def _report_of(folder: Path, stage1: Path | None) -> Report:

@@ -8,12 +8,12 @@ from typing import Any
 
 import numpy as np
 
-from decentralized.utils.stored.checked_json import Record
-from decentralized.utils.stored.run_files import read_json, read_record
+from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.run_files import read_record
+from decentralized.utils.stored.schema import Cause, Explanation
 from decentralized.visualization.applications.payout_plot import said
 from decentralized.visualization.drawing.measures import Measure
 from decentralized.visualization.plots.pruning_plots import prunings
-from decentralized.visualization.reading.loaders import load_sweep
 from decentralized.visualization.reading.run_records import Records
 from decentralized.visualization.reading.sample_scores import load_rows
 from decentralized.visualization.report.html_page import Cell, Picture, Table, Text, number
@@ -30,7 +30,7 @@ def scores(run: Records, drawn: Sequence[Picture]) -> list[Any]:
         if not of_method:
             continue  # scored for an audit or a sweep alone
         parts += of_method
-        if not all((run.stage / name).is_file() for name in ("labels.npz", "partition.npz")):
+        if not run.stage_folder.has_labels:
             continue  # an old run, which does not say whose samples are what
         rows = [row for row in load_rows(run.stage, method) if np.isfinite(row.score)]
         rows.sort(key=lambda row: row.score)
@@ -50,24 +50,23 @@ def scores(run: Records, drawn: Sequence[Picture]) -> list[Any]:
     return parts
 
 
-def _quoted(sample: Record) -> str:
+def _quoted(sample: Cause | Explanation) -> str:
     """How a text begins; nothing of other samples."""
-    return f" “{sample.text('text')[:LETTERS]}”" if sample.has("text") else ""
+    return f" “{sample['text'][:LETTERS]}”" if sample["text"] is not None else ""
 
 
-def explanations(folder: Path) -> list[Table]:
+def explanations(folder: RunFolder) -> list[Table]:
     """What ``--explain`` found: the samples to look at first for each prediction."""
-    if not (folder / "explain.json").is_file():
+    if not folder.explain_path.is_file():
         return []
-    record, rows = Record(folder / "explain.json", read_json(folder / "explain.json")), []
-    for one in record.parts("queries"):
-        probability = f" ({100 * one.number('probability'):.0f} %)" if one.has("probability") else ""
+    rows = []
+    for one in folder.read_explanations():
+        probability = "" if one["probability"] is None else f" ({100 * one['probability']:.0f} %)"
         named = [
-            "; ".join(f"label {s.text('label')}, worker {s.count('worker')}{_quoted(s)}" for s in one.parts(kind)[:3])
-            for kind in ("harmed", "helped")
+            "; ".join(f"label {s['label']}, worker {s['worker']}{_quoted(s)}" for s in causes[:3])
+            for causes in (one["harmed"], one["helped"])
         ]
-        truth = one.text("truth") if one.has("truth") else ""
-        rows.append([one.text("query") + _quoted(one), one.text("predicted") + probability, truth, *named])
+        rows.append([one["query"] + _quoted(one), one["predicted"] + probability, one["truth"] or "", *named])
     of_scores = "training samples with the lowest scores for it", "with the highest scores"
     head = ["sample", "predicted", "label", *of_scores]
     return [Table("Training samples behind each prediction", head, rows)]
@@ -122,11 +121,11 @@ def pruned(run: Records, metric: Measure, drawn: Sequence[Picture]) -> list[Any]
         parts.append(Table("Models after pruning and retraining", head, rows))
         if len(paths) == 1 and paths[0].stem != "comparison":  # the sheet of all prunings would repeat the table
             drawn = [picture for picture in drawn if picture.path.stem != "comparison"]
-    if (run.folder / "sweep.json").is_file():
-        sweep, key = load_sweep(run.folder), f"test_{metric.name}"
+    if run.run_folder.sweep_path.is_file():
+        sweep = run.run_folder.read_sweep()
         head = ["method", *(f"{ratio:.0%} kept" for ratio in sweep["ratios"])]
         rows = [
-            [name, *(Cell(metric.text(v), float(v)) for v in method[key])]
+            [name, *(Cell(metric.text(v), float(v)) for v in method["mean_R"])]
             for name, method in sweep["methods"].items()
         ]
         parts += [Table(f"Test {metric.words} by share of samples kept", head, rows)]
@@ -135,16 +134,14 @@ def pruned(run: Records, metric: Measure, drawn: Sequence[Picture]) -> list[Any]
 
 def shares(path: Path) -> list[Table]:
     """How held-out parts of the validation set judged the shares that a comparison could have kept."""
-    record = Record(path, read_json(path))
-    if not record.has("shares"):
+    record, rows = RunFolder.read_shares(path), []
+    if record is None:
         return []
-    record, rows = record.part("shares"), []
-    chosen, parts = record.number("chosen"), record.count("folds")
-    for row in record.parts("shares"):
-        share, (low, high) = row.number("share"), row.numbers("interval", 2)
-        figures = [number(value, "+.4f") for value in (row.number("change", known=False), low, high)]
-        rows.append([number(share, ".4g"), *figures, "chosen" if share == chosen else ""])
-    title = f"Shares to keep by {record.text('algorithm')}, judged by {parts} held-out parts of the validation set"
+    chosen, parts = record["chosen"], record["folds"]
+    for row in record["shares"]:
+        figures = [number(value, "+.4f") for value in (row["change"], *row["interval"])]
+        rows.append([number(row["share"], ".4g"), *figures, "chosen" if row["share"] == chosen else ""])
+    title = f"Shares to keep by {record['algorithm']}, judged by {parts} held-out parts of the validation set"
     title += ": none lowers their loss, so all samples are kept" if chosen == 1 else ""
     return [Table(title, ["kept", "change of their loss", "from", "to (95 %)", ""], rows)]
 

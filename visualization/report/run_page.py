@@ -9,7 +9,6 @@ from typing import Any
 import numpy as np
 
 from decentralized.utils.stored.run_files import read_json
-from decentralized.utils.stored.run_result import Result
 from decentralized.utils.stored.sentences import (
     DIFFERENT,
     WORSE,
@@ -59,12 +58,12 @@ def report_of(folder: Path, stage: Path) -> Report:
 def summarize(run: Records) -> list[Text]:
     """Return sentences on what was trained, the data that helped, and whether scores predict retraining."""
     found = [describe_training(run), *describe_state(run)]
-    if run.summary and (compared := compare_forecasts(Result.of(run.summary))):
-        is_worse = WORSE in relate_to_forecasts(Result.of(run.summary)).values()
+    if run.summary and (compared := compare_forecasts(run.result)):
+        is_worse = WORSE in relate_to_forecasts(run.result).values()
         kind = "good" if compared[1] else "bad" if is_worse else "unknown"
         found.append(Text(f"{compared[0][0].upper()}{compared[0][1:]}.", kind))
     found += [*training.faults(run), *training.on_purpose(run)]
-    if privacy := run.summary.get("privacy"):
+    if privacy := run.result.privacy:
         guarantee = describe_privacy(privacy).capitalize()
         found.append(Text(f"{guarantee}; docs/manual/privacy.md says for whom this holds."))
     found += [*describe_prunings(run.comparisons), *describe_outdated_scores(run)]
@@ -91,7 +90,7 @@ def sections(run: Records) -> list[Section]:
         Section("Data and owners", [*take("Data and owners"), training.workers(run)]),
         Section("Graph", [picture for picture in take("Graph") if shows_graph(run, picture)]),
         Section(predictions, [*take("Predictions"), *training.right_and_wrong(run)]),
-        Section("Why the model said this", [*take("Why the model said this"), *influence.explanations(run.folder)]),
+        Section("Why the model said this", [*take("Why the model said this"), *influence.explanations(run.run_folder)]),
         Section("Scores", influence.scores(run, take("Scores"))),
         Section("Scores compared with retraining", influence.belief(run, take("Scores compared with retraining"))),
         Section("Pruning and retraining", influence.pruned(run, run.metric, take("Pruning and retraining"))),
@@ -107,7 +106,7 @@ def shows_graph(run: Records, picture: Picture) -> bool:
     workers differ; the overview has the graph itself, and a server's clients have none."""
     if picture.path.stem != "topology":
         return True
-    figure_N = run.results.get(f"worker_test_{run.metric.name}")
+    figure_N = run.result.workers_N
     if not run.has_graph or figure_N is None or not np.isfinite(figure_N).any():
         return run.has_graph
     scale = 1.0 if run.metric.is_accuracy else max(float(np.nanmax(np.abs(figure_N))), 1e-9)
@@ -116,13 +115,14 @@ def shows_graph(run: Records, picture: Picture) -> bool:
 
 def commands(run: Records) -> Commands:
     """What repeats the run, proves its scores, and writes the page again."""
-    config = _quoted(run.stage / "config.json") + "".join(
+    config = _quoted(run.stage_folder.config_path) + "".join(
         f" --{name} {_quoted(value)}" for name, value in run.config.items() if is_own(value)
     )  # code of one's own runs only where it is named
     lines = [(f"python main.py --config {config}", "repeats this run, bitwise identical on the same machine")]
-    for path in sorted(run.folder.glob("stage2_*/config.json")):
-        if any(path.parent in (record["runs"]["stage2"] or []) for record in run.comparisons):
-            lines.append((f"python main.py --config {_quoted(path)}", f"the pruned run {path.parent.name}"))
+    compared = {path for record in run.comparisons for path in record["runs"]["stage2"] or []}
+    for stage in run.run_folder.list_stages():
+        if stage.is_stage2 and stage.has_run and stage.path in compared:
+            lines.append((f"python main.py --config {_quoted(stage.config_path)}", f"the pruned run {stage.path.name}"))
     where = f"--config {config} --stage1_dir {_quoted(run.stage)}"
     if run.audit is None and can_be_scored(run):
         lines.append((f"python main_pruned.py {where} --audit", "compares scores with actual retraining"))

@@ -8,12 +8,11 @@ from __future__ import annotations
 import shlex
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any
 
 import numpy as np
 
 from decentralized.utils.statistics import mean_interval
-from decentralized.utils.stored.checked_json import Record
+from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_json
 from decentralized.utils.stored.stage_folders import first_stage
 from decentralized.visualization.drawing.measures import Measure
@@ -40,15 +39,16 @@ def report_of_seeds(folder: Path, seeds: Sequence[Path]) -> Report:
     metric = common_measures([first_stage(seed) for seed in seeds]).metric
     runs = [Records(seed, first_stage(seed)) for seed in seeds]
     above = Records(folder)
-    lds = _lds(folder, len(seeds))
-    values_S = np.array([_figure(run, metric) for run in runs])
+    lds = {name: values for name, (_, values) in above.run_folder.read_lds().items()}
+    lds = lds if all(len(values) == len(seeds) for values in lds.values()) else {}
+    values_S = np.array([run.result.value for run in runs], dtype=float)
     said = say_detected_over_seeds([detected(run) for run in runs])
     said += [describe_training(runs[0]), *_result(metric, values_S, runs)]
     for run in runs:
         doubts = (*faults(run), *describe_answers(run), *describe_outdated_scores(run))
         said += [Text(f"{run.folder.name}: {doubt.text}", doubt.kind) for doubt in doubts]
     said += describe_prunings(above.comparisons)
-    if not lds and (folder / "audit.json").is_file():
+    if not lds and above.run_folder.audit_path.is_file():
         said.append(Text("The audit belongs to other seeds: run --audit again.", "unknown"))
     for name, one_S in lds.items():
         if name != "random":
@@ -58,9 +58,9 @@ def report_of_seeds(folder: Path, seeds: Sequence[Path]) -> Report:
         ["seed", f"test {metric.words}", "rounds", "seconds", *(f"LDS of {name}" for name in lds)],
         [
             [
-                Cell(run.folder.name, href=f"{run.folder.name}/report.html"),
+                Cell(run.folder.name, href=f"{run.folder.name}/{RunFolder.report_path}"),
                 Cell(metric.text(value), value) if np.isfinite(value) else Cell("–"),
-                number(run.summary.get("rounds"), "g"), number(run.summary.get("seconds"), ".3g"),
+                number(run.result.rounds, "g"), number(run.result.seconds, ".3g"),
                 *(number(one_S[s], ".3f") for one_S in lds.values()),
             ]
             for s, (run, value) in enumerate(zip(runs, values_S.tolist(), strict=True))
@@ -77,26 +77,15 @@ def report_of_seeds(folder: Path, seeds: Sequence[Path]) -> Report:
     data = {"seeds": [{"folder": run.folder.name, "summary": run.summary} for run in runs], "lds": lds}
     data["comparisons"] = [read_json(path) for path in above.comparison_paths]
     there = [section for section in sections if section.parts]
-    return Report(
-        folder.resolve().name,
-        said,
-        there,
-        data,
-        _headlines(metric, values_S, runs[0].summary.get("has_consensus", True)),
-    )
+    return Report(folder.resolve().name, said, there, data, _headlines(metric, values_S, runs[0].result.has_consensus))
 
 
 def _commands(folder: Path, seeds: Sequence[Path]) -> list[tuple[str, str]]:
-    config = shlex.quote(str(first_stage(seeds[0]) / "config.json"))
+    config = shlex.quote(str(RunFolder(first_stage(seeds[0])).config_path))
     return [
         (f"python main.py --config {config}", f"repeats {seeds[0].name}, bitwise identical on the same machine"),
         (f"python -m visualization.report {shlex.quote(str(folder))}", "writes this page again"),
     ]
-
-
-def _figure(run: Records, metric: Measure) -> float:
-    value = run.results.get(f"test_{metric.name}")
-    return float("nan") if value is None else float(value)
 
 
 def _headlines(metric: Measure, values_S: np.ndarray, has_consensus: bool) -> list[Headline]:
@@ -115,25 +104,13 @@ def _headlines(metric: Measure, values_S: np.ndarray, has_consensus: bool) -> li
 
 def _result(metric: Measure, values_S: np.ndarray, runs: Sequence[Records]) -> list[Text]:
     """Return lines where seeds have no result, and on the metrics beside accuracy."""
-    known_S, figures = values_S[np.isfinite(values_S)], [run.results for run in runs if run.results]
+    known_S, figures = values_S[np.isfinite(values_S)], [run.result for run in runs if run.summary]
     if not len(known_S):
         return [Text("No seed has ended with a finite test metric.", "unknown")]
     missing = len(values_S) - len(known_S)
     found = [Text(f"{missing} of {len(values_S)} seeds have not ended, or diverged.", "unknown")] if missing else []
-    beside = {n: float(np.mean([f["beside"].get(n, np.nan) for f in figures])) for n in figures[0]["beside"]}
-    return [*found, *describe_other_metrics(metric, float(known_S.mean()), beside, figures[0]["commonest"])]
-
-
-def _lds(folder: Path, seeds: int) -> dict[str, list[float]]:
-    """The LDS of each seed, by method; empty without an audit of these seeds."""
-    path = folder / "audit.json"
-    if not path.is_file():
-        return {}
-    methods = Record(path, read_json(path)).part("methods")
-    found: dict[str, Any] = {}
-    for name in methods.values:
-        found[name] = methods.part(name).part("lds").numbers("values").tolist()
-    return found if all(len(values) == seeds for values in found.values()) else {}
+    beside = {n: float(np.mean([f.others.get(n, np.nan) for f in figures])) for n in figures[0].others}
+    return [*found, *describe_other_metrics(metric, float(known_S.mean()), beside, figures[0].commonest)]
 
 
 def _mean(values: Sequence[float], spec: str) -> str:

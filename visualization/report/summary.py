@@ -10,8 +10,7 @@ from typing import Any
 
 import numpy as np
 
-from decentralized.utils.stored.run_files import read_json
-from decentralized.utils.stored.run_result import spell_metric
+from decentralized.utils.stored.run_result import Commonest, spell_metric
 from decentralized.utils.stored.score_files import EDGES, describe_weights, is_outdated, read_scores
 from decentralized.utils.stored.sentences import (
     FAIR_LDS,
@@ -34,13 +33,13 @@ def list_headlines(run: Records, interval: tuple[float, float] | None) -> list[H
     """Return the figures that stand first: the result, the workers' own, and what the training took. ``interval``: of
     the result, 95 % over the test samples."""
     metric, summary = run.metric, run.summary
-    value = run.results.get(f"test_{metric.name}")
+    value = run.result.value
     if value is None or not np.isfinite(value):
         return []
-    model = "averaged model" if summary.get("has_consensus", True) else "mean of the workers' own models"
+    model = "averaged model" if run.result.has_consensus else "mean of the workers' own models"
     ends = f", 95 % interval {metric.text(interval[0])} to {metric.text(interval[1])}" if interval else ""
     found = [Headline(f"test {metric.words}", metric.format(value), model + ends)]
-    worker_N = run.results.get(f"worker_test_{metric.name}")
+    worker_N = run.result.workers_N
     if worker_N is not None and len(worker_N) > 1 and np.nanmin(worker_N, initial=np.inf) < np.nanmax(worker_N):
         worst = int(np.nanargmin(worker_N) if metric.higher_is_better else np.nanargmax(worker_N))
         best = metric.text(np.nanmax(worker_N) if metric.higher_is_better else np.nanmin(worker_N))
@@ -81,28 +80,28 @@ def describe_state(run: Records) -> list[Text]:
     """Return a line where a run has not ended or diverged, and where its accuracy is that of a constant answer."""
     if not run.summary:
         return [Text("The run has not ended yet; the curves show its progress.", "unknown")]
-    value = run.results.get(f"test_{run.metric.name}")
+    value = run.result.value
     if value is None or not np.isfinite(value):
         return [Text("The test metric is not finite: the training diverged.", "bad")]
-    others = describe_other_metrics(run.metric, value, run.results["beside"], run.results["commonest"])
+    others = describe_other_metrics(run.metric, value, run.result.others, run.result.commonest)
     return [*describe_answers(run), *others]
 
 
 def describe_answers(run: Records) -> list[Text]:
     """Return a line where the model gives one answer for all samples."""
-    if "constant_answer" not in run.summary:
+    if not run.result.is_constant:
         return []
     return [Text(f"T{describe_constant_answer(run.summary, run.config)[1:]}.", "bad")]
 
 
 def describe_other_metrics(
-    metric: Measure, value: float, beside: Mapping[str, float], commonest: tuple[str, float] | None
+    metric: Measure, value: float, beside: Mapping[str, float], commonest: Commonest | None
 ) -> list[Text]:
     """Return balanced accuracy and macro F1, and what always answering the most frequent class would reach."""
     others = [f"{spell_metric(name)} {Measure(name, True).text(other)}" for name, other in beside.items()]
     text, kind = ", ".join(others), ""
-    if commonest is not None and (commonest[1] > COMMON or value <= commonest[1]):
-        name, share = commonest
+    if commonest is not None and (commonest["share"] > COMMON or value <= commonest["share"]):
+        name, share = commonest["name"], commonest["share"]
         kind = "" if value > share else "bad"
         constant = f"always answering '{name}' would reach {metric.text(share)}"
         text = f"{text}; {constant}" if text else constant
@@ -169,7 +168,7 @@ def find_supported_sums(run: Records) -> dict[str, np.ndarray]:
 
 def describe_edges(run: Records) -> list[Text]:
     """Return the influence of the edges of the graph, where it was computed."""
-    path = run.folder / "influence" / "edges.zarr"
+    path = run.run_folder.edges_path
     if not path.exists():
         return []
     record = read_scores(path, ("helped",), EDGES)
@@ -181,10 +180,10 @@ def describe_outdated_scores(run: Records) -> list[Text]:
     """Return lines where an older version computed scores, or pruned by scores, without the weights of the samples."""
     if not describe_weights(run.config):
         return []
-    found, paths = [], [run.folder / "influence" / f"{name}.zarr" for name in run.scored]
+    found, paths = [], [run.run_folder.locate_scores(name) for name in run.scored]
     if any(is_outdated(read_scores(path)["settings"], run.config) for path in paths):
         found.append(Text("These scores ignore the weights of the samples: main_pruned.py computes them again.", "bad"))
-    prunings = {path.parent.name: read_json(path).get("pruning") for path in run.folder.glob("stage2_*/config.json")}
+    prunings = {stage.path.name: stage.read_setup()["pruning"] for stage in run.run_folder.list_stages()}
     if names := sorted(name for name, one in prunings.items() if one and is_outdated(one, run.config)):
         found.append(Text(f"Pruned by scores that ignored the weights of the samples: {', '.join(names)}.", "note"))
     return found
@@ -198,7 +197,7 @@ def describe_audit(run: Records) -> Text:
             return Text(
                 "These scores were not compared with retraining: add --audit before you rely on them.", "unknown"
             )
-        if (run.folder / "explain.json").is_file():
+        if run.run_folder.explain_path.is_file():
             return Text(
                 "Single predictions are explained below; the overall influence of samples is not known.", "note"
             )

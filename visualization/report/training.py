@@ -54,7 +54,7 @@ def costs(run: Records) -> Table:
 def workers(run: Records) -> Table:
     """A row a worker: samples, commonest class, how good it ended, what its data did."""
     head, columns = ["worker"], [[Cell(name, k) for k, name in enumerate(run.owners)]]
-    if (run.stage / "labels.npz").is_file() and (run.stage / "partition.npz").is_file():
+    if run.stage_folder.has_labels:
         counts_NC, (_, names) = run.class_counts, run.labels
         size_N = counts_NC.sum(1)
         head += ["training samples", f"most frequent {run.shown.group}"]
@@ -62,7 +62,7 @@ def workers(run: Records) -> Table:
         most_N = counts_NC.argmax(1)
         share_N = counts_NC.max(1) / np.maximum(size_N, 1)
         columns.append([Cell(f"{names[c]} ({s:.0%})", float(s)) for c, s in zip(most_N, share_N, strict=True)])
-    figure_N = run.results.get(f"worker_test_{run.metric.name}")
+    figure_N = run.result.workers_N
     if figure_N is not None and len(figure_N) == len(run.owners):
         own, every = run.summary.get("worker_test_samples"), run.summary.get("test_samples")
         where = f" on {own:,} of {every:,} samples" if own != every else ""

@@ -19,7 +19,7 @@ import torch
 from hypothesis import given, settings, strategies as st
 
 from decentralized.utils.stored import run_files as records
-from decentralized.utils.stored.run_files import MetricsLog, Run, UsageError, read_json, write_json
+from decentralized.utils.stored.run_files import MetricsLog, UsageError, read_json, write_json
 
 pytestmark = pytest.mark.numpy1  # also runs with NumPy 1
 
@@ -319,31 +319,16 @@ def test_arrays_of_another_kind_or_size_are_refused(tmp_path):
             records.read_labels(tmp_path)
 
 
-def test_run_reads_each_record_when_asked(tmp_path):
-    os.mkfifo(tmp_path / "pipe")
-    for path in (tmp_path, tmp_path / "pipe", "/dev/null", "a\0b", "\ud800"):
-        with pytest.raises(UsageError, match="results/NAME/stage1"):
-            Run(path)
-    write_json(tmp_path / "config.json", {})
-    with pytest.raises(UsageError, match="has no metrics.jsonl: train it again with --overwrite"):
-        Run(tmp_path)
-    MetricsLog(tmp_path / "metrics.jsonl").append({"round": 0})
-    run = Run(tmp_path)
-    assert run.metrics == [{"round": 0}] and run.labels is None and not run.has("summary.json")
+def test_records_are_read_by_the_folder_of_their_stage(tmp_path):
     with pytest.raises(UsageError, match="summary.json"):
-        _ = run.summary
-    for name in ("config", "summary"):
-        write_json(tmp_path / f"{name}.json", {"name": name})
-        assert getattr(run, name) == {"name": name}
+        records.read_summary(tmp_path)
+    write_json(tmp_path / "summary.json", {"name": "summary"})
+    assert records.read_summary(tmp_path) == {"name": "summary"}
     write_json(tmp_path / "topology.json", {"mode": "ring", "num_workers": 1})
     with pytest.raises(UsageError, match="topology.json is damaged .*'matrices' is missing"):
-        _ = run.topology
+        records.read_topology(tmp_path)
     write_json(tmp_path / "topology.json", {"mode": "ring", "num_workers": 1, "matrices": []})
-    assert run.topology["num_workers"] == 1
-    records.write_partition(tmp_path, [np.arange(2)])
-    records.write_labels(tmp_path, np.arange(2), "ab")
-    assert run.partition[0].tolist() == [0, 1]
-    assert Run(tmp_path).labels[1] == ["a", "b"]
+    assert records.read_topology(tmp_path)["num_workers"] == 1
 
 
 def test_records_is_a_leaf():
@@ -354,6 +339,6 @@ def test_records_is_a_leaf():
         return {name for name in names if name.split(".")[0] not in sys.stdlib_module_names}
 
     tree = ast.parse(Path(records.__file__).read_text())
-    names = ("errors", "files", "stored.checked_json", "stored.formats", "stored.run_result")
+    names = ("errors", "files", "stored.checked_json", "stored.folder_reader", "stored.run_result")
     leaves = {f"decentralized.utils.{name}" for name in names}
     assert imported(ast.walk(tree)) == {"numpy", *leaves}

@@ -18,7 +18,10 @@ from matplotlib.patches import FancyArrowPatch, Rectangle, StepPatch
 from matplotlib.text import Text
 
 from decentralized.communication.topology import build_topology
+from decentralized.utils.stored.checked_json import Record
+from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import UsageError, write_json
+from decentralized.utils.stored.schema import convert_sweep
 from decentralized.utils.stored.score_files import write_scores
 from decentralized.visualization.drawing.style import RED
 from decentralized.visualization.plots.audit_plots import draw_audit, draw_sweep
@@ -28,7 +31,6 @@ from decentralized.visualization.plots.graph_influence import HARMED, HELPED, dr
 from decentralized.visualization.plots.pruning_plots import Pruning, Stage, draw_all_comparisons, draw_comparison
 from decentralized.visualization.plots.score_plots import _score_axis, draw_run_scores, draw_scores
 from decentralized.visualization.plots.several_runs import Final
-from decentralized.visualization.reading.loaders import load_audit
 from decentralized.visualization.reading.run_records import Records
 from tests.visualization.plots.test_plots import NASTY, assert_legible, make_run, shown
 
@@ -189,7 +191,7 @@ def test_audit_draws_predicted_against_actual(tmp_path):
     assert_legible(draw_audit(audit_of({"cascade": methods["cascade"]}, actual_M)))
     write_json(tmp_path / "audit.json", {"target": "nodes"})
     with pytest.raises(UsageError, match="it has no 'methods'"):
-        load_audit(tmp_path)
+        RunFolder(tmp_path).read_audit()
 
 
 # ---- contact sheet ------------------------------------------------------------------------------
@@ -248,6 +250,10 @@ def test_contact_sheet_of_few_images_repeats_none(n, tmp_path):
 # ---- sweep --------------------------------------------------------------------------------------
 
 
+def draw_stored_sweep(sweep: dict):
+    return draw_sweep(convert_sweep(Record("sweep.json", sweep)))
+
+
 @pytest.mark.parametrize("deviations", [False, True])
 def test_sweep_has_a_line_a_method_and_one_for_no_pruning(deviations, tmp_path):
     ratios = [0.9, 0.2, 0.6]
@@ -259,7 +265,7 @@ def test_sweep_has_a_line_a_method_and_one_for_no_pruning(deviations, tmp_path):
         for k, name in enumerate(("cascade", "dice", "random", "mine"))
     }
     sweep = {"ratios": ratios, "methods": methods, "stage1": {"test_accuracy": 0.957}}
-    figure = draw_sweep(sweep)
+    figure = draw_stored_sweep(sweep)
     assert_legible(figure)
     (axes,) = figure.axes
     assert len(axes.containers) == 4
@@ -283,7 +289,7 @@ def test_sweep_over_seeds_says_how_many_and_shows_the_spread_of_both_stages():
     methods = {"cascade": curve, "random": curve}
     stage1 = {"test_accuracy": 0.957, "test_accuracy_std": 0.004}
     sweep = {"ratios": [0.9, 0.5], "methods": methods, "stage1": stage1, "seeds": 5}
-    figure = draw_sweep(sweep)
+    figure = draw_stored_sweep(sweep)
     assert_legible(figure)
     (axes,) = figure.axes
     assert axes.get_title(loc="left").endswith("\nmean over 5 seeds; bars: ± standard deviation")
@@ -380,7 +386,7 @@ def test_every_picture_takes_any_name(run_dir):
         draw_comparison([Stage(name, [lines], end, {"color": RED}) for name in NASTY], True, NASTY[0]),
         draw_all_comparisons([Pruning(name, end, None, None, {"color": RED}) for name in NASTY]),
         draw_audit(audit_of(dict.fromkeys(NASTY, method), [0.1]) | {"target": "$\\frac{$"}),
-        draw_sweep({"ratios": [0.5], "methods": dict.fromkeys(NASTY, curve), "stage1": {"test_accuracy": 0.5}}),
+        draw_stored_sweep({"ratios": [0.5], "methods": dict.fromkeys(NASTY, curve), "stage1": {"test_accuracy": 0.5}}),
         draw_node_view(node_view(4) | {"algorithm": "$\\frac{$"}, build_topology("ring", 4).to_json()),
     ):
         with warnings.catch_warnings():

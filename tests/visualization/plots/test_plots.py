@@ -17,15 +17,17 @@ from matplotlib.text import Text
 from scipy import stats
 
 from decentralized.communication.topology import build_topology
+from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import (
     MetricsLog,
-    Run,
+    read_metrics,
     write_confusion,
     write_json,
     write_labels,
     write_partition,
     write_predictions,
 )
+from decentralized.utils.stored.run_result import Metric, Result
 from decentralized.visualization.drawing.measures import LOSS
 from decentralized.visualization.drawing.style import plain, style
 from decentralized.visualization.plots.class_plots import draw_class_mix, draw_confusion
@@ -37,6 +39,7 @@ from decentralized.visualization.plots.several_runs import (
     load_final,
     plot_compare,
     plot_seeds,
+    was_pruned,
 )
 from decentralized.visualization.plots.training_plots import (
     draw_consensus_distance,
@@ -45,7 +48,6 @@ from decentralized.visualization.plots.training_plots import (
     draw_training,
     worker_figures,
 )
-from decentralized.visualization.reading.loaders import load_lines, load_summary, was_pruned
 from decentralized.visualization.reading.run_records import count_classes
 
 pytestmark = pytest.mark.numpy1  # also runs with NumPy 1
@@ -171,7 +173,7 @@ def test_drawing_leaves_the_users_matplotlib_alone(runs):
 
 
 def test_training_shows_each_worker_the_mean_and_the_consensus(runs):
-    metrics = Run(runs[8]).metrics
+    metrics = read_metrics(runs[8])
     loss, accuracy = draw_training(metrics).axes
     for axes, what, curves in (loss, "loss", 3), (accuracy, "accuracy", 2):
         (workers,) = axes.collections
@@ -241,11 +243,11 @@ def test_worker_figures_prefer_the_test_and_falls_back_to_the_last_evaluation(tm
     log = MetricsLog(tmp_path / "metrics.jsonl")
     for round, values in enumerate([[0.1, 0.2], [0.3, 0.4], None]):
         log.append({"round": round, "worker_val_accuracy": values})
-    lines = load_lines(tmp_path)
-    accuracy_N, what = worker_figures(lines, {})
+    lines = RunFolder(tmp_path).read_evaluations()
+    accuracy_N, what = worker_figures(lines, Result(Metric(), None))
     assert accuracy_N.tolist() == [0.3, 0.4] and what == "validation accuracy"
     write_json(tmp_path / "summary.json", {"worker_test_accuracy": [0.5, float("nan")]})
-    accuracy_N, what = worker_figures(lines, load_summary(tmp_path))
+    accuracy_N, what = worker_figures(lines, RunFolder(tmp_path).read_result())
     assert accuracy_N[0] == 0.5 and np.isnan(accuracy_N[1]) and what == "test accuracy"
 
 

@@ -10,6 +10,7 @@ from decentralized import main_pruned
 from decentralized.communication.topology import build_topology
 from decentralized.training.scoring.across_seeds import summarize_sweeps
 from decentralized.utils.registry import DATASETS
+from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import (
     MetricsLog,
     UsageError,
@@ -19,7 +20,7 @@ from decentralized.utils.stored.run_files import (
     write_predictions,
 )
 from decentralized.visualization import plot_utils
-from decentralized.visualization.drawing.measures import ACCURACY, LOSSES, Measure, Shown, shown_of
+from decentralized.visualization.drawing.measures import ACCURACY, LOSSES, Measure, Shown, read_shown, shown_of
 from decentralized.visualization.plots.audit_plots import draw_audit, draw_sweep
 from decentralized.visualization.plots.contact_sheet import draw_contact_sheet
 from decentralized.visualization.plots.figures import plot_folder
@@ -34,7 +35,6 @@ from decentralized.visualization.plots.several_runs import (
     plot_seeds,
 )
 from decentralized.visualization.plots.training_plots import draw_topology, draw_training, worker_figures
-from decentralized.visualization.reading import loaders as checked
 from tests import keep_fast
 from tests.data.task_data import findings, series
 from tests.visualization.plots.test_influence_plots import audit_of
@@ -88,7 +88,7 @@ def words_of(figure) -> str:
 @pytest.mark.parametrize("kind", keep_fast(1, KINDS))
 def test_nothing_of_another_task_is_called_accuracy_and_axes_name_metric_and_unit(tmp_path, kind):
     stage = make_stage(tmp_path / "stage1", kind)
-    shown, lines, metric = checked.load_shown(stage), checked.load_lines(stage), KINDS[kind]
+    shown, lines, metric = read_shown(stage), RunFolder(stage).read_evaluations(), KINDS[kind]
     unit = f" ({metric['unit']})" if metric["unit"] else ""
     assert (shown.metric.name, shown.metric.unit, shown.outputs) == (metric["name"], metric["unit"], ("a", "b"))
     final = load_final([stage], shown.metric)
@@ -114,9 +114,9 @@ def test_nothing_of_another_task_is_called_accuracy_and_axes_name_metric_and_uni
 def test_the_better_worker_is_the_brighter_one(tmp_path):
     for kind, best in ("regression", 0), ("multilabel", N - 1):
         stage = make_stage(tmp_path / kind, kind)
-        shown = checked.load_shown(stage)
-        figure_N, what = worker_figures(checked.load_lines(stage), checked.load_summary(stage), shown.metric)
-        figure = draw_topology(checked.load_topology(stage), figure_N, what, shown.metric)
+        shown = read_shown(stage)
+        figure_N, what = worker_figures(RunFolder(stage).read_evaluations(), RunFolder(stage).read_result())
+        figure = draw_topology(RunFolder(stage).read_graph(), figure_N, what, shown.metric)
         bright_N = figure.axes[0].collections[-1].get_facecolors()[:, :3] @ (0.3, 0.59, 0.11)
         assert bright_N.argmax() == best
         assert figure.axes[1].get_ylabel().startswith(f"test {WORDS[kind]} of the worker")
@@ -136,8 +136,8 @@ def test_a_run_is_drawn_with_the_picture_of_its_task(tmp_path, kind, capsys):
 
 def test_the_metric_is_that_of_the_summary_where_config_does_not_say_and_else_accuracy(tmp_path):
     stage = make_stage(tmp_path / "a", config=False)
-    assert checked.load_shown(stage).metric == Measure(**RMSE)
-    assert checked.load_shown(tmp_path / "nowhere") == Shown() and Shown().metric == ACCURACY
+    assert read_shown(stage).metric == Measure(**RMSE)
+    assert read_shown(tmp_path / "nowhere") == Shown() and Shown().metric == ACCURACY
     for path, record, said in (
         (stage / "summary.json", {"metric": {"name": "rmse"}}, "metric has no 'higher_is_better'"),
         (stage / "config.json", {"task": {"kind": "regression", "names": [], "metrics": []}}, "task.metrics is empty"),
@@ -147,7 +147,7 @@ def test_the_metric_is_that_of_the_summary_where_config_does_not_say_and_else_ac
     ):  # fmt: skip
         write_json(path, record)
         with pytest.raises(UsageError, match=said):
-            checked.load_shown(stage)
+            read_shown(stage)
 
 
 def test_runs_of_different_tasks_share_no_sheet(tmp_path):
@@ -178,8 +178,8 @@ def test_prunings_are_compared_in_the_unit_of_the_metric(tmp_path, several):
         make_stage(tmp_path / stage, final=8.5)
     path = tmp_path / "comparison_if_0.8.json"
     write_json(path, comparison(several))
-    record = checked.load_comparison(path)
-    assert record["metric"] == Measure(**RMSE) and record["figures"]["stage1"].tolist() == [8.5]
+    record = RunFolder.read_comparison(path)
+    assert vars(record["metric"]) == RMSE and record["figures"]["stage1"].tolist() == [8.5]
     figure = draw_all_comparisons(prunings([record]))
     said = words_of(figure)
     assert "points" not in said and "ccuracy" not in said and "test RMSE (µg/m³), lower is better" in said
@@ -190,14 +190,14 @@ def test_prunings_are_compared_in_the_unit_of_the_metric(tmp_path, several):
     assert all(imread(drawn).shape[1] > 1000 for drawn in plot_folder(tmp_path))
     write_json(path, {**comparison(several), "stage1": {"test_accuracy": 0.9, "metric": RMSE}, "seeds": None})
     with pytest.raises(UsageError, match="damaged"):
-        checked.load_comparison(path)
+        RunFolder.read_comparison(path)
 
 
 def test_a_sweep_is_drawn_in_the_unit_of_its_metric(tmp_path):
     methods = {"dice": {"test_rmse": [8.2, 8.9], "test_rmse_std": [0.1, 0.2]}}
     stage1 = {"test_rmse": 8.0, "test_rmse_std": 0.05}
     write_json(tmp_path / "sweep.json", {"ratios": [0.9, 0.5], "methods": methods, "stage1": stage1, "metric": RMSE})
-    figure = draw_sweep(checked.load_sweep(tmp_path))
+    figure = draw_sweep(RunFolder(tmp_path).read_sweep())
     (axes,) = figure.axes
     assert axes.get_ylabel() == "test RMSE (µg/m³), lower is better"
     assert axes.get_title(loc="left").startswith("RMSE after pruning")

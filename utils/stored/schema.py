@@ -1,0 +1,261 @@
+"""What the JSON files of a run hold, as types that are checked when they are read; summary.json is in run_result.py.
+
+Records are dictionaries, because users' plots get them as such. Legend: N workers, M groups of the audit, R ratios.
+"""
+
+from __future__ import annotations
+
+import math
+from pathlib import Path
+from typing import Annotated, Any, TypedDict
+
+from decentralized.utils.stored.checked_json import (
+    Array,
+    Count,
+    Deviations,
+    Ends,
+    Estimate,
+    Ids,
+    Indices,
+    Key,
+    KnownNumbers,
+    Number,
+    Numbers,
+    Positive,
+    Record,
+)
+from decentralized.utils.stored.run_result import Metric, StoredMetric, find_metric
+
+CURVES = ("epoch", "train_loss", "val_loss", "consensus_val_loss", "consensus_distance", "virtual_seconds", "bytes")
+STAGES = ("stage1", "stage2", "control")  # of a pruning
+One = Annotated[Positive, Key(default=1)]
+Evaluation = dict[str, Any]  # a line of metrics.jsonl, whose keys depend on the metric
+
+
+class StoredTask(TypedDict):
+    kind: str
+    metrics: list[StoredMetric]
+    names: list[str]
+
+
+class NetworkStage(TypedDict):
+    share: float
+    parameters: Count
+    blocks: list[str]
+
+
+class Setup(TypedDict):
+    """config.json. ``config``: the value of every flag."""
+
+    config: Annotated[dict[str, Any], Key(default={})]
+    task: StoredTask | None
+    pruning: dict[str, Any] | None
+    owners: list[str] | None
+    stages: list[NetworkStage] | None
+
+
+class Corruption(TypedDict):
+    """corruption.json: the samples and workers that were made bad on purpose."""
+
+    flipped: Ids
+    bad_workers: Ids
+
+
+class Matrix(TypedDict):
+    receiver: Indices
+    sender: Indices
+    weight: KnownNumbers
+
+
+class Graph(TypedDict):
+    """topology.json."""
+
+    num_workers: Positive
+    matrices: list[Matrix]
+    mode: str
+    spectral_gap: float | None
+
+
+class NodeView(TypedDict):
+    """node_view_<method>.json. ``table``: [N, N]."""
+
+    worker_influence: Numbers
+    algorithm: str
+    bad_workers: Annotated[Ids, Key(default=[])]
+    hops: One
+    table: Array | None
+
+
+class AuditedMethod(TypedDict):
+    predicted: Numbers
+    lds: Number
+    interval: Ends | None
+
+
+class Audit(TypedDict):
+    """audit.json of one run. ``actual``, and ``predicted`` of each method: [M]."""
+
+    methods: dict[str, AuditedMethod]
+    actual: Numbers
+    target: str
+    fraction: float
+    objective: Annotated[str, Key(default="loss")]
+
+
+class Comparison(TypedDict):
+    """comparison_<method>_<share>.json. ``runs``, ``figures``: for each of STAGES the folder and the test metric of
+    each seed, or None."""
+
+    algorithm: str
+    ratio: float
+    steps: One
+    folds: One
+    seeds: One
+    verdict: str | None
+    over_stage1: Estimate | None
+    over_random: Estimate | None
+    metric: Metric
+    runs: dict[str, list[Path] | None]
+    figures: dict[str, Array | None]
+
+
+class Share(TypedDict):
+    share: float
+    change: Number
+    interval: Ends
+
+
+class Shares(TypedDict):
+    """How held-out parts of the validation set judged the shares that a pruning could have kept."""
+
+    algorithm: str
+    chosen: float
+    folds: Count
+    shares: list[Share]
+
+
+class SweptMethod(TypedDict):
+    mean_R: Annotated[Numbers, Key("test_{}")]
+    deviation_R: Annotated[Deviations | None, Key("test_{}_std")]
+
+
+class Unpruned(TypedDict):
+    mean: Annotated[float, Key("test_{}")]
+    deviation: Annotated[float | None, Key("test_{}_std")]
+
+
+class Sweep(TypedDict):
+    """sweep.json: the test metric by the share of samples kept, with standard deviations over seeds."""
+
+    ratios: KnownNumbers
+    methods: dict[str, SweptMethod]
+    stage1: Unpruned
+    seeds: Positive | None
+    metric: Metric
+
+
+class Cause(TypedDict):
+    label: str
+    worker: Count
+    text: str | None
+
+
+class Explanation(TypedDict):
+    """An entry of explain.json: a prediction, and the training samples behind it."""
+
+    query: str
+    text: str | None
+    predicted: str
+    probability: float | None
+    truth: str | None
+    harmed: list[Cause]
+    helped: list[Cause]
+
+
+# ---- records whose values depend on each other --------------------------------------------------
+
+
+def convert_evaluations(lines: list[Record], metric: str) -> list[Evaluation]:
+    """Return the curves that plots show; what is not finite is None or, in the lists by worker, NaN."""
+    evaluations, workers = [], None
+    for line in lines:
+        found: Evaluation = {"round": float(line.get("round", float))}
+        for key in filter(line.has, (*CURVES, f"val_{metric}", f"consensus_val_{metric}")):
+            found[key] = None if math.isnan(value := line.get(key, Number)) else float(value)
+        for key in filter(line.has, ("worker_val_loss", f"worker_val_{metric}")):
+            found[key] = line.get(key, Numbers).tolist()
+            workers = len(found[key]) if workers is None else workers
+            line.check_length(f"{line.name}.{key}", found[key], workers)
+        evaluations.append(found)
+    return evaluations
+
+
+def convert_graph(record: Record) -> Graph:
+    """Return a graph whose matrices have a row for each worker."""
+    graph = record.convert(Graph)
+    workers = graph["num_workers"]
+    record.check(graph["matrices"], "it has no matrix")
+    for k, matrix in enumerate(graph["matrices"]):
+        name, receiver_E, sender_E = f"matrices[{k}]", matrix["receiver"], matrix["sender"]
+        _check_workers(record, f"{name}.receiver", receiver_E, workers)
+        _check_workers(record, f"{name}.sender", sender_E, workers)
+        record.check(len(set(receiver_E.tolist())) == workers, f"{name} has no row for some of the {workers} workers")
+        record.check(len(receiver_E) == len(sender_E) == len(matrix["weight"]), f"the lists of {name} differ in length")
+    return graph
+
+
+def convert_node_view(record: Record) -> NodeView:
+    """Return the influence of the workers' data, with a square table."""
+    import numpy as np
+
+    view, rows = record.convert(NodeView, table=None), record.get("table", list[Numbers] | None)
+    workers = len(view["worker_influence"])
+    _check_workers(record, "bad_workers", view["bad_workers"], workers)
+    if rows is not None:
+        is_square = all(len(part) == workers for part in (rows, *rows))
+        record.check(is_square, f"table is not a table of {workers} x {workers} numbers")
+        view["table"] = np.array(rows)
+    return view
+
+
+def convert_audit(record: Record) -> Audit:
+    """Return an audit with a prediction of each retraining by each method."""
+    audit = record.convert(Audit)
+    for name, method in audit["methods"].items():
+        record.check_length(f"methods.{name}.predicted", method["predicted"], len(audit["actual"]))
+    return audit
+
+
+def convert_comparison(record: Record) -> Comparison:
+    """Return a comparison of one run or over seeds, whose figures are stored in different places."""
+    import numpy as np
+
+    is_over_seeds, runs = record.has("seeds"), record.get("runs", Record)
+    metric = find_metric(record if is_over_seeds or not record.has("stage1") else record.get("stage1", Record))
+    found = record.convert(Comparison, metric=metric, runs=dict.fromkeys(STAGES), figures=dict.fromkeys(STAGES))
+    for stage in filter(runs.has, STAGES):
+        found["runs"][stage] = [Path(record.path).parent / name for name in runs.get(stage, list[str])]
+        record.check_length(f"runs.{stage}", found["runs"][stage], found["seeds"])
+        key = f"test_{metric.name}"
+        if part := record.get(f"{stage}_{key}" if is_over_seeds else stage, Record | None):
+            values_S = part.get("values", Numbers) if is_over_seeds else np.array([part.get(key, Number)], float)
+            record.check_length(f"{part.name}.values", values_S, found["seeds"])
+            found["figures"][stage] = values_S
+    has_both = all(found["figures"][stage] is not None for stage in ("stage1", "stage2"))
+    record.check(has_both, f"it has no test {metric.words} of stage 1 or stage 2")
+    return found
+
+
+def convert_sweep(record: Record) -> Sweep:
+    """Return a sweep with a result of each method for each ratio."""
+    metric = find_metric(record)
+    record.metric = metric.name
+    sweep = record.convert(Sweep, metric=metric)
+    for name, method in sweep["methods"].items():
+        for end, values_R in ("", method["mean_R"]), ("_std", method["deviation_R"]):
+            record.check_length(f"methods.{name}.test_{metric.name}{end}", values_R, len(sweep["ratios"]))
+    return sweep
+
+
+def _check_workers(record: Record, name: str, ids: Array | list[int], workers: int) -> None:
+    record.check(max(ids, default=-1) < workers, f"{name} is not a list of whole numbers from 0 to {workers - 1}")
