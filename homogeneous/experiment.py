@@ -14,6 +14,7 @@ from decentralized.homogeneous.args import WalkConfig
 from decentralized.homogeneous.paper import PaperAgent, teach
 from decentralized.homogeneous.policies import ORACLES, POLICIES, Policy, chosen
 from decentralized.homogeneous.policy_comparison import compared, measured, printed
+from decentralized.homogeneous.report.plots import plot_walks
 from decentralized.homogeneous.schedule import ROUNDS, Schedule, improved
 from decentralized.homogeneous.world import World
 from decentralized.training.runner import check_packages
@@ -22,7 +23,6 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import bar
 from decentralized.utils.random import derive_seed
 from decentralized.utils.stored.run_files import MetricsLog, read_record, write_json
-from decentralized.visualization.applications.walk_plots import plot_walks
 from decentralized.visualization.report import write_report
 
 

@@ -16,12 +16,12 @@ from decentralized.ledger.payment import paying
 from decentralized.ledger.payment.amounts import MAX_BUDGET
 from decentralized.ledger.payment.audited_values import METHODS, audited
 from decentralized.ledger.payment.paying import claim
+from decentralized.ledger.plots import plot_payout
 from decentralized.ledger.signing.keys import make_keys, read_keys, read_public
 from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.utils.process.progress import bar
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import write_json
-from decentralized.visualization.applications.payout_plot import plot_payout
 from decentralized.visualization.report import write_report
 
 WRONG = 1

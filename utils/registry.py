@@ -208,6 +208,21 @@ LIBRARIES = {  # (name there) -> (outputs, shape) -> network: networks/architect
     "hf": "decentralized.networks.architectures.hugging_face:load_network",
 }
 
+# What applications show. These modules read records only, and load neither PyTorch nor optional packages.
+PAGES = {  # a file that marks the folder of an application: (folder) -> visualization.report.html_page.Report
+    "valuation.json": "decentralized.valuation.page:report_of_valuation",
+    "seed-*/valuation.json": "decentralized.valuation.page:report_of_valuations",
+    "policies.json": "decentralized.homogeneous.report.page:report_of_walks",
+}
+SECTIONS = {  # a file that an application leaves in another folder: (folder, pictures by section) -> Section
+    "payout.json": "decentralized.ledger.page:make_section",
+}
+PLOTS = {  # the pictures that an application draws, for FIGURES in visualization/plots/figures.py
+    "ledger": "decentralized.ledger.plots:PICTURES",
+    "valuation": "decentralized.valuation.plots:PICTURES",
+    "homogeneous": "decentralized.homogeneous.report.plots:PICTURES",
+}
+
 OPEN = (DATASETS, NETWORKS, PROTOCOLS, TOPOLOGIES)  # also take FILE.py:FUNCTION: utils/user_code.py
 
 

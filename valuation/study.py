@@ -37,8 +37,8 @@ from decentralized.valuation.comparison import judged, over_seeds, table, table_
 from decentralized.valuation.features import check_layer
 from decentralized.valuation.institutions import empty_utility, institution_tests, utilities, worth_metric
 from decentralized.valuation.methods import OF_SAMPLES, Study, Updates, why_not
+from decentralized.valuation.plots import plot_seeds, plot_valuation
 from decentralized.valuation.truth import of_orders, prefixes, random_orders, shapley, trained
-from decentralized.visualization.applications.valuation_plots import plot_seeds, plot_valuation
 from decentralized.visualization.plots.contact_sheet import plot_contact_sheet
 from decentralized.visualization.report import write_report
 from decentralized.workers.tuning import rule

@@ -20,8 +20,9 @@ FOLDERS = """
     communication attribution networks/architectures networks workers/engines workers workers/parallel
     training/core training/protocols training/setup training/storage training/measuring training/remote
     training/prediction training training/scoring
-    visualization/drawing visualization/reading visualization/plots visualization/applications visualization/report
-    visualization valuation homogeneous ledger/signing ledger/checking ledger/payment ledger federated federated/app
+    visualization/drawing visualization/reading visualization/plots visualization/report
+    visualization valuation homogeneous/report homogeneous ledger/signing ledger/checking ledger/payment ledger
+    federated federated/app
     decentralized/api decentralized
     benchmarks benchmarks/learning benchmarks/scores benchmarks/speed benchmarks/device benchmarks/simulators
     benchmarks/applications
@@ -35,7 +36,8 @@ SEES_ONLY = {  # packages that see less than all that is below them
 }
 APPLICATIONS = ("valuation", "homogeneous", "ledger", "federated")  # they do not import each other
 SIGNPOSTS = {"utils/args.py", "utils/influence.py", "workers/worker_vision.py"}  # for readers; former names come first
-MAY_REPEAT = {"__init__", "__main__", "legacy", "args", "commands", "demo", "server"}  # the folder says which one
+# Of these names the folder says which file is meant.
+MAY_REPEAT = {"__init__", "__main__", "legacy", "args", "commands", "demo", "server", "plots", "page"}
 MOST_FILES = 13  # in a folder, beside __init__.py
 
 FILES = sorted(path for package in PACKAGES for path in (ROOT / package).rglob("*.py"))

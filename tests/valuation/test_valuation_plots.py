@@ -8,7 +8,7 @@ import pytest
 from decentralized.benchmarks.applications import institutions
 from decentralized.benchmarks.applications.valuation_plots import draw_institutions, draw_tasks
 from decentralized.valuation import __main__ as valuation__main
-from decentralized.visualization.applications.valuation_plots import by_error, draw_against_truth, draw_errors
+from decentralized.valuation.plots import by_error, draw_against_truth, draw_errors
 from tests.command import refused
 from tests.valuation.test_valuation import SMALL
 

@@ -13,6 +13,7 @@ from typing import Literal
 
 from matplotlib.figure import Figure
 
+from decentralized.utils.registry import PLOTS, load
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import PathLike, read_confusion
 from decentralized.utils.stored.stage_folders import is_stage, stages_of
@@ -171,15 +172,8 @@ FIGURES: dict[str, Plot] = {
         of="run",
     ),
     "seeds": Plot("Seeds", "Curves of all seeds, their mean and standard deviation"),
-    "payout": Plot("Payments", "Influence of each worker's data, and its payment"),
-    "values": Plot("Values", "Value of each institution's data by each method and by retraining"),
-    "costs": Plot("Methods", "Error and duration of each method"),
-    "errors": Plot("Methods", "Error of each method, by seed"),
-    "samples": Plot("Samples", "Samples of the highest and lowest value"),
-    "policies": Plot("Policies", "Hops that each policy needs"),
-    "walk": Plot("One episode", "The path of the model from node to node in one episode"),
-    "learning": Plot("Learning", "Learning curve of the agent, by episode"),
 }
+FIGURES |= {name: Plot(*words) for one in PLOTS for name, words in load(PLOTS, one, "plots").items()}
 
 
 def draw_figures(stage: PathLike) -> dict[str, Figure]:

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from decentralized.utils.files import PathLike
+from decentralized.utils.registry import PAGES, load
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.stage_folders import no_run, seeds_of, stages_of
 
@@ -44,20 +45,12 @@ def write_report(folder: PathLike, stage1: PathLike | None = None) -> Path:
 
 def _report_of(folder: Path, stage1: Path | None) -> Report:
     """The report of the kind of folder that this is."""
-    from decentralized.visualization.report.application_pages import (
-        report_of_valuation,
-        report_of_valuations,
-        report_of_walks,
-    )
     from decentralized.visualization.report.run_page import report_of
     from decentralized.visualization.report.seeds_page import report_of_seeds
 
-    if (folder / "valuation.json").is_file():
-        return report_of_valuation(folder)
-    if (folder / "summary.json").is_file() and any(folder.glob("seed-*/valuation.json")):
-        return report_of_valuations(folder)
-    if (folder / "policies.json").is_file():
-        return report_of_walks(folder)
+    for marker in PAGES:
+        if any(folder.glob(marker)):
+            return load(PAGES, marker, "page")(folder)
     seeds, stages = seeds_of(folder), stages_of(folder)
     if stage1 or (stages and not seeds):
         return report_of(folder, stage1 or stages[0])

@@ -1,4 +1,4 @@
-"""Sections on influence: scores, whether they can be believed, what pruning by them was worth, who is paid by them."""
+"""Sections on influence: scores, whether they can be believed, what pruning by them was worth."""
 
 from __future__ import annotations
 
@@ -9,14 +9,12 @@ from typing import Any
 import numpy as np
 
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import read_record
 from decentralized.utils.stored.schema import Cause, Explanation
-from decentralized.visualization.applications.payout_plot import said
 from decentralized.visualization.drawing.measures import Measure
 from decentralized.visualization.plots.pruning_plots import prunings
 from decentralized.visualization.reading.run_records import Records
 from decentralized.visualization.reading.sample_scores import load_rows
-from decentralized.visualization.report.html_page import Cell, Picture, Table, Text, number
+from decentralized.visualization.report.html_page import Cell, Picture, Table, number
 
 EXTREMES = 12  # samples of each end in a table
 LETTERS = 40  # of a text that is quoted
@@ -144,23 +142,6 @@ def shares(path: Path) -> list[Table]:
     title = f"Shares to keep by {record['algorithm']}, judged by {parts} held-out parts of the validation set"
     title += ": none lowers their loss, so all samples are kept" if chosen == 1 else ""
     return [Table(title, ["kept", "change of their loss", "from", "to (95 %)", ""], rows)]
-
-
-def paid(folder: Path, drawn: Sequence[Picture]) -> list[Any]:
-    """Return who gets what, by which scores. Raises UsageError of a damaged record."""
-    path = folder / "payout.json"
-    if not path.is_file():
-        return [*drawn]
-    record = read_record(path, "workers", "evidence", "list")
-    budget = int(record["list"]["budget"])
-    rows = [
-        [Cell(str(row["worker"]), row["worker"]), number(row["value"], "+.4g"),
-         Cell(f"{row['amount']:,}", row["amount"]), number(row["amount"] / budget, ".1%"), row["account"]]
-        for row in record["workers"]
-    ]  # fmt: skip
-    head = ["worker", "value", "amount", "of the budget", "account"]
-    text = Text(f"A budget of {budget:,} is split by {said(record['evidence'])}.")
-    return [text, *drawn, Table("Payments", head, rows)]
 
 
 def _difference(values: np.ndarray | None, metric: Measure) -> Cell:

@@ -22,6 +22,7 @@ from decentralized.visualization.plots.several_runs import load_final
 from decentralized.visualization.reading.run_records import Records
 from decentralized.visualization.report import influence, training, wrong_labels
 from decentralized.visualization.report.html_page import Commands, Picture, Report, Section, Text
+from decentralized.visualization.report.page_frame import list_added_sections
 from decentralized.visualization.report.summary import (
     describe_audit,
     describe_edges,
@@ -94,7 +95,7 @@ def sections(run: Records) -> list[Section]:
         Section("Scores", influence.scores(run, take("Scores"))),
         Section("Scores compared with retraining", influence.belief(run, take("Scores compared with retraining"))),
         Section("Pruning and retraining", influence.pruned(run, run.metric, take("Pruning and retraining"))),
-        Section("Payments", influence.paid(run.folder, take("Payments"))),
+        *list_added_sections(run.folder, drawn),
         *(Section(title, pictures) for title, pictures in drawn.items()),  # that have a section of their own
         Section("Reproduce", [commands(run)]),
         Section("Costs, settings and versions", [training.costs(run), *training.settings(run)], closed=True),

@@ -16,6 +16,11 @@ from decentralized.utils.stored.run_result import spell_metric
 from decentralized.visualization.drawing.style import BLUE, GREY, RED, save, style
 
 WINDOW = 10  # walks that a mean of the learning curve is over
+PICTURES = {  # by the name of the file: the section of the report, and what it shows
+    "policies": ("Policies", "Hops that each policy needs"),
+    "walk": ("One episode", "The path of the model from node to node in one episode"),
+    "learning": ("Learning", "Learning curve of the agent, by episode"),
+}
 
 
 def plot_walks(folder: PathLike) -> list[Path]:

@@ -13,11 +13,18 @@ import numpy as np
 from matplotlib.figure import Figure
 from matplotlib.ticker import MaxNLocator
 
+from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import PathLike, read_record
 from decentralized.utils.stored.run_result import spell_metric
 from decentralized.visualization.drawing.style import BLACK, BLUE, CATEGORIES, GREY, MARKS, save, style, styled
 
 FREE = {"equal": "--", "size": ":"}  # methods that need no model
+PICTURES = {  # by the name of the file: the section of the report, and what it shows
+    "values": ("Values", "Value of each institution's data by each method and by retraining"),
+    "costs": ("Methods", "Error and duration of each method"),
+    "errors": ("Methods", "Error of each method, by seed"),
+    "samples": ("Samples", "Samples of the highest and lowest value"),
+}
 
 
 def plot_valuation(folder: PathLike) -> list[Path]:
@@ -90,10 +97,10 @@ def plot_seeds(folder: PathLike) -> list[Path]:
     """Both pictures of a folder of several seeds, written into ``plots`` in it; none where there is no truth. Raises
     UsageError of damaged records."""
     folder = Path(folder)
-    summary = read_record(folder / "summary.json", "seeds", "methods")
+    summary = read_record(RunFolder(folder).summary_path, "seeds", "methods")
     if not summary["methods"]:
         return []
-    paths = [folder / f"seed-{seed}" / "valuation.json" for seed in summary["seeds"]]
+    paths = [RunFolder(folder).locate_seed(seed).path / "valuation.json" for seed in summary["seeds"]]
     records = [read_record(path, "institutions", "truth", "methods", "metric") for path in paths]
     plots = folder / "plots"
     plots.mkdir(exist_ok=True)

@@ -1,0 +1,1 @@
+"""The plots and the page of Homogeneous Learning, from its records alone."""

@@ -1,1 +1,0 @@
-"""The plots of data valuation, Homogeneous Learning and the ledger."""
