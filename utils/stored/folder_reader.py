@@ -8,6 +8,7 @@ neither NumPy nor PyTorch. Arrays are read by run_files.py and score_files.py.
 
 from __future__ import annotations
 
+import math
 import os
 import re
 from pathlib import Path
@@ -233,7 +234,8 @@ class RunFolder:
         for name, method in methods.items():
             if isinstance(method.values.get("lds"), dict):
                 spread = method.get("lds", Record)
-                found[name] = spread.get("mean", Number), spread.get("values", Numbers).tolist()
+                values = spread.get("values", Numbers).tolist() if spread.has("values") else []
+                found[name] = spread.get("mean", Number) if spread.has("mean") else math.nan, values
             else:
                 found[name] = method.get("lds", Number), []
         return found
