@@ -31,7 +31,7 @@ pytestmark = pytest.mark.numpy1  # also runs with NumPy 1
 def test_the_five_lines_of_the_page_on_runs_give_the_accuracy_of_the_summary(tmp_path):
     run_dir = train(tmp_path, "--model", "cnn", "--epochs", "3")
     text = (ROOT / "docs" / "manual" / "runs.md").read_text()
-    code = text[text.index("from data.dataset_loader import load_dataset") :].partition("```")[0]
+    code = text[text.index("from decentralized.data.dataset_loader import load_dataset") :].partition("```")[0]
     code = code.replace("results/NAME/stage1", str(run_dir))
     done = subprocess.run([sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True, check=True)
     assert float(done.stdout) == pytest.approx(summary(run_dir)["test_accuracy"], abs=1e-6)

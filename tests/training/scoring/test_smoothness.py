@@ -13,9 +13,9 @@ from torch import nn
 
 from decentralized.training.protocols import load_protocol
 from decentralized.training.scoring.reliability import SMOOTH, compare_steps, compute_smoothness
+from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.sentences import describe_metasmoothness
 from decentralized.visualization.plots.audit_plots import draw_audit
-from decentralized.visualization.reading.loaders import load_audit
 from tests import command
 from tests.command import prune
 from tests.runs import digits_job
@@ -127,5 +127,5 @@ def test_a_retraining_that_diverges_is_the_largest_rise_and_named(tmp_path, monk
     assert entry["lds"] == pytest.approx(stats.spearmanr(entry["predicted"], [1, 2, 4, 3]).statistic)
     assert all(-1 <= end <= 1 for end in entry["interval"])
     assert "diverged without group 2" in capsys.readouterr().out
-    assert "; 1 diverged" in draw_audit(load_audit(folder)).get_suptitle()
+    assert "; 1 diverged" in draw_audit(RunFolder(folder).read_audit()).get_suptitle()
     assert "1 of them diverged" in (folder / "report.html").read_text()
