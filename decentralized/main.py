@@ -25,18 +25,18 @@ if TYPE_CHECKING:
 def main(argv: list[str]) -> None:
     """Parse, train, report."""
     from decentralized.utils.config import Config
-    from decentralized.utils.config.parser import parse
+    from decentralized.utils.config.parser import make_config, read_flags
 
-    config = parse(Config, argv, __doc__)
-    from decentralized.training.core.data_split import resolve_workers
+    given = read_flags(Config, argv, __doc__)
+    config = make_config(Config, given)  # bad flags are refused before PyTorch loads
     from decentralized.training.runner import check_same_command, train_seeds
     from decentralized.training.setup.execution import find_device
+    from decentralized.training.storage.resolve import resolve_config
     from decentralized.training.storage.run_folder import describe_progress, find_run_folder, lock_run_folder, name_run
-    from decentralized.training.storage.stored_run import use_stored_defaults
     from decentralized.training.train_alone import train_baselines
     from decentralized.workers.parallel import distributed
 
-    config = resolve_workers(use_stored_defaults(config, argv, find_run_folder))
+    config = resolve_config(config, given)
     distributed.join(find_device(config.device))
     lead = distributed.rank() == 0
     if distributed.started():

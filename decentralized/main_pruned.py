@@ -30,16 +30,17 @@ if TYPE_CHECKING:
 @command
 def main(argv: list[str]) -> None:
     """Train, score, prune and compare as the command line says."""
-    from decentralized.utils.config.parser import parse
+    from decentralized.utils.config.parser import make_config, read_flags
     from decentralized.utils.config.pruning_flags import PruningCommand
     from decentralized.utils.process.pending_results import run_each
 
-    config = parse(PruningCommand, argv, __doc__)
+    given = read_flags(PruningCommand, argv, __doc__)
+    config = make_config(PruningCommand, given)  # bad flags are refused before PyTorch loads
     from decentralized.training.runner import each_seed
     from decentralized.training.scoring.stage1 import find_pruning_folder, resolve_command
     from decentralized.training.storage.run_folder import describe_progress, lock_run_folder
 
-    config = resolve_command(config, argv)
+    config = resolve_command(config, given)
     folder = find_pruning_folder(config)
     with lock_run_folder(folder), explain_interrupt(lambda: describe_progress(folder)):
         results = run_each(run, each_seed(config))

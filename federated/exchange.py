@@ -28,10 +28,9 @@ from decentralized.training.core.prepared_job import Execution, Job
 from decentralized.training.protocols import Round, RoundPlan, finished, train_round
 from decentralized.training.protocols.server import FedAvg
 from decentralized.training.setup.execution import find_device
-from decentralized.training.storage.run_folder import find_run_folder
-from decentralized.training.storage.stored_run import use_stored_defaults
+from decentralized.training.storage.resolve import resolve_config
 from decentralized.utils.config import Config, differences
-from decentralized.utils.config.parser import parse
+from decentralized.utils.config.parser import parse, read_flags
 from decentralized.utils.digest import digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.workers.engines.row_layout import RowLayout
@@ -85,7 +84,7 @@ def configuration(flags: str, own_flags: str = "") -> Config:
 
 def follow_stored_run(flags: str) -> Config:
     """Return the configuration of the ``flags`` for the server, with the defaults of its stored run."""
-    return resolve_workers(use_stored_defaults(configuration(flags), _split(flags), find_run_folder))
+    return resolve_config(configuration(flags), read_flags(Config, _split(flags), ""))
 
 
 def _parse(flags: str) -> Config:

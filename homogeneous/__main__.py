@@ -18,12 +18,14 @@ from decentralized.utils.process.command import command, leave
 def main(argv: list[str]) -> None:
     """Compare the policies as the command line says."""
     from decentralized.homogeneous.args import config_class
-    from decentralized.utils.config.parser import parse
+    from decentralized.utils.config.parser import make_config, read_flags
 
-    config = parse(config_class(argv), argv, __doc__)
+    kind = config_class(argv)
+    given = read_flags(kind, argv, __doc__)
+    config = make_config(kind, given)
     from decentralized.homogeneous.experiment import run  # it loads PyTorch, which --help does not need
 
-    run(config, argv)
+    run(config, given)
 
 
 if __name__ == "__main__":

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import dataclasses
 import importlib.util
-from collections.abc import Sequence
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
@@ -26,12 +26,12 @@ from decentralized.utils.stored.run_files import MetricsLog, read_record, write_
 from decentralized.visualization.report import write_report
 
 
-def run(config: WalkConfig, argv: Sequence[str]) -> None:
+def run(config: WalkConfig, given: Mapping[str, Any]) -> None:
     """Learn, measure all policies, and write policies.json, plots and a report."""
     check_packages(config)
     check_agent(config)
     names = choose_policies(config)
-    with open_results(config, argv, "homogeneous") as (config, folder):
+    with open_results(config, given, "homogeneous") as (config, folder):
         world = World.of(config)
         metric = world.job.dataset.task.metric
         if config.goal > 1 if metric.higher_is_better else config.goal <= 0:

@@ -24,10 +24,11 @@ from torch import Tensor, nn
 from torch.nn.parameter import is_lazy
 
 from decentralized.networks.frozen_parts import share_frozen_parts
+from decentralized.networks.legacy import read_description
 from decentralized.networks.pretrained import PRETRAINED, is_counter, load_pretrained
 from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError, in_short
-from decentralized.utils.files import parse_json, replaced
+from decentralized.utils.files import replaced
 from decentralized.utils.registry import NETWORKS, load
 from decentralized.utils.stored.formats import FORMAT, check_format, resolve_network
 from decentralized.utils.user_code import is_own
@@ -149,15 +150,6 @@ def in_precision(model: nn.Module, dtype: torch.dtype) -> None:
     if any(tensor.dtype != torch.float32 for tensor in tensors):
         for tensor in tensors:
             tensor.data = tensor.data.to(dtype)
-
-
-def initialize_as_pytorch(model: nn.Module, seed: int) -> None:
-    """Give all layers the weights that they have without an initialization of the network's own."""
-    with torch.random.fork_rng(devices=[]):
-        torch.default_generator.manual_seed(seed)
-        for layer in model.modules():
-            if hasattr(layer, "reset_parameters"):
-                layer.reset_parameters()
 
 
 def head(model: nn.Module) -> nn.Linear:
@@ -313,13 +305,8 @@ def read_trained(path: str | Path) -> tuple[nn.Module, dict[str, Any]]:
     except (safetensors.SafetensorError, OSError) as error:
         raise UsageError(f"{path} is damaged or not a safetensors file: write it again or use another.") from error
     try:
-        if "network" in said:
-            metadata = parse_json(said["network"])
-        else:  # of format 1
-            metadata = {key: parse_json(value) if key != "model" else value for key, value in said.items()}
+        metadata = read_description(said)
         check_format(path, metadata)
-        older = {"num_outputs": "num_classes", "input_shape": "image_shape"}  # what older versions called them
-        metadata = {key: metadata.get(old) for key, old in older.items()} | metadata
         name, num_outputs = str(metadata["model"]), int(metadata["num_outputs"])
         rules = int(metadata.get("rules", metadata.get("format", 1)))  # a resumed run keeps its older rules
         input_shape = tuple(int(size) for size in metadata["input_shape"])

@@ -26,7 +26,8 @@ from typing import Any
 
 from decentralized.utils.config import Config
 from decentralized.utils.config.fields import flag, marked, where
-from decentralized.utils.config.from_record import absolute, rules_begun
+from decentralized.utils.config.from_record import absolute
+from decentralized.utils.config.legacy import rules_begun
 from decentralized.utils.config.parser import make_parser, parse
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.command import command, explain_interrupt, leave

@@ -38,7 +38,8 @@ from decentralized.training.setup.build import describe
 from decentralized.training.setup.memory_check import check_memory
 from decentralized.training.setup.stage_plan import in_words
 from decentralized.training.storage import checkpoint
-from decentralized.training.storage.same_run import check_same_run, follow_stored_rules, rename_first_tensors
+from decentralized.training.storage.legacy import rename_first_tensors
+from decentralized.training.storage.same_run import check_same_run, follow_stored_rules
 from decentralized.utils.config.conditions import asks_graph
 from decentralized.utils.early_stopping import EarlyStopping
 from decentralized.utils.errors import UsageError

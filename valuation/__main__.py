@@ -18,13 +18,14 @@ from decentralized.utils.process.command import command, leave
 @command
 def main(argv: list[str]) -> None:
     """Value the data as the command line says."""
-    from decentralized.utils.config.parser import parse
+    from decentralized.utils.config.parser import make_config, read_flags
     from decentralized.valuation.args import ValuationConfig
 
-    config = parse(ValuationConfig, argv, __doc__)
+    given = read_flags(ValuationConfig, argv, __doc__)
+    config = make_config(ValuationConfig, given)
     from decentralized.valuation.study import run  # it loads PyTorch, which --help does not need
 
-    run(config, argv)
+    run(config, given)
 
 
 if __name__ == "__main__":

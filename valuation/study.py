@@ -9,7 +9,7 @@ from __future__ import annotations
 import dataclasses
 import time
 import warnings
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -44,9 +44,9 @@ from decentralized.visualization.report import write_report
 from decentralized.workers.tuning import rule
 
 
-def run(config: ValuationConfig, argv: Sequence[str]) -> None:
+def run(config: ValuationConfig, given: Mapping[str, Any]) -> None:
     """Value the data with each of ``--seeds``, and summarize several."""
-    with open_results(config, argv, "valuation") as (config, folder):
+    with open_results(config, given, "valuation") as (config, folder):
         records = run_seeds(value_data, config, folder)
         if config.seeds > 1:
             summary = over_seeds(records)

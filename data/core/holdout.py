@@ -63,13 +63,6 @@ def subset(labels_n: Tensor, count: int, seed: int) -> Tensor:
     return torch.from_numpy(order[:count]).sort().values
 
 
-def first_subset(labels_n: Tensor, count: int, seed: int) -> Tensor:
-    """:func:`subset` by the rules of format 1: each class rounds by itself, so that there may be more or fewer."""
-    if count >= len(labels_n):
-        return torch.arange(len(labels_n))
-    return split_validation(labels_n, count / len(labels_n), seed)[1]
-
-
 def _ranks(labels_n: Tensor, seed: int) -> Tensor:
     return hash64("validation", seed, torch.arange(len(labels_n)))
 

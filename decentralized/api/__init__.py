@@ -12,12 +12,11 @@ from decentralized.api.run_object import Run
 from decentralized.api.user_data import GivenData, register_data
 from decentralized.api.user_graph import register_graph, reopen_graph
 from decentralized.api.user_network import register_network, reopen_network, write_start
-from decentralized.training.core.data_split import resolve_workers
 from decentralized.training.runner import train_seeds
+from decentralized.training.storage.resolve import resolve_config
 from decentralized.training.storage.run_folder import find_run_folder, lock_run_folder
-from decentralized.training.storage.stored_run import use_stored_defaults
 from decentralized.utils.config import Config
-from decentralized.utils.config.parser import parse
+from decentralized.utils.config.parser import make_config, read_flags
 from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.utils.process.command import restore_settings
 from decentralized.utils.registry import DATASETS, knows, spell_dataset
@@ -50,8 +49,8 @@ def train(
             model = given.usual_model
         if model is not None:
             settings["model"] = model if isinstance(model, str) else register_network(model)
-        words = make_arguments(settings, Config)
-        config = resolve_workers(use_stored_defaults(parse(Config, words, ""), words, find_run_folder))
+        asked = read_flags(Config, make_arguments(settings, Config), "")
+        config = resolve_config(make_config(Config, asked), asked)
         folder = find_run_folder(config)
         with lock_run_folder(folder):
             if not isinstance(model, str | None):

@@ -15,7 +15,8 @@ from typing import Any, TypeVar
 import torch
 from torch import Tensor
 
-from decentralized.data.core.holdout import first_subset, subset, validation_split
+from decentralized.data.core.holdout import subset, validation_split
+from decentralized.data.core.legacy import first_subset
 from decentralized.data.corruption import corrupt
 from decentralized.data.dataset_loader import Dataset, load_dataset
 from decentralized.data.partition import owners_by_size, partition

@@ -17,9 +17,7 @@ from decentralized.data.core.user_arrays import samples_of
 from decentralized.data.readers.image_files import Reading, decode_as
 from decentralized.data.tasks.task import Task, task_of
 from decentralized.networks import read_trained
-from decentralized.training.core.data_split import load_data
-from decentralized.utils.config import Config
-from decentralized.utils.config.parser import parse
+from decentralized.training.prediction.legacy import notes_of_run
 from decentralized.utils.errors import UsageError
 
 # Legend: k files, C channels, K classes, H height, W width, T steps, F features.
@@ -146,11 +144,3 @@ def open_model(path: str | Path) -> TrainedModel:
             "metadata of networks.model_metadata, or train it again."
         )
     return TrainedModel(network.float(), shape, mean_C, std_C, task, said.get("reading", {}), said.get("features"))
-
-
-def notes_of_run(run_dir: Path) -> dict[str, Any]:
-    """What a model file of format 1 leaves to the run that it lies in: how samples are normalized, and the classes."""
-    if not (run_dir / "config.json").is_file():
-        return {}
-    data = load_data(parse(Config, ["--config", str(run_dir / "config.json"), "--quiet"], "", varied=True))
-    return {"mean": data.mean_C.tolist(), "std": data.std_C.tolist(), "task": data.task.record()}

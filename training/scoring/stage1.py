@@ -11,9 +11,8 @@ from __future__ import annotations
 import dataclasses
 import json
 import shutil
-import sys
 import warnings
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, cast
@@ -33,12 +32,13 @@ from decentralized.training.scoring.outdated import set_outdated_scores_aside
 from decentralized.training.scoring.recorded_run import RecordedRun
 from decentralized.training.setup.build import build
 from decentralized.training.storage import checkpoint
+from decentralized.training.storage.legacy import use_stored_defaults
 from decentralized.training.storage.run_folder import find_run_folder
 from decentralized.training.storage.same_run import check_same_run
-from decentralized.training.storage.stored_run import StoredRun, read_stored_run, use_stored_defaults
+from decentralized.training.storage.stored_run import StoredRun, read_stored_run
 from decentralized.training.trainer import train
 from decentralized.utils.config.from_record import read_recorded, recorded_fields, stage1_at
-from decentralized.utils.config.parser import make_parser, parse
+from decentralized.utils.config.parser import make_config
 from decentralized.utils.config.pruning_flags import EXCLUDING, IF, IMAGE_DEFAULTS, PruningCommand, PruningConfig
 from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError
@@ -375,9 +375,9 @@ def sheet_of(job: Job, scores_m: np.ndarray) -> tuple[np.ndarray, np.ndarray, np
 # ---- the settings and the folder of stage 1 -------------------------------------------------------------------------
 
 
-def resolve_command(config: PruningCommand, argv: Sequence[str] | None) -> PruningConfig:
+def resolve_command(config: PruningCommand, given: Mapping[str, Any]) -> PruningConfig:
     """Return the configuration that trains and scores, with the defaults of the run that the command line names."""
-    return use_model_a(use_settings_of_run(use_stored_defaults(config, argv, find_pruning_folder), argv))
+    return use_model_a(use_settings_of_run(use_stored_defaults(config, given, find_pruning_folder), given))
 
 
 def use_model_a(config: PruningConfig) -> PruningConfig:
@@ -396,19 +396,18 @@ def find_pruning_folder(config: PruningConfig) -> Path:
     return (path.resolve() if path.name in ("", "..") else path).parent  # '.' is its own parent
 
 
-def use_settings_of_run(config: PruningCommand, argv: Sequence[str] | None) -> PruningCommand:
+def use_settings_of_run(config: PruningCommand, given: Mapping[str, Any]) -> PruningCommand:
     """Replace the defaults for network, optimizer and length by the settings of the run that the command line names,
     where there is one: any run under its ``--run_name``, or one that an older version trained for the same command
     line. (The defaults are for runs that begin: a run of ``main.py`` or of an older version is scored as it was
     trained.)"""
     if config.config or config.stage1_dir or (config.stage == 1 and config.overwrite):
         return config
-    words = sys.argv[1:] if argv is None else argv
-    if vars(make_parser(type(config), "").parse_args(words)).keys() & EXCLUDING:
+    if given.keys() & EXCLUDING:
         return config
     if config.run_name is None and (config.rules or config.model != IMAGE_DEFAULTS["model"]):
         return config
-    older = parse(type(config), [*words, "--rules", str(Rules.before("has_image_defaults_to_score"))], "", varied=True)
+    older = make_config(type(config), {**given, "rules": int(Rules.before("has_image_defaults_to_score"))}, varied=True)
     folder = find_run_folder(config if config.run_name else use_model_a(older))
     records = [folder / "stage1" / "config.json", *sorted(folder.glob("seed-*/stage1/config.json"))]
     path = next(filter(Path.is_file, records), None)

@@ -16,9 +16,10 @@ from decentralized.communication.topology import Topology, build_topology
 from decentralized.data.core.batches import Batches, Samples, SequenceSamples, TokenSamples
 from decentralized.data.dataset_loader import Dataset
 from decentralized.data.tasks.task import Task
-from decentralized.networks import blank, find_head, in_precision, initialize_as_pytorch, load_model
+from decentralized.networks import blank, find_head, in_precision, load_model
 from decentralized.networks.architectures.smooth import enlarge_weights
 from decentralized.networks.frozen_parts import list_shared_tensors, share_frozen_parts
+from decentralized.networks.legacy import initialize_as_pytorch
 from decentralized.networks.lora import add_lora
 from decentralized.networks.randomness import hashed, is_random
 from decentralized.networks.trial_pass import check_network

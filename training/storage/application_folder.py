@@ -1,6 +1,6 @@
 """The results of an application, such as results/RUN/valuation/. They begin, continue and are replaced as runs are:
 
-    with open_results(config, argv, "valuation") as (config, folder):
+    with open_results(config, given, "valuation") as (config, folder):
         run_seeds(work, config, folder)
 
 where ``work`` calls :func:`begin_results` once it knows its data.
@@ -12,18 +12,17 @@ import contextlib
 import dataclasses
 import re
 import shutil
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
-from typing import TypeVar
+from typing import Any, TypeVar
 
-from decentralized.training.core.data_split import resolve_workers
 from decentralized.training.core.run_identity import Identity
+from decentralized.training.storage.resolve import resolve_config
 from decentralized.training.storage.run_folder import find_run_folder, lock_run_folder
 from decentralized.training.storage.stored_run import (
     check_same_data,
     compare_settings,
     is_continued,
-    use_stored_defaults,
 )
 from decentralized.utils.config import Config
 from decentralized.utils.config.from_record import find_rules
@@ -39,12 +38,11 @@ R = TypeVar("R")
 
 
 @contextlib.contextmanager
-def open_results(config: C, argv: Sequence[str], application: str) -> Iterator[tuple[C, Path]]:
+def open_results(config: C, given: Mapping[str, Any], application: str) -> Iterator[tuple[C, Path]]:
     """Lock the folder of the results, and yield it with the configuration, which follows the defaults and rules by
     which stored results began. Raises :class:`UsageError` where they have other settings, or where neither ``--resume``
     nor ``--overwrite`` is given."""
-    stored = use_stored_defaults(config, argv, lambda one: find_run_folder(one.training()) / application)
-    config = resolve_workers(stored)
+    config = resolve_config(config, given, lambda one: find_run_folder(one.training()) / application)
     folder = find_run_folder(config.training()) / application
     with lock_run_folder(folder.parent), explain_interrupt("finished runs are kept, and --resume continues"):
         try:

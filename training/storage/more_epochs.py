@@ -16,8 +16,8 @@ from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import load_protocol
 from decentralized.training.setup.build import change_length, describe
 from decentralized.training.storage import checkpoint
+from decentralized.training.storage.checkpoint import bind_states
 from decentralized.training.storage.run_folder import list_derived_files
-from decentralized.training.storage.same_run import bind_states
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say
 from decentralized.utils.stored.run_files import read_json, read_result, write_json

@@ -8,11 +8,8 @@ are compared before any data are read (:func:`read_stored_run`); data and shards
 from __future__ import annotations
 
 import dataclasses
-import glob
 import os
-import sys
 import typing
-from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, TypeVar
@@ -23,11 +20,8 @@ from decentralized.training.core.run_identity import Identity
 from decentralized.training.storage.run_folder import find_run_folder, list_derived_files, list_summaries
 from decentralized.utils.config import Config, differences
 from decentralized.utils.config.fields import marked, read_type_hints
-from decentralized.utils.config.from_record import file_digests, rules_begun
-from decentralized.utils.config.parser import parse
+from decentralized.utils.config.from_record import file_digests
 from decentralized.utils.errors import UsageError
-from decentralized.utils.process.progress import say_once
-from decentralized.utils.stored.formats import FORMAT
 from decentralized.utils.stored.legacy import check_length, upgraded
 from decentralized.utils.stored.run_files import read_json, read_record
 from decentralized.workers.parallel import distributed
@@ -206,29 +200,3 @@ def check_other_seeds(config: Config) -> None:
                 f"{path.parent} has a different {', '.join('--' + name for name in other)}, but the runs in one folder "
                 "may differ only in their seeds: choose another --run_name."
             )
-
-
-def use_stored_defaults(config: C, argv: Sequence[str] | None, find_folder: Callable[[C], Path]) -> C:
-    """Return the configuration with the defaults that were in force when the run in its folder began: older versions
-    had others, and read other things from the same data. ``find_folder`` returns the folder of a configuration."""
-    if config.config or config.rules or (config.overwrite and getattr(config, "stage", 1) == 1):
-        return config  # (with --stage 2, --overwrite leaves the run alone)
-    results = Path(config.results_dir)
-    if not getattr(config, "stage1_dir", None) and not (results.is_dir() and any(results.iterdir())):
-        return config  # there are no runs
-    for rules in range(FORMAT - 1, 1, -1):
-        words = [*(sys.argv[1:] if argv is None else argv), "--rules", str(rules)]
-        older = parse(type(config), words, "", varied=True)
-        if older.dataset_name != config.dataset_name and not config.resume:
-            continue  # it was not what the user meant
-        folder = glob.escape(str(find_folder(older)))
-        pattern = folder.replace("None_natural", "[0-9]*_natural")  # the data say how many workers
-        begun = [folder for folder in glob.glob(pattern) if rules_begun(Path(folder), config) == rules]
-        if begun and older.dataset_name != config.dataset_name:
-            say_once(
-                f"{begun[0]} was started by an older version, which ignored --dataset_path and used "
-                f"{older.dataset_name}; it continues with these data (--overwrite restarts it)"
-            )
-        if begun:
-            return older
-    return config

@@ -11,6 +11,7 @@ import hashlib
 import reprlib
 import types
 import typing
+from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -74,25 +75,6 @@ def find_rules(record: dict[str, Any]) -> int:
     return record["config"].get("rules") or record.get("format", 2)
 
 
-def rules_begun(folder: Path, config: Config) -> int | None:
-    """The format by whose defaults the results in a folder were begun, 2 at least, if the command line of ``config``
-    can have begun them; None where there are none, or damaged ones. (Until format 3 --dataset_path did not say which
-    data set it is, so a run of another one may be meant where the path has the same name.)"""
-    places = ("stage1", "seed-*/stage1", ".", "seed-*")  # the last two are those of applications
-    found = (file for place in places for file in sorted(folder.glob(f"{place}/config.json")))
-    path = next(filter(Path.is_file, found), None)
-    try:
-        record = read_recorded(str(path)) if path else None
-    except UsageError:  # said where it is read
-        return None
-    if record is None:
-        return None
-    then, paths = record["config"], [record["config"].get("dataset_path"), config.dataset_path]
-    if then.get("dataset_name") != config.dataset_name and len({Path(path or "").resolve().name for path in paths}) > 1:
-        return None
-    return max(2, record["execution"].get("rules") or then.get("rules") or 2)
-
-
 def stage1_at(named: str) -> Path:
     """The folder of stage 1 that ``--stage1_dir`` names, by itself or by the folder of the run that it is in."""
     path, inner = Path(named), Path(named, "stage1")
@@ -137,7 +119,7 @@ def _typed(source: str, name: str, value: Any, hint: Any) -> Any:
 
 
 def recorded_files(
-    path: str, record: dict[str, dict[str, Any]], config: Config, given: dict[str, Any]
+    path: str, record: dict[str, dict[str, Any]], config: Config, given: Mapping[str, Any]
 ) -> dict[str, str]:
     """Where the files that a record names are now: beside the record, if that is the file it means, or where they
     were. Raises :class:`UsageError` where one has other contents than it had."""

@@ -10,7 +10,7 @@ import sys
 import textwrap
 import types
 import typing
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -183,7 +183,7 @@ def rare_flags(config_class: type[Config]) -> list[str]:
     return [name for name in main_fields() if not declared(config_class, name, "common")]
 
 
-def _stage1_record(given: dict[str, Any]) -> str | None:
+def _stage1_record(given: Mapping[str, Any]) -> str | None:
     """The config.json of the run that ``--stage1_dir`` names, where there is one."""
     path = stage1_at(given.get("stage1_dir") or "") / "config.json"
     return str(path) if given.get("stage1_dir") and path.is_file() else None
@@ -222,14 +222,24 @@ def make_parser(config_class: type[Config], description: str) -> Parser:
 
 
 def parse(config_class: type[C], argv: Sequence[str] | None, description: str, varied: bool = False) -> C:
-    """argv as a ``config_class``. ``varied``: what comes out is changed before it is run, so whether a flag counts is
-    not known yet. Raises :class:`UsageError` on unknown flags and bad values, and where flags contradict each other;
-    warns of flags that do nothing."""
+    """Return argv as a ``config_class``: :func:`read_flags`, then :func:`make_config`."""
+    return make_config(config_class, read_flags(config_class, argv, description), varied)
+
+
+def read_flags(config_class: type[Config], argv: Sequence[str] | None, description: str) -> dict[str, Any]:
+    """Return the flags that a command line gives, by name. Raises :class:`UsageError` on unknown ones."""
     given = vars(make_parser(config_class, description).parse_args(argv))
     if "dataset_name" in given:  # defaults follow from it
         given["dataset_name"] = spell_dataset(given["dataset_name"])
     for value in filter(is_own, given.values()):
         allow(value)
+    return given
+
+
+def make_config(config_class: type[C], given: Mapping[str, Any], varied: bool = False) -> C:
+    """Return the configuration of the ``given`` flags, with the defaults or the record that they imply. ``varied``:
+    what comes out is changed before it is run, so whether a flag counts is not known yet. Raises :class:`UsageError` on
+    bad values and where flags contradict each other; warns of flags that do nothing."""
     source = given.get("config") or _stage1_record(given)
     if source is None:
         config = config_class(**config_class.choose_defaults(given), **given)

@@ -9,7 +9,7 @@ import pytest
 from decentralized.training.scoring.stage1 import use_settings_of_run
 from decentralized.training.storage.run_folder import find_run_folder
 from decentralized.utils.config import Config
-from decentralized.utils.config.parser import parse
+from decentralized.utils.config.parser import parse, read_flags
 from decentralized.utils.config.pruning_flags import IMAGE_DEFAULTS, PruningCommand, PruningConfig
 from decentralized.utils.stored.run_files import write_json
 from tests.command import arguments, load, train
@@ -54,9 +54,9 @@ def test_a_run_of_that_name_is_scored_with_its_own_settings(tmp_path, rules):
     words = f"--results_dir {tmp_path} --run_name run"
     own = PLAIN | {"model": "mlp", "epochs": 3}
     store_run(parsed(words), rules, **own)
-    assert taken(use_settings_of_run(parsed(words), words.split())) == own
+    assert taken(use_settings_of_run(parsed(words), read_flags(PruningCommand, words.split(), ""))) == own
     for again in (f"{words} --stage 1 --overwrite", f"{words} --lr 0.1"):  # it is replaced; it is refused later
-        assert use_settings_of_run(parsed(again), again.split()) == parsed(again)
+        assert use_settings_of_run(parsed(again), read_flags(PruningCommand, again.split(), "")) == parsed(again)
 
 
 @pytest.mark.parametrize(("rules", "expected"), [(3, PLAIN), (4, RECIPE)])
@@ -64,7 +64,7 @@ def test_without_a_name_the_run_of_an_older_version_is_found(tmp_path, rules, ex
     """A new run of main.py has a folder of its own."""
     words = f"--results_dir {tmp_path} --seed 5"
     store_run(parsed(f"{words} --rules 3"), rules, seed=5)
-    assert taken(use_settings_of_run(parsed(words), words.split())) == expected
+    assert taken(use_settings_of_run(parsed(words), read_flags(PruningCommand, words.split(), ""))) == expected
 
 
 @pytest.mark.slow

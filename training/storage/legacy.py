@@ -1,0 +1,96 @@
+"""Runs that older versions began: find the defaults that they began with, and bind those of format 1 to their data."""
+
+from __future__ import annotations
+
+import glob
+import warnings
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Any, TypeVar
+
+import torch
+from torch import Tensor
+
+from decentralized.training.core.prepared_job import Job
+from decentralized.training.storage import checkpoint
+from decentralized.training.storage.stored_run import compare_settings, read_run_record
+from decentralized.utils.config import Config
+from decentralized.utils.config.legacy import rules_begun
+from decentralized.utils.config.parser import make_config
+from decentralized.utils.errors import UsageError
+from decentralized.utils.process.progress import say_once
+from decentralized.utils.stored.formats import FORMAT
+from decentralized.utils.stored.legacy import upgraded
+from decentralized.utils.stored.run_files import read_json, read_labels, read_partition, write_json
+
+C = TypeVar("C", bound=Config)
+
+
+def use_stored_defaults(config: C, given: Mapping[str, Any], find_folder: Callable[[C], Path]) -> C:
+    """Return the configuration with the defaults that were in force when the run in its folder began: older versions
+    had others, and read other things from the same data. ``given``: the flags that it was made of;
+    ``find_folder`` returns the folder of a configuration."""
+    if config.config or config.rules or (config.overwrite and getattr(config, "stage", 1) == 1):
+        return config  # (with --stage 2, --overwrite leaves the run alone)
+    results = Path(config.results_dir)
+    if not getattr(config, "stage1_dir", None) and not (results.is_dir() and any(results.iterdir())):
+        return config  # there are no runs
+    for rules in range(FORMAT - 1, 1, -1):
+        older = make_config(type(config), {**given, "rules": rules}, varied=True)
+        if older.dataset_name != config.dataset_name and not config.resume:
+            continue  # it was not what the user meant
+        folder = glob.escape(str(find_folder(older)))
+        pattern = folder.replace("None_natural", "[0-9]*_natural")  # the data say how many workers
+        begun = [folder for folder in glob.glob(pattern) if rules_begun(Path(folder), config) == rules]
+        if begun and older.dataset_name != config.dataset_name:
+            say_once(
+                f"{begun[0]} was started by an older version, which ignored --dataset_path and used "
+                f"{older.dataset_name}; it continues with these data (--overwrite restarts it)"
+            )
+        if begun:
+            return older
+    return config
+
+
+def check_first_format(run_dir: Path, job: Job) -> None:
+    """Raise :class:`UsageError` where a run of format 1 has other settings, shards or labels than the job."""
+    compare_settings(job.config, run_dir, read_run_record(run_dir))
+    data = job.dataset
+    labels_n, names = read_labels(run_dir)
+    shards = [torch.from_numpy(ids) for ids in read_partition(run_dir)]
+    same = {
+        "labels": names == list(data.task.stratum_names(data.targets_n))
+        and torch.equal(torch.from_numpy(labels_n), data.task.strata(data.targets_n)),
+        "shards": len(shards) == len(job.shards) and all(map(torch.equal, shards, job.shards)),
+    }
+    if other := [name for name, equal in same.items() if not equal]:
+        raise UsageError(
+            f"the data differ from those of the run {run_dir} ({other[0]} differ): restore the old files, start "
+            "another run with --run_name NAME, or replace this one with --overwrite."
+        )
+
+
+def adopt_first_format(run_dir: Path, job: Job) -> None:
+    """Bind a run of format 1 to the job's data: its checkpoints, then config.json, so that a kill in between leaves a
+    run that is adopted again."""
+    record = read_json(run_dir / "config.json")
+    for folder in ("checkpoints", checkpoint.TRAJECTORY):
+        checkpoint.bind_states(run_dir / folder, job.identity["digest"], upgrade=rename_first_tensors)
+    bound = {**upgraded(run_dir / "config.json", record), "files": job.identity["files"]}
+    identity = {k: v for k, v in job.identity.items() if k != "files"}
+    write_json(run_dir / "config.json", {"format": FORMAT, **bound, "identity": identity})
+    warnings.warn(
+        f"{run_dir} was written by an older version that did not record its data; the current data are recorded from "
+        "now on",
+        stacklevel=2,
+    )
+
+
+def rename_first_tensors(tensors: dict[str, Tensor]) -> dict[str, Tensor]:
+    """Return the state of a fleet with the server's momentum where it is today: a row for each worker, of parameters
+    alone."""
+    server_1D = tensors.get("extra.server_momentum")
+    if server_1D is None:
+        return tensors
+    velocity_NP = server_1D[:, : tensors["momentum"].shape[1]].repeat(len(tensors["rows"]), 1)
+    return {k: v for k, v in tensors.items() if k != "extra.server_momentum"} | {"extra.velocity": velocity_NP}
