@@ -11,15 +11,13 @@ from pathlib import Path
 from typing import Any
 
 import torch
-from safetensors import SafetensorError, safe_open
-from safetensors.torch import save_file
 
 from decentralized.data.core.arrays import Arrays, Owners
 from decentralized.data.core.file_search import files_under
 from decentralized.data.tasks.task import task_of
 from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError
-from decentralized.utils.files import replaced
+from decentralized.utils.stored.tensor_files import read_tensor_file, write_tensor_file
 
 CACHE_VERSION = "10"  # raise it when a reader gives other samples or another order, or the cache holds something else
 TENSORS = ("inputs_n", "targets_n", "test_inputs_m", "test_targets_m")
@@ -53,11 +51,9 @@ def read_cache(file: Path, files: str) -> tuple[Arrays, dict[str, Any]] | None:
     if not file.is_file():
         return None
     try:
-        with safe_open(file, "pt") as cached:
-            metadata = cached.metadata() or {}
-            if metadata.get("files") != files:
-                return None
-            tensors = {key: cached.get_tensor(key) for key in cached.keys()}  # noqa: SIM118
+        tensors, metadata = read_tensor_file(file, lambda said: said.get("files") == files)
+        if metadata.get("files") != files:
+            return None
         if digest_json(metadata["notes"]) != metadata["digest"]:
             raise ValueError("its index does not match its content")
         notes = json.loads(metadata["notes"])
@@ -79,7 +75,7 @@ def read_cache(file: Path, files: str) -> tuple[Arrays, dict[str, Any]] | None:
             notes["vocabulary"],
         )
         return arrays, notes["fingerprint"]
-    except (SafetensorError, OSError, ValueError, KeyError, TypeError) as error:
+    except (OSError, ValueError, KeyError, TypeError) as error:
         warn_damaged(file, error)
         return None
 
@@ -112,10 +108,8 @@ def write_cache(file: Path, arrays: Arrays, fingerprint: dict[str, Any], files: 
     tensors |= {key: tensor for key, tensor in further.items() if isinstance(tensor, torch.Tensor)}
     metadata = {"files": files, "notes": notes, "digest": digest_json(notes)}
     try:
-        with replaced(file) as temporary:
-            temporary.touch(0o600)  # the user's alone: others may not be meant to see the pictures
-            save_file({key: tensor.contiguous() for key, tensor in tensors.items()}, temporary, metadata)
-    except (OSError, SafetensorError) as error:
+        write_tensor_file(file, tensors, metadata, is_private=True)  # others may not be meant to see the pictures
+    except OSError as error:
         warnings.warn(
             f"cannot write the cache of decoded data ({error}): the data will be decoded again next time",
             RuntimeWarning,

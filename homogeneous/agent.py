@@ -14,8 +14,6 @@ from typing import Any
 
 import numpy as np
 import torch
-from safetensors import SafetensorError, safe_open
-from safetensors.torch import save
 from torch import Tensor, nn
 
 from decentralized.homogeneous.paper import PaperAgent, read_agent
@@ -24,7 +22,7 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.files import read_bytes
 from decentralized.utils.random import derive_seed
 from decentralized.utils.stored.formats import FORMAT, check_format
-from decentralized.utils.stored.run_files import write_atomically
+from decentralized.utils.stored.tensor_files import read_tensor_file, write_tensor_file
 
 HIDDEN = 64
 CLOSED = -1e6  # the value of a node without a link
@@ -80,27 +78,24 @@ class Agent:
         about = {"format": FORMAT, "nodes": self.values.nodes, "features": self.values.features}
         about["rules"] = self.rules.to_json()
         metadata = {"agent": json.dumps(about, sort_keys=True)}
-        data = save({name: tensor.contiguous() for name, tensor in self.values.state_dict().items()}, metadata)
-        write_atomically(path, lambda file: file.write(data))
+        write_tensor_file(path, self.values.state_dict(), metadata)
 
 
 def load_agent(path: Path) -> Agent | PaperAgent:
     """Read one back. Raises :class:`UsageError` where the file is none."""
     read_bytes(path, "--policy")  # refuses what is no file: opening a pipe would wait for ever
     try:
-        with safe_open(str(path), "pt") as file:
-            tensors = {name: file.get_tensor(name) for name in file.keys()}  # noqa: SIM118, no dict
-            metadata = file.metadata()
-            if "paper_agent" in metadata:
-                about = json.loads(metadata["paper_agent"])
-                check_format(path, about)
-                return read_agent(about, tensors)
-            about = json.loads(metadata["agent"])
+        tensors, metadata = read_tensor_file(path)
+        if "paper_agent" in metadata:
+            about = json.loads(metadata["paper_agent"])
             check_format(path, about)
-            values = Values(int(about["nodes"]), int(about["features"]))
-            values.load_state_dict(tensors)
-            rules = Rules.from_json(about["rules"])
-    except (OSError, SafetensorError, KeyError, TypeError, ValueError, RuntimeError) as error:
+            return read_agent(about, tensors)
+        about = json.loads(metadata["agent"])
+        check_format(path, about)
+        values = Values(int(about["nodes"]), int(about["features"]))
+        values.load_state_dict(tensors)
+        rules = Rules.from_json(about["rules"])
+    except (OSError, KeyError, TypeError, ValueError, RuntimeError) as error:
         raise UsageError(f"{path} is not a valid agent ({str(error).splitlines()[0]}).") from error
     return Agent(values, rules)
 

@@ -30,7 +30,6 @@ from typing import Any
 
 import numpy as np
 import torch
-from safetensors.torch import save
 from torch import Tensor, nn
 
 from decentralized.data.core.batches import Batches
@@ -41,7 +40,7 @@ from decentralized.training.setup.build import build
 from decentralized.utils.errors import UsageError
 from decentralized.utils.random import derive_seed, integers, numpy_rng
 from decentralized.utils.stored.formats import FORMAT
-from decentralized.utils.stored.run_files import write_atomically
+from decentralized.utils.stored.tensor_files import write_tensor_file
 
 MAIN, OTHERS = 400, 100
 COMPONENTS = 10
@@ -166,8 +165,7 @@ class PaperAgent:
         """Write it."""
         about = {"format": FORMAT, "nodes": self.network[-1].out_features, "exploration": self.exploration}
         about["rules"] = self.rules.to_json()
-        data = save(self.network.state_dict(), {"paper_agent": json.dumps(about, sort_keys=True)})
-        write_atomically(path, lambda file: file.write(data))
+        write_tensor_file(path, self.network.state_dict(), {"paper_agent": json.dumps(about, sort_keys=True)})
 
 
 def read_agent(about: dict[str, Any], tensors: dict[str, Tensor]) -> PaperAgent:

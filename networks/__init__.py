@@ -18,7 +18,6 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
-import safetensors.torch
 import torch
 from torch import Tensor, nn
 from torch.nn.parameter import is_lazy
@@ -28,9 +27,9 @@ from decentralized.networks.legacy import read_description
 from decentralized.networks.pretrained import PRETRAINED, is_counter, load_pretrained
 from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError, in_short
-from decentralized.utils.files import replaced
 from decentralized.utils.registry import NETWORKS, load
 from decentralized.utils.stored.formats import FORMAT, check_format, resolve_network
+from decentralized.utils.stored.tensor_files import read_tensor_file, write_tensor_file
 from decentralized.utils.user_code import is_own
 
 SHOWN_LAYERS = 24  # of a network that lacks the one that was asked for
@@ -217,9 +216,8 @@ def save_model(model_state: Mapping[str, Tensor], path: str | Path, metadata: Ma
     metadata = {**metadata, "format": FORMAT}
     metadata["digest"] = _digest(tensors, metadata)
     try:
-        with replaced(path) as temporary:
-            safetensors.torch.save_file(tensors, temporary, metadata={"network": json.dumps(metadata, sort_keys=True)})
-    except (OSError, safetensors.SafetensorError) as error:
+        write_tensor_file(path, tensors, {"network": json.dumps(metadata, sort_keys=True)})
+    except OSError as error:
         raise UsageError(f"cannot write {path}: {error}. Free some disk space or choose another folder.") from error
 
 
@@ -299,10 +297,8 @@ def read_trained(path: str | Path) -> tuple[nn.Module, dict[str, Any]]:
     if not path.is_file():
         raise UsageError(f"there is no model file {path}: give the path of the model.safetensors of a run.")
     try:
-        with safetensors.safe_open(path, framework="pt") as file:
-            said = file.metadata() or {}
-            state = {key: file.get_tensor(key) for key in file.keys()}
-    except (safetensors.SafetensorError, OSError) as error:
+        state, said = read_tensor_file(path)
+    except (ValueError, OSError) as error:
         raise UsageError(f"{path} is damaged or not a safetensors file: write it again or use another.") from error
     try:
         metadata = read_description(said)

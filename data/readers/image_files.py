@@ -39,7 +39,6 @@ PICTURE_FORMATS = (
     "ICO", "TGA",
 )  # fmt: skip
 ORIENTATION = 0x0112  # the EXIF tag
-FITS = ("crop", "pad", "stretch")  # how an image that is no square becomes one
 NEARLY_WHITE = 224  # the mean grey value of what transparent images show, from which on white would hide it
 OUTSIDE = 0.001  # share of the darkest and of the brightest pixels that may be outliers, in images of more than 8 bits
 FEW = 20  # where fewer than one picture in so many has colour, they become grey as the others are

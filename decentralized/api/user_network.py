@@ -16,15 +16,14 @@ from importlib import metadata
 from pathlib import Path
 from typing import Any
 
-import safetensors.torch
 import torch
 from torch import Tensor, nn
 
 from decentralized.api.code_digest import digest_code
 from decentralized.api.model_object import Model
 from decentralized.utils.errors import UsageError
-from decentralized.utils.files import replaced
 from decentralized.utils.registry import NETWORKS
+from decentralized.utils.stored.tensor_files import read_tensor_file, write_tensor_file
 
 
 class WithoutPadding(nn.Module):
@@ -116,9 +115,7 @@ def write_start(name: str, folder: Path) -> None:
     if start is None or path.is_file():
         return
     folder.mkdir(parents=True, exist_ok=True)
-    state = {key: tensor.detach().clone().contiguous() for key, tensor in start.state_dict().items()}
-    with replaced(path) as temporary:
-        safetensors.torch.save_file(state, temporary)
+    write_tensor_file(path, start.state_dict())
 
 
 def reopen_network(name: str, network: Any, folder: Path, versions: dict[str, str]) -> None:
@@ -135,8 +132,8 @@ def reopen_network(name: str, network: Any, folder: Path, versions: dict[str, st
         raise UsageError(f"{folder} was not trained from an nn.Module: pass the model that was used for training.")
     network = copy.deepcopy(network)
     try:
-        network.load_state_dict(safetensors.torch.load_file(path))
-    except (RuntimeError, safetensors.SafetensorError) as error:
+        network.load_state_dict(read_tensor_file(path)[0])
+    except (RuntimeError, ValueError) as error:
         raise UsageError(
             f"{path} does not match this {type(network).__name__}: pass the network of the run."
         ) from error

@@ -11,13 +11,14 @@ from PIL import Image
 from safetensors import safe_open
 from safetensors.torch import load_file, save_file
 
-from decentralized.data import cache, dataset_loader
+from decentralized.data import dataset_loader
 from decentralized.data.core.arrays import Arrays
 from decentralized.data.dataset_loader import data_differences, load_dataset
 from decentralized.data.tasks.classification import Classification
 from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import DATASETS
+from decentralized.utils.stored import tensor_files
 from tests.data.picture_files import picture_folder
 
 
@@ -142,7 +143,7 @@ def test_cache_that_cannot_be_written_only_warns(tmp_path, monkeypatch):
     def disk_full(*_):
         raise OSError("No space left on device")
 
-    monkeypatch.setattr(cache, "save_file", disk_full)
+    monkeypatch.setattr(tensor_files, "save_file", disk_full)
     with pytest.warns(RuntimeWarning, match="No space left"):
         load_dataset("imagefolder", root, cache_dir=tmp_path / "cache", progress=False)
     assert list((tmp_path / "cache").iterdir()) == []

@@ -18,7 +18,6 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 
 import torch
-from safetensors import SafetensorError
 from torch import Tensor, nn
 
 from decentralized.data.cache import default_cache_dir, warn_damaged
@@ -192,7 +191,7 @@ def read_features(key: str, first: Tensor) -> dict[str, Tensor] | None:
         return None
     try:
         found = read_tensors(file)
-    except (SafetensorError, OSError, ValueError) as error:
+    except (OSError, ValueError) as error:
         warn_damaged(file, error)
         return None
     is_same = found["first"].shape == first.shape and torch.allclose(found["first"], first, rtol=1e-3, atol=1e-3)
@@ -204,5 +203,5 @@ def write_features(key: str, features: Mapping[str, Tensor]) -> None:
     file = default_cache_dir() / "features" / f"{key}.safetensors"
     try:
         write_tensors(file, features)
-    except (OSError, SafetensorError) as error:
+    except OSError as error:
         warnings.warn(f"features are not cached ({error}); they are computed again next time", stacklevel=2)

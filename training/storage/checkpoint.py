@@ -24,20 +24,19 @@ from pathlib import Path
 from typing import Any
 
 import torch
-from safetensors import SafetensorError, safe_open
-from safetensors.torch import save_file
 from torch import Tensor
 
 from decentralized.utils.digest import digest_tensors
 from decentralized.utils.errors import UsageError
-from decentralized.utils.files import replaced
+from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.formats import FORMAT, check_format
+from decentralized.utils.stored.tensor_files import read_tensor_file, write_tensor_file
 from decentralized.workers.fleet import Fleet
 from decentralized.workers.optimizers import canonical_state, state_from_canonical
 
 KEEP = 2
-FOLDER = "checkpoints"
-TRAJECTORY = "trajectory"  # folder of the states that stage 1 keeps for scoring
+FOLDER = RunFolder.checkpoints_path.name
+TRAJECTORY = RunFolder.trajectory_path.name  # folder of the states that stage 1 keeps for scoring
 
 
 @dataclass
@@ -106,12 +105,11 @@ def write(
     metadata["format"] = str(FORMAT)
     metadata["sha256"] = checksum(checkpoint.tensors, metadata)
     try:
-        with replaced(path) as temporary:
-            save_file(checkpoint.tensors, temporary, metadata)
+        write_tensor_file(path, checkpoint.tensors, metadata)
         wait()
         if keep and part == 0:
             delete(old for old in stored(folder)[:-keep] if round_of(old) != best)
-    except (OSError, SafetensorError) as error:
+    except OSError as error:
         raise UsageError(
             f"cannot write the checkpoint {path}: {error}. Free some disk space or choose another --results_dir; "
             "--resume continues from the previous checkpoint."
@@ -182,14 +180,12 @@ def read(path: Path, run: str | None = None) -> Checkpoint:
 
 def _read_file(path: Path) -> Checkpoint:
     try:
-        with safe_open(path, framework="pt") as file:
-            metadata = file.metadata() or {}
-            check_format(path, {"format": int(metadata.get("format", 0))})
-            tensors = {name: file.get_tensor(name) for name in file.keys()}  # noqa: SIM118
+        tensors, metadata = read_tensor_file(path)
+        check_format(path, {"format": int(metadata.get("format", 0))})
         if metadata.get("sha256") != checksum(tensors, metadata):
             raise ValueError("its checksum does not match")
         return Checkpoint(int(metadata["round"]), tensors, json.loads(metadata["state"]), metadata.get("run", ""))
-    except (OSError, SafetensorError, KeyError, ValueError) as error:
+    except (OSError, KeyError, ValueError) as error:
         raise ValueError(f"{path} is damaged or missing: {error}") from error
 
 

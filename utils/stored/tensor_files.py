@@ -1,5 +1,5 @@
-"""Files of named tensors with a digest, which take their place whole; among them those that say how far a long
-computation is, so that the same command continues it. (Checkpoints and models have formats of their own.)"""
+"""Files of named tensors: the one writer and reader of safetensors for checkpoints, models, caches and agents, and the
+saved state of a long computation, by which the same command continues it."""
 
 from __future__ import annotations
 
@@ -13,28 +13,51 @@ from safetensors.torch import save_file
 from torch import Tensor
 
 from decentralized.utils.digest import digest_tensors
-from decentralized.utils.files import replaced
-
-
-def write_tensors(path: Path, tensors: Mapping[str, Tensor]) -> None:
-    """Write tensors of the CPU that share no memory. Raises OSError or SafetensorError where the disk refuses."""
-    with replaced(path) as temporary:
-        temporary.touch(0o600)  # the user's alone, as the data
-        save_file(dict(tensors), temporary, {"digest": digest_tensors(tensors)})
-
-
-def read_tensors(path: Path) -> dict[str, Tensor]:
-    """Return what :func:`write_tensors` wrote. Raises OSError, SafetensorError or ValueError of a damaged file."""
-    with safe_open(path, "pt") as file:
-        found = {name: file.get_tensor(name) for name in file.keys()}  # noqa: SIM118 - not a dictionary
-        if (file.metadata() or {}).get("digest") != digest_tensors(found):
-            raise ValueError("its digest does not match")
-    return found
-
-
+from decentralized.utils.files import PathLike, replaced
 
 PAUSE = 60.0  # seconds between two states
 SHARE = 0.02  # of the time that saving may take
+
+
+def write_tensor_file(
+    path: PathLike, tensors: Mapping[str, Tensor], metadata: dict[str, str] | None = None, is_private: bool = False
+) -> None:
+    """Write a file that takes its place whole. ``is_private``: only its user may read it, as it holds data. Raise
+    OSError where the disk refuses."""
+    try:
+        with replaced(path) as temporary:
+            if is_private:
+                temporary.touch(0o600)
+            save_file(separate_tensors(tensors), temporary, metadata)
+    except SafetensorError as error:
+        raise OSError(str(error)) from error
+
+
+def read_tensor_file(
+    path: PathLike, is_wanted: Callable[[dict[str, str]], bool] = lambda _: True
+) -> tuple[dict[str, Tensor], dict[str, str]]:
+    """Return the tensors of a file, or none unless its metadata are wanted, and the metadata. Raise OSError where it
+    cannot be read, and ValueError where it is damaged."""
+    try:
+        with safe_open(path, "pt") as file:
+            metadata = file.metadata() or {}
+            return {name: file.get_tensor(name) for name in file.keys()} if is_wanted(metadata) else {}, metadata
+    except SafetensorError as error:
+        raise ValueError(str(error)) from error
+
+
+def write_tensors(path: Path, tensors: Mapping[str, Tensor]) -> None:
+    """Write tensors with their digest, for this user alone. Raise OSError where the disk refuses."""
+    own = separate_tensors(tensors)
+    write_tensor_file(path, own, {"digest": digest_tensors(own)}, is_private=True)
+
+
+def read_tensors(path: Path) -> dict[str, Tensor]:
+    """Return what :func:`write_tensors` wrote. Raise OSError or ValueError of a damaged file."""
+    tensors, metadata = read_tensor_file(path)
+    if metadata.get("digest") != digest_tensors(tensors):
+        raise ValueError("its digest does not match")
+    return tensors
 
 
 class Unfinished:
@@ -50,7 +73,7 @@ class Unfinished:
             return None
         try:
             return read_tensors(self.path)
-        except (SafetensorError, OSError, ValueError):
+        except (OSError, ValueError):
             return None
 
     def save_when_due(self, collect_state: Callable[[], Mapping[str, Tensor]]) -> None:
@@ -59,8 +82,8 @@ class Unfinished:
         if start < self._due:
             return
         try:
-            write_tensors(self.path, separate_tensors(collect_state()))
-        except (OSError, SafetensorError) as error:
+            write_tensors(self.path, collect_state())
+        except OSError as error:
             warnings.warn(f"cannot save the state of this computation for a later command: {error}", stacklevel=2)
             self._due = float("inf")
             return

@@ -19,6 +19,7 @@ from decentralized import main, main_pruned
 from decentralized.training import protocols, trainer
 from decentralized.training.measuring import final_result as training_result
 from decentralized.training.storage import checkpoint
+from decentralized.utils.stored import tensor_files
 from decentralized.utils.stored.score_files import read_scores
 from tests import ROOT, command, keep_fast
 from tests.command import (
@@ -217,9 +218,9 @@ def test_killed_while_a_checkpoint_is_written(tmp_path, whole, monkeypatch):
         Path(path).write_bytes(data[: len(data) // 2])
         raise Killed
 
-    original = checkpoint.save_file
+    original = tensor_files.save_file
     with monkeypatch.context() as patch:
-        patch.setattr(checkpoint, "save_file", torn)
+        patch.setattr(tensor_files, "save_file", torn)
         with pytest.raises(Killed):
             train(tmp_path, *LONGER)
     run_dir = train(tmp_path, *LONGER, "--resume")
@@ -360,13 +361,13 @@ def test_full_disk_while_a_checkpoint_is_written(tmp_path, whole, capsys, monkey
         raise OSError(28, "No space left on device")
 
     with monkeypatch.context() as patch:
-        original, calls = checkpoint.save_file, []
+        original, calls = tensor_files.save_file, []
 
         def save_file(*arguments):
             calls.append(arguments)
             return (full if len(calls) == 4 else original)(*arguments)
 
-        patch.setattr(checkpoint, "save_file", save_file)
+        patch.setattr(tensor_files, "save_file", save_file)
         line = refused(capsys, main.main(arguments(tmp_path, *LONGER)))
     assert "No space left" in line and "--resume" in line
     run_dir = tmp_path / "run" / "stage1"
@@ -395,7 +396,7 @@ def test_full_disk_while_the_model_is_written(tmp_path, capsys, monkeypatch):
         raise OSError(28, "No space left on device")
 
     with monkeypatch.context() as patch:
-        patch.setattr(networks.safetensors.torch, "save_file", full)
+        patch.setattr(networks, "write_tensor_file", full)
         assert "No space left" in refused(capsys, main.main(arguments(tmp_path, *LONGER)))
     assert checkpoint.latest(tmp_path / "run" / "stage1" / "checkpoints").round == ROUNDS
 
