@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from decentralized.utils.process.command import command, explain_interrupt
+from decentralized.utils.stored.folder_reader import RunFolder
 
 if TYPE_CHECKING:
     from decentralized.utils.config import Config
@@ -70,5 +71,5 @@ def report(config: Config, summary: dict[str, Any], folder: Path) -> None:
     if result.privacy:
         lines.append(sentences.describe_privacy(result.privacy))
     lines.append(f"{sentences.describe_length(result)}; {folder}")
-    lines.append(f"report: {folder / 'report.html'}" if config.plots else "")
+    lines.append(f"report: {RunFolder(folder).report_path}" if config.plots else "")
     print("\n".join(filter(None, lines)))

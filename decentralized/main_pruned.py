@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from decentralized.utils.process.command import command, explain_interrupt
+from decentralized.utils.stored.folder_reader import RunFolder
 
 if TYPE_CHECKING:
     from decentralized.training.scoring.stage1 import Stage1
@@ -131,15 +132,15 @@ def draw(stage1: Stage1, results: dict[str, Any], method: str | None, run_dir: P
 
     folder, job = stage1.folder, stage1.job
     written = [folder / f"{name}.json" for name in results]
-    written += [folder / "influence" / "edges.zarr"] if stage1.config.edges else []
-    written += [folder / "explain.json"] if stage1.config.explain else []
+    written += [RunFolder(folder).edges_path] if stage1.config.edges else []
+    written += [RunFolder(folder).explain_path] if stage1.config.explain else []
     plot_run(stage1.run_dir)
     if run_dir is not None:
         plot_run(run_dir)
         written.append(folder / f"{comparison_name(run_dir)}.json")
     if run_dir is not None and method != "noprune":
         scores_n, path = stage1.scores(method)
-        written += [path, folder / f"node_view_{method}.json"]
+        written += [path, RunFolder(folder).locate_node_view(method)]
         flipped, what = set(job.corruption.get("flipped", [])) or None, sheet_of(job, scores_n[job.train_ids].numpy())
         plot_contact_sheet(*what, folder / f"extremes_{path.stem}.png", flipped, path.stem, job.dataset.sources)
     plot_folder(folder, stage1.run_dir, written)

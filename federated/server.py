@@ -21,6 +21,7 @@ from decentralized.training.storage.run_folder import find_run_folder, lock_run_
 from decentralized.training.trainer import Trainer
 from decentralized.utils.config import Config
 from decentralized.utils.errors import UsageError
+from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_result import Result
 from decentralized.utils.stored.sentences import describe_result
 
@@ -48,7 +49,7 @@ def serve(grid: Grid, context: Context) -> None:
 def train(grid: Grid, context: Context, config: Config) -> None:
     """The run, to its summary."""
     settings = context.run_config
-    run_dir = find_run_folder(config) / "stage1"
+    run_dir = RunFolder(find_run_folder(config)).stage1.path
     keys = allow_list(str(settings["node-keys"]), config.num_workers)
     job = prepare_run(config, run_dir, execution(config))
     if job is None:

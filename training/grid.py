@@ -32,6 +32,7 @@ from decentralized.utils.config.parser import make_parser, parse
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.command import command, explain_interrupt, leave
 from decentralized.utils.registry import PICTURES, load
+from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.formats import FORMAT
 
 MOST_RUNS = 10_000
@@ -208,7 +209,7 @@ def train_cell(config: Config) -> None:
     config = resolve_workers(config)
     folder = find_run_folder(config)
     with lock_run_folder(folder):
-        known = (folder / "report.html").is_file() and config.resume
+        known = RunFolder(folder).report_path.is_file() and config.resume
         before = _ended(folder, config)
         _, run_dirs = train_seeds(config)
         if config.plots and not (known and before):
@@ -217,8 +218,7 @@ def train_cell(config: Config) -> None:
 
 def _ended(folder: Path, config: Config) -> bool:
     """Whether all seeds of a run have ended already."""
-    seeds = [f"seed-{seed}/" for seed in range(config.seed, config.seed + config.seeds)] if config.seeds > 1 else [""]
-    return all((folder / f"{seed}stage1" / "summary.json").is_file() for seed in seeds)
+    return all(run.stage1.is_finished for run in RunFolder(folder).locate_seeds(config.seed, config.seeds))
 
 
 def _elsewhere(cell: Cell) -> dict[str, Any]:
@@ -246,7 +246,7 @@ def finish(axes: dict[str, list[str]], cells: Sequence[Cell]) -> None:
     folder = Path(cells[0].config.results_dir)
     folder.mkdir(parents=True, exist_ok=True)
     runs = [{"folder": cell.name, "settings": cell.settings} for cell in cells]
-    write_json(folder / "grid.json", {"axes": axes, "runs": runs})
+    write_json(RunFolder(folder).grid_path, {"axes": axes, "runs": runs})
     for line in load(PICTURES, "grid", "pictures")(folder, cells[0].config.plots):
         print(line)
 

@@ -29,6 +29,7 @@ from decentralized.utils.config import Config
 from decentralized.utils.config.fields import marked
 from decentralized.utils.errors import LEDGER, UsageError, check_installed
 from decentralized.utils.process.progress import within
+from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_json, read_result, write_json
 from decentralized.utils.stored.run_result import BESIDE, Metric
 from decentralized.workers.parallel import distributed
@@ -97,14 +98,15 @@ def each_seed(config: C) -> Iterator[C]:
     if config.seeds == 1:
         yield config
         return
-    name, first = name_run(config), find_run_folder(config) / f"seed-{config.seed}" / "stage1" / "config.json"
+    name, first = name_run(config), RunFolder(find_run_folder(config)).locate_seed(config.seed).stage1
 
     def read_first(folder: Path) -> dict[str, Any] | None:
-        begins = config.resume and first.is_file() and not (folder / "stage1").exists()
-        return read_json(first).get("config") if begins else None
+        begins = config.resume and first.has_run and not RunFolder(folder).stage1.path.exists()
+        return read_json(first.config_path).get("config") if begins else None
 
     for seed in range(config.seed, config.seed + config.seeds):
-        one = dataclasses.replace(config, seed=seed, seeds=1, run_name=f"{name}/seed-{seed}")
+        own = RunFolder(name).locate_seed(seed).path.name
+        one = dataclasses.replace(config, seed=seed, seeds=1, run_name=f"{name}/{own}")
         folder = find_run_folder(one)
         if stored := distributed.run_on_rank_0(partial(read_first, folder)):
             one = dataclasses.replace(one, restarts=use_stored_length(one, stored).restarts)  # as the first seed did
@@ -118,13 +120,13 @@ def train_seeds(config: Config) -> tuple[dict[str, Any], list[Path]]:
     folders of the runs."""
     config, summaries, run_dirs = resolve_workers(config), [], []
     for one in each_seed(config):
-        run_dirs.append(find_run_folder(one) / "stage1")
+        run_dirs.append(RunFolder(find_run_folder(one)).stage1.path)
         summaries.append(train_run(one, run_dirs[-1]))
     if len(summaries) == 1:
         return summaries[0], run_dirs
     summary = summarize_seeds(summaries)
     if distributed.rank() == 0:
-        write_json(find_run_folder(config) / "summary.json", summary)
+        write_json(RunFolder(find_run_folder(config)).summary_path, summary)
     return summary, run_dirs
 
 

@@ -17,8 +17,7 @@ from decentralized.training.storage.stored_run import read_run_record
 from decentralized.utils.config import Config
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import within
-from decentralized.utils.stored.run_files import read_summary
-from decentralized.utils.stored.run_result import Result
+from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.workers.parallel import distributed
 
 CHEAP = 20  # seconds that a run may have taken for its baseline to be trained without being asked for
@@ -44,14 +43,13 @@ def train_baselines(config: Config, summary: dict[str, Any], run_dirs: list[Path
         try:
             with within("each worker alone"), warnings.catch_warnings():
                 warnings.filterwarnings("ignore", "the model always gives")  # as a worker with one class does
-                train_run(alone, run_dir.parent / "alone")
+                train_run(alone, RunFolder(run_dir).parent.alone.path)
         except UsageError as error:
             warnings.warn(f"the baseline, each worker alone, was not trained: {error}", stacklevel=2)
 
 
 def read_baseline(folder: Path) -> float | None:
     """Return the test metric of the baseline of a run, or its mean over seeds; None where there is none."""
-    found = [Result.of(read_summary(path.parent)).value for path in [
-        *folder.glob("alone/summary.json"), *folder.glob("seed-*/alone/summary.json")
-    ]]  # fmt: skip
+    runs = [RunFolder(folder), *RunFolder(folder).list_seeds()]
+    found = [result.value for run in runs if (result := run.alone.read_result())]
     return None if not found or None in found else sum(value or 0.0 for value in found) / len(found)

@@ -45,6 +45,7 @@ from decentralized.utils.early_stopping import EarlyStopping
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.held_signals import HeldSignals
 from decentralized.utils.process.progress import Progress, bar, ignored, say, say_once
+from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_result, write_json, write_labels, write_partition, write_sources
 from decentralized.workers.fleet import Fleet
 from decentralized.workers.parallel import distributed
@@ -106,7 +107,7 @@ class Totals:
 
 def is_run_finished(run_dir: Path, rounds: int) -> bool:
     """Return whether the folder holds a run that has ended, and that a job of this many rounds would add nothing to."""
-    if not all((run_dir / name).exists() for name in ("config.json", "summary.json")):
+    if not (RunFolder(run_dir).has_run and RunFolder(run_dir).is_finished):
         return False
     summary = read_result(run_dir)
     return bool(summary["stopped_early"] or summary.get("rounds_trained", rounds) >= rounds)
@@ -194,21 +195,21 @@ class Trainer:
 
     def _record(self) -> None:
         """The record of the run, where there is none yet; else the run must be the recorded one."""
-        if (self.run_dir / "config.json").exists():
+        if RunFolder(self.run_dir).has_run:
             check_same_run(self.run_dir, self.job)
             return
-        write_json(self.run_dir / "topology.json", self.job.topology.to_json())
+        write_json(RunFolder(self.run_dir).topology_path, self.job.topology.to_json())
         write_partition(self.run_dir, [s.numpy() for s in self.job.shards])
         targets_n = self.job.dataset.targets_n
         write_labels(self.run_dir, self.task.strata(targets_n).numpy(), self.task.stratum_names(targets_n))
         write_sources(self.run_dir, self.job.dataset.sources)
         if self.job.dataset.vocabulary:
             texts = texts_of(self.job.dataset, self.job.dataset.inputs_n, LONGEST_TEXT)
-            write_sources(self.run_dir, texts, "texts.txt")
+            write_sources(self.run_dir, texts, RunFolder.texts_path.name)
         if self.job.corruption:
-            write_json(self.run_dir / "corruption.json", self.job.corruption)
+            write_json(RunFolder(self.run_dir).corruption_path, self.job.corruption)
         # Last: a folder with this file is a run, whole but for its training.
-        write_json(self.run_dir / "config.json", {**describe(self.job), **self.notes})
+        write_json(RunFolder(self.run_dir).config_path, {**describe(self.job), **self.notes})
 
     def _warn_of_exposed(self) -> None:
         """Say who hears more bad workers than the rule can take."""

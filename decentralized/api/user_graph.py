@@ -13,6 +13,7 @@ from decentralized.communication.graph_objects import count_dimensions, read_gra
 from decentralized.communication.topology import Topology
 from decentralized.utils.digest import digest_tensors
 from decentralized.utils.registry import TOPOLOGIES, knows
+from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_json
 
 
@@ -35,4 +36,4 @@ def register_graph(graph: Any, workers: int | None) -> tuple[str, int | None]:
 def reopen_graph(name: str, stage: Path) -> None:
     """Register the graph of a run again, which its folder records."""
     if not knows(TOPOLOGIES, name):
-        TOPOLOGIES[name] = Topology.from_json(read_json(stage / "topology.json")).matrices
+        TOPOLOGIES[name] = Topology.from_json(read_json(RunFolder(stage).topology_path)).matrices

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import re
 import tomllib
 from collections import Counter
 from functools import cache
@@ -11,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from decentralized.former_names import find_present_name
+from decentralized.utils.stored.folder_reader import RunFolder
 from tests import ROOT
 
 # From the bottom up. A folder imports only itself and folders that come before it.
@@ -269,6 +271,25 @@ def test_one_file_knows_how_engines_work():
     asked = [p for p in asked if p.relative_to(ROOT).as_posix() not in KNOW_ENGINES]  # the rule, and the command line
     wrong = [f"{path.relative_to(ROOT)}:{line}" for path in asked for line in engine_names(tree_of(path))]
     assert not wrong, "ask the engine for what is needed (batched, recorded, ...):\n" + "\n".join(wrong)
+
+
+def test_one_file_knows_the_names_of_a_runs_files():
+    """But for the table of figures, whose entries name the files that they need."""
+    names = {entry.name.name for entry in vars(RunFolder).values() if isinstance(getattr(entry, "name", None), Path)}
+    names = {name for name in names if "." in name}
+    allowed = ("utils/stored/folder_reader.py", "visualization/plots/figures.py", "benchmarks/")
+    wrong = [
+        f"{path.relative_to(ROOT)}:{node.lineno}"
+        for path in FILES if not path.relative_to(ROOT).as_posix().startswith(allowed)
+        for node in nodes_of(tree_of(path))
+        if isinstance(node, ast.Constant) and " " not in str(node.value) and str(node.value).split("/")[-1] in names
+    ]  # fmt: skip
+    assert "config.json" in names and not wrong, "ask RunFolder:\n" + "\n".join(wrong)
+
+
+def test_one_file_writes_tensors():
+    writers = [path for path in FILES if re.search(r"save_file|safetensors.torch import save", path.read_text())]
+    assert writers == [ROOT / "utils" / "stored" / "tensor_files.py"]
 
 
 def test_the_fixed_file_names_are_there():

@@ -22,6 +22,7 @@ from decentralized.training.measuring.simple_models import predict_by_simple_for
 from decentralized.training.setup.build import sizes_of, start_of
 from decentralized.training.setup.privacy import spent, steps_made
 from decentralized.utils.statistics import paired_interval
+from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import write_confusion, write_json, write_predictions
 from decentralized.utils.stored.run_result import Interval
 from decentralized.utils.stored.sentences import describe_constant_answer
@@ -164,8 +165,8 @@ def save_result(job: Job, fleet: Fleet, model_1D: Tensor, run_dir: Path, summary
     state = fleet.layout.state_dict(model_1D[0]) | constants_of(job.model, duplicates=False)
     if job.frozen is not None:
         state = job.frozen.join(state)
-    save_model(state, run_dir / "model.safetensors", metadata)
-    write_json(run_dir / "summary.json", summary)
+    save_model(state, RunFolder(run_dir).model_path, metadata)
+    write_json(RunFolder(run_dir).summary_path, summary)
     if answer is not None:
         warnings.warn(describe_constant_answer(summary, job.config.to_json()), stacklevel=2)
     return summary

@@ -14,6 +14,7 @@ from decentralized.utils.config import Config
 from decentralized.utils.errors import check_installed
 from decentralized.utils.process.progress import bar
 from decentralized.utils.registry import OBSERVERS, load
+from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import MetricsLog
 from decentralized.workers.fleet import Fleet
 
@@ -56,7 +57,7 @@ class MetricsLines(Observer):
     """metrics.jsonl: one line an evaluation; lines later than the checkpoint that a run goes on from are cut."""
 
     def begin(self, trainer: Watched) -> None:
-        self._log = MetricsLog(trainer.run_dir / "metrics.jsonl")
+        self._log = MetricsLog(RunFolder(trainer.run_dir).metrics_path)
         self._log.cut_after(trainer.done if trainer.resumed else -1)
 
     def evaluation(self, line: dict[str, Any]) -> None:

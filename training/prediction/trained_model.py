@@ -19,6 +19,7 @@ from decentralized.data.tasks.task import Task, task_of
 from decentralized.networks import read_trained
 from decentralized.training.prediction.legacy import notes_of_run
 from decentralized.utils.errors import UsageError
+from decentralized.utils.stored.folder_reader import RunFolder
 
 # Legend: k files, C channels, K classes, H height, W width, T steps, F features.
 BATCH = 128
@@ -119,7 +120,7 @@ class TrainedModel:
 
 def model_file(path: str | Path) -> Path:
     """The file that a model, or the folder of a run, names."""
-    inside = [Path(path) / name for name in ("model.safetensors", "stage1/model.safetensors")]
+    inside = [RunFolder(path).model_path, RunFolder(path).stage1.model_path]
     return next((file for file in inside if file.is_file()), Path(path))
 
 

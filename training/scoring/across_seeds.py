@@ -13,6 +13,7 @@ from typing import Any
 from decentralized.training.scoring.audit import Detection
 from decentralized.training.scoring.prune import find_stage2, write_comparison
 from decentralized.utils.statistics import mean_interval
+from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import write_json
 from decentralized.utils.stored.run_result import BESIDE, Metric
 from decentralized.utils.stored.sentences import (
@@ -102,7 +103,7 @@ def summarize_sweeps(folder: Path, records: Sequence[dict[str, Any]]) -> str:
         "stage1": {key: stage1["mean"], f"{key}_std": stage1["std"]},
         "metric": vars(metric),
     }
-    write_json(folder / "sweep.json", record)
+    write_json(RunFolder(folder).sweep_path, record)
     return f"mean and standard deviation of {len(records)} seeds:\n{describe_sweep(record)}"
 
 
@@ -113,7 +114,7 @@ def summarize_audits(folder: Path, records: Sequence[dict[str, Any]]) -> str:
         spread = compute_spread([one["methods"][method]["lds"] for one in records])
         methods[method] = {"lds": spread}
         rows.append([name_method(method), f"{spread['mean']:.3f} ± {spread['std']:.3f}"])
-    write_json(folder / "audit.json", {"seeds": len(records), "methods": methods})
+    write_json(RunFolder(folder).audit_path, {"seeds": len(records), "methods": methods})
     return align_columns(rows)
 
 

@@ -43,6 +43,7 @@ from decentralized.utils.process.pending_results import run_each
 from decentralized.utils.process.progress import bar
 from decentralized.utils.random import permutations
 from decentralized.utils.statistics import lds, mean_interval, measure_detection, spearman
+from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import write_json
 from decentralized.utils.stored.sentences import describe_flipped_labels
 from decentralized.workers.evaluation import losses_of_each
@@ -87,7 +88,7 @@ def audit(stage1: Stage1) -> dict[str, Any]:
         "mislabel": find_flipped_labels(stage1, scores),
         "queries": None if changes_MQ is None else audit_queries(stage1, groups_Mg, changes_MQ),
     }
-    write_json(stage1.folder / "audit.json", record)
+    write_json(RunFolder(stage1.folder).audit_path, record)
     return record
 
 

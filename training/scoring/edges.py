@@ -10,6 +10,7 @@ from pathlib import Path
 from decentralized.attribution.cascade import Edges, count_ticks, score_edges
 from decentralized.training.scoring.stage1 import Stage1, read_sound_scores
 from decentralized.utils.process.progress import bar
+from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.score_files import EDGES, write_scores
 
 
@@ -22,7 +23,7 @@ def load_edges(stage1: Stage1) -> tuple[Edges, Path]:
         "rounds": stage1.run.rounds,
         "final_state": stage1.final_state,
     }
-    path = stage1.folder / "influence" / "edges.zarr"
+    path = RunFolder(stage1.folder).edges_path
     if path.exists():
         stored = read_sound_scores(path, ("helped",), EDGES)
         if stored is not None and stored["settings"] == settings:

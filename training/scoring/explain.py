@@ -33,6 +33,7 @@ from decentralized.training.prediction.trained_model import TrainedModel, open_m
 from decentralized.training.scoring.stage1 import Stage1
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import bar
+from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import write_json
 from decentralized.utils.stored.score_files import describe_weights
 
@@ -104,7 +105,7 @@ def explain(stage1: Stage1, asked: Sequence[str] | Queries) -> dict[str, Any]:
             "helped": [describe_sample(i, scores_n[i].item()) for i in order[::-1][:NAMED] if scores_n[i] > 0],
             "workers": sums_N.tolist(),
         })  # fmt: skip
-    write_json(stage1.folder / "explain.json", record)
+    write_json(RunFolder(stage1.folder).explain_path, record)
     return record
 
 
@@ -170,7 +171,7 @@ def find_queries(stage1: Stage1, asked: Sequence[str]) -> Queries:
             raise UsageError(f"--explain {max(ids)}: the numbers of test samples are 0 to {tests - 1}.")
         return select_test_samples(job, ids)
     check_queries(asked)
-    model = open_model(stage1.run_dir / "model.safetensors")
+    model = open_model(RunFolder(stage1.run_dir).model_path)
     return read_files(job, model, asked)
 
 
@@ -184,7 +185,7 @@ def select_test_samples(job: Job, ids: list[int]) -> Queries:
 def find_wrong_predictions(stage1: Stage1) -> list[int]:
     """Return the numbers of the first test samples on which the model is wrong."""
     data = stage1.job.dataset
-    predicted_m = open_model(stage1.run_dir / "model.safetensors").predicted(data.test_inputs_m).numpy()
+    predicted_m = open_model(RunFolder(stage1.run_dir).model_path).predicted(data.test_inputs_m).numpy()
     hits_m = data.task.hits(predicted_m, data.test_targets_m.numpy())
     if hits_m is None:
         raise UsageError("--explain wrong applies only to classification: give numbers of test samples.")

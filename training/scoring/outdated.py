@@ -14,6 +14,7 @@ from pathlib import Path
 from decentralized.utils.config import Config
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say
+from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_json
 from decentralized.utils.stored.score_files import describe_weights, is_outdated, read_scores
 
@@ -26,12 +27,12 @@ def set_outdated_scores_aside(folder: Path, config: Config) -> None:
         return
     paths: list[Path] = []
     with contextlib.suppress(UsageError):  # there are no explanations, or damaged ones
-        if is_outdated(read_json(folder / "explain.json"), vars(config)):
+        if is_outdated(read_json(RunFolder(folder).explain_path), vars(config)):
             paths += folder.glob("explain.*")
     scores = list_outdated_scores(folder, config)
     patterns = [f"{kind}_{path.stem}.*" for path in scores for kind in ("node_view", "scores", "extremes")]
     paths += [path for pattern in (*patterns, *["audit.*"] * bool(scores)) for path in folder.glob(pattern)]
-    if scores and folder.name.startswith("seed-") and (over_seeds := folder.parent / "audit.json").is_file():
+    if scores and RunFolder(folder).is_seed and (over_seeds := RunFolder(folder).parent.audit_path).is_file():
         move_aside(over_seeds, folder.parent)
     for path in (*paths, *scores):  # scores last: after a kill they show that something is left to move
         move_aside(path, folder)
@@ -53,7 +54,7 @@ def move_aside(path: Path, folder: Path) -> None:
 def list_outdated_scores(folder: Path, config: Config) -> list[Path]:
     """Return the stored scores of samples that ignore their weights."""
     found = []
-    for path in sorted(folder.glob("influence/*.zarr")):
+    for path in RunFolder(folder).list_scores():
         with contextlib.suppress(UsageError):  # they are of edges, or damaged, which is said where they are read
             if is_outdated(read_scores(path)["settings"], vars(config)):
                 found.append(path)

@@ -54,6 +54,7 @@ from decentralized.utils.digest import digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import bar, say, within
 from decentralized.utils.statistics import mean_interval
+from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import (
     read_json,
     read_partition,
@@ -130,7 +131,7 @@ def sweep(stage1: Stage1) -> dict[str, Any]:
         "stage1": {key: stage1.summary[key]},
         "metric": vars(Metric.of(stage1.summary)),
     }
-    write_json(stage1.folder / "sweep.json", record)
+    write_json(RunFolder(stage1.folder).sweep_path, record)
     return record
 
 
@@ -146,8 +147,8 @@ def run_stage2(stage1: Stage1, method: str, ratio: float, reuse: bool = False) -
     """
     how = count_steps_and_folds(stage1.config, method)
     run_dir = find_stage2(stage1.folder, method, ratio, **how)
-    is_stored = (run_dir / "config.json").exists()
-    stored = read_json(run_dir / "config.json").get("pruning") if is_stored else None
+    is_stored = RunFolder(run_dir).has_run
+    stored = read_json(RunFolder(run_dir).config_path).get("pruning") if is_stored else None
     weights = describe_weights(vars(stage1.config), method) if ratio < 1 else {}
     is_by_old_scores = weights and isinstance(stored, dict) and is_outdated(stored, vars(stage1.config))
     if is_by_old_scores and not stage1.config.overwrite:
@@ -165,7 +166,7 @@ def run_stage2(stage1: Stage1, method: str, ratio: float, reuse: bool = False) -
         "stage1": stage1.final_state,
         **weights,
     }
-    kept, unfinished = run_dir / "kept_samples.txt", run_dir.with_name(f"{run_dir.name}.kept_samples.tmp")
+    kept, unfinished = RunFolder(run_dir).kept_samples_path, run_dir.with_name(f"{run_dir.name}.kept_samples.tmp")
     config = configure_stage2(stage1, ratio, None if method == "noprune" else unfinished)
     is_same = is_same_pruning(stored, pruning)
     if is_same and reuse and not config.overwrite:
@@ -177,12 +178,12 @@ def run_stage2(stage1: Stage1, method: str, ratio: float, reuse: bool = False) -
             text = f"# {len(ids)} samples that {method} keeps\n" + "\n".join(map(str, ids.tolist())) + "\n"
             write_atomically(unfinished, lambda file: file.write(text.encode()))
         if is_same and not (config.resume or config.overwrite) and is_only_control(run_dir):
-            if not list_other_settings(config, read_json(run_dir / "config.json")):
+            if not list_other_settings(config, read_json(RunFolder(run_dir).config_path)):
                 say(f"reusing {run_dir} as the run with random pruning")
                 return read_result(run_dir), run_dir
         if is_continued(config, run_dir):
             compare_settings(config, run_dir, read_run_record(run_dir))  # epochs too: a finished stage 2 gets no more
-            if (run_dir / "summary.json").exists():
+            if RunFolder(run_dir).is_finished:
                 return read_result(run_dir), run_dir
         job = prepare_run(config, run_dir, stage1.job.execution if config.model == stage1.config.model else None)
         assert job is not None  # it has not ended
@@ -226,7 +227,7 @@ def is_only_control(run_dir: Path) -> bool:
     is_finished = all((run_dir / f"{name}.json").exists() for name in ("config", "summary"))
     if not is_finished or run_dir.with_name(f"{comparison_name(run_dir)}.json").exists():
         return False
-    record = read_json(run_dir / "config.json")
+    record = read_json(RunFolder(run_dir).config_path)
     try:
         config, pruning = record["config"], record["pruning"]
         is_swept = pruning["ratio"] in config["sweep"] and "random" in config["methods"]
@@ -238,7 +239,7 @@ def is_only_control(run_dir: Path) -> bool:
 def find_stage2(folder: Path, method: str, ratio: float, steps: int = 1, folds: int = 1) -> Path:
     """Return the folder of a stage 2; ``steps`` and ``folds``: see :func:`count_steps_and_folds`."""
     how = (f"_steps{steps}" if steps > 1 else "") + (f"_folds{folds}" if folds > 1 else "")
-    return folder / ("stage2_noprune" if method == "noprune" else f"stage2_{method}_{ratio:g}{how}")
+    return RunFolder(folder).locate_stage2(method if method == "noprune" else f"{method}_{ratio:g}{how}").path
 
 
 def count_steps_and_folds(config: PruningConfig, method: str) -> dict[str, int]:
@@ -398,7 +399,7 @@ def check_ratios(stage1: Stage1) -> None:
 def measure_difference(task: Task, run_dir: Path, other_dir: Path) -> Interval | None:
     """Return the first metric of one run minus that of another, with an interval over the test samples. Return None
     where a run did not record its predictions (an older version made it), and with a warning where they are damaged."""
-    if not all((folder / "predictions.npz").exists() for folder in (run_dir, other_dir)):
+    if not all(RunFolder(folder).predictions_path.exists() for folder in (run_dir, other_dir)):
         return None
     try:
         (targets_m, a_m), (others_m, b_m) = (read_sound_predictions(task, one) for one in (run_dir, other_dir))
@@ -419,7 +420,7 @@ def read_sound_predictions(task: Task, run_dir: Path) -> tuple[np.ndarray, np.nd
         found = task.score(predicted_m, targets_m) if len(targets_m) else None
     if found is None or recorded is None or not np.isclose(found, recorded, rtol=1e-4, atol=1e-6):
         raise UsageError(
-            f"{run_dir / 'predictions.npz'} does not match the {task.metric.name} in the summary of the run."
+            f"{RunFolder(run_dir).predictions_path} does not match the {task.metric.name} in the summary of the run."
         )
     return targets_m, predicted_m
 
@@ -427,7 +428,7 @@ def read_sound_predictions(task: Task, run_dir: Path) -> tuple[np.ndarray, np.nd
 def write_comparison(folder: Path, run_dir: Path, record: dict[str, Any]) -> None:
     """Write the comparison of the stage 2 in ``run_dir``, under its name and as the last one."""
     write_json(folder / f"{comparison_name(run_dir)}.json", record)
-    write_json(folder / "comparison.json", record)
+    write_json(RunFolder(folder).last_comparison_path, record)
 
 
 def comparison_name(run_dir: Path) -> str:
@@ -456,6 +457,6 @@ def write_node_view(stage1: Stage1, method: str) -> Path:
         "hops": None if table is None else config.dice_hops,
         "bad_workers": stage1.job.corruption.get("bad_workers", []),
     }
-    path = stage1.folder / f"node_view_{method}.json"
+    path = RunFolder(stage1.folder).locate_node_view(method)
     write_json(path, record)
     return path

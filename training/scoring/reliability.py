@@ -48,6 +48,7 @@ from decentralized.utils.digest import digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import Progress, bar, ignored
 from decentralized.utils.statistics import mean_interval
+from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_json, write_json
 
 SMOOTH = 0.3  # below it the LDS of cascade was mostly below 0.8, above it mostly above
@@ -132,7 +133,7 @@ def find_doubt(stage1: Stage1, method: str) -> str | None:
 
 def read_audited_lds(stage1: Stage1, method: str) -> tuple[float, float] | None:
     """Return the LDS of a method and the lower end of its interval, where this run was audited."""
-    path = stage1.folder / "audit.json"
+    path = RunFolder(stage1.folder).audit_path
     if not path.is_file():
         return None
     try:
@@ -213,7 +214,7 @@ def measure_smoothness(stage1: Stage1) -> dict[str, Any]:
         "mean": mean, "interval": [low, high], "values": values, "smooth": mean >= SMOOTH,
         "optimizer": config.optimizer, "fraction": config.audit_fraction,
     }  # fmt: skip
-    write_json(stage1.folder / "smoothness.json", record)
+    write_json(RunFolder(stage1.folder).smoothness_path, record)
     return record
 
 

@@ -45,6 +45,7 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import bar, say, within
 from decentralized.utils.random import permutations
 from decentralized.utils.registry import INFLUENCE
+from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.formats import NewerFormat, Rules
 from decentralized.utils.stored.run_files import read_result
 from decentralized.utils.stored.score_files import describe_weights, read_scores, write_scores
@@ -106,7 +107,7 @@ def open_stage1(config: PruningConfig) -> Stage1:
     check_scorable(config)
     check_packages(config)
     folder = find_pruning_folder(config)
-    run_dir = folder / "stage1" if config.stage1_dir is None else stage1_at(config.stage1_dir)
+    run_dir = RunFolder(folder).stage1.path if config.stage1_dir is None else stage1_at(config.stage1_dir)
     stored = finish_stage1(config, run_dir)
     summary = read_result(run_dir)
     if summary.get("isolated"):
@@ -138,7 +139,7 @@ def open_stage1(config: PruningConfig) -> Stage1:
 def finish_stage1(config: PruningConfig, run_dir: Path) -> StoredRun:
     """Return the finished run in ``run_dir``. Train it where there is none; with ``--resume`` also finish it, or train
     it for more epochs."""
-    if config.stage1_dir is not None and not (run_dir / "config.json").is_file():
+    if config.stage1_dir is not None and not RunFolder(run_dir).has_run:
         raise UsageError(
             f"--stage1_dir {run_dir}: this folder contains no run. Check its name, or remove the flag to train one."
         )
@@ -182,7 +183,7 @@ def run_stage1(config: PruningConfig, run_dir: Path | None = None) -> dict[str, 
     """Train stage 1 with the states that scoring replays from, and return its summary."""
     config = use_model_a(config)
     check_scorable(config)
-    run_dir = run_dir or find_run_folder(config) / "stage1"
+    run_dir = run_dir or RunFolder(find_run_folder(config)).stage1.path
     job = prepare_run(config, run_dir)
     if job is None:
         return read_result(run_dir)
@@ -249,7 +250,7 @@ def has_room_for_states(job: Job, run_dir: Path) -> bool:
 def load_scores(stage1: Stage1, method: str, fold: tuple[int, int] | None = None) -> tuple[Tensor, Path]:
     """Return the scores [n] of a method and the path where they are stored. They are computed unless they were stored
     under the same settings. ``fold`` (f, F): by the f-th of F folds of the validation set."""
-    run, config, folder = stage1.run, stage1.config, stage1.folder / "influence"
+    run, config, folder = stage1.run, stage1.config, RunFolder(stage1.folder).influence_path
     if load_method(method).needs_steps and not run.num_steps:
         if method != "if":  # which reads only the final model, as if steps had led there
             raise UsageError(describe_missing_steps(method, config))
@@ -391,7 +392,7 @@ def find_pruning_folder(config: PruningConfig) -> Path:
     if config.stage1_dir is None:
         return find_run_folder(dataclasses.replace(config, model=config.model_A or config.model))
     path = stage1_at(config.stage1_dir)
-    if path.name.startswith("stage2_"):
+    if RunFolder(path).is_stage2:
         return path
     return (path.resolve() if path.name in ("", "..") else path).parent  # '.' is its own parent
 
@@ -409,8 +410,7 @@ def use_settings_of_run(config: PruningCommand, given: Mapping[str, Any]) -> Pru
         return config
     older = make_config(type(config), {**given, "rules": int(Rules.before("has_image_defaults_to_score"))}, varied=True)
     folder = find_run_folder(config if config.run_name else use_model_a(older))
-    records = [folder / "stage1" / "config.json", *sorted(folder.glob("seed-*/stage1/config.json"))]
-    path = next(filter(Path.is_file, records), None)
+    path = next((stage.config_path for stage in RunFolder(folder).list_first_stages()), None)
     if path is None:
         return config
     try:

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-import re
 import shutil
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
@@ -29,6 +28,7 @@ from decentralized.utils.config.from_record import find_rules
 from decentralized.utils.process.command import explain_interrupt
 from decentralized.utils.process.pending_results import ResultsMissing, run_each
 from decentralized.utils.process.progress import within
+from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.formats import FORMAT
 from decentralized.utils.stored.provenance import provenance
 from decentralized.utils.stored.run_files import read_record, write_json
@@ -56,7 +56,7 @@ def open_results(config: C, given: Mapping[str, Any], application: str) -> Itera
 def use_stored_rules(config: C, folder: Path) -> C:
     """Return the configuration with the rules by which the results in a folder began, of one seed or of several. Raises
     :class:`UsageError` as :func:`open_results` does."""
-    paths = [folder / "config.json", *sorted(folder.glob("seed-*/config.json"))]
+    paths = [run.config_path for run in (RunFolder(folder), *RunFolder(folder).list_seeds())]
     stored = [path for path in paths if path.is_file() and is_continued(config, path.parent)]
     for path in stored:
         record = read_record(path, "config")
@@ -76,7 +76,7 @@ def run_seeds(work: Callable[[C, Path], R], config: C, folder: Path) -> list[R]:
         replaces = config.overwrite and seed == config.seed  # the first one replaces the results of all
         one = dataclasses.replace(config, seed=seed, seeds=1, overwrite=replaces)
         with within(f"seed {seed} ({seed - config.seed + 1} of {config.seeds})"):
-            return work(one, folder / f"seed-{seed}")
+            return work(one, RunFolder(folder).locate_seed(seed).path)
 
     return run_each(run_seed, range(config.seed, config.seed + config.seeds))
 
@@ -84,12 +84,12 @@ def run_seeds(work: Callable[[C, Path], R], config: C, folder: Path) -> list[R]:
 def begin_results(config: Config, folder: Path, identity: Identity) -> None:
     """Write config.json, or raise :class:`UsageError` where the stored one names other data. Results that
     ``--overwrite`` replaces are deleted here, after everything that could refuse the new ones."""
-    replaced = folder.parent if re.fullmatch(r"seed-\d+", folder.name) else folder
-    if config.overwrite and any(replaced.glob("**/config.json")):
+    replaced = folder.parent if RunFolder(folder).is_seed else folder
+    if config.overwrite and any(replaced.rglob(RunFolder.config_path.name)):
         shutil.rmtree(replaced)
-    if (folder / "config.json").exists():
+    if RunFolder(folder).has_run:
         check_same_data(folder, identity)
         return
     folder.mkdir(parents=True, exist_ok=True)
     record = {"format": FORMAT, "config": config.to_json(), "identity": identity, **provenance()}
-    write_json(folder / "config.json", record)
+    write_json(RunFolder(folder).config_path, record)

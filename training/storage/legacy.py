@@ -19,6 +19,7 @@ from decentralized.utils.config.legacy import rules_begun
 from decentralized.utils.config.parser import make_config
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say_once
+from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.formats import FORMAT
 from decentralized.utils.stored.legacy import upgraded
 from decentralized.utils.stored.run_files import read_json, read_labels, read_partition, write_json
@@ -73,12 +74,12 @@ def check_first_format(run_dir: Path, job: Job) -> None:
 def adopt_first_format(run_dir: Path, job: Job) -> None:
     """Bind a run of format 1 to the job's data: its checkpoints, then config.json, so that a kill in between leaves a
     run that is adopted again."""
-    record = read_json(run_dir / "config.json")
-    for folder in ("checkpoints", checkpoint.TRAJECTORY):
+    record = read_json(RunFolder(run_dir).config_path)
+    for folder in (checkpoint.FOLDER, checkpoint.TRAJECTORY):
         checkpoint.bind_states(run_dir / folder, job.identity["digest"], upgrade=rename_first_tensors)
-    bound = {**upgraded(run_dir / "config.json", record), "files": job.identity["files"]}
+    bound = {**upgraded(RunFolder(run_dir).config_path, record), "files": job.identity["files"]}
     identity = {k: v for k, v in job.identity.items() if k != "files"}
-    write_json(run_dir / "config.json", {"format": FORMAT, **bound, "identity": identity})
+    write_json(RunFolder(run_dir).config_path, {"format": FORMAT, **bound, "identity": identity})
     warnings.warn(
         f"{run_dir} was written by an older version that did not record its data; the current data are recorded from "
         "now on",

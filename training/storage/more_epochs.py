@@ -20,17 +20,19 @@ from decentralized.training.storage.checkpoint import bind_states
 from decentralized.training.storage.run_folder import list_derived_files
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say
+from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_json, read_result, write_json
 from decentralized.workers.parallel import distributed
 
-FINAL = ("summary.json", "model.safetensors", "predictions.npz", "confusion.npz")  # the first one says that it ended
+# What a run writes at its end. The first one says that it ended.
+FINAL = (RunFolder.summary_path, RunFolder.model_path, RunFolder.predictions_path, RunFolder.confusion_path)
 
 
 def lengthen_run(job: Job, run_dir: Path, epochs: float) -> Job:
     """Make the run in ``run_dir``, which has ended, one of this many epochs, and return its job. What was computed from
     it moves to epochs-<E>/. A kill at any time leaves a run that the same command continues. Raises
     :class:`UsageError` where the run has not ended by itself."""
-    if run_dir.name.startswith("stage2_"):
+    if RunFolder(run_dir).is_stage2:
         raise UsageError(f"{run_dir} was pruned: to train it longer, use --stage2_epochs and --overwrite.")
     config, protocol = job.config, load_protocol(job.config.protocol)
     kept = run_dir.parent / f"epochs-{config.epochs:g}"
@@ -48,13 +50,14 @@ def lengthen_run(job: Job, run_dir: Path, epochs: float) -> Job:
             f"the run {run_dir} was stopped after {done} of {rounds} rounds (--patience or --max_rounds), so more "
             "epochs have no effect: start another run with --run_name NAME."
         )
-    if distributed.run_on_rank_0(lambda: read_json(run_dir / "config.json")["config"].get("ledger")):
+    if distributed.run_on_rank_0(lambda: read_json(RunFolder(run_dir).config_path)["config"].get("ledger")):
         raise UsageError(f"{run_dir} has a ledger, which cannot be extended: start a longer run with --run_name NAME.")
     longer = change_length(job, epochs, config.restarts)
     before, now = ([one.learning_rate(r, protocol.rounds(one)) for r in range(rounds)] for one in (job, longer))
     if before != now or config.final_average:  # which is made at the end of each part
         longer = change_length(job, epochs, (*config.restarts, float(config.epochs)))
-    beside = [*list_derived_files(run_dir), *run_dir.parent.glob("stage2_*")]
+    pruned = [stage.path for stage in RunFolder(run_dir).parent.list_stages() if stage.is_stage2]
+    beside = [*list_derived_files(run_dir), *pruned]
     distributed.run_on_rank_0(lambda: _lengthen(run_dir, kept, beside, job, longer))
     if distributed.rank() == 0:
         how = "" if before == now else f"; the {config.scheduler} learning rate schedule restarts"
@@ -85,9 +88,9 @@ def _lengthen(run_dir: Path, kept: Path, beside: list[Path], job: Job, longer: J
             shutil.rmtree(path)
         else:
             path.unlink(missing_ok=True)
-    for folder in ("checkpoints", checkpoint.TRAJECTORY):
+    for folder in (checkpoint.FOLDER, checkpoint.TRAJECTORY):
         bind_states(run_dir / folder, longer.identity["digest"], job.identity["digest"])
-    write_json(run_dir / "config.json", read_json(run_dir / "config.json") | describe(longer))
+    write_json(RunFolder(run_dir).config_path, read_json(RunFolder(run_dir).config_path) | describe(longer))
 
 
 def _copy(source: str | Path, target: str | Path) -> None:

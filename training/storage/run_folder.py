@@ -20,16 +20,11 @@ from decentralized.utils.config.fields import marked
 from decentralized.utils.config.from_record import file_digests
 from decentralized.utils.digest import digest_json
 from decentralized.utils.process.lock import locked
+from decentralized.utils.stored.folder_reader import DERIVED, OVER_SEEDS, RunFolder
 from decentralized.utils.user_code import short
 from decentralized.workers.parallel import distributed
 
 LONGEST_NAME = 100
-DERIVED = (  # what is computed from stage 1 and lies beside it
-    "alone", "influence", "jobs", "audit.*", "retrainings-*.json", "queries-*.json", "smoothness*.json",
-    "shares-*.json", "sweep.*", "comparison*", "node_view_*", "edges.png", "explain.*", "scores_*.png",
-    "extremes_*.png", "report.html", "outdated",
-)  # fmt: skip
-OVER_SEEDS = ("audit.json", "sweep.*", "comparison*.json", "summary.json", "seeds.png", "report.html")  # above seeds
 
 
 def name_run(config: Config) -> str:
@@ -79,7 +74,7 @@ def find_run_folder(config: Config) -> Path:
 def lock_run_folder(folder: Path) -> Iterator[None]:
     """Lock the folder of a run for the duration of the block: of a pruned run that is pruned again, the one that holds
     them all. Rank 0 takes the lock, outside stage1/, which ``--overwrite`` deletes."""
-    while folder.name.startswith("stage2_"):
+    while RunFolder(folder).is_stage2:
         folder = folder.parent
     with contextlib.ExitStack() as held:
         distributed.run_on_rank_0(lambda: held.enter_context(locked(folder)))
@@ -88,14 +83,15 @@ def lock_run_folder(folder: Path) -> Iterator[None]:
 
 def describe_progress(folder: Path) -> str:
     """Return what is stored of an interrupted run, and how it continues."""
-    runs = [file.parent for place in ("", "seed-*/") for file in folder.glob(f"{place}stage*/config.json")]
-    unfinished = [run for run in runs if not (run / "summary.json").exists()]
+    seeds = [RunFolder(folder), *RunFolder(folder).list_seeds()]
+    runs = [stage for seed in seeds for stage in seed.list_stages() if stage.has_run]
+    unfinished = [run for run in runs if not run.is_finished]
     if not runs:
         return "the training had not started: run the same command again"
     if not unfinished:
         return f"the training in {folder} was complete: continue from there with --resume"
-    run = max(unfinished, key=lambda run: (run / "config.json").stat().st_mtime)  # the one that was being trained
-    rounds = [int(file.name[6:14]) for file in (run / "checkpoints").glob("round-????????.*safetensors")]
+    run = max(unfinished, key=lambda run: run.config_path.stat().st_mtime)  # the one that was being trained
+    rounds = [int(file.name[6:14]) for file in run.checkpoints_path.glob("round-????????.*safetensors")]
     if not rounds:
         return f"{run} has no checkpoint yet: --resume restarts it"
     return f"--resume continues {run} from its last checkpoint, at round {max(rounds)}"
@@ -105,18 +101,18 @@ def delete_run(run_dir: Path) -> None:
     """Delete the run in a folder and what was computed from it, or what is left of one that was killed before its first
     record. Other files stay, and so does a stage 2, which a stage 1 that it was not made from refuses."""
     if distributed.rank() == 0:
-        if (run_dir / "config.json").exists():
+        if RunFolder(run_dir).has_run:
             shutil.rmtree(run_dir)
             for path in [*list_derived_files(run_dir), *list_summaries(run_dir)]:
                 shutil.rmtree(path) if path.is_dir() else path.unlink()
-        for name in ("checkpoints", "trajectory"):
-            shutil.rmtree(run_dir / name, ignore_errors=True)
+        for states in (RunFolder(run_dir).checkpoints_path, RunFolder(run_dir).trajectory_path):
+            shutil.rmtree(states, ignore_errors=True)
     distributed.barrier()
 
 
 def list_derived_files(run_dir: Path) -> list[Path]:
     """Return what was computed from a stage 1 and lies beside it, except pruned runs."""
-    if run_dir.name != "stage1":
+    if not RunFolder(run_dir).is_stage1:
         return []
     return [path for pattern in DERIVED for path in run_dir.parent.glob(pattern)]
 
@@ -124,7 +120,7 @@ def list_derived_files(run_dir: Path) -> list[Path]:
 def list_summaries(run_dir: Path) -> list[Path]:
     """Return what a stage 1 has in common with other seeds, and what it was before it got more epochs."""
     folder = run_dir.parent
-    if run_dir.name != "stage1":
+    if not RunFolder(run_dir).is_stage1:
         return []
-    above = OVER_SEEDS if re.fullmatch(r"seed-\d+", folder.name) else ()
+    above = OVER_SEEDS if RunFolder(folder).is_seed else ()
     return [*(path for pattern in above for path in folder.parent.glob(pattern)), *folder.glob("epochs-*")]

@@ -22,6 +22,7 @@ from decentralized.utils.config import Config, differences
 from decentralized.utils.config.fields import marked, read_type_hints
 from decentralized.utils.config.from_record import file_digests
 from decentralized.utils.errors import UsageError
+from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.legacy import check_length, upgraded
 from decentralized.utils.stored.run_files import read_json, read_record
 from decentralized.workers.parallel import distributed
@@ -58,7 +59,7 @@ def read_stored_run(config: Config, run_dir: Path) -> StoredRun | None:
     record = distributed.run_on_rank_0(read)
     if record is None:
         return None
-    is_finished = distributed.run_on_rank_0(lambda: (run_dir / "summary.json").exists())
+    is_finished = distributed.run_on_rank_0(lambda: RunFolder(run_dir).is_finished)
     return StoredRun(use_length(record), Execution(**record["execution"]), is_finished)
 
 
@@ -69,7 +70,7 @@ def is_continued(config: Config, run_dir: Path) -> bool:
         raise UsageError(f"{run_dir} is a file, but must be the folder of the run: move it.")
     if not run_dir.exists() or not any(run_dir.iterdir()):
         return False
-    if not (run_dir / "config.json").exists():
+    if not RunFolder(run_dir).has_run:
         if config.resume or config.overwrite:
             return False
         raise UsageError(
@@ -96,9 +97,9 @@ def is_continued(config: Config, run_dir: Path) -> bool:
 
 def read_run_record(run_dir: Path) -> dict[str, Any]:
     """Return config.json of a run as today's versions write it. Raises :class:`UsageError` where it is damaged."""
-    path = run_dir / "config.json"
+    path = RunFolder(run_dir).config_path
     record = upgraded(path, read_json(path))
-    if not (run_dir / "summary.json").exists():
+    if not RunFolder(run_dir).is_finished:
         check_length(path, record)
     try:
         Execution(**record["execution"])
@@ -149,7 +150,7 @@ def list_other_settings(config: Config, record: dict[str, Any]) -> list[str]:
 
 def check_same_data(run_dir: Path, now: Identity) -> None:
     """Raises :class:`UsageError` where the stored run was made from other data or other shards than ``now`` says."""
-    path = run_dir / "config.json"
+    path = RunFolder(run_dir).config_path
     then: Any = read_record(path).get("identity")
     try:
         if then["digest"] == now["digest"]:
@@ -183,12 +184,9 @@ def check_same_data(run_dir: Path, now: Identity) -> None:
 def check_other_seeds(config: Config) -> None:
     """Raises :class:`UsageError` where the folder of a run holds seeds of other settings, or the folder of seeds
     another run: summaries of several seeds would take them for one."""
-    folder = find_run_folder(config)
-    mine = [f"seed-{s}" for s in range(config.seed, config.seed + config.seeds)] if config.seeds > 1 else [""]
-    own = [folder / name / "stage1" / "config.json" for name in mine]  # compared when they are opened
-    for path in sorted([folder / "stage1" / "config.json", *folder.glob("seed-*/stage1/config.json")]):
-        if path in own or not path.is_file():
-            continue
+    folder = RunFolder(find_run_folder(config))
+    own = {run.stage1.config_path for run in folder.locate_seeds(config.seed, config.seeds)}  # compared when opened
+    for path in sorted({stage.config_path for stage in folder.list_first_stages()} - own):
         try:
             record = read_json(path)
             now = use_stored_length(config, record["config"]) if config.resume else config

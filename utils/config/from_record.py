@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any
 from decentralized.utils.config.fields import marked, read_type_hints
 from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.utils.files import parse_json, read_bytes
+from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.formats import check_format
 from decentralized.utils.stored.legacy import check_length, upgraded
 from decentralized.utils.user_code import file_of, is_own
@@ -77,8 +78,8 @@ def find_rules(record: dict[str, Any]) -> int:
 
 def stage1_at(named: str) -> Path:
     """The folder of stage 1 that ``--stage1_dir`` names, by itself or by the folder of the run that it is in."""
-    path, inner = Path(named), Path(named, "stage1")
-    return inner if (inner / "config.json").is_file() and not (path / "config.json").is_file() else path
+    run = RunFolder(named)
+    return run.stage1.path if run.stage1.has_run and not run.has_run else run.path
 
 
 def recorded_fields(source: str, record: dict[str, dict[str, Any]], config_class: type) -> dict[str, Any]:

@@ -7,15 +7,16 @@ from pathlib import Path
 from decentralized.utils.config import Config
 from decentralized.utils.config.from_record import read_recorded
 from decentralized.utils.errors import UsageError
+from decentralized.utils.stored.folder_reader import RunFolder
 
 
 def rules_begun(folder: Path, config: Config) -> int | None:
     """The format by whose defaults the results in a folder were begun, 2 at least, if the command line of ``config``
     can have begun them; None where there are none, or damaged ones. (Until format 3 --dataset_path did not say which
     data set it is, so a run of another one may be meant where the path has the same name.)"""
-    places = ("stage1", "seed-*/stage1", ".", "seed-*")  # the last two are those of applications
-    found = (file for place in places for file in sorted(folder.glob(f"{place}/config.json")))
-    path = next(filter(Path.is_file, found), None)
+    run = RunFolder(folder)
+    places = [*run.list_first_stages(), run, *run.list_seeds()]  # applications have no stages
+    path = next((place.config_path for place in places if place.has_run), None)
     try:
         record = read_recorded(str(path)) if path else None
     except UsageError:  # said where it is read

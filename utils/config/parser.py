@@ -23,6 +23,7 @@ from decentralized.utils.config.suggestions import suggest_flag
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say_once
 from decentralized.utils.registry import also_taken, spell_dataset
+from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.user_code import allow, is_own
 
 C = TypeVar("C", bound=Config)
@@ -185,7 +186,7 @@ def rare_flags(config_class: type[Config]) -> list[str]:
 
 def _stage1_record(given: Mapping[str, Any]) -> str | None:
     """The config.json of the run that ``--stage1_dir`` names, where there is one."""
-    path = stage1_at(given.get("stage1_dir") or "") / "config.json"
+    path = RunFolder(stage1_at(given.get("stage1_dir") or "")).config_path
     return str(path) if given.get("stage1_dir") and path.is_file() else None
 
 

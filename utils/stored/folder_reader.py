@@ -18,6 +18,13 @@ from decentralized.utils.stored import schema
 from decentralized.utils.stored.checked_json import Number, Numbers, Record, read_json, read_lines
 from decentralized.utils.stored.run_result import Metric, Result
 
+DERIVED = (  # what is computed from stage 1 and lies beside it
+    "alone", "influence", "jobs", "audit.*", "retrainings-*.json", "queries-*.json", "smoothness*.json",
+    "shares-*.json", "sweep.*", "comparison*", "node_view_*", "edges.png", "explain.*", "scores_*.png",
+    "extremes_*.png", "report.html", "outdated",
+)  # fmt: skip
+OVER_SEEDS = ("audit.json", "sweep.*", "comparison*.json", "summary.json", "seeds.png", "report.html")  # above seeds
+
 
 class _Entry:
     """The path of a file or folder within a `RunFolder`; asked of the class, it is the bare name."""
@@ -167,6 +174,10 @@ class RunFolder:
     def locate_seed(self, seed: int) -> RunFolder:
         """Return the run of one of several seeds."""
         return RunFolder(self.path / f"seed-{seed}")
+
+    def locate_seeds(self, first: int, count: int) -> list[RunFolder]:
+        """Return the runs of a command with ``count`` seeds: a single one has no folder of its own."""
+        return [self.locate_seed(seed) for seed in range(first, first + count)] if count > 1 else [self]
 
     def locate_stage2(self, pruning: str) -> RunFolder:
         """Return the training on pruned data, which is named <method>_<share>."""

@@ -10,6 +10,7 @@ from typing import Any
 
 import numpy as np
 
+from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_result import Interval, Metric, Result, spell_metric
 
 DIFFERENT = 0.02  # of accuracy, or as a share of another metric: workers that differ by more are mentioned
@@ -104,7 +105,7 @@ def relate_to_forecasts(result: Result) -> dict[str, str]:
 
 def describe_old_report(folder: Path) -> str:
     """Return a further line on how to update the report in a folder; empty where there is none."""
-    if not (folder / "report.html").is_file():
+    if not RunFolder(folder).report_path.is_file():
         return ""
     commands = [f"python -m visualization.{name} {shlex.quote(str(folder))}" for name in ("plot_utils", "report")]
     return f"\nreport.html is out of date; to draw the plots and write it again: {' && '.join(commands)}"
