@@ -1,33 +1,79 @@
-"""The commands of an installation, which pyproject.toml names: main.py, main_pruned.py and those of `python -m`."""
+"""All commands in one: ``decentralized`` lists them, and ``decentralized train ...`` runs one. Also the scripts
+``decentralized-train`` and so on, which pyproject.toml names."""
 
 from __future__ import annotations
 
 import importlib
+import sys
 from collections.abc import Callable
 
+from decentralized import __version__
+from decentralized.utils.errors import refusal, unknown_name
 from decentralized.utils.process.command import begin
 
+COMMANDS = {  # the module whose ``main`` it is, and what it does
+    "train": ("main", "train workers without a server (python main.py)"),
+    "prune": ("main_pruned", "score the training samples, prune, retrain and audit (python main_pruned.py)"),
+    "predict": ("training.predict", "apply a trained model to new images, audio, texts, tables or time series"),
+    "grid": ("training.grid", "train all combinations of several values of flags"),
+    "runs": ("visualization.runs", "list the runs in a folder as a table"),
+    "samples": ("visualization.samples", "list the training samples that helped or harmed most"),
+    "plot": ("visualization.plot_utils", "draw the plots of runs again, or compare several runs"),
+    "report": ("visualization.report.__main__", "write the report of a run again"),
+    "index": ("data.index", "write the table of labels and parts for a folder of images"),
+    "resize": ("data.resize", "make a smaller copy of a folder of images"),
+    "job": ("training.job", "compute job files on another machine"),
+    "valuation": ("valuation.__main__", "estimate what the data of each institution are worth"),
+    "homogeneous": ("homogeneous.__main__", "learn which node should train a model next"),
+    "ledger": ("ledger.__main__", "make keys, verify a signed ledger, settle disputes and pay rewards"),
+}
 
-def make_command(module: str) -> Callable[[], int]:
-    """Return a function that runs the ``main`` of a module as a command."""
+
+def list_commands() -> str:
+    """Return the help: a line for each command."""
+    width = max(map(len, COMMANDS))
+    lines = [f"  {name:{width}}  {what}" for name, (_, what) in COMMANDS.items()]
+    end = "'decentralized COMMAND --help' lists the flags of a command. 'python -m decentralized' does the same."
+    return "\n".join(["usage: decentralized COMMAND [--flag value ...]", "", *lines, "", end])
+
+
+def main() -> int:
+    """Run the command that the command line names, or list all. Return the exit code."""
+    begin()
+    name, *words = sys.argv[1:] or ["--help"]
+    if name == "help" and words:
+        name, words = words[0], ["--help"]
+    if name in ("-h", "--help", "help", "--version"):
+        print(__version__ if name == "--version" else list_commands())
+        return 0
+    if name.startswith("-"):
+        return refusal(f"a command must come before {name}, as in: decentralized train {name} ...")
+    if name not in COMMANDS:
+        return refusal(unknown_name("command", name, COMMANDS))
+    sys.argv = [f"decentralized {name}", *words]  # as its help and its messages call it
+    return make_command(name)()
+
+
+def make_command(name: str) -> Callable[[], int]:
+    """Return a function that runs a command, named as in COMMANDS or by its module."""
 
     def command() -> int:
         begin()
-        return importlib.import_module(module).main()
+        return importlib.import_module(f"decentralized.{COMMANDS[name][0]}" if name in COMMANDS else name).main()
 
     return command
 
 
-train = make_command("decentralized.main")
-prune = make_command("decentralized.main_pruned")
-predict = make_command("decentralized.training.predict")
-job = make_command("decentralized.training.job")
-homogeneous = make_command("decentralized.homogeneous.__main__")
-valuation = make_command("decentralized.valuation.__main__")
-ledger = make_command("decentralized.ledger.__main__")
-index = make_command("decentralized.data.index")
-resize = make_command("decentralized.data.resize")
-plot = make_command("decentralized.visualization.plot_utils")
-report = make_command("decentralized.visualization.report.__main__")
-runs = make_command("decentralized.visualization.runs")
-grid = make_command("decentralized.training.grid")
+train = make_command("train")
+prune = make_command("prune")
+predict = make_command("predict")
+job = make_command("job")
+homogeneous = make_command("homogeneous")
+valuation = make_command("valuation")
+ledger = make_command("ledger")
+index = make_command("index")
+resize = make_command("resize")
+plot = make_command("plot")
+report = make_command("report")
+runs = make_command("runs")
+grid = make_command("grid")

@@ -75,6 +75,11 @@ class Parser(argparse.ArgumentParser):
 
     lists_all = "--help"
 
+    def __init__(self, prog: str | None = None, **options: Any):
+        typed = sys.argv[0] if sys.argv else ""
+        is_renamed = typed.startswith("decentralized ") and not (prog or "").startswith(typed)  # not for subcommands
+        super().__init__(typed if is_renamed else prog, **options)
+
     def error(self, message: str) -> typing.NoReturn:
         raise UsageError(f"{message} ({self.lists_all} lists all flags)")
 

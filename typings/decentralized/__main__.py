@@ -1,0 +1,1 @@
+../../decentralized/__main__.py
