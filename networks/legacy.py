@@ -16,8 +16,8 @@ def initialize_as_pytorch(model: nn.Module, seed: int) -> None:
     with torch.random.fork_rng(devices=[]):
         torch.default_generator.manual_seed(seed)
         for layer in model.modules():
-            if hasattr(layer, "reset_parameters"):
-                layer.reset_parameters()
+            if reset := getattr(layer, "reset_parameters", None):
+                reset()
 
 
 def read_description(said: Mapping[str, str]) -> dict[str, Any]:

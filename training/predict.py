@@ -1,4 +1,4 @@
-"""Apply a trained model: predict the classes of images, audio clips or texts with probabilities, or generate text.
+"""Apply a trained model: classify images, audio or texts, predict a column of a table, forecast series, or write text.
 
     python -m training.predict results/NAME/stage1/model.safetensors FILES...    files, or folders of files
     python -m training.predict MODEL FILES... --top 3                            the three most probable classes

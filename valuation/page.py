@@ -85,7 +85,8 @@ def report_of_valuations(folder: Path) -> Report:
         said.append(Text(f"Nearest to the Shapley values by retraining: {best}, off by {error}."))
     else:
         said.append(Text("Values were not compared with Shapley values by retraining: add --truth.", "unknown"))
-    each = [[Cell(f"seed {seed}", seed, href=f"seed-{seed}/report.html")] for seed in seeds]
+    each = [[Cell(f"seed {seed}", seed, href=RunFolder("").locate_seed(seed).report_path.as_posix())]
+            for seed in seeds]  # fmt: skip
     caption = "Error against Shapley values by retraining, with 95 % intervals over seeds"
     drawn = find_pictures(folder / "plots")
     sections = [

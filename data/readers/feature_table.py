@@ -246,7 +246,7 @@ def describe_columns(cells: pd.DataFrame, is_train_R: np.ndarray) -> tuple[list[
             if unread:
                 notes.append(f"{len(unread):,} cells of {name} are read as missing, such as {shortened(unread[0])}")
     notes += [f"columns with one value are left out: {listed(constant, most=5)}"] if constant else []
-    notes += [f"columns with another value in each row are left out: {listed(unique, most=5)}"] if unique else []
+    notes += [f"columns that look like identifiers are left out: {listed(unique, most=5)}"] if unique else []
     return columns, notes
 
 

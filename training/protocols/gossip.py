@@ -209,8 +209,9 @@ class D2(Gossip):
             )
         if self.mixing(job, 0) is not W:
             warnings.warn(
-                f"--protocol d2 does not converge with the mixing matrix W of --mode {job.config.mode} (an eigenvalue "
-                f"is -1/3 or less): each worker keeps {100 * self.choose_share(job):.0f} % more of its own parameters",
+                f"--protocol d2 adjusts the weights of --mode {job.config.mode} so that it converges: each worker "
+                f"keeps {100 * self.choose_share(job):.0f} % more of its own parameters (the mixing matrix has an "
+                "eigenvalue of -1/3 or less)",
                 stacklevel=2,
             )
 

@@ -49,7 +49,7 @@ def test_columns_become_features_by_their_cells(tmp_path):
     days = (pd.to_datetime(patients.admitted[row], format="%d.%m.%Y") - pd.Timestamp("1970-01-01")).days
     assert data.inputs_n[7, 0, 4] == days
     assert "columns with one value are left out: country" in data.notes
-    assert "columns with another value in each row are left out: patient id" in data.notes
+    assert "columns that look like identifiers are left out: patient id" in data.notes
     assert data.task.names[data.targets_n[7]] == patients.outcome[row]
 
 
