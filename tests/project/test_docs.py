@@ -21,7 +21,6 @@ FOLDERS = {path.parent.name for path in ROOT.glob("*/__init__.py")} | {"docs", "
 BLOCK = re.compile(r"^```.*?^```", re.DOTALL | re.MULTILINE)
 LINK = re.compile(r"\]\(([^)\s]+)\)")
 OF_THE_READER = {"my_net.py", "FILE.py", "requirements/NAME.txt"}
-STALE = {"docs/development/design.md": {"api.py", "run.py"}}  # its table of packages predates the folders by subject
 
 
 @cache
@@ -107,7 +106,7 @@ def test_paths_exist(page):
             is_missing = (path.partition("/")[0] in FOLDERS or path.endswith(".py")) and not (ROOT / path).exists()
         if is_missing:
             missing.append(path)
-    assert not set(missing) - STALE.get(page, set())
+    assert not missing
 
 
 @pytest.mark.parametrize("page", PAGES)

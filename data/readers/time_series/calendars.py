@@ -16,7 +16,7 @@ DAY, WEEK = 86_400.0, 604_800.0
 FIRST_MONDAY = 4 * DAY  # 1970-01-05
 MOST_OFF = 0.25  # of a step, between a time and the grid: clocks are not exact
 USUAL, JITTER = (60.0, 300.0, 600.0, 900.0, 1800.0, 3600.0, DAY), 0.02  # steps, and the share by which one may be off
-SHORTEST_MONTH, MONTHS_A_YEAR = 28 * DAY, 12
+SHORTEST_MONTH = 28 * DAY
 LEAST_WEEKS = 3  # before a day of the week without values counts as one that is closed
 RARE = 0.1  # of the busiest day or hour: fewer are exceptions
 
