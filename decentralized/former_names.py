@@ -301,6 +301,24 @@ MOVED = {  # since version 0.1, inside the package; modules of a package that mo
     "workers.step_graph": "workers.engines.step_graph",
     "workers.worker_vision": "workers.fleet",
 }
+MOVED_APART = {  # functions and classes that went elsewhere than the rest of their module: it still gives them
+    "data.layouts": {"data.labelling.sample_list": "Findings"},
+    "data.pictures": {"data.core.file_search": "files_under say_skipped visible"},
+    "data.text_files": {"data.core.file_search": "is_about"},
+    "training.adoption": {
+        "training.storage.checkpoint": "bind_states",
+        "training.storage.legacy": "rename_first_tensors",
+    },
+    "training.memory": {"training.core.free_memory": "free_on"},
+    "utils.args": {
+        "utils.config.algorithm_flags": "is_robust",
+        "utils.config.network_flags": "check_schedule check_stages",
+    },
+    "utils.recorded": {"utils.config.legacy": "rules_begun"},
+    "utils.records": {"former_run": "Run"},
+    "visualization.class_plots": {"visualization.reading.run_records": "count_classes"},
+    "visualization.report.rooms": {"homogeneous.report.page": "report_of_walks"},
+}
 
 
 def find_present_name(name: str) -> str:
@@ -336,6 +354,8 @@ class FormerNames:
         """Return the module itself. The import system overwrites its spec, which `exec_module` puts back."""
         module = importlib.import_module(find_present_name(spec.name))
         spec.loader_state = module.__spec__
+        if places := MOVED_APART.get(spec.name.removeprefix(f"{PACKAGE}.")):
+            _forward_names(module, {name: place for place, names in places.items() for name in names.split()})
         return module
 
     def exec_module(self, module: ModuleType) -> None:
@@ -347,6 +367,17 @@ class FormerNames:
         """Return the code that `python -m` runs."""
         real = importlib.util.find_spec(find_present_name(fullname))
         return real.loader.get_code(real.name) if real else None  # type: ignore[union-attr]
+
+
+def _forward_names(module: ModuleType, places: dict[str, str]) -> None:
+    """Let a module give these names from their present modules, which are loaded when a name is asked for."""
+
+    def find(name: str) -> object:
+        if name not in places:
+            raise AttributeError(f"module {module.__name__!r} has no attribute {name!r}")
+        return getattr(importlib.import_module(f"{PACKAGE}.{places[name]}"), name)
+
+    vars(module)["__getattr__"] = find
 
 
 def _is_ours(fullname: str, top: str) -> bool:

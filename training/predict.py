@@ -13,7 +13,12 @@ from __future__ import annotations
 
 import argparse
 
-from decentralized.training.prediction.classify import classify as classify
+from decentralized.training.prediction.classify import (
+    classify as classify,
+    decoded as decoded,
+    files_of as files_of,
+    say_classes as say_classes,
+)
 from decentralized.training.prediction.trained_model import (
     TrainedModel as TrainedModel,
     model_file as model_file,

@@ -19,7 +19,9 @@ from decentralized.utils.process.command import command, leave
 from decentralized.utils.stored.run_files import PathLike
 from decentralized.visualization.reading.sample_scores import (
     Row,
+    find_scores as find_scores,
     load_rows,
+    owners_of as owners_of,
 )
 from decentralized.visualization.spreadsheet import write_table
 

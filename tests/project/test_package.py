@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from decentralized.attribution.method import load_method
-from decentralized.former_names import TOP_LEVEL, find_present_name
+from decentralized.former_names import MOVED_APART, TOP_LEVEL, find_present_name
 from decentralized.utils.registry import NETWORKS, load
 from tests import ROOT
 from tests.command import SMALL
@@ -71,6 +71,21 @@ for name in {names}:
 def test_a_benchmark_that_moved_runs_by_its_former_name():
     words = [sys.executable, "-m", "benchmarks.mislabel", "--help"]
     assert "--folds" in subprocess.run(words, cwd=ROOT, check=True, capture_output=True, text=True).stdout
+
+
+def test_a_module_gives_the_names_that_left_it():
+    for former, places in MOVED_APART.items():
+        module = importlib.import_module(f"decentralized.{former}")
+        assert not hasattr(module, "nothing")
+        for place, names in places.items():
+            present = importlib.import_module(f"decentralized.{place}")
+            assert all(getattr(module, name) is getattr(present, name) for name in names.split())
+
+
+def test_the_former_reader_of_a_stage_reads_it(finished_run):
+    run = importlib.import_module("utils.records").Run(finished_run / "stage1")
+    assert run.metrics[-1]["round"] == run.summary["rounds"] and run.has("labels.npz") and len(run.labels[1]) == 10
+    assert len(run.partition) == run.topology["num_workers"] == run.config["config"]["num_workers"]
 
 
 def test_modules_are_reloaded_by_either_name():

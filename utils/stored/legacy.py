@@ -1,7 +1,7 @@
 """Runs in format 1 (:mod:`utils.stored.formats`), read as today's.
 
 They say what they trained on in partition.npz and labels.npz. What binds a run to its data is added where the data
-are at hand (:mod:`training.storage.same_run`).
+are at hand (:mod:`training.storage.legacy`).
 """
 
 from __future__ import annotations
