@@ -35,8 +35,8 @@ SMALLEST, LARGEST = 1.0, 50.0  # inches of a figure
 EXAMPLES = """
 examples:
   python -m visualization.plot_utils results/NAME             all stages of a run (of all its seeds), each to its
-                                                              plots folder; what pruning, audit and sweep left
-                                                              records of, and of several seeds a sheet as well
+                                                              plots folder; also the plots of prunings, audits
+                                                              and sweeps, and one that compares the seeds
   python -m visualization.plot_utils results/NAME/stage1      one stage
   python -m visualization.plot_utils results/A results/B      stage 1 of several runs on one sheet, in the folder
                                                               that they share: results/compare_A_vs_B.png (a

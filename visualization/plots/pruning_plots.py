@@ -210,9 +210,8 @@ def draw_all_comparisons(rows: Sequence[Pruning]) -> Figure:
     final.axvline(rows[0].final.mean, color=BLACK, linewidth=1, linestyle=":")
     final.set_title(f"Test {metric.words} (dotted: stage 1)")
     scope = "of test samples" if all(len(row.final.values_S) == 1 for row in rows) else "over seeds"
-    for axes, over, title in zip(
-        differences, ("over_random", "over_stage1"), ("Minus random of its size", "Minus stage 1"), strict=True
-    ):
+    titles = ("Difference from random pruning", "Difference from no pruning")
+    for axes, over, title in zip(differences, ("over_random", "over_stage1"), titles, strict=True):
         axes.axvline(0, color=BLACK, linewidth=1)
         for place, row in enumerate(rows):
             if (value := getattr(row, over)) is not None:
@@ -224,7 +223,7 @@ def draw_all_comparisons(rows: Sequence[Pruning]) -> Figure:
         axes.xaxis.set_major_locator(MaxNLocator(5, steps=[1, 2, 2.5, 5, 10]))
         axes.set(title=title, xlabel=f"{metric.label(f'{unit}test')}\n95 % interval {scope}")
     figure.suptitle(
-        "What the prunings of this run were worth, on test samples. Filled marks: the interval leaves zero out",
+        "Effect of pruning on the test set. Filled marks: the 95 % interval excludes zero",
         x=0.01, ha="left", fontsize=11,
     )  # fmt: skip
     for axes in figure.axes:

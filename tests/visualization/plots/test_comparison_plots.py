@@ -101,6 +101,7 @@ def test_all_prunings_stand_by_share_kept_with_their_control(folder):
     figure = draw_all_comparisons(rows)
     assert_legible(figure)
     final, over_random, over_stage1 = figure.axes
+    assert over_random.get_title("left") + over_random.get_title() == "Difference from random pruning"
     assert [text.get_text() for text in final.texts] == ["90.0 %", "92.5 %", "92.5 %", "92.5 %", "87.5 %"]
     marks = {axes: axes.lines[1:] for axes in (over_random, over_stage1)}  # the first line of each is zero
     assert [mark.get_ydata()[0] for mark in over_random.lines[1:3]] == [2, 3]
