@@ -5,21 +5,38 @@ Names, paths and settings are users' text and may hold any letter; none of them 
 
 from __future__ import annotations
 
+import dataclasses
 import math
 import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import write_atomically
 from decentralized.utils.stored.run_result import spell_metric
+from decentralized.utils.user_code import is_own
 from decentralized.visualization.grid_summary import spell_flag
-from decentralized.visualization.runs import Row, differing, find_best, spell_setting
+from decentralized.visualization.paper_columns import choose_columns, has_effect, list_left_out
+from decentralized.visualization.runs import (
+    FIGURES,
+    Row,
+    find_best,
+    group_comparable,
+    name_data,
+    number_alike,
+    read_columns,
+    shorten_path,
+    spell_column,
+    spell_setting,
+)
 
 DIGITS = 4  # significant ones of the largest result; accuracies have two decimals of a percentage
 UNKNOWN = "–"
+PATHS = {  # settings that may name a file or a folder
+    flag.name for flag in dataclasses.fields(PruningConfig) if re.search("FILE|FOLDER", flag.metadata["metavar"] or "")
+}
 
 # A file that a paper reads with \input begins after \documentclass, which LaTeX has redefined by then.
 LATEX_START = r"""% \input{%NAME%} in a paper that loads booktabs, or compile this file alone.
@@ -56,38 +73,67 @@ class _Table:
         return [all(number.fullmatch(text) or text == UNKNOWN for text in texts) for _, *texts in columns]
 
 
-def write_paper_table(path: Path, rows: Sequence[Row]) -> Path:
-    """Write a table of runs: settings that differ, and mean and deviation of the metric over seeds, the best in bold.
+def write_paper_table(path: Path, rows: Sequence[Row], columns: Sequence[str] | None = None) -> Path:
+    """Write a table of runs, with mean and deviation of the metric over seeds; the best on the same data in bold.
 
-    The suffix of the path decides on the format. Raises UsageError where it is neither .tex nor .md.
+    ``columns``: names as for --columns; by default the few that tell the runs apart. The suffix of the path decides on
+    the format. Raises UsageError where it is neither .tex nor .md.
     """
     formats: dict[str, Callable[[_Table], str]] = {".tex": _write_latex, ".md": _write_markdown}
     if path.suffix.lower() not in formats:
         raise UsageError(f"--table {path}: give the name of a .tex (LaTeX) or .md (Markdown) file")
-    text = formats[path.suffix.lower()](_read_rows(rows)).replace("%NAME%", re.sub(r"[^\w.-]", "", path.name))
+    text = formats[path.suffix.lower()](_read_rows(rows, _list_columns(rows, columns)))
+    if path.suffix.lower() == ".tex":
+        text = text.replace("%NAME%", re.sub(r"[^\w.-]", "", path.name), 1)
     write_atomically(path, lambda file: file.write(text.encode(errors="replace")))
     return path
 
 
-def _read_rows(rows: Sequence[Row]) -> _Table:
-    settings = differing(rows)
-    of_grid = all(RunFolder(row.folder).parent.grid_path.is_file() for row in rows)
-    values = [[_spell_value(row.config.get(name)) for name in settings] for row in rows]
-    has_names = not of_grid or len({tuple(line) for line in values}) < len(rows)  # a grid's are its settings
-    has_seeds = any(len(row.values) > 1 for row in rows)
-    metrics = {row.metric["name"]: row.metric for row in rows if row.values}
-    headings = {name: _name_metric(name, metric["unit"]) for name, metric in metrics.items()}
-    result = next(iter(headings.values())) if len(headings) == 1 else "test result"
-    head = ["run"] * has_names + [*map(spell_flag, settings), result] + ["seeds"] * has_seeds
-    lines = []
-    for row, line in zip(rows, values, strict=True):
-        text = _spell_result(row, [other for other in rows if other.metric["name"] == row.metric["name"]])
-        if len(headings) > 1 and row.values:
-            text = f"{headings[row.metric['name']].removeprefix('test ')}: {text}"
-        lines.append([row.name] * has_names + [*line, text] + [str(len(row.values))] * has_seeds)
-    best = find_best(rows) if len(rows) > 1 else []
+def list_notes(rows: Sequence[Row], columns: Sequence[str] | None = None) -> list[str]:
+    """Return lines for the author of a table: which data the numbered names mean, and which settings it leaves out."""
+    shown, notes = _list_columns(rows, columns), dict[str, str]()
+    for name, row in zip(name_data(rows), rows, strict=True):
+        if "data" in shown and re.search(r" \(\d+\)$", name):
+            notes.setdefault(name, f"{name} is {row.source[1] or row.source[0]}, as in the run {row.name}")
+    lines = sorted(notes.values())
+    if not columns and (left_out := list_left_out(rows, shown)):
+        lines.append(f"Left out, though the runs differ in them: {', '.join(left_out)}.")
+        lines.append(f"--columns chooses; this table has --columns {' '.join(shown)}")
+    return lines
+
+
+def _list_columns(rows: Sequence[Row], columns: Sequence[str] | None) -> list[str]:
+    return read_columns(rows, columns) if columns else choose_columns(rows)
+
+
+def _read_rows(rows: Sequence[Row], columns: Sequence[str]) -> _Table:
+    head, *lines = zip(*(_spell_column(rows, column) for column in columns), strict=True)
+    best = find_best(rows) if "result" in columns else []
     is_best = [any(row is one for one in best) for row in rows]
-    return _Table([name[:1].upper() + name[1:] for name in head], lines, is_best)
+    cells = [[text or UNKNOWN for text in line] for line in lines]
+    return _Table([name[:1].upper() + name[1:] for name in head], cells, is_best)
+
+
+def _spell_column(rows: Sequence[Row], column: str) -> list[str]:
+    """Return the heading of a column, and then its text for each run."""
+    if column == "result":
+        return _spell_results(rows)
+    if column in ("run", "data", *FIGURES):
+        return spell_column(rows, column)
+    values = [row.config.get(column) if has_effect(row, column) else None for row in rows]
+    texts = [_spell_value(column, value) for value in values]
+    return [spell_flag(column), *number_alike(texts, list(map(spell_setting, values)))]
+
+
+def _spell_results(rows: Sequence[Row]) -> list[str]:
+    """Return the heading of the results, and then each; with its metric where these differ."""
+    headings = [_name_metric(row.metric["name"], row.metric["unit"]) if row.values else "" for row in rows]
+    alike = {id(row): group for group in group_comparable(rows) for row in group}
+    texts = [_spell_result(row, alike.get(id(row), ())) for row in rows]
+    if len(different := set(filter(None, headings))) == 1:
+        return [different.pop(), *texts]
+    pairs = zip(headings, texts, strict=True)
+    return ["test result", *(f"{name.removeprefix('test ')}: {text}" if name else text for name, text in pairs)]
 
 
 def _name_metric(name: str, unit: str) -> str:
@@ -95,14 +141,21 @@ def _name_metric(name: str, unit: str) -> str:
     return f"test {spell_metric(name)}" + f" ({units})" * bool(units)
 
 
-def _spell_value(value: object) -> str:
+def _spell_value(name: str, value: object) -> str:
+    """Return a setting for a reader, without the folders of a file or of own code."""
     if isinstance(value, bool):
         return "yes" if value else "no"
-    return spell_setting(value) or UNKNOWN
+    if isinstance(value, list):
+        return " ".join(_spell_value(name, one) for one in value)
+    if isinstance(value, str) and value.startswith("hf:"):  # hf:OWNER/NAME, or a folder
+        return value if re.fullmatch(r"hf:\w[\w.-]*(/[\w.-]+)?", value) else f"hf:{shorten_path(value[3:])}"
+    if isinstance(value, str) and (name in PATHS or is_own(value)):
+        return shorten_path(value)
+    return spell_setting(value)
 
 
 def _spell_result(row: Row, alike: Sequence[Row]) -> str:
-    """Return mean and deviation, with as many decimals as the other rows of this metric have."""
+    """Return mean and deviation, with as many decimals as the rows of the same data and metric have."""
     if math.isnan(row.mean):
         return UNKNOWN
     factor, decimals = (100, 2) if row.metric["name"] == "accuracy" else (1, 0)

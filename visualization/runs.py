@@ -22,9 +22,10 @@ from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.command import command, leave
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import PathLike
+from decentralized.utils.stored.run_files import PathLike, read_json
 from decentralized.utils.stored.run_result import Metric, spell_metric
 from decentralized.utils.stored.stage_folders import seeds_of, stages_of
+from decentralized.utils.user_code import is_own, short
 from decentralized.visualization.drawing.fonts import measure_text
 from decentralized.visualization.drawing.measures import bytes_text, setting_text
 from decentralized.visualization.spreadsheet import write_table
@@ -39,6 +40,9 @@ ASIDE = {"seed", "seeds", "keep_samples"} | {
     flag.name for flag in dataclasses.fields(PruningConfig)
     if not flag.metadata["changes_results"] and flag.name not in TELLING and flag.metadata["group"] not in MACHINE
 }  # fmt: skip
+FIGURES = ("result", "seeds", "rounds", "bytes", "seconds", "LDS")  # columns of what was measured
+READERS = ("imagefolder", "audiofolder", "timeseries", "text", "table")  # they say what kind of data, not which
+PREPARING = ("image_size", "image_fit", "sound_seconds", "sample_rate", "tokenizer", "vocabulary", "context")
 
 EXAMPLES = """
 examples:
@@ -48,12 +52,14 @@ examples:
   python -m visualization.runs results --csv runs.csv           every setting and value, in full precision
   python -m visualization.runs results --html results/index.html   a sortable page with links to the reports
   python -m visualization.runs results --table results.tex      a table for a paper (.md: for a README)
+  python -m visualization.runs results --columns data mode lr result   these columns, also with --html and --table
 """
 
 
 @dataclass
 class Row:
-    """Hold a run, or its seeds together. ``values``: the result of each seed, in the unit of ``metric``."""
+    """Hold a run, or its seeds together. ``values``: the result of each seed, in the unit of ``metric``.
+    ``test_digests``: those of the inputs and the labels of its test set, where they are recorded."""
 
     name: str
     folder: Path
@@ -64,6 +70,12 @@ class Row:
     bytes: float
     seconds: float
     lds: dict[str, float] = field(default_factory=dict)
+    test_digests: tuple[str, str] | None = None
+
+    @property
+    def source(self) -> tuple[str, str]:
+        """Return the name and the path of the data."""
+        return setting_text(self.config.get("dataset_name")), setting_text(self.config.get("dataset_path"))
 
     @property
     def mean(self) -> float:
@@ -141,7 +153,41 @@ def _row(label: str, folder: Path, stages: Sequence[RunFolder]) -> Row:
         known = [float(value) for result in results if not math.isnan(value := getattr(result, name))]
         return statistics.mean(known) if known else math.nan
 
-    return Row(label, folder, config, metric, values, mean("rounds"), mean("bytes"), mean("seconds"))
+    costs = mean("rounds"), mean("bytes"), mean("seconds")
+    return Row(label, folder, config, metric, values, *costs, test_digests=_read_test_digests(stages[0]))
+
+
+def _read_test_digests(stage: RunFolder) -> tuple[str, str] | None:
+    """Read the digests of the test inputs and labels; None where the record has none."""
+    if not stage.has_run:
+        return None
+    try:
+        data = read_json(stage.config_path)["identity"]["data"]
+        return str(data["test_inputs"]), str(data["test_labels"])
+    except (KeyError, TypeError):
+        return None
+
+
+def has_same_data(a: Row, b: Row) -> bool:
+    """Return whether two runs were tested on the same samples, be they moved or prepared in another way. Without
+    recorded digests, name and path decide."""
+    if a.test_digests is None or b.test_digests is None:
+        return a.source == b.source
+    if a.test_digests == b.test_digests:
+        return True
+    has_same_labels = a.source == b.source and a.test_digests[1] == b.test_digests[1]
+    return has_same_labels and any(a.config.get(name) != b.config.get(name) for name in PREPARING)
+
+
+def number_data(rows: Sequence[Row]) -> list[int]:
+    """Return for each run a number that it shares with the runs on the same data, whatever the order of the rows."""
+    firsts: list[Row] = []
+    numbers = [0] * len(rows)
+    for k, row in sorted(enumerate(rows), key=lambda item: (not item[1].test_digests, item[1].source, item[1].name)):
+        numbers[k] = next((n for n, first in enumerate(firsts) if has_same_data(first, row)), len(firsts))
+        if numbers[k] == len(firsts):
+            firsts.append(row)
+    return numbers
 
 
 def differing(rows: Sequence[Row]) -> list[str]:
@@ -168,9 +214,23 @@ def chosen(rows: Sequence[Row], where: Sequence[str]) -> list[Row]:
     return found
 
 
-def _unknown(what: str, name: str, known: Iterable[str]) -> UsageError:
+def read_columns(rows: Sequence[Row], names: Sequence[str]) -> list[str]:
+    """Return the columns that these names mean. Raises UsageError of a name that is none."""
+    metrics = [row.metric["name"] for row in rows if row.metric["name"]]
+    results = ["metric", *metrics, *(f"test {spell_metric(metric)}" for metric in metrics)]
+    known = {name: name for name in ("run", "data", *FIGURES, *(key for row in rows for key in row.config))}
+    known |= {"name": "run"} | dict.fromkeys(results, "result")
+    columns = {name.lower(): column for name, column in known.items()}
+    for name in names:
+        if name.lower() not in columns:
+            choices = f"choose from run, data, {', '.join(FIGURES)} and the settings in config.json of a run"
+            raise _unknown("column", name, known, choices)
+    return list(dict.fromkeys(columns[name.lower()] for name in names))
+
+
+def _unknown(what: str, name: str, known: Iterable[str], choices: str = "") -> UsageError:
     near = difflib.get_close_matches(name, known, n=1)
-    hint = f"did you mean '{near[0]}'?" if near else "config.json of a run has them all"
+    hint = f"did you mean '{near[0]}'?" if near else choices or "config.json of a run has them all"
     return UsageError(f"no run has a {what} '{name}'; {hint}")
 
 
@@ -193,6 +253,7 @@ def sorted_by(rows: Sequence[Row], name: str | None, reverse: bool) -> list[Row]
         "name": lambda row: row.name, "rounds": lambda row: row.rounds, "bytes": lambda row: row.bytes,
         "seconds": lambda row: row.seconds, "lds": lambda row: row.best[1], "metric": lambda row: row.mean,
     }  # fmt: skip
+    keys |= {"run": keys["name"], "result": keys["metric"], "data": lambda row: row.source}
     metrics = {row.metric["name"]: row.metric for row in rows if row.metric["name"]}
     titles = [f"test {spell_metric(metric)}".lower() for metric in metrics]
     keys |= {key: lambda row: row.mean for key in (*metrics, *titles)}
@@ -202,7 +263,7 @@ def sorted_by(rows: Sequence[Row], name: str | None, reverse: bool) -> list[Row]
         raise _unknown("column", name, {**keys, **settings})
     get = keys.get(wanted, lambda row: row.config.get(wanted))
     number = all(isinstance(get(row), int | float | None) for row in rows)
-    if wanted in ("metric", *metrics, *titles):
+    if wanted in ("metric", "result", *metrics, *titles):
         reverse = reverse or all(metric["higher_is_better"] for metric in metrics.values())
 
     def known(row: Row) -> bool:
@@ -212,14 +273,24 @@ def sorted_by(rows: Sequence[Row], name: str | None, reverse: bool) -> list[Row]
     return there + [row for row in rows if not known(row)]
 
 
-def find_best(rows: Sequence[Row]) -> list[Row]:
-    """Return the run with the best metric, or all that share it; where runs have different metrics, those of each."""
-    best: dict[str, float] = {}
-    for row in rows:
+def group_comparable(rows: Sequence[Row]) -> list[list[Row]]:
+    """Return the runs that have a result, in groups of the same data and metric."""
+    groups: dict[tuple[int, str], list[Row]] = {}
+    for row, number in zip(rows, number_data(rows), strict=True):
         if not math.isnan(row.mean):
-            choose = max if row.metric["higher_is_better"] else min
-            best[row.metric["name"]] = choose(row.mean, best.get(row.metric["name"], row.mean))
-    return [row for row in rows if row.mean == best.get(row.metric["name"])]
+            groups.setdefault((number, row.metric["name"]), []).append(row)
+    return list(groups.values())
+
+
+def find_best(rows: Sequence[Row]) -> list[Row]:
+    """Return the best run of each group with the same data and metric, or all that share its result. A group of one
+    has no best."""
+    best = []
+    for group in group_comparable(rows):
+        choose = max if group[0].metric["higher_is_better"] else min
+        mean = choose(row.mean for row in group)
+        best += [row for row in group if row.mean == mean and len(group) > 1]
+    return best
 
 
 # ---- what is shown ------------------------------------------------------------------------------
@@ -228,6 +299,31 @@ def find_best(rows: Sequence[Row]) -> list[Row]:
 def spell_setting(value: object) -> str:
     """Return a setting as a reader expects it: 10, where the record has 10.0."""
     return f"{value:.12g}" if isinstance(value, float) else setting_text(value)
+
+
+def shorten_path(path: str) -> str:
+    """Return the name of a file or folder without the folders above it."""
+    return short(path.rstrip("/\\"))
+
+
+def number_alike(names: Sequence[str], keys: Sequence[Any]) -> list[str]:
+    """Return the names, with (1), (2), ... where one name stands for several keys."""
+    meant: dict[str, set[Any]] = {}
+    for name, key in zip(names, keys, strict=True):
+        meant.setdefault(name, set()).add(key)
+    pairs = zip(names, keys, strict=True)
+    return [f"{name} ({sorted(meant[name]).index(key) + 1})" if len(meant[name]) > 1 else name for name, key in pairs]
+
+
+def name_data(rows: Sequence[Row]) -> list[str]:
+    """Return for each run a name of its data without a path. Different data have different names."""
+    numbers, names = number_data(rows), dict[int, str]()
+    for number, (name, path) in sorted(zip(numbers, (row.source for row in rows), strict=True)):
+        file = shorten_path(path).strip(".") and shorten_path(path)
+        if is_own(name):
+            name = ", ".join(filter(None, (short(name), file)))
+        names.setdefault(number, file if file and name in READERS else name)
+    return number_alike([names[number] for number in numbers], numbers)
 
 
 def _figure(value: float, spec: str = ".4g") -> str:
@@ -243,38 +339,45 @@ def _result(row: Row) -> str:
     return f"{row.mean:{spec}}{spread}"
 
 
-def columns_of(rows: Sequence[Row], settings: Sequence[str]) -> list[str]:
-    """Return the names of the columns."""
-    metrics = list(dict.fromkeys(f"test {spell_metric(row.metric['name'])}" for row in rows if row.metric["name"]))
-    seeds = ["seeds"] if any(len(row.values) > 1 for row in rows) else []
-    return ["run", *settings, *(metrics if len(metrics) == 1 else ["test metric"]), *seeds, "rounds", "bytes",
-            "seconds", *(["LDS"] if any(row.lds for row in rows) else [])]  # fmt: skip
+def list_columns(rows: Sequence[Row], settings: Sequence[str]) -> list[str]:
+    """Return the columns that a terminal and a page have by default."""
+    seeds = ["seeds"] * any(len(row.values) > 1 for row in rows)
+    return ["run", *settings, "result", *seeds, "rounds", "bytes", "seconds", *["LDS"] * any(row.lds for row in rows)]
 
 
-def cells_of(row: Row, columns: Sequence[str], settings: Sequence[str]) -> list[str]:
-    """Return the texts of a row."""
-    name, lds = row.best
-    result = _result(row)
-    if "test metric" in columns and row.values:
-        result = f"{spell_metric(row.metric['name'])} {result}"
-    cells = [row.name, *(spell_setting(row.config.get(key)) for key in settings), result]
-    cells += [str(len(row.values))] if "seeds" in columns else []
-    cells += [_figure(row.rounds, "g"), bytes_text(row.bytes), _figure(row.seconds, ".3g")]
-    return cells + ([f"{name} {lds:.2f}" if name else ""] if "LDS" in columns else [])
+def spell_column(rows: Sequence[Row], column: str) -> list[str]:
+    """Return the heading of a column, and then its text for each run."""
+    if column == "data":
+        return [column, *name_data(rows)]
+    if column == "result":
+        metrics = {row.metric["name"] for row in rows if row.metric["name"]}
+        if len(metrics) == 1:
+            return [f"test {spell_metric(metrics.pop())}", *map(_result, rows)]
+        named = (f"{spell_metric(row.metric['name'])} {_result(row)}" if row.values else _result(row) for row in rows)
+        return ["test metric", *named]
+    texts: dict[str, Callable[[Row], str]] = {
+        "run": lambda row: row.name,
+        "seeds": lambda row: str(len(row.values)),
+        "rounds": lambda row: _figure(row.rounds, "g"),
+        "bytes": lambda row: bytes_text(row.bytes),
+        "seconds": lambda row: _figure(row.seconds, ".3g"),
+        "LDS": lambda row: "{} {:.2f}".format(*row.best) if row.best[0] else "",
+    }
+    return [column, *map(texts.get(column, lambda row: spell_setting(row.config.get(column))), rows)]
 
 
-def table(rows: Sequence[Row]) -> str:
-    """Return the rows in columns, for a terminal."""
-    settings = differing(rows)
-    left_out, settings = settings[MOST_DIFFERENT:], settings[:MOST_DIFFERENT]
-    columns = columns_of(rows, settings)
-    cells = [columns, *(cells_of(row, columns, settings) for row in rows)]
+def table(rows: Sequence[Row], columns: Sequence[str] | None = None) -> str:
+    """Return the rows in columns, for a terminal. ``columns``: names as for --columns."""
+    settings = [] if columns else differing(rows)
+    left_out = settings[MOST_DIFFERENT:]
+    columns = read_columns(rows, columns) if columns else list_columns(rows, settings[:MOST_DIFFERENT])
+    cells = list(zip(*(spell_column(rows, column) for column in columns), strict=True))
     widths = [max(measure_text(line[c]) for line in cells) for c in range(len(columns))]
     padded = ([cell + " " * (width - measure_text(cell)) for cell, width in zip(line, widths, strict=True)]
               for line in cells)  # fmt: skip
     lines = ["  ".join(line).rstrip() for line in padded]
     if left_out:
-        lines.append(f"They differ in {', '.join(left_out)} as well: --csv and --html have all columns.")
+        lines.append(f"They differ in {', '.join(left_out)} as well: --columns chooses, --csv and --html have all.")
     return "\n".join(lines)
 
 
@@ -293,30 +396,35 @@ def write_csv(path: PathLike, rows: Sequence[Row]) -> None:
     write_table(path, lines)
 
 
-def write_index(path: PathLike, rows: Sequence[Row], title: str, picture: Path | None = None) -> Path:
+def write_index(
+    path: PathLike, rows: Sequence[Row], title: str, picture: Path | None = None, columns: Sequence[str] | None = None
+) -> Path:
     """Write a page with all runs, which sorts, and links to their reports; ``picture``: a plot of them, a PNG file."""
     from decentralized.visualization.report.html_page import Cell, Picture, Report, Section, Table, Text, address, write
 
-    settings, lines, best = differing(rows), [], find_best(rows) if len(rows) > 1 else []
-    columns = columns_of(rows, settings)
-    for row in rows:
+    columns = read_columns(rows, columns) if columns else list_columns(rows, differing(rows))
+    head, *texts = zip(*(spell_column(rows, column) for column in columns), strict=True)
+    lines, best = [], find_best(rows) if "result" in columns else []
+    linked = "run" if "run" in columns else columns[0]
+    for row, line in zip(rows, texts, strict=True):
         report = RunFolder(row.folder).report_path
         link = address(report, Path(path)) if report.is_file() else ""
-        numbers = {"seeds": len(row.values), "rounds": row.rounds, "bytes": row.bytes, "seconds": row.seconds}
-        numbers["LDS"] = row.best[1]
-        place = 1 + len(settings)
+        numbers = {name: float(value) for name, value in row.config.items() if isinstance(value, int | float)}
+        figures = (row.mean, len(row.values), row.rounds, row.bytes, row.seconds, row.best[1])
+        numbers |= dict(zip(FIGURES, figures, strict=True))
         cells = []
-        for k, (column, text) in enumerate(zip(columns, cells_of(row, columns, settings), strict=True)):
-            value = row.mean if k == place else numbers.get(column, math.nan)
-            if 0 < k < place and isinstance(row.config.get(column), int | float):
-                value = float(row.config[column])
-            text += " ★" * (k == place and any(row is one for one in best))
-            cells.append(Cell(text, None if math.isnan(value) else value, link if k == 0 else ""))
+        for column, text in zip(columns, line, strict=True):
+            value = numbers.get(column, math.nan)
+            star = " ★" * (column == "result" and any(row is one for one in best))
+            cells.append(Cell(text + star, None if math.isnan(value) else value, link if column == linked else ""))
         lines.append(cells)
-    said = [Text(f"{len(rows)} runs in {title}; click on a heading to sort, on a name to open the report.")]
-    if best:
+    place = "a name" if linked == "run" else "the first column"
+    said = [Text(f"{len(rows)} runs in {title}; click on a heading to sort, on {place} to open the report.")]
+    if best and len(group_comparable(rows)) > 1:
+        said.append(Text("★ marks the best among runs with the same data and metric."))
+    elif best:
         said.append(Text(f"★ marks the best: {', '.join(f'{row.name} ({_result(row)})' for row in best[:3])}."))
-    sections = [Section("Runs", [Table("All runs", columns, lines)])]
+    sections = [Section("Runs", [Table("All runs", list(head), lines)])]
     if picture is not None:
         sections.append(Section("Plot", [Picture(picture, "Results of the runs by their settings")]))
     return write(Report(title, said, sections), path)
@@ -334,6 +442,10 @@ def parser() -> Parser:
         "--sort", metavar="COLUMN", help="a setting, the metric (the best first), rounds, bytes, seconds or LDS [name]"
     )
     found.add_argument("--reverse", action="store_true", help="the largest first")
+    found.add_argument(
+        "--columns", nargs="+", metavar="NAME", help="the columns of the terminal, --html and --table, in this order: "
+        "run, data, settings, result, seeds, rounds, bytes, seconds, LDS [settings that differ, and results]",
+    )  # fmt: skip
     found.add_argument("--csv", metavar="FILE", help="write every setting and value there, in full precision")
     found.add_argument("--html", metavar="FILE", help="write a sortable HTML page with links to the reports")
     found.add_argument(
@@ -347,18 +459,19 @@ def main(argv: Sequence[str] | None = None) -> None:
     """Print or write."""
     arguments = parser().parse_args(argv)
     rows = sorted_by(chosen(find_runs(arguments.folder), arguments.where), arguments.sort, arguments.reverse)
+    columns = read_columns(rows, arguments.columns or ())
     if arguments.csv:
         write_csv(arguments.csv, rows)
         print(f"{len(rows)} runs: {arguments.csv}")
     if arguments.html:
-        print(f"{len(rows)} runs: {write_index(arguments.html, rows, str(arguments.folder))}")
+        print(f"{len(rows)} runs: {write_index(arguments.html, rows, str(arguments.folder), columns=columns)}")
     if arguments.table:
-        from decentralized.visualization.paper_table import write_paper_table
+        from decentralized.visualization.paper_table import list_notes, write_paper_table
 
-        write_paper_table(arguments.table, rows)
-        print(f"{len(rows)} runs: {arguments.table}")
+        write_paper_table(arguments.table, rows, columns)
+        print(f"{len(rows)} runs: {arguments.table}", *list_notes(rows, columns), sep="\n")
     if not arguments.csv and not arguments.html and not arguments.table:
-        print(table(rows))
+        print(table(rows, columns))
 
 
 if __name__ == "__main__":

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from decentralized.utils.errors import UsageError
-from decentralized.visualization.paper_table import LATEX, escape_latex, escape_markdown, write_paper_table
-from decentralized.visualization.runs import Row, sorted_by
+from decentralized.visualization.paper_table import LATEX, escape_latex, escape_markdown, list_notes, write_paper_table
+from decentralized.visualization.runs import Row, find_best, sorted_by
 
 NASTY = "a_b & 50% $x$ #1 {y} \\z ~ ^ | <b> *c* `d` [e] --lr"
 ACCURACY = {"name": "accuracy", "unit": "", "higher_is_better": True}
@@ -71,6 +71,74 @@ def test_a_grid_needs_no_names(tmp_path):
     (tmp_path / "grid.json").write_text("{}")
     rows = [Row(f"lr-{lr}", tmp_path / f"lr-{lr}", {"lr": lr}, ACCURACY, [lr], 1, 1, 1) for lr in (0.1, 0.2)]
     assert read_markdown(write_paper_table(tmp_path / "t.md", rows))[0] == ["Learning rate", "Test accuracy (%)"]
+
+
+def make_unnamed(value: float, digests: tuple[str, str] | None = None, **config: object) -> Row:
+    """Return a run with a default name, on digits unless the settings say otherwise."""
+    usual = {"dataset_name": "digits", "dataset_path": None, "mode": "ring", "lr": 0.05, "seed": 0}
+    row = make_row(f"digits_mlp_ring8_{value}_seed0", [value], ACCURACY, **usual | config)
+    row.test_digests = digests
+    return row
+
+
+def test_mixed_runs_are_compact_and_compete_on_their_data(tmp_path):
+    own = {"dataset_name": "table", "label_column": "y", "threads": 2}
+    rows = [
+        make_unnamed(0.9, label_column=None, threads=1), make_unnamed(0.8, lr=0.1, threads=2),
+        make_unnamed(0.7, dataset_path="/home/me/a/data.csv", lr=0.02, **own),
+        make_unnamed(0.6, dataset_path="/home/me/a/data.csv", lr=0.1, **own),
+        make_unnamed(0.99, dataset_path="/home/me/b/data.csv", lr=0.02, **own),
+    ]  # fmt: skip
+    head, _, *cells = read_markdown(write_paper_table(tmp_path / "t.md", rows))
+    assert head == ["Data", "Learning rate", "Test accuracy (%)"]
+    assert [line[0] for line in cells] == ["**digits**", "digits", "**data.csv (1)**", "data.csv (1)", "data.csv (2)"]
+    first, second, left_out, advice = list_notes(rows[::-1])
+    assert "(1) is /home/me/a/data.csv" in first and "(2) is /home/me/b/data.csv" in second
+    assert "label_column" in left_out and "threads" in left_out and advice.endswith("--columns data lr result")
+
+
+@pytest.mark.parametrize(
+    ("one", "other", "head"),
+    [({}, {"model": "resnet9_pooled", "lr": 0.1}, ["Network"]),
+     ({}, {"model": "resnet9_pooled", "lr": 0.3}, ["Network", "Learning rate"]),
+     ({"protocol": "gossip"}, {"protocol": "fedavg", "mode": "all"}, ["Algorithm"]),
+     ({}, {"seed": 1}, ["Seed"]), ({"threads": 1}, {"threads": 2}, ["Run"])],
+)  # fmt: skip
+def test_what_tells_two_runs_apart(tmp_path, one, other, head):
+    rows = [make_unnamed(0.5, **one), make_unnamed(0.6, **other)]
+    assert read_markdown(write_paper_table(tmp_path / "t.md", rows))[0][:-1] == head
+
+
+def test_of_many_settings_those_stay_that_tell_rows_apart(tmp_path):
+    names = ("epochs", "batch_size", "wd", "momentum", "max_train", "patience")
+    rows = [make_unnamed(k / 10, **dict.fromkeys(names, 1 + k // 2), warmup_step=k % 2) for k in range(4)]
+    head = read_markdown(write_paper_table(tmp_path / "t.md", rows))[0]
+    assert len(head) == 6 and "Warmup step" in head and "Run" not in head
+
+
+def test_chosen_columns_have_no_paths(tmp_path):
+    rows = [
+        make_unnamed(0.5, dataset_name="imagefolder", dataset_path="/home/me/%NAME%/", model="/home/me/a/net.py:build"),
+        make_unnamed(0.6, dataset_name="/home/me/own.py:load", model="/home/me/b/net.py:build"),
+        make_unnamed(0.7, model="hf:/home/me/bert"), make_unnamed(0.8, model="hf:owner/bert"),
+    ]  # fmt: skip
+    columns = ["data", "model", "dataset_name", "dataset_path"]
+    _, _, *cells = read_markdown(write_paper_table(tmp_path / "t.md", rows, columns))
+    assert [line[:2] for line in cells] == [
+        ["%NAME%", "net.py:build (1)"], ["own.py:load", "net.py:build (2)"], ["digits", "hf:bert"],
+        ["digits", "hf:owner/bert"],
+    ]  # fmt: skip
+    assert "home" not in write_paper_table(tmp_path / "t.tex", rows, columns).read_text()
+
+
+def test_moved_and_resized_data_are_the_same_and_changed_ones_are_not():
+    first = make_unnamed(0.5, ("x", "y"), dataset_path="here")
+    for digests, config, is_same in [
+        (("x", "y"), {"dataset_path": "moved"}, True), (("z", "y"), {"dataset_path": "here", "image_size": 8}, True),
+        (("z", "y"), {"dataset_path": "here"}, False), (None, {"dataset_path": "here"}, True),
+    ]:  # fmt: skip
+        other = make_unnamed(0.6, digests, **config)
+        assert find_best([first, other]) == [other] * is_same
 
 
 def test_other_formats_are_refused(tmp_path):

@@ -16,7 +16,7 @@ from decentralized import main, main_pruned
 from decentralized.utils.stored.run_files import read_json, write_json
 from decentralized.visualization.drawing.style import save
 from decentralized.visualization.report import write_report
-from decentralized.visualization.runs import differing, find_runs, main as command, sorted_by, write_index
+from decentralized.visualization.runs import differing, find_best, find_runs, main as command, sorted_by, write_index
 from tests.visualization.report.test_report import Page
 
 WORDS = "--model mlp --num_workers 4 --max_train 400 --val_fraction 0.2 --quiet".split()
@@ -82,7 +82,8 @@ def test_rows_are_chosen_and_sorted(results, capsys):
 @pytest.mark.parametrize(
     ("words", "said"),
     [(["--where", "mod=ring"], "did you mean 'mode'"), (["--where", "mode"], "setting=value"),
-     (["--where", "lr=7"], "none of the 4 runs"), (["--sort", "accurcy"], "did you mean 'accuracy'")],
+     (["--where", "lr=7"], "none of the 4 runs"), (["--sort", "accurcy"], "did you mean 'accuracy'"),
+     (["--columns", "run", "epoch"], "did you mean 'epochs'"), (["--columns", "zzz"], "choose from run, data")],
 )  # fmt: skip
 def test_what_is_not_there_is_one_line(results, words, said, capsys):
     assert command([str(results), *words]) == 2
@@ -110,6 +111,28 @@ def test_the_best_run_is_marked(results, tmp_path):
     page = write_index(tmp_path / "index.html", rows, "results", picture).read_text()
     best = max(rows, key=lambda row: row.mean)
     assert f"{best.mean:.4f} ★" in page.replace(f" ± {best.deviation:.4f}", "") and "data:image/png" in page
+
+
+def test_columns_are_chosen_and_ordered(results, tmp_path, capsys):
+    words = [str(results), "--where", "lr=0.1", "--columns", "seeds", "lr", "accuracy", "data", "run"]
+    assert command(words) == 0
+    head, line = capsys.readouterr().out.splitlines()
+    assert head.split() == ["seeds", "lr", "test", "accuracy", "data", "run"]
+    assert line.split()[:2] == ["2", "0.1"] and line.split()[-2:] == ["digits", "below/b"]
+    assert command([*words, "--table", str(tmp_path / "t.md"), "--html", str(tmp_path / "t.html")]) == 0
+    assert (tmp_path / "t.md").read_text().startswith("| Seeds | Learning rate | Test accuracy (%) | Data | Run |")
+    page = (tmp_path / "t.html").read_text()
+    assert page.index(">seeds<") < page.index(">lr<") < page.index(">run<") and ">rounds<" not in page
+
+
+def test_the_recorded_data_decide_which_runs_compete(results, tmp_path):
+    for name in ("one", "other"):
+        shutil.copytree(results / "a", tmp_path / name)
+    assert len(find_best(find_runs(tmp_path))) == 2
+    record = read_json(tmp_path / "other/stage1/config.json")
+    record["identity"]["data"]["test_inputs"] = "0" * 64
+    write_json(tmp_path / "other/stage1/config.json", record)
+    assert "★" not in write_index(tmp_path / "index.html", find_runs(tmp_path), "results").read_text()
 
 
 def test_csv_has_every_setting_in_all_digits(results, tmp_path):
