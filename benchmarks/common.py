@@ -1,4 +1,4 @@
-"""What the benchmarks share: processes that measure when told to, taking turns, memory, machine, tables.
+"""What the benchmarks share: processes that measure when told to, taking turns, memory, machine, intervals.
 
 Single figures vary by tens of per cent on a shared machine, so the sides of a comparison take turns
 (A B A B ...) within one run, and what is reported is the median of the ratios of neighbouring turns.
@@ -7,11 +7,12 @@ Single figures vary by tens of per cent on a shared machine, so the sides of a c
 from __future__ import annotations
 
 import multiprocessing
+import socket
 import statistics
 import sys
 import time
 import traceback
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -22,6 +23,7 @@ from decentralized.utils.process.machine import cores, memory
 from decentralized.utils.statistics import mean_interval
 from decentralized.utils.stored.provenance import provenance
 
+K = TypeVar("K")
 T = TypeVar("T")
 MIB = 2**20
 
@@ -65,9 +67,8 @@ class Probe:
             failure, answer = self._connection.recv()
         except EOFError as error:
             self._process.join()
-            raise RuntimeError(
-                f"a measuring process ended with code {self._process.exitcode} (-9: out of memory)"
-            ) from error
+            hint = " (out of memory?)" if self._process.exitcode == -9 else ""
+            raise RuntimeError(f"a measuring process ended with code {self._process.exitcode}{hint}") from error
         if failure:
             raise RuntimeError(f"a measuring process failed:\n{failure}")
         return answer
@@ -109,13 +110,13 @@ def together(probes: Sequence[Probe], *request: Any) -> list[Any]:
 
 
 def take_turns(
-    sides: dict[str, Callable[[], T]], repeats: int, enough: float = float("inf"), at_least: int = 3
-) -> dict[str, list[T]]:
+    sides: Mapping[K, Callable[[], T]], repeats: int, enough: float = float("inf"), at_least: int = 3
+) -> dict[K, list[T]]:
     """``{side: [its measurements]}`` of ``repeats`` turns of all sides, A B A B ...
 
     Ends early, after ``at_least`` turns, once ``enough`` seconds have passed.
     """
-    results: dict[str, list[T]] = {name: [] for name in sides}
+    results: dict[K, list[T]] = {name: [] for name in sides}
     start = time.perf_counter()
     for turn in range(repeats):
         if turn >= at_least and time.perf_counter() - start > enough:
@@ -123,6 +124,19 @@ def take_turns(
         for name, measure in sides.items():
             results[name].append(measure())
     return results
+
+
+def take_warm_turns(sides: Mapping[K, Callable[[], T]], repeats: int) -> dict[K, list[T]]:
+    """Take turns, after one that warms up and is not counted."""
+    return {name: values[1:] for name, values in take_turns(sides, repeats + 1).items()}
+
+
+def time_calls(function: Callable[[], object], calls: int = 1, clock: Callable[[], float] = time.perf_counter) -> float:
+    """Return the seconds that so many calls take together."""
+    start = clock()
+    for _ in range(calls):
+        function()
+    return clock() - start
 
 
 def median_ratio(numerators: Sequence[float], denominators: Sequence[float]) -> float:
@@ -164,7 +178,7 @@ class Stopwatch:
 
     def __init__(self, device: torch.device):
         self.device, self._seconds = device, 0.0
-        self._events: list[tuple[Any, Any]] = []
+        self._events: list[tuple[Any, ...]] = []
 
     def __enter__(self) -> None:
         if self.device.type == "cuda":
@@ -213,7 +227,7 @@ def machine_memory(device: torch.device) -> float:
 
 def machine(device: torch.device) -> dict[str, Any]:
     """What the figures were measured on: processor, cores, load before the run, versions."""
-    capabilities = getattr(torch.cpu, "get_capabilities", dict)()
+    capabilities: dict[str, Any] = getattr(torch.cpu, "get_capabilities", dict)()
     record = {
         "processor": capabilities.get("cpu_name") or "unknown",
         "cores": cores(),
@@ -226,20 +240,25 @@ def machine(device: torch.device) -> dict[str, Any]:
     return record
 
 
-def line(cells: Sequence[object], widths: Sequence[int]) -> str:
-    """One line of a table: the first column to the left, figures to the right, None as a dash."""
-    texts = ["-" if cell is None else str(cell) for cell in cells]
-    pairs = list(zip(texts, widths, strict=True))
-    return "  ".join([pairs[0][0].ljust(pairs[0][1]), *(text.rjust(width) for text, width in pairs[1:])])
+def format_machine(record: dict[str, Any]) -> str:
+    """Return what :func:`machine` found as a line, without the versions."""
+    return "  ".join(f"{key}: {value}" for key, value in record.items() if key != "versions")
+
+
+def find_free_port() -> int:
+    """Return a port that nobody listens on."""
+    with socket.socket() as listening:
+        listening.bind(("127.0.0.1", 0))
+        return listening.getsockname()[1]
 
 
 def cell(values: list[float], scale: float = 1.0, digits: int = 3, share: bool = False) -> str:
     """Mean and 95 % interval as text. ``share``: values from 0 to 1, where the interval ends too."""
-    mean, low, high = (scale * (min(max(v, 0.0), 1.0) if share else v) for v in mean_interval(values))
-    return f"{mean:.{digits}f} [{low:.{digits}f}, {high:.{digits}f}]"
+    ends = [scale * (min(max(v, 0.0), 1.0) if share else v) for v in mean_interval(values)]
+    return format_interval(ends, f".{digits}f")
 
 
-def table(head: list[str], rows: list[list[str]]) -> None:
-    """Print a markdown table."""
-    for row in (head, ["---"] * len(head), *rows):
-        print("| " + " | ".join(row) + " |")
+def format_interval(figures: Sequence[float], form: str = ".2f") -> str:
+    """Return a value and the two ends of its interval as text."""
+    value, low, high = figures
+    return f"{value:{form}} [{low:{form}}, {high:{form}}]"

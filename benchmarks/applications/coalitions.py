@@ -9,61 +9,54 @@ counts. Prints how far their models are apart too.
 
 from __future__ import annotations
 
-import argparse
-import os
-import sys
-import time
+from functools import partial
 
-os.environ.setdefault("OMP_NUM_THREADS", "1")
+import torch
+
+from decentralized.benchmarks.common import median_ratio, spread, take_turns, time_calls
+from decentralized.benchmarks.harness import POSITIVE, OwnOptions, Report, benchmark, option
+from decentralized.benchmarks.tables import Table
+from decentralized.valuation.args import ValuationConfig
+from decentralized.valuation.coalitions import all_coalitions, train_coalitions
+from decentralized.valuation.study import build_job
+
+HEAD = ("network", "coalitions", "together, s", "one by one, s", "ratio (median)", "spread", "largest difference")
 
 
-def main(argv: list[str] | None = None) -> int:
-    """Parse, take turns, print."""
-    import torch
+class Options(OwnOptions):
+    institutions: int = option(6, "N", POSITIVE)
+    rounds: int = option(2, "rounds of federated averaging")
+    turns: int = option(3, "turns of each side", POSITIVE)
+    models: tuple[str, ...] = option(("mlp", "cnn"), "networks")
+    threads: int | None = option(None, "threads of both sides; by default one a core")
 
-    from decentralized.benchmarks.common import median_ratio, spread, take_turns
-    from decentralized.valuation.args import ValuationConfig
-    from decentralized.valuation.coalitions import all_coalitions, train_coalitions
-    from decentralized.valuation.study import build_job
 
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--institutions", type=int, default=6, help="N (default: 6)")
-    parser.add_argument("--rounds", type=int, default=2, help="rounds of federated averaging (default: 2)")
-    parser.add_argument("--turns", type=int, default=3, help="turns of each side (default: 3)")
-    parser.add_argument("--models", nargs="+", default=["mlp", "cnn"], help="networks (default: mlp cnn)")
-    parser.add_argument("--threads", type=int, default=None, help="threads of both sides (default: one a core)")
-    asked = parser.parse_args(argv)
-    coalitions = all_coalitions(asked.institutions)
-    print("| network | coalitions | together, s | one by one, s | ratio (median) | spread | largest difference |")
-    print("| --- | --- | --- | --- | --- | --- | --- |")
-    for model in asked.models:
-        config = ValuationConfig(
-            quiet=True, model=model, num_workers=asked.institutions, epochs=asked.rounds, patience=0, min_shard=5,
-            threads=asked.threads,
-        )  # fmt: skip
-        job, ends = build_job(config), {}
+def measure_row(model: str, options: Options) -> list[object]:
+    """Let both sides take turns with one network."""
+    config = ValuationConfig(
+        quiet=True, model=model, num_workers=options.institutions, epochs=options.rounds, patience=0, min_shard=5,
+        threads=options.threads,
+    )  # fmt: skip
+    job, coalitions, ends = build_job(config), all_coalitions(options.institutions), {}
 
-        def together() -> float:
-            start = time.perf_counter()
-            ends["together"] = train_coalitions(job, coalitions).rows_CD  # noqa: B023, called in this turn of the loop
-            return time.perf_counter() - start
+    def train_together() -> None:
+        ends["together"] = train_coalitions(job, coalitions).rows_CD
 
-        def alone() -> float:
-            start = time.perf_counter()
-            rows = [train_coalitions(job, [members]).rows_CD for members in coalitions]  # noqa: B023
-            ends["alone"] = torch.cat(rows)  # noqa: B023
-            return time.perf_counter() - start
+    def train_alone() -> None:
+        ends["alone"] = torch.cat([train_coalitions(job, [members]).rows_CD for members in coalitions])
 
-        found = take_turns({"together": together, "alone": alone}, asked.turns)
-        apart = float((ends["together"] - ends["alone"]).abs().max())
-        ratio = median_ratio(found["alone"], found["together"])
-        print(
-            f"| {model} | {len(coalitions)} | {min(found['together']):.1f} | {min(found['alone']):.1f} | {ratio:.2f} | "
-            f"{spread(found['together']):.0%}, {spread(found['alone']):.0%} | {apart:.1e} |",
-            flush=True,
-        )
-    return 0
+    sides = {"together": partial(time_calls, train_together), "alone": partial(time_calls, train_alone)}
+    together, alone = take_turns(sides, options.turns).values()
+    apart = float((ends["together"] - ends["alone"]).abs().max())
+    seconds = [f"{min(together):.1f}", f"{min(alone):.1f}", f"{median_ratio(alone, together):.2f}"]
+    return [model, len(coalitions), *seconds, f"{spread(together):.0%}, {spread(alone):.0%}", f"{apart:.1e}"]
+
+
+@benchmark(Options, __doc__)
+def main(options: Options) -> Report:
+    """Measure each network."""
+    yield Table(HEAD, (measure_row(model, options) for model in options.models))
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    raise SystemExit(main())

@@ -12,20 +12,25 @@ budget, mean over seeds with its 95 % interval.
 
 from __future__ import annotations
 
-import argparse
 import csv
-import os
-import sys
-import tempfile
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING
 
-os.environ.setdefault("OMP_NUM_THREADS", "1")
+import numpy as np
+from PIL import Image
+from sklearn.datasets import load_digits
 
-if TYPE_CHECKING:
-    import numpy as np
+from decentralized.benchmarks.common import format_interval
+from decentralized.benchmarks.harness import POSITIVE, OwnOptions, Report, benchmark, loop_seeds, option
+from decentralized.benchmarks.tables import Table
+from decentralized.training.core.data_split import resolve_workers
+from decentralized.utils.statistics import mean_interval
+from decentralized.valuation.args import ValuationConfig
+from decentralized.valuation.coalitions import all_coalitions
+from decentralized.valuation.institutions import empty_utility, institution_tests
+from decentralized.valuation.study import apply_methods, build_job, train_together
+from decentralized.valuation.truth import shapley, trained
 
 METHODS = ("truth", "cascade", "delete", "ddval", "knn_game", "size", "equal")
 
@@ -54,8 +59,6 @@ class Pictures:
 
     def write(self, folder: Path) -> None:
         """As files with a manifest."""
-        from PIL import Image
-
         (folder / "pictures").mkdir(parents=True)
         with open(folder / "manifest.csv", "w", newline="") as file:
             rows = csv.writer(file, lineterminator="\n")
@@ -89,8 +92,6 @@ def copies(pictures: Pictures) -> None:
 
 def noise(pictures: Pictures) -> None:
     """Its pictures with noise (half of the range)."""
-    import numpy as np
-
     for i in pictures.of("a"):
         noisy = pictures.pixels_n[i] + pictures.rng.normal(0, 127, pictures.pixels_n[i].shape)
         pictures.pixels_n[i] = noisy.clip(0, 255).astype(np.uint8)
@@ -111,9 +112,6 @@ CHEATS: dict[str, Callable[[Pictures], None]] = {
 
 def dealt(seed: int, owners: int) -> Pictures:
     """The digits: a fifth for the test and a tenth for validation, of all owners alike; the rest dealt."""
-    import numpy as np
-    from sklearn.datasets import load_digits
-
     found, rng = load_digits(), np.random.default_rng(seed)
     names = [chr(ord("a") + k) for k in range(owners)]
     order = rng.permutation(len(found.target))
@@ -137,21 +135,11 @@ def dealt(seed: int, owners: int) -> Pictures:
 
 def shares(pictures: Pictures, folder: Path, methods: tuple[str, ...], seed: int) -> dict[str, float]:
     """The first owner's share of a budget by each method."""
-    import numpy as np
-
-    from decentralized.valuation.args import ValuationConfig
-    from decentralized.valuation.coalitions import all_coalitions
-    from decentralized.valuation.institutions import empty_utility, institution_tests
-    from decentralized.valuation.study import apply_methods, build_job, train_together
-    from decentralized.valuation.truth import shapley, trained
-
     pictures.write(folder)
     config = ValuationConfig(
         dataset_name="imagefolder", dataset_path=str(folder), partition="natural", quiet=True, seed=seed, epochs=40.0,
         augment="none", run_name="gaming",
     )  # fmt: skip
-    from decentralized.training.core.data_split import resolve_workers
-
     job = build_job(resolve_workers(config))
     tests, empty = institution_tests(job), empty_utility(job)
     study = train_together(config, job, tests, empty)
@@ -161,48 +149,41 @@ def shares(pictures: Pictures, folder: Path, methods: tuple[str, ...], seed: int
         lines = trained(job, all_coalitions(study.count), tests, folder / "coalitions.jsonl", lambda _: None)
         worth = {(): empty, **{members: line["utility"] for members, line in lines.items()}}
         found["truth"] = shapley(worth, study.count)
+    assert job.dataset.owners is not None and job.owners is not None  # the manifest names them
     mine = np.array([job.dataset.owners.names[g].startswith("a") for g in job.owners])
     paid = {name: np.maximum(values_N, 0) for name, values_N in found.items()}
     return {name: float(paid_N[mine].sum() / paid_N.sum()) if paid_N.any() else 0.0 for name, paid_N in paid.items()}
 
 
-def main(argv: list[str] | None = None) -> int:
-    """Parse, train, print."""
-    import numpy as np
+class Options(OwnOptions):
+    owners: int = option(6, "N", POSITIVE)
+    seeds: int = option(5, "how many", POSITIVE)
+    seed: int = option(10, "the first one")
+    methods: tuple[str, ...] = option(METHODS, "values that rewards follow", choices=METHODS)
 
-    from decentralized.utils.statistics import mean_interval
 
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--owners", type=int, default=6, help="N (default: 6)")
-    parser.add_argument("--seeds", type=int, default=5, help="how many (default: 5)")
-    parser.add_argument("--seed", type=int, default=10, help="the first one (default: 10)")
-    parser.add_argument("--methods", nargs="+", default=list(METHODS), choices=METHODS, help="(default: all)")
-    asked = parser.parse_args(argv)
-    gains: dict[str, dict[str, list[float]]] = {cheat: {} for cheat in CHEATS}
-    honest: dict[str, list[float]] = {}
-    for seed in range(asked.seed, asked.seed + asked.seeds):
-        with tempfile.TemporaryDirectory() as folder:
-            was = shares(dealt(seed, asked.owners), Path(folder, "honest"), tuple(asked.methods), seed)
-            for name, share in was.items():
-                honest.setdefault(name, []).append(share)
-            for number, (cheat, play) in enumerate(CHEATS.items()):
-                pictures = dealt(seed, asked.owners)
-                play(pictures)
-                now = shares(pictures, Path(folder, str(number)), tuple(asked.methods), seed)
-                for name, share in now.items():
-                    gains[cheat].setdefault(name, []).append(share - was[name])
-        print(f"seed {seed} is done", file=sys.stderr)
-    print("| what the first owner does | " + " | ".join(asked.methods) + " |")
-    print("| --- |" + " --- |" * len(asked.methods))
-    print("| honest: its share | " + " | ".join(f"{100 * np.mean(honest[m]):.0f} %" for m in asked.methods) + " |")
-    for cheat, found in gains.items():
-        cells = []
-        for method in asked.methods:
-            mean, low, high = mean_interval([100 * gain for gain in found[method]])
-            cells.append(f"{mean:+.0f} [{low:+.0f}, {high:+.0f}]" if asked.seeds > 1 else f"{mean:+.0f}")
-        print(f"| {cheat} | " + " | ".join(cells) + " |")
-    return 0
+def measure_seed(seed: int, options: Options) -> dict[str, dict[str, float]]:
+    """Return the first owner's share by each method: where it is honest, and for each cheat."""
+    found = {}
+    for number, name in enumerate(("honest", *CHEATS)):
+        pictures = dealt(seed, options.owners)
+        if name in CHEATS:
+            CHEATS[name](pictures)
+        found[name] = shares(pictures, options.folder / f"{seed}-{number}", options.methods, seed)
+    return found
+
+
+@benchmark(Options, __doc__)
+def main(options: Options) -> Report:
+    """Compare each cheat with the honest run of the same seed."""
+    runs = [measure_seed(seed, options) for seed in loop_seeds(options.seeds, options.seed)]
+    yield Table(["what the first owner does", *options.methods])
+    honest = [np.mean([run["honest"][m] for run in runs]) for m in options.methods]
+    yield ["honest: its share", *(f"{100 * share:.0f} %" for share in honest)]
+    for cheat in CHEATS:
+        gains = [mean_interval([100 * (run[cheat][m] - run["honest"][m]) for run in runs]) for m in options.methods]
+        yield [cheat, *(format_interval(gain, "+.0f") if len(runs) > 1 else f"{gain[0]:+.0f}" for gain in gains)]
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    raise SystemExit(main())

@@ -10,14 +10,13 @@ dispute, `claim` by or for each worker (17,000 more for the first of each 256 wo
 
 from __future__ import annotations
 
-import argparse
-import sys
-from collections.abc import Sequence
+from collections.abc import Callable
 
+from decentralized.benchmarks.harness import OwnOptions, Report, benchmark, option
+from decentralized.benchmarks.tables import Table
 from decentralized.ledger.payment.chain import Chain
 from decentralized.ledger.payment.contract_trees import Tree, value_leaves
 from decentralized.ledger.payment.payout import Payout, Run, commitment, deploy, run_id
-from decentralized.utils.errors import UsageError, refusal
 
 STEPS = (
     "deploy VNX", "deploy Rewards", "deposit", "commit", "reveal", "release_evaluator", "post", "challenge", "answer",
@@ -33,7 +32,7 @@ def measure(workers: int, evaluators: int) -> dict[str, int]:
     panel = sorted(others, key=lambda account: int(account, 16))
     token, rewards, gas = deploy(chain, owner, bond=BOND, supply=SUPPLY)
 
-    def send(function: str, *arguments: object, sender: str = owner, pick=max) -> None:
+    def send(function: str, *arguments: object, sender: str = owner, pick: Callable = max) -> None:
         used = chain.send(rewards, function, *arguments, sender=sender).gas
         gas[function] = pick(used, gas.get(function, used))
 
@@ -82,28 +81,19 @@ def measure(workers: int, evaluators: int) -> dict[str, int]:
     return gas
 
 
-def main(argv: Sequence[str] | None = None) -> int:
-    """Parse, measure, print a markdown table."""
-    own = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    own.add_argument("--workers", type=int, nargs="+", default=[8], help="at least 3 [8]")
-    own.add_argument("--evaluators", type=int, nargs="+", default=[1, 3, 15], help="1 to 15 [1 3 15]")
-    options = own.parse_args(argv)
-    try:
-        if min(options.workers) < 3 or max(options.workers) > 2**17:
-            raise UsageError("--workers: from 3 to 131072")
-        if min(options.evaluators) < 1 or max(options.evaluators) > 15:
-            raise UsageError("--evaluators: from 1 to 15")
-        cases = [(workers, evaluators) for workers in options.workers for evaluators in options.evaluators]
-        columns = [measure(*case) for case in cases]
-    except UsageError as error:
-        return refusal(error)
-    heads = [f"{workers:,} workers, {evaluators} evaluators" for workers, evaluators in cases]
-    print("| step | " + " | ".join(heads) + " |")
-    print("| --- |" + " ---: |" * len(heads))
-    for step in STEPS:
-        print(f"| `{step}` | " + " | ".join(f"{gas[step]:,}" for gas in columns) + " |")
-    return 0
+class Options(OwnOptions):
+    workers: tuple[int, ...] = option((8,), "at least 3", (lambda n: 3 <= n <= 2**17, "from 3 to 131072"))
+    evaluators: tuple[int, ...] = option((1, 3, 15), "1 to 15", (lambda n: 1 <= n <= 15, "from 1 to 15"))
+
+
+@benchmark(Options, __doc__)
+def main(options: Options) -> Report:
+    """Measure a column for each number of workers and of evaluators."""
+    cases = [(workers, evaluators) for workers in options.workers for evaluators in options.evaluators]
+    columns = [measure(*case) for case in cases]
+    head = ["step", *(f"{workers:,} workers, {evaluators} evaluators" for workers, evaluators in cases)]
+    yield Table(head, ([f"`{step}`", *(f"{gas[step]:,}" for gas in columns)] for step in STEPS), rule="---:")
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    raise SystemExit(main())

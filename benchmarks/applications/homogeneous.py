@@ -10,17 +10,19 @@ is missed.
 
 from __future__ import annotations
 
-import argparse
-import os
-import sys
 import time
+from collections.abc import Callable
 
-os.environ.setdefault("OMP_NUM_THREADS", "1")
+from decentralized.benchmarks.common import median_ratio, spread, take_warm_turns
+from decentralized.benchmarks.harness import POSITIVE, Ended, OwnOptions, Report, benchmark, option
+from decentralized.benchmarks.tables import Table
+from decentralized.homogeneous.args import WalkConfig
+from decentralized.homogeneous.world import World
 
 BARS = {"mlp": 4.0, "cnn": 1.7}
 
 
-def hops_a_second(world, count: int, hops: int):  # noqa: ANN001, ANN201
+def hops_a_second(world: World, count: int, hops: int) -> Callable[[], float]:
     """A function that makes so many hops of so many walks, and returns hops a second of them together."""
     walking, N, first = world.walks(count), world.num_nodes, [0]
 
@@ -35,36 +37,30 @@ def hops_a_second(world, count: int, hops: int):  # noqa: ANN001, ANN201
     return measure
 
 
-def main(argv: list[str] | None = None) -> int:
-    """Parse, take turns, print."""
-    from decentralized.benchmarks.common import median_ratio, spread, take_turns
-    from decentralized.homogeneous.args import WalkConfig
-    from decentralized.homogeneous.world import World
+class Options(OwnOptions):
+    side_by_side: int = option(8, "walks in one fleet", POSITIVE)
+    turns: int = option(5, "turns of each side", POSITIVE)
+    hops: int = option(12, "hops of a turn", POSITIVE)
+    models: tuple[str, ...] = option(tuple(BARS), "networks")
+    threads: int | None = option(None, "threads of both sides; by default one a core")
 
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--side_by_side", type=int, default=8, help="walks in one fleet (default: 8)")
-    parser.add_argument("--turns", type=int, default=5, help="turns of each side (default: 5)")
-    parser.add_argument("--hops", type=int, default=12, help="hops of a turn (default: 12)")
-    parser.add_argument("--models", nargs="+", default=list(BARS), help="networks (default: mlp cnn)")
-    parser.add_argument("--threads", type=int, default=None, help="threads of both sides (default: one a core)")
-    asked = parser.parse_args(argv)
-    missed = False
-    print(f"| network | {asked.side_by_side} walks, hops/s | one walk, hops/s | ratio (median) | bar | spread |")
-    print("| --- | --- | --- | --- | --- | --- |")
-    for model in asked.models:
-        world = World.of(WalkConfig(quiet=True, model=model, threads=asked.threads))
-        sides = {
-            "many": hops_a_second(world, asked.side_by_side, asked.hops), "one": hops_a_second(world, 1, asked.hops)
-        }  # fmt: skip
-        for measure in sides.values():
-            measure()  # not counted
-        found = take_turns(sides, asked.turns)
-        ratio, bar = median_ratio(found["many"], found["one"]), BARS.get(model)
-        missed |= bar is not None and ratio < bar
-        print(f"| {model} | {max(found['many']):.1f} | {max(found['one']):.1f} | {ratio:.2f} | {bar or ''} | "
-              f"{spread(found['many']):.0%}, {spread(found['one']):.0%} |", flush=True)  # fmt: skip
-    return int(missed)
+
+@benchmark(Options, __doc__)
+def main(options: Options) -> Report:
+    """Let both sides take turns with each network."""
+    is_missed, counts = False, {"many": options.side_by_side, "one": 1}
+    yield Table(["network", f"{counts['many']} walks, hops/s", "one walk, hops/s", "ratio (median)", "bar", "spread"])
+    for model in options.models:
+        world = World.of(WalkConfig(quiet=True, model=model, threads=options.threads))
+        sides = {name: hops_a_second(world, count, options.hops) for name, count in counts.items()}
+        many, one = take_warm_turns(sides, options.turns).values()
+        ratio, bar = median_ratio(many, one), BARS.get(model)
+        is_missed |= bar is not None and ratio < bar
+        noise = f"{spread(many):.0%}, {spread(one):.0%}"
+        yield [model, f"{max(many):.1f}", f"{max(one):.1f}", f"{ratio:.2f}", bar or "", noise]
+    if is_missed:
+        raise Ended(1)
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    raise SystemExit(main())

@@ -11,25 +11,18 @@ them. Further flags are those of python -m valuation. The table is markdown.
 
 from __future__ import annotations
 
-import argparse
 import dataclasses
-import os
 import sys
-import tempfile
 import time
 from pathlib import Path
 from typing import Any
 
-os.environ.setdefault("OMP_NUM_THREADS", "1")  # before torch loads
-
 from decentralized.benchmarks.applications.valuation_plots import plot_institutions
-from decentralized.benchmarks.common import table
+from decentralized.benchmarks.harness import FurtherOptions, Report, benchmark, option
+from decentralized.benchmarks.tables import Table
 from decentralized.training.core.prepared_job import Job
-from decentralized.utils.config.parser import parse
-from decentralized.utils.errors import UsageError, refusal
 from decentralized.utils.process.progress import ignored
 from decentralized.utils.registry import VALUATIONS
-from decentralized.utils.stored.run_files import write_json
 from decentralized.valuation.args import MOST_EXACT, ValuationConfig
 from decentralized.valuation.coalitions import all_coalitions
 from decentralized.valuation.institutions import empty_utility, institution_tests
@@ -41,33 +34,30 @@ DEFAULTS = ("--partition", "iid")
 FREE = ("equal", "size", "leave_one_out")  # they cost nothing, or what the truth does
 
 
-def main(argv: list[str] | None = None) -> int:
-    """Parse, measure, print, draw."""
-    own = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    own.add_argument("--most", type=int, default=12, help="institutions: from 2 to so many [12]")
-    own.add_argument("--enough", type=float, default=20.0, help="seconds; what took more is measured no further [20]")
-    own.add_argument("--out", default="results/benchmarks/institutions.json", help="record; a plot goes beside it")
-    asked, rest = own.parse_known_args(argv)
-    if asked.most < 2:
-        own.error("--most must be 2 or more")
-    try:
-        config = parse(ValuationConfig, [*DEFAULTS, *rest], __doc__, varied=True)
-        record = {"settings": config.changing_results(), **measured(config, asked.most, asked.enough)}
-        print_table(record)
-        write_json(asked.out, record)
-        if config.plots:
-            plot_institutions(asked.out, Path(asked.out).with_suffix(".png"))
-    except UsageError as error:
-        return refusal(error)
-    return 0
+class Options(FurtherOptions):
+    most: int = option(12, "institutions: from 2 to so many", (lambda n: n >= 2, "2 or more"))
+    enough: float = option(20.0, "seconds; what took more is measured no further")
+    out: str = option("results/benchmarks/institutions.json", "record; a plot goes beside it")
 
 
-def measured(config: ValuationConfig, most: int, enough: float) -> dict[str, Any]:
+@benchmark(Options, __doc__)
+def main(options: Options) -> Report:
+    """Measure the costs, and draw them."""
+    config = options.parse_further(ValuationConfig, *DEFAULTS)
+    record = {"settings": config.changing_results(), **measured(config, options.most, options.enough, options.folder)}
+    yield from report_table(record)
+    yield record
+    if config.plots:
+        plot_institutions(options.out, Path(options.out).with_suffix(".png"))
+
+
+def measured(config: ValuationConfig, most: int, enough: float, folder: Path) -> dict[str, Any]:
     """Seconds for 2 .. ``most`` institutions: of the model of all, of the truth, and of each method; None where they
     were not measured. ``by_count``: those of the truth, where it was not, by the number of coalitions."""
     counts = list(range(2, most + 1))
     names = config.valuations or [name for name in VALUATIONS if name not in FREE]
-    all_of_them, truth, by_count = [], [], []
+    all_of_them, by_count = [], []
+    truth: list[Any] = []  # seconds, or None
     methods: dict[str, list[float | None]] = {name: [] for name in names}
     first, _ = studied(config, 2)
     for name in names:
@@ -78,7 +68,7 @@ def measured(config: ValuationConfig, most: int, enough: float) -> dict[str, Any
         job = study.job
         all_of_them.append(training)
         affordable = N <= MOST_EXACT and (not truth or truth[-1] is not None and truth[-1] <= enough)
-        truth.append(seconds_of_truth(job, study.tests) if affordable else None)
+        truth.append(seconds_of_truth(job, study.tests, folder / f"{N}.jsonl") if affordable else None)
         last = max(i for i, took in enumerate(truth) if took is not None)
         by_count.append(truth[last] * (2**N - 1) / (2 ** counts[last] - 1))
         for name, seconds in methods.items():
@@ -97,25 +87,21 @@ def studied(config: ValuationConfig, N: int) -> tuple[Study, float]:
     return study, time.perf_counter() - start
 
 
-def seconds_of_truth(job: Job, tests: list) -> float:
-    """All coalitions, trained."""
-    with tempfile.TemporaryDirectory() as folder:
-        path = Path(folder, "coalitions.jsonl")
-        found = trained(job, all_coalitions(len(job.shards)), tests, path, ignored)
+def seconds_of_truth(job: Job, tests: list, path: Path) -> float:
+    """All coalitions, trained, with their record at ``path``."""
+    found = trained(job, all_coalitions(len(job.shards)), tests, path, ignored)
     return sum(line["seconds"] for line in found.values())
 
 
-def print_table(record: dict[str, Any]) -> None:
-    """A row a number of institutions; the truth in brackets where it was not measured."""
-    names = list(record["methods"])
-    rows = []
+def report_table(record: dict[str, Any]) -> Report:
+    """Yield a row for each number of institutions; the truth is in brackets where it was not measured."""
+    yield Table(["institutions", "coalitions", "the model of all, s", "the truth, s", *record["methods"]])
     for i, N in enumerate(record["institutions"]):
         truth, by_count = record["truth"][i], record["by_count"][i]
         shown = f"({by_count:,.0f})" if truth is None else f"{truth:.1f}"
-        row = [str(N), f"{2**N - 1:,}", f"{record['all'][i]:.2f}", shown]
-        rows.append(row + ["" if (s := record["methods"][name][i]) is None else f"{s:.2f}" for name in names])
-    table(["institutions", "coalitions", "the model of all, s", "the truth, s", *names], rows)
+        methods = ["" if seconds[i] is None else f"{seconds[i]:.2f}" for seconds in record["methods"].values()]
+        yield [N, f"{2**N - 1:,}", f"{record['all'][i]:.2f}", shown, *methods]
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    raise SystemExit(main())

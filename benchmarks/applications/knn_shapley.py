@@ -13,27 +13,40 @@ Legend: n training samples, m test samples, F features, L findings.
 
 from __future__ import annotations
 
-import argparse
-import os
 import statistics
-import sys
 import time
 from collections.abc import Callable, Sequence
 from typing import Any
 
-os.environ.setdefault("OMP_NUM_THREADS", "1")  # before torch loads; the measuring processes inherit it
-
 import numpy as np
 import torch
 
-from decentralized.benchmarks.common import Probe, line, machine, median_ratio, peak_memory, take_turns
+from decentralized.benchmarks.common import Probe, machine, median_ratio, peak_memory, take_turns, time_calls
+from decentralized.benchmarks.harness import POSITIVE, OwnOptions, Report, benchmark, option
+from decentralized.benchmarks.tables import Table
 from decentralized.utils.process.machine import cores
-from decentralized.utils.stored.run_files import write_json
 from decentralized.valuation.knn_shapley import knn_shapley
 
 SECONDS, GIB, RATIO = 60.0, 4.0, 100.0  # the bars, for the sizes that are the defaults
 WIDTHS = (34, 12)
-Data = tuple[torch.Tensor, torch.Tensor, torch.Tensor, torch.Tensor]
+HEADLINE = (
+    "{train} training x {test} test samples x {features} features x {findings} findings, "
+    "k = {k}, {threads} threads, {repeats} turns"
+)
+Data = tuple[torch.Tensor, ...]
+
+
+class Options(OwnOptions):
+    train: int = option(84_000, "training samples", POSITIVE)
+    test: int = option(600, "test samples", POSITIVE)
+    features: int = option(1024, "of a sample", POSITIVE)
+    findings: int = option(8, "of a sample", POSITIVE)
+    k: int = option(3, "neighbours", POSITIVE)
+    threads: int = option(cores(), "of our side; by default one a core", POSITIVE)
+    points: int = option(1, "test samples that the loop is timed on", POSITIVE)
+    repeats: int = option(3, "turns", POSITIVE)
+    quick: bool = option(False, "a few samples, one turn")
+    out: str = option("results/benchmarks/knn_shapley.json", "JSON file to write")
 
 
 def random_data(n: int, m: int, F: int, L: int) -> Data:
@@ -51,9 +64,8 @@ def blocks(sizes: Sequence[int], k: int, threads: int) -> Callable[[], dict[str,
     train_nF, train_nL, test_mF, test_mL = random_data(*sizes)
 
     def measure() -> dict[str, float]:
-        start = time.perf_counter()
-        knn_shapley(train_nF, train_nL, test_mF, test_mL, k, threads=threads)
-        return {"seconds": time.perf_counter() - start, "mib": peak_memory(torch.device("cpu"))}
+        seconds = time_calls(lambda: knn_shapley(train_nF, train_nL, test_mF, test_mL, k, threads=threads))
+        return {"seconds": seconds, "mib": peak_memory(torch.device("cpu"))}
 
     return measure
 
@@ -97,13 +109,13 @@ def recursive_values(order_n: np.ndarray, labels_n: np.ndarray, label: int, k: i
     return values_n
 
 
-def compare(args: argparse.Namespace) -> dict[str, Any]:
+def compare(options: Options) -> dict[str, Any]:
     """Medians over turns, and the ratios within turns."""
-    sizes = args.train, args.test, args.features, args.findings
-    with Probe(blocks, sizes, args.k, args.threads) as ours, Probe(loop, sizes, args.k, args.points) as theirs:
+    sizes, k = (options.train, options.test, options.features, options.findings), options.k
+    with Probe(blocks, sizes, k, options.threads) as ours, Probe(loop, sizes, k, options.points) as theirs:
         for probe in (ours, theirs):
             probe.wait()
-        turns = take_turns({"blocks": ours, "loop": theirs}, args.repeats)
+        turns = take_turns({"blocks": ours, "loop": theirs}, options.repeats)
     seconds = {name: [turn["seconds"] for turn in side] for name, side in turns.items()}
     recursion = [turn["recursion"] for turn in turns["loop"]]
     return {
@@ -117,46 +129,28 @@ def compare(args: argparse.Namespace) -> dict[str, Any]:
     }
 
 
-def main(argv: Sequence[str] | None = None) -> int:
-    """Measure, print, write. Returns the exit code."""
-    parser = argparse.ArgumentParser(
-        prog="python -m benchmarks.applications.knn_shapley", description=__doc__.split("\n\n")[0]
-    )
-    parser.add_argument("--train", type=int, default=84_000, help="training samples (default: 84000)")
-    parser.add_argument("--test", type=int, default=600, help="test samples (default: 600)")
-    parser.add_argument("--features", type=int, default=1024, help="default: 1024")
-    parser.add_argument("--findings", type=int, default=8, help="default: 8")
-    parser.add_argument("--k", type=int, default=3, help="neighbours (default: 3)")
-    parser.add_argument("--threads", type=int, default=cores(), help="default: one a core")
-    parser.add_argument("--points", type=int, default=1, help="test samples that the loop is timed on (default: 1)")
-    parser.add_argument("--repeats", type=int, default=3, help="turns (default: 3)")
-    parser.add_argument("--quick", action="store_true", help="a few samples, one turn")
-    parser.add_argument("--out", default="results/benchmarks/knn_shapley.json", help="JSON file to write")
-    args = parser.parse_args(argv)
-    if args.quick:
-        args.train, args.test, args.features, args.findings, args.repeats = 2000, 20, 16, 2, 1
-    for name in ("train", "test", "features", "findings", "k", "threads", "points", "repeats"):
-        if getattr(args, name) < 1:
-            parser.error(f"--{name} must be positive")
-    row = compare(args)
-    print(f"{args.train} training x {args.test} test samples x {args.features} features x {args.findings} findings, "
-          f"k = {args.k}, {args.threads} threads, {args.repeats} turns")  # fmt: skip
-    timed = f"loop, from {min(args.points, args.test)} of {args.test} test samples"
-    print(line(["seconds", f"{row['seconds']:.1f}"], WIDTHS))
-    print(line(["seconds of the slowest turn", f"{row['slowest']:.1f}"], WIDTHS))
-    print(line(["GiB at most, data included", f"{row['gib']:.2f}"], WIDTHS))
-    print(line([timed, f"{row['loop_seconds']:.0f} s"], WIDTHS))
-    print(line(["loop / ours", f"{row['ratio']:.0f}"], WIDTHS))
-    print(line(["the loop's recursion alone / ours", f"{row['ratio_recursion']:.0f}"], WIDTHS))
-    if not args.quick:
+@benchmark(Options, __doc__)
+def main(options: Options) -> Report:
+    """Compare both sides, and hold ours against the bars."""
+    if options.quick:
+        options.train, options.test, options.features, options.findings, options.repeats = 2000, 20, 16, 2, 1
+    row, sizes = compare(options), options.list_values()
+    yield HEADLINE.format(**sizes)
+    timed = f"loop, from {min(options.points, options.test)} of {options.test} test samples"
+    yield Table(["seconds", f"{row['seconds']:.1f}"], widths=WIDTHS)
+    yield ["seconds of the slowest turn", f"{row['slowest']:.1f}"]
+    yield ["GiB at most, data included", f"{row['gib']:.2f}"]
+    yield [timed, f"{row['loop_seconds']:.0f} s"]
+    yield ["loop / ours", f"{row['ratio']:.0f}"]
+    yield ["the loop's recursion alone / ours", f"{row['ratio_recursion']:.0f}"]
+    if not options.quick:
         judge = {True: "ok", False: "missed"}
-        print(f"{judge[row['seconds'] <= SECONDS]}: {row['seconds']:.1f} s <= {SECONDS:g} s")
-        print(f"{judge[row['gib'] <= GIB]}: {row['gib']:.2f} GiB <= {GIB:g} GiB")
-        print(f"{judge[row['ratio'] >= RATIO]}: {row['ratio']:.0f} x the loop >= {RATIO:g} x")
-    write_json(args.out, {"machine": machine(torch.device("cpu")), "sizes": vars(args), **row})
-    print(args.out)
-    return 0
+        yield f"{judge[row['seconds'] <= SECONDS]}: {row['seconds']:.1f} s <= {SECONDS:g} s"
+        yield f"{judge[row['gib'] <= GIB]}: {row['gib']:.2f} GiB <= {GIB:g} GiB"
+        yield f"{judge[row['ratio'] >= RATIO]}: {row['ratio']:.0f} x the loop >= {RATIO:g} x"
+    yield {"machine": machine(torch.device("cpu")), "sizes": sizes, **row}
+    yield options.out
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    raise SystemExit(main())

@@ -10,71 +10,62 @@ the ledger keeps for replay are in.
 
 from __future__ import annotations
 
-import argparse
-import os
-import sys
-import tempfile
-import time
+import statistics
 from collections.abc import Callable
-from pathlib import Path
+from functools import partial
 
-os.environ.setdefault("OMP_NUM_THREADS", "1")
-
-
-def main(argv: list[str] | None = None) -> int:
-    """Parse, take turns, print."""
-    from decentralized.benchmarks.common import median_ratio, spread, take_turns
-
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--model", default="cnn", help="network (default: cnn)")
-    parser.add_argument("--workers", type=int, default=16, help="N (default: 16)")
-    parser.add_argument("--local_steps", type=int, nargs="+", default=[4, 1], help="steps a round (default: 4 1)")
-    parser.add_argument("--rounds", type=int, default=10, help="rounds of a turn (default: 10)")
-    parser.add_argument("--turns", type=int, default=5, help="turns of each side (default: 5)")
-    parser.add_argument("--threads", type=int, default=None, help="threads of both sides (default: one a core)")
-    asked = parser.parse_args(argv)
-    print("| network | workers | local steps | a round, ms | with a ledger, ms | cost (median) | spread |")
-    print("| --- | --- | --- | --- | --- | --- | --- |")
-    with tempfile.TemporaryDirectory() as folder:
-        for steps in asked.local_steps:
-            settings = {"model": asked.model, "num_workers": asked.workers, "local_steps": steps}
-            settings |= {"threads": asked.threads, "min_shard": 5, "epochs": 1000.0, "quiet": True}
-            sides = {"plain": False, "ledger": True}
-            turns = {name: stretch(Path(folder, f"{steps} {name}"), on, settings, asked.rounds)
-                     for name, on in sides.items()}  # fmt: skip
-            found = take_turns(turns, asked.turns)
-            ms = {name: 1e3 * sorted(times)[len(times) // 2] / asked.rounds for name, times in found.items()}
-            ratio = median_ratio(found["ledger"], found["plain"])
-            print(f"| {asked.model} | {asked.workers} | {steps} | {ms['plain']:.1f} | {ms['ledger']:.1f} | "
-                  f"{ratio - 1:+.1%} | {spread(found['plain']):.0%} |")  # fmt: skip
-    return 0
+from decentralized.benchmarks.common import median_ratio, spread, take_turns, time_calls
+from decentralized.benchmarks.harness import POSITIVE, OwnOptions, Report, benchmark, option
+from decentralized.benchmarks.tables import Table
+from decentralized.training.setup.build import build
+from decentralized.training.trainer import Trainer
+from decentralized.utils.config import Config
 
 
-def stretch(folder: Path, with_ledger: bool, settings: dict, rounds: int) -> Callable[[], float]:
+class Options(OwnOptions):
+    model: str = option("cnn", "network")
+    workers: int = option(16, "N")
+    local_steps: tuple[int, ...] = option((4, 1), "steps a round")
+    rounds: int = option(10, "rounds of a turn", POSITIVE)
+    turns: int = option(5, "turns of each side", POSITIVE)
+    threads: int | None = option(None, "threads of both sides; by default one a core")
+
+
+@benchmark(Options, __doc__)
+def main(options: Options) -> Report:
+    """Let both sides take turns with each number of local steps."""
+    yield Table(["network", "workers", "local steps", "a round, ms", "with a ledger, ms", "cost (median)", "spread"])
+    for steps in options.local_steps:
+        sides = {name: stretch(name == "ledger", steps, options) for name in ("plain", "ledger")}
+        plain, signed = take_turns(sides, options.turns).values()
+        ms = [f"{1e3 * statistics.median_high(times) / options.rounds:.1f}" for times in (plain, signed)]
+        cost = median_ratio(signed, plain) - 1
+        yield [options.model, options.workers, steps, *ms, f"{cost:+.1%}", f"{spread(plain):.0%}"]
+
+
+def stretch(with_ledger: bool, steps: int, options: Options) -> Callable[[], float]:
     """A function that trains the next rounds and says how long they took."""
-    from decentralized.ledger.signing.observer import LedgerObserver
-    from decentralized.training.setup.build import build
-    from decentralized.training.trainer import Trainer
-    from decentralized.utils.config import Config
+    from decentralized.ledger.signing.observer import LedgerObserver  # needs requirements/ledger.txt
 
-    ledger = {"ledger": str(folder / "ledger")} if with_ledger else {}
-    trainer = Trainer(build(Config(**settings, **ledger)), folder / "run")
+    folder = options.folder / f"{steps} {'ledger' if with_ledger else 'plain'}"
+    config = Config(
+        model=options.model, num_workers=options.workers, local_steps=steps, threads=options.threads, min_shard=5,
+        epochs=1000.0, quiet=True, ledger=str(folder / "ledger") if with_ledger else None,
+    )  # fmt: skip
+    trainer = Trainer(build(config), folder / "run")
     trainer.observers = [LedgerObserver(trainer)] if with_ledger else []
     trainer.start()
     for observer in trainer.observers:
         observer.begin(trainer)
     events = trainer.protocol.run(trainer.fleet, trainer.job)
 
-    def turn() -> float:
-        start = time.perf_counter()
-        for _ in range(rounds):
-            event = next(events)
-            for observer in trainer.observers:
-                observer.round(event)
-        return time.perf_counter() - start
+    def train_round() -> None:
+        event = next(events)
+        for observer in trainer.observers:
+            observer.round(event)
 
-    return turn
+    return partial(time_calls, train_round, options.rounds)
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    raise SystemExit(main())

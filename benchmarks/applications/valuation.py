@@ -20,32 +20,28 @@ Legend: N institutions, n training samples, C refits, S shares removed or inspec
 
 from __future__ import annotations
 
-import argparse
 import dataclasses
-import os
-import sys
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
-
-os.environ.setdefault("OMP_NUM_THREADS", "1")  # before torch loads
 
 import numpy as np
 import torch
 from torch import Tensor
 
-from decentralized.attribution.method import Options, score_samples
+from decentralized.attribution.method import Options as ScoreOptions, score_samples
 from decentralized.benchmarks.applications.valuation_plots import plot_tasks
-from decentralized.benchmarks.common import cell, table
+from decentralized.benchmarks.common import cell
+from decentralized.benchmarks.harness import POSITIVE, FurtherOptions, Report, benchmark, option
+from decentralized.benchmarks.settings import vary_seed
+from decentralized.benchmarks.tables import Table
 from decentralized.training.core.data_split import resolve_workers
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import check_differentiable
-from decentralized.utils.config.parser import parse
-from decentralized.utils.errors import UsageError, refusal
+from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import Progress, bar
 from decentralized.utils.random import uniform
 from decentralized.utils.statistics import auroc, f1, found_among_lowest, lower_cluster, mean_interval
-from decentralized.utils.stored.run_files import write_json
 from decentralized.valuation.args import ValuationConfig
 from decentralized.valuation.coalitions import train_coalitions
 from decentralized.valuation.features import PIECE, features_of
@@ -62,32 +58,25 @@ STEPS = 20  # of 5 %
 CURVES = ("lowest_removed", "highest_removed", "found")
 
 
-def main(argv: list[str] | None = None) -> int:
-    """Parse, run, print, draw."""
-    own = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    own.add_argument("--runs", type=int, default=3, help="seeds, from --seed on [3]")
-    own.add_argument("--methods", nargs="+", choices=METHODS, help="[all that can score such a run]")
-    own.add_argument(
-        "--out", default="results/benchmarks/valuation.json", help="the record; the plot lies beside it"
-    )
-    asked, rest = own.parse_known_args(argv)
-    if asked.runs < 1:
-        own.error("--runs must be positive")
-    try:
-        config = resolve_workers(parse(ValuationConfig, [*DEFAULTS, *rest], __doc__, varied=True))
-        if not config.flip_labels and not config.bad_data and not any(config.worker_flips):
-            config = dataclasses.replace(config, flip_labels=0.2)
-        methods = asked.methods or able(config)
-        seeds = [run_tasks(dataclasses.replace(config, seed=config.seed + s, seeds=1), methods)
-                 for s in range(asked.runs)]  # fmt: skip
-        record = {"settings": config.changing_results(), "runs": asked.runs, **summary(seeds)}
-        print_tables(record)
-        write_json(asked.out, record)
-        if config.plots:
-            plot_tasks(asked.out, Path(asked.out).with_suffix(".png"))
-    except UsageError as error:
-        return refusal(error)
-    return 0
+class Options(FurtherOptions):
+    runs: int = option(3, "seeds, from --seed on", POSITIVE)
+    methods: tuple[str, ...] | None = option(None, "by default all that can score such a run", choices=METHODS)
+    out: str = option("results/benchmarks/valuation.json", "record; a plot goes beside it")
+
+
+@benchmark(Options, __doc__)
+def main(options: Options) -> Report:
+    """Run the tasks with each seed, and draw them."""
+    config = resolve_workers(options.parse_further(ValuationConfig, *DEFAULTS))
+    if not config.flip_labels and not config.bad_data and not any(config.worker_flips):
+        config = dataclasses.replace(config, flip_labels=0.2)
+    methods = options.methods or able(config)
+    seeds = [run_tasks(seeded, methods) for seeded in vary_seed(config, options.runs)]
+    record = {"settings": config.changing_results(), "runs": options.runs, **summary(seeds)}
+    yield from report_tables(record)
+    yield record
+    if config.plots:
+        plot_tasks(options.out, Path(options.out).with_suffix(".png"))
 
 
 def able(config: ValuationConfig) -> list[str]:
@@ -139,7 +128,7 @@ def values_of(name: str, study: Study) -> np.ndarray:
         )
         targets_n = job.dataset.targets_n
         return knn_shapley(train_nF, targets_n[job.train_ids], val_mF, targets_n[job.val_ids], study.k).numpy()
-    scores_n = score_samples(name, study.trajectory, Options(target="consensus"))
+    scores_n = score_samples(name, study.trajectory, ScoreOptions(target="consensus"))
     if not bool(torch.isfinite(scores_n).all()):
         raise UsageError(f"{name} gave scores that are not finite: take a smaller --lr.")
     return scores_n[job.train_ids].numpy()
@@ -213,13 +202,13 @@ def summary(seeds: list[dict[str, Any]]) -> dict[str, Any]:
     }  # fmt: skip
 
 
-def print_tables(record: dict[str, Any]) -> None:
-    """Tasks (a) and (c), and task (b): means over seeds with intervals."""
+def report_tables(record: dict[str, Any]) -> Report:
+    """Yield tasks (a) and (c), and task (b): means over seeds with intervals."""
     seeds, shares = record["seeds"], np.array(record["shares"])
     bad = record["bad"]
     near = int(np.abs(shares - bad).argmin())
     full = cell([next(iter(seed["methods"].values()))["lowest_removed"][0] for seed in seeds], share=True)
-    print(f"{len(seeds)} seeds; {bad:.0%} of the training samples are bad; {record['metric']} with all: {full}\n")
+    yield f"{len(seeds)} seeds; {bad:.0%} of the training samples are bad; {record['metric']} with all: {full}\n"
     found_rows, removed_rows = [], []
     for name in seeds[0]["methods"]:
         figures = [seed["methods"][name] for seed in seeds]
@@ -229,17 +218,16 @@ def print_tables(record: dict[str, Any]) -> None:
         columns = [[area(f[key][1:]) for f in figures] for key in ("lowest_removed", "highest_removed")]
         columns.insert(1, [f["lowest_removed"][near] for f in figures])
         removed_rows.append([name, *(cell(column, share=True) for column in columns)])
-    table(["method", "F1", "AUROC", f"of the bad, among the lowest {bad:.0%}", "area of discovery"], found_rows)
-    print()
+    yield Table(["method", "F1", "AUROC", f"of the bad, among the lowest {bad:.0%}", "area of discovery"], found_rows)
+    yield ""
     lowest = f"{record['metric']}, lowest removed first"
-    table(["method", lowest, f"without the lowest {shares[near]:.0%}", "highest removed first"], removed_rows)
+    yield Table(["method", lowest, f"without the lowest {shares[near]:.0%}", "highest removed first"], removed_rows)
 
 
 def area(values_S: Sequence[float]) -> float:
     """The area under a curve at even steps, over its width: what it is on average."""
-    values_S = np.asarray(values_S)
-    return float((values_S[1:] + values_S[:-1]).mean() / 2)
+    return float(np.add(values_S[1:], values_S[:-1]).mean() / 2)
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    raise SystemExit(main())

@@ -12,49 +12,52 @@ one that fails, crashes or hangs leaves the others alone. The record is written 
 
 from __future__ import annotations
 
-import argparse
 import multiprocessing
-import os
 import re
-import sys
-import tempfile
 import threading
 import time
 import traceback
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from pathlib import Path
 from typing import Any
-
-os.environ.setdefault("OMP_NUM_THREADS", "1")  # before torch loads; the measuring processes inherit it
 
 import torch
 
-from decentralized.benchmarks.common import machine, machine_memory
+from decentralized.benchmarks.common import format_machine, machine, machine_memory
 from decentralized.benchmarks.device.gpu_checks import CHECKS, Check, Task, reason
+from decentralized.benchmarks.harness import Ended, OwnOptions, Report, benchmark, option
 from decentralized.benchmarks.speed.bars import judged
 from decentralized.training.setup.execution import find_device
 from decentralized.utils.errors import UsageError, unknown_name
-from decentralized.utils.stored.run_files import write_json
 
 
-def run_check(check: Check, args: argparse.Namespace, write: Callable[[], None], result: dict[str, Any]) -> None:
-    """Fill ``result`` with the check's figures, and print and write each as it comes. Whatever goes wrong is a
-    result too."""
-    start = time.monotonic()
-    with tempfile.TemporaryDirectory(prefix="gpu-") as folder, time_limit(check.seconds) as expired:
-        task = Task(args.device, args.quick, Path(folder), start + check.seconds)
+class Options(OwnOptions):
+    device: str = option("cuda", "cuda, cuda:K, or cpu with --quick")
+    only: tuple[str, ...] = option((), "checks whose names begin so")
+    quick: bool = option(False, "small sizes; the figures of speed mean little")
+    list: bool = option(False, "print the names of the checks, and stop")
+    out: str | None = option(None, "JSON file to write; by default results/benchmarks/gpu-DEVICE.json")
+
+
+def run_check(check: Check, options: Options, record: dict[str, Any]) -> Report:
+    """Add the check's figures to the record, and yield both as each comes. Whatever goes wrong is a result too."""
+    result: dict[str, Any] = {"ok": False, "failure": None, "seconds": None, "figures": []}
+    record["checks"][check.name], start = result, time.monotonic()
+    task = Task(options.device, options.quick, options.folder / check.name, start + check.seconds)
+    task.folder.mkdir()
+    with time_limit(check.seconds) as expired:
         try:
             for figure in check.measure(task):
                 result["figures"].append(figure)
-                print(judged(figure, check.name, figure["what"]), flush=True)
-                write()
+                yield judged(figure, check.name, figure["what"])
+                yield record
         except Exception as error:
             late = f"not done after {check.seconds:g} s: " if expired.is_set() else ""
             result |= {"failure": late + reason(str(error)), "traceback": traceback.format_exc()}
-            print(f"failed  {check.name}: {result['failure']}", flush=True)
+            yield f"failed  {check.name}: {result['failure']}"
     result["seconds"] = time.monotonic() - start
     result["ok"] = result["failure"] is None and all(figure["ok"] for figure in result["figures"])
+    yield record
 
 
 @contextmanager
@@ -100,57 +103,37 @@ def chosen_checks(only: Sequence[str], device: str) -> list[Check]:
     return possible
 
 
-def parse(argv: Sequence[str] | None) -> argparse.Namespace:
-    """The command line."""
-    parser = argparse.ArgumentParser(prog="python -m benchmarks.device.gpu", description=__doc__.split("\n\n")[0])
-    parser.add_argument("--device", default="cuda", help="cuda, cuda:K, or cpu with --quick (default: cuda)")
-    parser.add_argument("--only", nargs="+", default=[], metavar="NAME", help="checks whose names begin so")
-    parser.add_argument("--quick", action="store_true", help="small sizes; the figures of speed mean little")
-    parser.add_argument("--list", action="store_true", help="print the names of the checks, and stop")
-    parser.add_argument("--out", help="JSON file to write (default: results/benchmarks/gpu-DEVICE.json)")
-    args = parser.parse_args(argv)
-    if args.list:
-        return args
-    if args.device.startswith("cuda") and not torch.cuda.is_available():
-        raise UsageError("there is no GPU here to certify; --quick --device cpu tries the command itself.")
-    device = find_device(args.device)
-    args.device = str(device)
-    args.checks = chosen_checks(args.only, args.device)
-    if device.type == "cpu" and not args.quick:
-        raise UsageError("--device cpu only tries this command: add --quick.")
-    if args.out is None:
-        name = "cpu" if device.type == "cpu" else torch.cuda.get_device_name(device)
-        args.out = f"results/benchmarks/gpu-{re.sub(r'[^A-Za-z0-9]+', '-', name)}{'-quick' * args.quick}.json"
-    return args
-
-
-def main(argv: Sequence[str] | None = None) -> int:
-    """Check, print, write. Returns 0 where everything is met, 1 where something is not, 2 where nothing could be
+@benchmark(Options, __doc__)
+def main(options: Options) -> Report:
+    """Run the checks. The exit code is 0 where everything is met, 1 where something is not, 2 where nothing could be
     checked."""
-    try:
-        args = parse(argv)
-        if args.list:
-            print("\n".join(check.name for check in CHECKS))
-            return 0
-        settings = {k: v for k, v in vars(args).items() if k != "checks"}
-        record: dict[str, Any] = {"machine": describe_machine(torch.device(args.device)), "settings": settings}
-        record |= {"ok": False, "complete": False, "checks": {}}
-        write_json(args.out, record)
-    except UsageError as error:
-        print(f"error: {error}", file=sys.stderr)
-        return 2
-    print("  ".join(f"{key}: {value}" for key, value in record["machine"].items() if key != "versions"), flush=True)
-    for check in args.checks:
-        result = record["checks"][check.name] = {"ok": False, "failure": None, "seconds": None, "figures": []}
-        run_check(check, args, lambda: write_json(args.out, record), result)
-        write_json(args.out, record)
+    if options.list:
+        yield from (check.name for check in CHECKS)
+        return
+    if options.device.startswith("cuda") and not torch.cuda.is_available():
+        raise UsageError("there is no GPU here to certify; --quick --device cpu tries the command itself.")
+    device = find_device(options.device)
+    options.device = str(device)
+    checks = chosen_checks(options.only, options.device)
+    if device.type == "cpu" and not options.quick:
+        raise UsageError("--device cpu only tries this command: add --quick.")
+    if options.out is None:
+        name = "cpu" if device.type == "cpu" else torch.cuda.get_device_name(device)
+        options.out = f"results/benchmarks/gpu-{re.sub(r'[^A-Za-z0-9]+', '-', name)}{'-quick' * options.quick}.json"
+    record: dict[str, Any] = {"machine": describe_machine(device), "settings": options.list_values()}
+    record |= {"ok": False, "complete": False, "checks": {}}
+    yield record
+    yield format_machine(record["machine"])
+    for check in checks:
+        yield from run_check(check, options, record)
     missed = [name for name, result in record["checks"].items() if not result["ok"]]
     record |= {"ok": not missed, "complete": True, "seconds": sum(r["seconds"] for r in record["checks"].values())}
-    write_json(args.out, record)
+    yield record
     verdict = f"not met: {', '.join(missed)}" if missed else "all met"
-    print(f"\n{verdict}; {record['seconds']:.0f} s; {args.out}")
-    return int(bool(missed))
+    yield f"\n{verdict}; {record['seconds']:.0f} s; {options.out}"
+    if missed:
+        raise Ended(1)
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    raise SystemExit(main())

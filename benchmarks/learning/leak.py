@@ -13,61 +13,56 @@ still be there: this is a lower bound of the leak. Further flags are those of ma
 
 from __future__ import annotations
 
-import argparse
 import copy
-import dataclasses
-import os
-import sys
 from pathlib import Path
 from typing import Any
-
-os.environ.setdefault("OMP_NUM_THREADS", "1")  # before torch loads
 
 import torch
 from sklearn.linear_model import RidgeCV
 from torch import Tensor, nn
 
-from decentralized.benchmarks.common import table
+from decentralized.benchmarks.common import format_interval
+from decentralized.benchmarks.harness import FurtherOptions, Report, benchmark, option
 from decentralized.benchmarks.learning.leak_plot import plot_leak
+from decentralized.benchmarks.settings import vary_seed
+from decentralized.benchmarks.tables import Columns, tabulate
 from decentralized.networks.blocks import blocks_of
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import load_protocol
 from decentralized.training.setup.build import build
 from decentralized.utils.config import Config
-from decentralized.utils.config.parser import parse
-from decentralized.utils.errors import UsageError, refusal
+from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import bar
 from decentralized.utils.statistics import mean_interval
-from decentralized.utils.stored.run_files import write_json
 from decentralized.workers.parallel.stages import can_begin
 
 DEFAULTS = ("--model", "cnn", "--num_workers", "1", "--protocol", "local", "--partition", "iid", "--epochs", "20")
 STRENGTHS = [10.0**k for k in range(-2, 6)]
 SHOWN = 8  # inputs that the picture rebuilds
+COLUMNS: Columns = {
+    "cut before": lambda cut: f"{cut['before']} ({cut['layer']})",
+    "floats": lambda cut: f"{cut['floats']:,}",
+    "bytes a sample, both ways": lambda cut: f"{cut['bytes']:,}",
+    "rebuilt, untrained": lambda cut: format_interval(cut["intervals"]["untrained"]),
+    "rebuilt, trained": lambda cut: format_interval(cut["intervals"]["trained"]),
+}
 
 
-def main(argv: list[str] | None = None) -> int:
-    """Parse, measure, print, draw."""
-    own = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    own.add_argument("--out", default="results/benchmarks/leak.json", help="record; a plot goes beside it")
-    asked, rest = own.parse_known_args(argv)
-    try:
-        config = parse(Config, [*DEFAULTS, "--seeds", "5", *rest], __doc__, varied=True)
-        if config.seeds < 2:
-            raise UsageError("--seeds 1: intervals over seeds need two at least.")
-        record, shown = measured(config)
-        rows = [
-            [f"{c['before']} ({c['layer']})", f"{c['floats']:,}", f"{c['bytes']:,}",
-             *(f"{mean:.2f} [{low:.2f}, {high:.2f}]" for mean, low, high in c["intervals"].values())]
-            for c in record["cuts"]
-        ]
-        table(["cut before", "floats", "bytes a sample, both ways", "rebuilt, untrained", "rebuilt, trained"], rows)
-        write_json(asked.out, record)
-        if config.plots:
-            print(plot_leak(record, shown, Path(asked.out).with_suffix(".png")))
-    except UsageError as error:
-        return refusal(error)
-    return 0
+class Options(FurtherOptions):
+    out: str = option("results/benchmarks/leak.json", "record; a plot goes beside it")
+
+
+@benchmark(Options, __doc__)
+def main(options: Options) -> Report:
+    """Probe every cut, and draw the result."""
+    config = options.parse_further(Config, *DEFAULTS, "--seeds", "5")
+    if config.seeds < 2:
+        raise UsageError("--seeds 1: intervals over seeds need two at least.")
+    record, shown = measured(config)
+    yield tabulate(COLUMNS, record["cuts"])
+    yield record
+    if config.plots:
+        yield str(plot_leak(record, shown, Path(options.out).with_suffix(".png")))
 
 
 def measured(config: Config) -> tuple[dict[str, Any], list[Tensor]]:
@@ -75,8 +70,8 @@ def measured(config: Config) -> tuple[dict[str, Any], list[Tensor]]:
     cuts: list[dict[str, Any]] = []
     shown: list[Tensor] = []
     with bar(2 * config.seeds, "networks", "network", config.quiet) as ticks:
-        for seed in range(config.seed, config.seed + config.seeds):
-            job = build(dataclasses.replace(config, seed=seed, seeds=1))
+        for seeded in vary_seed(config, config.seeds):
+            job = build(seeded)
             blocks_of(job.model)  # one that cannot be cut is refused before it is trained
             for name, model in (("untrained", job.model), ("trained", trained(job))):
                 for k, cut in enumerate(at_cuts(job, model)):
@@ -85,7 +80,7 @@ def measured(config: Config) -> tuple[dict[str, Any], list[Tensor]]:
                         about = {key: cut[key] for key in ("before", "layer", "floats", "bytes")}
                         cuts.append({**about, "untrained": [], "trained": []})
                     cuts[k][name].append(share)
-                    if seed == config.seed and name == "trained":
+                    if seeded.seed == config.seed and name == "trained":
                         inputs_mX = cut["test"][1]
                         shown = shown or [inputs_mX[:SHOWN].reshape(-1, *job.samples.shape)]
                         shown.append(rebuilt_mX[:SHOWN].reshape(-1, *job.samples.shape))
@@ -108,7 +103,8 @@ def at_cuts(job: Job, model: nn.Module) -> list[dict[str, Any]]:
     of the training and of the test set, flat."""
     ids = torch.arange(len(job.test_samples.targets_n))
     sets = {"train": job.samples.plain(job.train_ids)[0], "test": job.test_samples.plain(ids)[0]}
-    now, found = dict(sets), []
+    now = dict(sets)
+    found: list[dict[str, Any]] = []
     model = copy.deepcopy(model).eval()
     with torch.no_grad():
         for name, block in blocks_of(model):
@@ -133,4 +129,4 @@ def probed(known_nA: Tensor, wanted_nX: Tensor, seen_mA: Tensor, truth_mX: Tenso
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    raise SystemExit(main())

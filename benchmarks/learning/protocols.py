@@ -10,13 +10,18 @@ seconds (workers of different speed, links of 20 ms and 100 megabit per second),
 from __future__ import annotations
 
 import dataclasses
-import os
-import sys
+from typing import Any
 
-os.environ.setdefault("OMP_NUM_THREADS", "1")
+from decentralized.benchmarks.harness import FurtherOptions, Report, benchmark
+from decentralized.benchmarks.settings import Changes, name_folder
+from decentralized.benchmarks.tables import Table
+from decentralized.training.runner import train_run
+from decentralized.training.storage.run_folder import find_run_folder
+from decentralized.utils.config import Config
+from decentralized.visualization.plot_utils import plot_compare
 
 ALPHAS = (0.1, 1.0)
-RUNS = {
+RUNS: dict[str, Changes] = {
     "centralized": {"protocol": "local", "num_workers": 1, "partition": "iid"},
     "gossip, ring": {"protocol": "gossip", "mode": "ring"},
     "gossip, exponential": {"protocol": "gossip", "mode": "exponential"},
@@ -27,49 +32,31 @@ RUNS = {
     "local, mean of workers": {"protocol": "local"},
 }
 WORLD = ["--speed_spread", "0.5", "--latency_ms", "20", "--bandwidth_mbps", "100", "--min_shard", "2"]
+HEAD = ("Dirichlet", "protocol", "test accuracy", "rounds", "megabytes", "virtual seconds")
 
 
-def main() -> int:
-    """Parse, run, print."""
-    from decentralized.training.runner import train_run
-    from decentralized.training.storage.run_folder import find_run_folder
-    from decentralized.utils.config import Config
-    from decentralized.utils.config.parser import parse
-    from decentralized.utils.errors import UsageError
-    from decentralized.visualization.plot_utils import plot_compare
+@benchmark(FurtherOptions, __doc__)
+def main(options: FurtherOptions) -> Report:
+    """Train each setting anew, and draw those of a concentration together."""
+    base = options.parse_further(Config, "--model", "mlp", "--epochs", "20", "--quiet", *WORLD)
+    group = f"protocols_{base.dataset_name}"
+    yield Table(HEAD)
+    for alpha in ALPHAS:
+        run_dirs = []
+        for name, changes in RUNS.items():
+            run_name = f"{group}/{alpha:g}_{name_folder(name)}"
+            config = dataclasses.replace(base, alpha=alpha, overwrite=True, run_name=run_name, **changes)
+            run_dirs.append(find_run_folder(config) / "stage1")
+            yield [f"{alpha:g}", name, *format_figures(name, train_run(config, run_dirs[-1]))]
+        plot_compare(run_dirs, find_run_folder(base).with_name(group) / f"alpha_{alpha:g}.png")
 
-    try:
-        flags = ["--model", "mlp", "--epochs", "20", "--quiet", *WORLD, *sys.argv[1:]]
-        base = parse(Config, flags, __doc__, varied=True)
-        print("| Dirichlet | protocol | test accuracy | rounds | megabytes | virtual seconds |")
-        print("| --- | --- | --- | --- | --- | --- |")
-        for alpha in ALPHAS:
-            run_dirs = []
-            for name, changes in RUNS.items():
-                slug = "".join(c if c.isalnum() else "_" for c in name)
-                config = dataclasses.replace(
-                    base,
-                    alpha=alpha,
-                    overwrite=True,
-                    run_name=f"protocols_{base.dataset_name}/{alpha:g}_{slug}",
-                    **changes,
-                )
-                run_dir = find_run_folder(config) / "stage1"
-                s = train_run(config, run_dir)
-                workers = s["worker_test_accuracy"]
-                accuracy = sum(workers) / len(workers) if name.startswith("local") else s["test_accuracy"]
-                run_dirs.append(run_dir)
-                cells = (f"{alpha:g}", name, f"{accuracy:.3f}", f"{s['rounds']}", f"{s['bytes'] / 1e6:.1f}",
-                         f"{s['virtual_seconds']:.1f}")  # fmt: skip
-                print("| " + " | ".join(cells) + " |", flush=True)
-            plot_compare(
-                run_dirs, find_run_folder(base).with_name(f"protocols_{base.dataset_name}") / f"alpha_{alpha:g}.png"
-            )
-    except UsageError as error:
-        print(f"error: {error}", file=sys.stderr)
-        return 2
-    return 0
+
+def format_figures(name: str, summary: dict[str, Any]) -> list[object]:
+    """Return accuracy, rounds, megabytes and virtual seconds of a run."""
+    workers = summary["worker_test_accuracy"]
+    accuracy = sum(workers) / len(workers) if name.startswith("local") else summary["test_accuracy"]
+    return [f"{accuracy:.3f}", summary["rounds"], f"{summary['bytes'] / 1e6:.1f}", f"{summary['virtual_seconds']:.1f}"]
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    raise SystemExit(main())

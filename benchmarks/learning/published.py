@@ -16,18 +16,20 @@ are larger. Finished runs are not trained again. Further flags are those of main
 
 from __future__ import annotations
 
-import argparse
-import contextlib
-import functools
-import io
-import os
-import sys
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
 import numpy as np
 
-os.environ.setdefault("OMP_NUM_THREADS", "1")  # before torch loads
+from decentralized.benchmarks.harness import FurtherOptions, Report, benchmark, option
+from decentralized.benchmarks.settings import name_folder, run_quietly
+from decentralized.benchmarks.tables import Table
+from decentralized.main import main as train
+from decentralized.networks.architectures.mlp import mlp
+from decentralized.utils.dirichlet import dirichlet_partition
+from decentralized.utils.registry import NETWORKS, PARTITIONS
+from decentralized.utils.stored.run_files import MetricsLog, read_summary
 
 
 class Row(NamedTuple):
@@ -66,8 +68,6 @@ QUICK = (*SHARED, "--model", "mlp of 32 units", "--epochs", "100", "--milestones
 
 def split_in_groups(labels_n: np.ndarray, num_workers: int, alpha: float, seed: int) -> list[np.ndarray]:
     """Return shards of equal size whose classes are drawn for groups of 10 workers, as the study does."""
-    from decentralized.utils.dirichlet import dirichlet_partition
-
     order_n = np.random.default_rng(seed).permutation(len(labels_n))
     groups = [range(first, min(first + GROUP, num_workers)) for first in range(0, num_workers, GROUP)]
     ends = np.cumsum([len(group) for group in groups])[:-1] * len(labels_n) // num_workers
@@ -78,63 +78,42 @@ def split_in_groups(labels_n: np.ndarray, num_workers: int, alpha: float, seed: 
     return np.array_split(np.concatenate(shards), num_workers)
 
 
-def main(argv: list[str] | None = None) -> int:
-    """Parse, train what is missing, print a row each."""
-    parser = argparse.ArgumentParser(
-        prog="python -m benchmarks.learning.published", description=__doc__, allow_abbrev=False,
-        formatter_class=argparse.RawDescriptionHelpFormatter,
-    )  # fmt: skip
-    parser.add_argument("--rows", nargs="+", default=list(ROWS), choices=list(ROWS), metavar="NAME",
-                        help=f"default: all, which are {'; '.join(ROWS)}")  # fmt: skip
-    parser.add_argument("--alphas", type=float, nargs="+", default=list(ALPHAS), choices=ALPHAS, help="label skew")
-    parser.add_argument("--quick", action="store_true", help="a small network, and learning rates that are chosen")
-    parser.add_argument("--results_dir", default="results", help="folder of all runs [results]")
-    asked, rest = parser.parse_known_args(argv)
+class Options(FurtherOptions):
+    rows: tuple[str, ...] = option(tuple(ROWS), "algorithms", choices=ROWS)
+    alphas: tuple[float, ...] = option(ALPHAS, "label skew", choices=ALPHAS)
+    quick: bool = option(False, "a small network, and learning rates that are chosen")
+    results_dir: str = option("results", "folder of all runs")
 
-    from decentralized.networks.architectures.mlp import mlp
-    from decentralized.utils.registry import NETWORKS, PARTITIONS
 
-    NETWORKS.setdefault("mlp of 32 units", functools.partial(mlp, hidden=(32,)))
+@benchmark(Options, __doc__)
+def main(options: Options) -> Report:
+    """Train what is missing."""
+    NETWORKS.setdefault("mlp of 32 units", partial(mlp, hidden=(32,)))
     PARTITIONS.setdefault("dirichlet_groups", split_in_groups)  # type: ignore[arg-type]
     head = ("algorithm", "Dirichlet", "learning rate", "worst worker", "averaged model", "published, worst worker")
-    print("| " + " | ".join(head) + " |\n" + "| --- " * len(head) + "|")
-    for name in asked.rows:
-        for alpha in asked.alphas:
-            row = ROWS[name]
-            rates = [row.scale * rate for rate in RATES] if asked.quick else [row.lr[alpha]]
-            folder = Path(asked.results_dir) / ("published_quick" if asked.quick else "published")
-            runs = {lr: train_row(name, alpha, lr, folder, [*(QUICK if asked.quick else STUDY), *rest]) for lr in rates}
-            if None in runs.values():
-                return 2
-            print(format_row(name, alpha, runs), flush=True)
-    return 0
+    yield Table(head, (measure_row(name, alpha, options) for name in options.rows for alpha in options.alphas))
 
 
-def train_row(name: str, alpha: float, lr: float, folder: Path, flags: list[str]) -> Path | None:
-    """Train a row at a learning rate, or find it finished, and return the folder of the run; None where the command
-    refuses."""
-    from decentralized.main import main as train
-
-    run = "".join(c if c.isalnum() else "_" for c in f"{name}-{alpha:g}-{lr:g}")
-    own = ["--alpha", f"{alpha:g}", "--lr", f"{lr:g}", "--results_dir", str(folder), "--run_name", run]
-    with contextlib.redirect_stdout(io.StringIO()):
-        code = train([*flags, *ROWS[name].flags, *own, "--resume", "--quiet", "--no-plots"])
-    return None if code else folder / run / "stage1"
+def train_row(name: str, alpha: float, lr: float, options: Options) -> Path:
+    """Train a row at a learning rate, or find it finished, and return the folder of the run."""
+    folder = Path(options.results_dir) / ("published_quick" if options.quick else "published")
+    run = name_folder(f"{name}-{alpha:g}-{lr:g}")
+    own = ["--alpha", f"{alpha:g}", "--lr", f"{lr:g}", "--results_dir", folder, "--run_name", run, "--resume"]
+    run_quietly(train, [*(QUICK if options.quick else STUDY), *options.further, *ROWS[name].flags, *own])
+    return folder / run / "stage1"
 
 
-def format_row(name: str, alpha: float, runs: dict[float, Path | None]) -> str:
+def measure_row(name: str, alpha: float, options: Options) -> list[str]:
     """Return a row of the table, of the learning rate that is best on validation data: on few samples for the worst
     worker, on all for the averaged model, so that both count."""
-    from decentralized.utils.stored.run_files import MetricsLog, read_summary
-
-    folders = {lr: folder for lr, folder in runs.items() if folder is not None}
+    rates = [ROWS[name].scale * rate for rate in RATES] if options.quick else [ROWS[name].lr[alpha]]
+    folders = {lr: train_row(name, alpha, lr, options) for lr in rates}
     ends = {lr: MetricsLog(folder / "metrics.jsonl").read()[-1] for lr, folder in folders.items()}
     lr = max(folders, key=lambda lr: min(ends[lr]["worker_val_accuracy"]) + ends[lr]["consensus_val_accuracy"])
     summary = read_summary(folders[lr])
-    cells = [name, f"{alpha:g}", f"{lr:g}", f"{min(summary['worker_test_accuracy']):.1%}",
-             f"{summary['test_accuracy']:.1%}", f"{ROWS[name].published[alpha]:.1f}%"]  # fmt: skip
-    return "| " + " | ".join(cells) + " |"
+    worst, averaged = min(summary["worker_test_accuracy"]), summary["test_accuracy"]
+    return [name, f"{alpha:g}", f"{lr:g}", f"{worst:.1%}", f"{averaged:.1%}", f"{ROWS[name].published[alpha]:.1f}%"]
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    raise SystemExit(main())

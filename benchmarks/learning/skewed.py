@@ -9,13 +9,18 @@ Further flags are those of main.py.
 
 from __future__ import annotations
 
-import argparse
-import os
 import statistics
-import sys
 from collections.abc import Sequence
 
-os.environ.setdefault("OMP_NUM_THREADS", "1")  # before torch loads
+import torch
+
+from decentralized.benchmarks.harness import FurtherOptions, Report, benchmark, option
+from decentralized.benchmarks.tables import Table
+from decentralized.training.protocols import load_protocol
+from decentralized.training.setup.build import build
+from decentralized.utils.config import Config
+from decentralized.utils.config.parser import parse
+from decentralized.workers.evaluation import predictions
 
 SEEDS = range(21, 26)
 COMMON = ("--model", "mlp", "--alpha", "0.1", "--quiet")
@@ -30,45 +35,34 @@ SETTINGS = {
     "the same, --protocol tracking --lr 0.1": "--num_workers 16 --protocol tracking --lr 0.1",
     "the same, --protocol d2 --lr 0.1": "--num_workers 16 --protocol d2 --lr 0.1",
 }
-ALGORITHMS = ("gossip", "qg", "tracking", "d2")
-FAILURES = ("", "--lost_messages 0.1", "--lost_messages 0.3", "--absent_workers 0.1")
+WITH_FAILURES = {
+    f"{protocol} {failure}".strip(): f"--num_workers 16 --lr 0.1 --protocol {protocol} {failure}"
+    for protocol in ("gossip", "qg", "tracking", "d2")
+    for failure in ("", "--lost_messages 0.1", "--lost_messages 0.3", "--absent_workers 0.1")
+}
 
 
-def main(argv: list[str] | None = None) -> int:
-    """Parse, train what is missing, print a row each."""
-    parser = argparse.ArgumentParser(
-        prog="python -m benchmarks.learning.skewed", description=__doc__, allow_abbrev=False,
-        formatter_class=argparse.RawDescriptionHelpFormatter,
-    )  # fmt: skip
-    parser.add_argument("--failures", action="store_true", help="algorithms with failures")
-    parser.add_argument("--settings", nargs="+", choices=list(SETTINGS), metavar="NAME", default=list(SETTINGS),
-                        help=f"default: all, which are {'; '.join(SETTINGS)}")  # fmt: skip
-    asked, rest = parser.parse_known_args(argv)
-    settings = {name: SETTINGS[name] for name in asked.settings}
-    if asked.failures:
-        settings = {f"{name} {failure}".strip(): f"--num_workers 16 --lr 0.1 --protocol {name} {failure}"
-                    for name in ALGORITHMS for failure in FAILURES}  # fmt: skip
-    if any(word.startswith("--dataset_path") for word in rest):
-        rest = [*FASHION, *rest]
-    print("| | worst worker | mean worker | MB |\n| --- | --- | --- | --- |")
+class Options(FurtherOptions):
+    failures: bool = option(False, "algorithms with failures")
+    settings: tuple[str, ...] = option(tuple(SETTINGS), "those to train", choices=SETTINGS)
+
+
+@benchmark(Options, __doc__)
+def main(options: Options) -> Report:
+    """Train each setting with each seed."""
+    settings = WITH_FAILURES if options.failures else {name: SETTINGS[name] for name in options.settings}
+    data = FASHION if any(word.startswith("--dataset_path") for word in options.further) else ()
+    yield Table(["", "worst worker", "mean worker", "MB"])
     for name, flags in settings.items():
-        measured = [measure_run([*COMMON, *rest, *flags.split(), "--seed", str(seed)]) for seed in SEEDS]
+        words = [*COMMON, *data, *options.further, *flags.split()]
+        measured = [measure_run([*words, "--seed", str(seed)]) for seed in SEEDS]
         worst, mean, sent = map(statistics.mean, zip(*measured, strict=True))
-        print(f"| {name} | {100 * worst:.1f} % | {100 * mean:.1f} % | {sent / 1e6:.0f} |", flush=True)
-    return 0
+        yield [name, f"{100 * worst:.1f} %", f"{100 * mean:.1f} %", f"{sent / 1e6:.0f}"]
 
 
 def measure_run(flags: Sequence[str]) -> tuple[float, float, float]:
     """Train, and return the accuracy of the worst and of the mean worker on all test samples, and the bytes that all
     workers sent."""
-    import torch
-
-    from decentralized.training.protocols import load_protocol
-    from decentralized.training.setup.build import build
-    from decentralized.utils.config import Config
-    from decentralized.utils.config.parser import parse
-    from decentralized.workers.evaluation import predictions
-
     config = parse(Config, flags, __doc__ or "", varied=True)
     job, protocol = build(config), load_protocol(config.protocol)
     protocol.check(job)
@@ -82,4 +76,4 @@ def measure_run(flags: Sequence[str]) -> tuple[float, float, float]:
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    raise SystemExit(main())

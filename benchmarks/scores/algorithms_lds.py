@@ -10,18 +10,18 @@ not retrained.
 
 from __future__ import annotations
 
-import argparse
-import contextlib
-import io
-import os
-import sys
+from pathlib import Path
 
-from decentralized.benchmarks.learning.algorithms import ALGORITHMS
-
-os.environ.setdefault("OMP_NUM_THREADS", "1")
+from decentralized import main_pruned
+from decentralized.benchmarks.common import format_interval
+from decentralized.benchmarks.harness import FurtherOptions, Report, benchmark, option
+from decentralized.benchmarks.settings import ALGORITHMS, Changes, name_folder, run_quietly, spell_changes
+from decentralized.benchmarks.tables import Table
+from decentralized.utils.stored.run_files import read_json
 
 METHODS = ("cascade", "dice", "delete", "if")
-RUNS = {
+COMMON = ("--audit", "--methods", *METHODS, "--model", "mlp", "--epochs", "12", "--objective", "loss")
+RUNS: dict[str, Changes] = {
     **{name: changes for name, changes in ALGORITHMS.items() if "CHOCO" not in name and "DiLoCo" not in name},
     "gossip, Nesterov": {"optimizer": "nesterov"},
     "CHOCO, all floats": {"protocol": "choco", "compression": "none"},
@@ -30,40 +30,22 @@ RUNS = {
 }
 
 
-def main(argv: list[str] | None = None) -> int:
-    """Parse, audit, print."""
-    from decentralized import main_pruned
-    from decentralized.utils.stored.run_files import read_json
+class Options(FurtherOptions):
+    algorithms: tuple[str, ...] = option(tuple(RUNS), "those to audit", choices=RUNS)
+    results_dir: str = option("results/algorithms_lds", "folder of all runs")
 
-    parser = argparse.ArgumentParser(
-        prog="python -m benchmarks.scores.algorithms_lds", description=__doc__, allow_abbrev=False,
-        formatter_class=argparse.RawDescriptionHelpFormatter,
-    )  # fmt: skip
-    parser.add_argument("--algorithms", nargs="+", default=list(RUNS), choices=list(RUNS), metavar="NAME",
-                        help=f"default: all, which are {'; '.join(RUNS)}".replace("%", "%%"))  # fmt: skip
-    parser.add_argument("--results_dir", default="results/algorithms_lds", metavar="FOLDER", help="folder of all runs")
-    asked, rest = parser.parse_known_args(sys.argv[1:] if argv is None else argv)
-    print("| algorithm | validation loss | " + " | ".join(METHODS) + " |")
-    print("| --- |" + " --- |" * (len(METHODS) + 1))
-    for name in asked.algorithms:
-        slug = "".join(c if c.isalnum() else "_" for c in name)
-        flags = [word for key, value in RUNS[name].items() for word in (f"--{key}", str(value))]
-        words = ["--audit", "--methods", *METHODS, "--model", "mlp", "--epochs", "12", "--objective", "loss",
-                 "--quiet", "--no-plots", *flags, *rest, "--results_dir", asked.results_dir,
-                 "--run_name", slug]  # fmt: skip
-        with contextlib.redirect_stdout(io.StringIO()):
-            code = main_pruned.main(words)
-        if code:
-            return code
-        record = read_json(os.path.join(asked.results_dir, slug, "audit.json"))
-        cells = [name, f"{record['full']:.3f}"]
-        for method in METHODS:
-            entry = record["methods"][method]
-            low, high = entry["interval"]
-            cells.append(f"{entry['lds']:.2f} [{low:.2f}, {high:.2f}]")
-        print("| " + " | ".join(cells) + " |", flush=True)
-    return 0
+
+@benchmark(Options, __doc__)
+def main(options: Options) -> Report:
+    """Audit each algorithm."""
+    yield Table(["algorithm", "validation loss", *METHODS])
+    for name in options.algorithms:
+        place = ["--results_dir", options.results_dir, "--run_name", name_folder(name)]
+        run_quietly(main_pruned.main, [*COMMON, *spell_changes(RUNS[name]), *options.further, *place])
+        record = read_json(Path(options.results_dir, name_folder(name), "audit.json"))
+        entries = [record["methods"][method] for method in METHODS]
+        yield [name, f"{record['full']:.3f}", *(format_interval([one["lds"], *one["interval"]]) for one in entries)]
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    raise SystemExit(main())

@@ -10,19 +10,18 @@ Further flags are those of main_pruned.py. Means over seeds with 95 % t interval
 
 from __future__ import annotations
 
-import argparse
-import dataclasses
-import os
-import sys
-import tempfile
-from typing import TYPE_CHECKING
+from collections import defaultdict
 
-if TYPE_CHECKING:
-    from torch import Tensor
+import torch
+from torch import Tensor
 
-    from decentralized.training.scoring.stage1 import Stage1
-
-os.environ.setdefault("OMP_NUM_THREADS", "1")
+from decentralized.attribution.method import weigh_workers
+from decentralized.benchmarks.common import cell
+from decentralized.benchmarks.harness import POSITIVE, FurtherOptions, Report, benchmark, option
+from decentralized.benchmarks.scores.stages import open_stages, parse_temporary
+from decentralized.benchmarks.tables import Table
+from decentralized.training.scoring.explain import find_queries, score_queries
+from decentralized.training.scoring.stage1 import Stage1
 
 LOOKED_AT = 5
 DEFAULTS = "--model mlp --num_workers 6 --epochs 12 --flip_labels 0.1"
@@ -30,11 +29,6 @@ DEFAULTS = "--model mlp --num_workers 6 --epochs 12 --flip_labels 0.1"
 
 def looked_at(stage1: Stage1) -> dict[str, Tensor]:
     """For each way to choose: ids [Q, 5] of training samples to look at for the wrong predictions."""
-    import torch
-
-    from decentralized.attribution.method import weigh_workers
-    from decentralized.training.scoring.explain import find_queries, score_queries
-
     run, job = stage1.run, stage1.job
     queries = find_queries(stage1, ["wrong"])
     scores_Qm = score_queries(stage1, queries)[1][:, job.train_ids]
@@ -52,43 +46,25 @@ def looked_at(stage1: Stage1) -> dict[str, Tensor]:
     return {name: job.train_ids[order.argsort(1)[:, :LOOKED_AT]] for name, order in ways.items()}
 
 
-def main(argv: list[str] | None = None) -> int:
-    """Parse, train each seed, print a table."""
-    import torch
+class Options(FurtherOptions):
+    runs: int = option(5, "seeds", POSITIVE)
 
-    from decentralized.benchmarks.common import cell, table
-    from decentralized.training.scoring.stage1 import open_stage1
-    from decentralized.utils.config.parser import parse
-    from decentralized.utils.config.pruning_flags import PruningConfig
-    from decentralized.utils.errors import UsageError
 
-    own = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    own.add_argument("--runs", type=int, default=5, help="seeds [5]")
-    options, rest = own.parse_known_args(argv)
-    any_flipped: dict[str, list[float]] = {}
-    share: dict[str, list[float]] = {}
-    wrong: list[int] = []
-    try:
-        config = parse(PruningConfig, [*DEFAULTS.split(), *rest], __doc__, varied=True)
-        with tempfile.TemporaryDirectory() as folder:
-            config = dataclasses.replace(config, results_dir=folder, quiet=True, plots=False)
-            for seed in range(options.runs):
-                print(f"seed {seed}", file=sys.stderr)
-                stage1 = open_stage1(dataclasses.replace(config, seed=seed, run_name=f"seed{seed}"))
-                flipped = torch.tensor(stage1.job.corruption["flipped"])
-                for name, ids_Q5 in looked_at(stage1).items():
-                    bad_Q5 = torch.isin(ids_Q5, flipped)
-                    any_flipped.setdefault(name, []).append(bad_Q5.any(1).double().mean().item())
-                    share.setdefault(name, []).append(bad_Q5.double().mean().item())
-                wrong.append(len(bad_Q5))
-    except UsageError as error:
-        print(f"error: {error}", file=sys.stderr)
-        return 2
+@benchmark(Options, __doc__)
+def main(options: Options) -> Report:
+    """Count the flipped labels among the samples that each way looks at."""
+    any_flipped, share, wrong = defaultdict(list), defaultdict(list), []
+    for stage1 in open_stages(parse_temporary(options, *DEFAULTS.split()), options.runs):
+        flipped = torch.tensor(stage1.job.corruption["flipped"])
+        for name, ids_Q5 in looked_at(stage1).items():
+            bad_Q5 = torch.isin(ids_Q5, flipped)
+            any_flipped[name].append(bad_Q5.any(1).double().mean().item())
+            share[name].append(bad_Q5.double().mean().item())
+        wrong.append(len(bad_Q5))
     rows = [[name, *(cell(one[name], 100, 0, share=True) for one in (any_flipped, share))] for name in share]
-    print(f"wrong predictions by seed: {', '.join(map(str, wrong))}")
-    table(["five training samples by", "% of predictions with a flipped one among them", "% flipped"], rows)
-    return 0
+    yield f"wrong predictions by seed: {', '.join(map(str, wrong))}"
+    yield Table(["five training samples by", "% of predictions with a flipped one among them", "% flipped"], rows)
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    raise SystemExit(main())

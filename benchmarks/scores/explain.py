@@ -6,60 +6,48 @@
 
 from __future__ import annotations
 
-import argparse
-import os
-import sys
+import statistics
 import time
-from collections.abc import Callable
+from functools import partial
 
-os.environ.setdefault("OMP_NUM_THREADS", "1")  # before torch loads
+import torch
+
+from decentralized.attribution.cascade import differentiate_run
+from decentralized.benchmarks.common import time_calls
+from decentralized.benchmarks.harness import POSITIVE, OwnOptions, Report, benchmark, option
+from decentralized.training.protocols import load_protocol
+from decentralized.training.scoring.recorded_run import RecordedRun
+from decentralized.training.scoring.retrain import choose_fleet_size, train_replicas
+from decentralized.training.setup.build import build
+from decentralized.utils.config import Config
 
 
-def seconds(work: Callable[[], object]) -> float:
-    """Processor time of some work."""
-    start = time.process_time()
-    work()
-    return time.process_time() - start
+class Options(OwnOptions):
+    model: str = option("mlp", "network")
+    queries: int = option(100, "predictions that are explained together", POSITIVE)
+    epochs: float = option(12, "length of the run")
+    turns: int = option(3, "measurements of each", POSITIVE)
 
 
-def main(argv: list[str] | None = None) -> int:
-    """Measure both, a few times in turn, and print the median ratio."""
-    parser = argparse.ArgumentParser(
-        prog="python -m benchmarks.scores.explain", description=__doc__,
-        formatter_class=argparse.RawDescriptionHelpFormatter,
-    )
-    parser.add_argument("--model", default="mlp", help="network [mlp]")
-    parser.add_argument("--queries", type=int, default=100, help="predictions that are explained together [100]")
-    parser.add_argument("--epochs", type=float, default=12, help="length of the run [12]")
-    parser.add_argument("--turns", type=int, default=3, help="measurements of each [3]")
-    asked = parser.parse_args(argv)
-
-    import torch
-
-    from decentralized.attribution.cascade import differentiate_run
-    from decentralized.training.protocols import load_protocol
-    from decentralized.training.scoring.recorded_run import RecordedRun
-    from decentralized.training.scoring.retrain import choose_fleet_size, train_replicas
-    from decentralized.training.setup.build import build
-    from decentralized.utils.config import Config
-
-    job = build(Config(model=asked.model, num_workers=6, epochs=asked.epochs, quiet=True, threads=1))
+@benchmark(Options, __doc__)
+def main(options: Options) -> Report:
+    """Measure both, a few times in turn, and report the median ratio."""
+    job = build(Config(model=options.model, num_workers=6, epochs=options.epochs, quiet=True, threads=1))
     run = RecordedRun(job, load_protocol(job.config.protocol).rounds(job))
-    mean_1D, ids_Q = run.final().mean(0, keepdim=True), torch.arange(asked.queries)
+    mean_1D, ids_Q = run.final().mean(0, keepdim=True), torch.arange(options.queries)
     M = choose_fleet_size(job, 40, 4e9)
 
     def explained() -> object:
         gradient_QD = run.derivatives.gradients_of(mean_1D, job.test_samples, ids_Q)[1]
         return -differentiate_run(run, (gradient_QD[:, None] / 6).expand(-1, 6, -1).contiguous())
 
-    ratios = []
-    for _ in range(asked.turns):
+    seconds, ratios = partial(time_calls, clock=time.process_time), []
+    for _ in range(options.turns):
         retraining = seconds(lambda: train_replicas(job, run.rounds, job.sample_weights_n.repeat(M, 1))) / M
-        ratios.append(seconds(explained) / asked.queries / retraining)
-    middle = sorted(ratios)[len(ratios) // 2]
-    print(f"{asked.model}: a prediction costs {middle:.2f} retrainings ({job.execution.engine})")
-    return 0
+        ratios.append(seconds(explained) / options.queries / retraining)
+    middle = statistics.median_high(ratios)
+    yield f"{options.model}: a prediction costs {middle:.2f} retrainings ({job.execution.engine})"
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    raise SystemExit(main())

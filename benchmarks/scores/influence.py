@@ -21,26 +21,21 @@ threads); the parts take turns, and every ratio is the median over the turns. Wi
 
 from __future__ import annotations
 
-import argparse
-import os
 import statistics
-import sys
-from collections.abc import Sequence
 from dataclasses import replace
+from functools import partial
 from importlib.util import find_spec
 from typing import Any
-
-os.environ.setdefault("OMP_NUM_THREADS", "1")  # before torch loads; the measuring processes inherit it
 
 import psutil
 import torch
 
-from decentralized.benchmarks.common import Probe, line, machine, median_ratio, spread, take_turns
+from decentralized.benchmarks.common import Probe, format_machine, machine, median_ratio, spread, take_turns
+from decentralized.benchmarks.harness import POSITIVE, OwnOptions, Report, benchmark, option
 from decentralized.benchmarks.scores.influence_probes import HOPS, Case, last_layer_alone, scored_run
+from decentralized.benchmarks.tables import Table
 from decentralized.training.setup.execution import find_device
-from decentralized.utils.errors import UsageError, choose
 from decentralized.utils.process.machine import cores
-from decentralized.utils.stored.run_files import write_json
 
 CASES = {
     "mlp": [Case("mlp", "digits", 8, 32, 1294, 4, 0.1, "vmap", False)],
@@ -69,6 +64,16 @@ MEANING = {
 NOISE = 1.1  # the bar of `if` is an identity, and single timings of its parts vary by 20 %
 
 
+class Options(OwnOptions):
+    models: tuple[str, ...] = option(tuple(CASES), "networks", names=CASES)
+    threads: int = option(cores(), "of the fleet; by default one a core", POSITIVE)
+    device: str = option("cpu", "cpu, cuda or cuda:K")
+    repeats: int = option(7, "turns", POSITIVE)
+    seconds: float = option(0.2, "a part is repeated so long", POSITIVE)
+    quick: bool = option(False, "smaller runs, two turns")
+    out: str = option("results/benchmarks/influence.json", "JSON file to write")
+
+
 def ratios(turns: dict[str, list[float]], convolutional: bool) -> list[dict[str, Any]]:
     """Each figure of the module documentation, from the seconds of all turns, with its bar."""
     columns = {name: torch.tensor(values, dtype=torch.float64) for name, values in turns.items()}
@@ -91,18 +96,16 @@ def ratios(turns: dict[str, list[float]], convolutional: bool) -> list[dict[str,
     ]
 
 
-def measure_case(
-    case: Case, threads: int, seconds: float, repeats: int, enough: float, device: str
-) -> dict[str, Any]:
+def measure_case(case: Case, options: Options) -> dict[str, Any]:
     """One run: the medians of all its parts, and the ratios with their bars."""
-    with Probe(scored_run, case, threads, seconds, device) as probe:
+    with Probe(scored_run, case, options.threads, options.seconds, options.device) as probe:
         row = probe()
-        answers = take_turns({part: lambda part=part: probe(part) for part in PARTS}, repeats, enough)
+        answers = take_turns({part: partial(probe, part) for part in PARTS}, options.repeats, enough=240.0)
     turns = {part: [answer["seconds"] for answer in values] for part, values in answers.items()}
     return {
         **row,
         "model": case.model,
-        "threads": threads,
+        "threads": options.threads,
         "seconds": {part: statistics.median(values) for part, values in turns.items()},
         "peak_mib": {part: min(answer["peak_mib"] for answer in values) for part, values in answers.items()},
         "spread": {part: spread(values) for part, values in turns.items()},
@@ -131,39 +134,16 @@ def describe(case: str, check: dict[str, Any], sign: str = "<=") -> str:
     return f"{verdict:6}  {case}: {MEANING[check['part']]}: {values} {check['figure']}"
 
 
-def print_row(row: dict[str, Any]) -> None:
-    """The table of one run."""
+def report_case(row: dict[str, Any]) -> Report:
+    """Yield the table of one run, and its ratios."""
     sizes = ", ".join(f"{row[name]} {name}" for name in ("samples", "validation", "steps", "floats"))
-    widths = (52, 12, 12, 8, 9)
-    print(f"\n{row['case']}, {row['threads']} threads: {sizes}")
-    print(line(["", "seconds", "of training", "spread", "peak MiB"], widths))
+    yield f"\n{row['case']}, {row['threads']} threads: {sizes}"
+    yield Table(["", "seconds", "of training", "spread", "peak MiB"], widths=(52, 12, 12, 8, 9))
     for part, seconds in row["seconds"].items():
         share, noise = seconds / row["seconds"]["training"], row["spread"][part]
-        cells = [MEANING[part], f"{seconds:.4g}", f"{share:.3g}", f"{noise:.0%}", f"{row['peak_mib'][part]:.0f}"]
-        print(line(cells, widths))
-    print(f"naive dice costs {row['naive_over_dice']:.0f} times as much as dice\n")
-    print("\n".join(describe(row["case"], check) for check in row["checks"]), flush=True)
-
-
-def parse(argv: Sequence[str] | None) -> argparse.Namespace:
-    """The command line."""
-    parser = argparse.ArgumentParser(prog="python -m benchmarks.scores.influence", description=__doc__.split("\n\n")[0])
-    parser.add_argument("--models", nargs="+", default=list(CASES), help=f"of {', '.join(CASES)}")
-    parser.add_argument("--threads", type=int, default=cores(), help="default: one a core")
-    parser.add_argument("--device", default="cpu", help="cpu, cuda or cuda:K (default: cpu)")
-    parser.add_argument("--repeats", type=int, default=7, help="turns (default: 7)")
-    parser.add_argument("--seconds", type=float, default=0.2, help="a part is repeated so long (default: 0.2)")
-    parser.add_argument("--quick", action="store_true", help="smaller runs, two turns")
-    parser.add_argument("--out", default="results/benchmarks/influence.json", help="JSON file to write")
-    args = parser.parse_args(argv)
-    for model in args.models:
-        choose(CASES, model, "model (--models)")
-    args.device = str(find_device(args.device))
-    if min(args.threads, args.repeats) < 1 or args.seconds <= 0:
-        raise UsageError("--threads, --repeats and --seconds must be positive.")
-    if args.quick:
-        args.repeats, args.seconds = 2, 0.02
-    return args
+        yield [MEANING[part], f"{seconds:.4g}", f"{share:.3g}", f"{noise:.0%}", f"{row['peak_mib'][part]:.0f}"]
+    yield f"naive dice costs {row['naive_over_dice']:.0f} times as much as dice\n"
+    yield from (describe(row["case"], check) for check in row["checks"])
 
 
 def smaller(case: Case) -> Case:
@@ -171,32 +151,28 @@ def smaller(case: Case) -> Case:
     return replace(case, samples=3 * case.workers * case.batch_size, epochs=1, val_fraction=case.val_fraction / 2)
 
 
-def main(argv: Sequence[str] | None = None) -> int:
-    """Measure, print, write. Returns the exit code."""
-    try:
-        args = parse(argv)
-    except UsageError as error:
-        print(f"error: {error}", file=sys.stderr)
-        return 2
-    record: dict[str, Any] = {"machine": machine(torch.device(args.device)), "settings": vars(args), "rows": []}
-    print("  ".join(f"{key}: {value}" for key, value in record["machine"].items() if key != "versions"))
-    for model in args.models:
+@benchmark(Options, __doc__)
+def main(options: Options) -> Report:
+    """Measure the cases of each network."""
+    device = find_device(options.device)
+    options.device = str(device)
+    if options.quick:
+        options.repeats, options.seconds = 2, 0.02
+    record: dict[str, Any] = {"machine": machine(device), "settings": options.list_values(), "rows": []}
+    yield format_machine(record["machine"])
+    for model in options.models:
         for case in CASES[model]:
-            case = smaller(case) if args.quick else case
-            row = measure_case(case, args.threads, args.seconds, args.repeats, enough=240.0, device=args.device)
-            record["rows"].append(row)
-            print_row(row)
-    if "resnet18" in args.models and args.device == "cpu":
+            record["rows"].append(measure_case(smaller(case) if options.quick else case, options))
+            yield from report_case(record["rows"][-1])
+    if "resnet18" in options.models and options.device == "cpu":
         if find_spec("pydvl"):
-            record["last_layer"] = last = measure_last_layer(args.quick)
-            print("\n".join(describe(last["case"], check, ">=") for check in last["checks"]))
+            record["last_layer"] = last = measure_last_layer(options.quick)
+            yield from (describe(last["case"], check, ">=") for check in last["checks"])
         else:
-            print("if against pyDVL: not measured, since only .venv-numpy1 has it ('make test-numpy1' sets it up)")
-    record["load_average_after"] = psutil.getloadavg()[0]
-    write_json(args.out, record)
-    print(f"\n{args.out}")
-    return 0
+            yield "if against pyDVL: not measured, since only .venv-numpy1 has it ('make test-numpy1' sets it up)"
+    yield record | {"load_average_after": psutil.getloadavg()[0]}
+    yield f"\n{options.out}"
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    raise SystemExit(main())

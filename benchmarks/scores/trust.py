@@ -13,22 +13,38 @@ what metasmoothness scores predict badly. Further flags are those of main_pruned
 
 from __future__ import annotations
 
-import argparse
 import dataclasses
-import functools
-import os
 import shutil
 import sys
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 
-os.environ.setdefault("OMP_NUM_THREADS", "1")
+from torch import nn
+
+from decentralized.attribution.last_layer import UNRELIABLE, compute_gradient_ratio
+from decentralized.attribution.method import weigh_workers
+from decentralized.benchmarks.harness import POSITIVE, FurtherOptions, Report, benchmark, option
+from decentralized.benchmarks.scores.stages import COMMON
+from decentralized.benchmarks.scores.trust_networks import build_small_mobilenet, build_small_vgg
+from decentralized.benchmarks.scores.trust_plot import plot_trust, together
+from decentralized.benchmarks.scores.trust_seeds import measure_cascade, tabulate_seeds
+from decentralized.benchmarks.tables import Table
+from decentralized.networks.architectures.cnn import smooth_variant
+from decentralized.networks.architectures.smooth import resnet9_pooled, resnet18_smooth
+from decentralized.training.scoring.audit import audit
+from decentralized.training.scoring.stage1 import open_stage1
+from decentralized.utils.config.parser import parse
+from decentralized.utils.config.pruning_flags import PruningConfig
+from decentralized.utils.digest import digest_json
+from decentralized.utils.errors import UsageError
+from decentralized.utils.registry import NETWORKS
+from decentralized.utils.stored.run_files import MetricsLog, read_record, write_json
 
 METHODS = ("cascade", "dice", "delete", "if")
 FRACTIONS = (0.01, 0.05)
-COMMON = ("--epochs", "20", "--lr", "0.05", "--val_fraction", "0.4", "--objective", "loss")
 VARIANTS: dict[str, dict[str, Any]] = {  # of networks.cnn.smooth_variant
     "smooth, GELU": {"activation": "GELU", "gain": 1.5},
     "smooth, tanh": {"activation": "Tanh", "gain": 1.3},
@@ -100,72 +116,53 @@ LARGER: dict[str, tuple[str, ...]] = {  # measured where asked for: for larger p
 }
 
 
-def main(argv: list[str] | None = None) -> int:
-    """Parse, measure what is missing, print, draw."""
-    register()
-    from decentralized.benchmarks.scores.trust_plot import plot_trust
-    from decentralized.benchmarks.scores.trust_seeds import print_seeds
-    from decentralized.utils.digest import digest_json
-    from decentralized.utils.errors import UsageError, refusal
-    from decentralized.utils.stored.run_files import MetricsLog
+class Options(FurtherOptions):
+    settings: tuple[str, ...] = option(tuple(SETTINGS), "those to measure", choices=[*SETTINGS, *LARGER])
+    seeds: int = option(2, "seeds of each", POSITIVE)
+    first_seed: int = option(0, "settings are chosen on other seeds than reported")
+    fractions: tuple[float, ...] = option(FRACTIONS, "shares masked", (lambda share: 0 < share < 1, "between 0 and 1"))
+    only: str | None = option(None, "measure only this, with a row for each seed", choices=("cascade", "accuracy"))
+    table: bool = option(False, "measure nothing")
+    out: str = option("results/benchmarks/trust.jsonl", "record; a plot goes beside it")
 
-    own = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    own.add_argument("--settings", nargs="+", default=list(SETTINGS), metavar="NAME", choices=[*SETTINGS, *LARGER])
-    own.add_argument("--seeds", type=int, default=2, help="seeds of each [2]")
-    own.add_argument("--first_seed", type=int, default=0, help="settings are chosen on other seeds than reported [0]")
-    own.add_argument("--fractions", nargs="+", type=float, default=FRACTIONS, help="shares masked [0.01 0.05]")
-    own.add_argument("--only", choices=("cascade", "accuracy"), help="measure only this; a row for each seed")
-    own.add_argument("--table", action="store_true", help="measure nothing")
-    own.add_argument("--out", default="results/benchmarks/trust.jsonl", help="record; a plot goes beside it")
-    asked, rest = own.parse_known_args(argv)
-    try:
-        if not all(0 < fraction < 1 for fraction in asked.fractions):
-            raise UsageError("--fractions are shares of the samples, each between 0 and 1.")
-        if not asked.only and any(name.startswith("GPT") for name in asked.settings):
-            raise UsageError("the method 'if' cannot score a language model: add --only cascade.")
-        fractions = () if asked.only == "accuracy" else asked.fractions
-        path = Path(asked.out)
-        log = MetricsLog(path)
-        there = log.read() if path.exists() else []
-        same = [line for line in there if line["flags"] == flags(line["setting"], rest)]
-        same = [line for line in same if asked.only or "smoothness" in line]
-        lines = {(line["setting"], line["seed"]): line for line in same if tells(line, fractions)}
-        seeds = range(asked.first_seed, asked.first_seed + asked.seeds)
-        wanted = [(name, seed) for seed in seeds for name in asked.settings]
-        for name, seed in () if asked.table else wanted:
-            if (name, seed) not in lines:
-                print(f"{name}, seed {seed}", file=sys.stderr)
-                folder = path.with_name(f"{path.name}.runs") / digest_json([flags(name, rest), seed])[:12]
-                lines[name, seed] = measured(name, seed, rest, folder, fractions, is_full=not asked.only)
-                log.append({"round": len(there) + len(lines), **lines[name, seed]})
-                shutil.rmtree(folder, ignore_errors=True)
-        shown = [lines[key] for key in sorted(wanted, key=lambda key: asked.settings.index(key[0])) if key in lines]
-        if not shown:
-            raise UsageError(f"{path} has none of these yet: leave out --table.")
-        if asked.only:
-            print_seeds(shown, fractions)
-        else:
-            print_table(shown, fractions)
-            print(plot_trust(shown, path.with_suffix(".png")))
-    except UsageError as error:
-        return refusal(error)
-    return 0
+
+@benchmark(Options, __doc__)
+def main(options: Options) -> Report:
+    """Measure what the record lacks, and draw it."""
+    register()
+    if not options.only and any(name.startswith("GPT") for name in options.settings):
+        raise UsageError("the method 'if' cannot score a language model: add --only cascade.")
+    fractions = () if options.only == "accuracy" else options.fractions
+    path, rest = Path(options.out), options.further
+    log = MetricsLog(path)
+    there = log.read() if path.exists() else []
+    same = [line for line in there if line["flags"] == flags(line["setting"], rest)]
+    same = [line for line in same if options.only or "smoothness" in line]
+    lines = {(line["setting"], line["seed"]): line for line in same if tells(line, fractions)}
+    wanted = [(name, options.first_seed + k) for k in range(options.seeds) for name in options.settings]
+    for name, seed in () if options.table else wanted:
+        if (name, seed) not in lines:
+            folder = path.with_name(f"{path.name}.runs") / digest_json([flags(name, rest), seed])[:12]
+            lines[name, seed] = measured(name, seed, rest, folder, fractions, is_full=not options.only)
+            log.append({"round": len(there) + len(lines), **lines[name, seed]})
+            shutil.rmtree(folder, ignore_errors=True)
+    shown = [lines[key] for key in sorted(wanted, key=lambda key: options.settings.index(key[0])) if key in lines]
+    if not shown:
+        raise UsageError(f"{path} has none of these yet: leave out --table.")
+    if options.only:
+        yield tabulate_seeds(shown, fractions)
+    else:
+        yield from (tabulate_settings(shown, fractions), together(shown), optimum_said(shown))
+        yield str(plot_trust(shown, path.with_suffix(".png")))
 
 
 def register() -> None:
     """Make the variants known as networks, before flags take their names."""
-    from torch import nn
-
-    from decentralized.benchmarks.scores.trust_networks import build_small_mobilenet, build_small_vgg
-    from decentralized.networks.architectures.cnn import smooth_variant
-    from decentralized.networks.architectures.smooth import resnet9_pooled, resnet18_smooth
-    from decentralized.utils.registry import NETWORKS
-
     for name, parts in VARIANTS.items():
         named = {key: getattr(nn, value) if isinstance(value, str) else value for key, value in parts.items()}
-        NETWORKS.setdefault(name, functools.partial(smooth_variant, **named))
-    NETWORKS.setdefault("ResNet-9 with ReLU", functools.partial(resnet9_pooled, activation=nn.ReLU, scale=1.0))
-    rough = functools.partial(resnet18_smooth, activation=nn.ReLU, scale=1.0, gain=1.0)
+        NETWORKS.setdefault(name, partial(smooth_variant, **named))
+    NETWORKS.setdefault("ResNet-9 with ReLU", partial(resnet9_pooled, activation=nn.ReLU, scale=1.0))
+    rough = partial(resnet18_smooth, activation=nn.ReLU, scale=1.0, gain=1.0)
     NETWORKS.setdefault("ResNet-18 with ReLU", rough)
     NETWORKS.setdefault("small VGG-11", build_small_vgg)
     NETWORKS.setdefault("small MobileNetV2", build_small_mobilenet)
@@ -185,16 +182,8 @@ def measured(
     name: str, seed: int, rest: list[str], folder: Path, fractions: Sequence[float], is_full: bool = True
 ) -> dict[str, Any]:
     """A line of the record, by a run in this folder, which it goes on with where it was stopped."""
-    from decentralized.attribution.last_layer import compute_gradient_ratio
-    from decentralized.attribution.method import weigh_workers
-    from decentralized.benchmarks.scores.trust_seeds import measure_cascade
-    from decentralized.training.scoring.audit import audit
-    from decentralized.training.scoring.stage1 import open_stage1
-    from decentralized.utils.config.parser import parse
-    from decentralized.utils.config.pruning_flags import PruningConfig
-    from decentralized.utils.stored.run_files import read_record, write_json
-
-    config = parse(PruningConfig, [*flags(name, rest), "--seed", str(seed)], __doc__, varied=True)
+    config = parse(PruningConfig, [*flags(name, rest), "--seed", str(seed)], __doc__ or "", varied=True)
+    print(f"{name}, seed {seed}", file=sys.stderr)
     config = dataclasses.replace(config, results_dir=str(folder), quiet=True, plots=False, run_name="run", resume=True)
     stage1 = open_stage1(dataclasses.replace(config, methods=METHODS if is_full else ("cascade",)))
     metric = "perplexity" if "test_perplexity" in stage1.summary else "accuracy"
@@ -221,31 +210,23 @@ def measured(
     return line
 
 
-def print_table(lines: list[dict[str, Any]], fractions: Sequence[float]) -> None:
-    """A row a setting, means over its seeds; then how metasmoothness and LDS go together."""
-    from decentralized.benchmarks.common import table
-    from decentralized.benchmarks.scores.trust_plot import together
-
+def tabulate_settings(lines: list[dict[str, Any]], fractions: Sequence[float]) -> Table:
+    """Return a table with a row for each setting: means over its seeds."""
     rows, masked = [], [str(fraction) for fraction in fractions]
     for name in dict.fromkeys(line["setting"] for line in lines):
-        mean = functools.partial(mean_of, [line for line in lines if line["setting"] == name])
-        smooth = " / ".join(mean(lambda line, f=f: line["smoothness"][f]) for f in masked)
-        lds = [" / ".join(mean(lambda line, f=f, m=m: line["lds"][f][m][0]) for f in masked) for m in METHODS]
-        cost = [mean(lambda line, m=m: line["seconds"][m] / line["seconds"]["training"], digits=1) for m in METHODS]
-        ratio = mean(lambda line: line["gradient_ratio"])
-        rows.append([name, mean(lambda line: line["accuracy"], digits=3), smooth, ratio, *lds, " / ".join(cost)])
+        of = [line for line in lines if line["setting"] == name]
+        smooth = " / ".join(format_mean([line["smoothness"][f] for line in of]) for f in masked)
+        lds = [" / ".join(format_mean([line["lds"][f][m][0] for line in of]) for f in masked) for m in METHODS]
+        cost = [format_mean([line["seconds"][m] / line["seconds"]["training"] for line in of], 1) for m in METHODS]
+        ratio = format_mean([line["gradient_ratio"] for line in of])
+        rows.append([name, format_mean([line["accuracy"] for line in of], 3), smooth, ratio, *lds, " / ".join(cost)])
     shares = " / ".join(f"{100 * fraction:g}" for fraction in fractions)
-    said_of = [f"LDS of {method}" for method in METHODS]
-    head = ["setting", "test accuracy", f"metasmoothness, {shares} %", "gradient ratio", *said_of]
-    table([*head, "cost of the four, trainings"], rows)
-    print(together(lines))
-    print(optimum_said(lines))
+    head = ["setting", "test accuracy", f"metasmoothness, {shares} %", "gradient ratio"]
+    return Table([*head, *(f"LDS of {method}" for method in METHODS), "cost of the four, trainings"], rows)
 
 
 def optimum_said(lines: list[dict[str, Any]]) -> str:
     """The LDS of ``if`` where the last layer is far from its optimum and where it is not, in a line."""
-    from decentralized.attribution.last_layer import UNRELIABLE
-
     said = []
     for words, far in ((f"a gradient ratio from {UNRELIABLE:g} on", True), ("a smaller one", False)):
         there = [line for line in lines if (line["gradient_ratio"] >= UNRELIABLE) is far]
@@ -256,10 +237,10 @@ def optimum_said(lines: list[dict[str, Any]]) -> str:
     return f"LDS of if with {'; with '.join(said)}"
 
 
-def mean_of(lines: list[dict[str, Any]], get: Callable[[dict[str, Any]], float], digits: int = 2) -> str:
-    """The mean of a figure over seeds, as the table has it."""
-    return f"{sum(map(get, lines)) / len(lines):.{digits}f}"
+def format_mean(values: list[float], digits: int = 2) -> str:
+    """Return the mean of a figure over seeds, as the table has it."""
+    return f"{sum(values) / len(values):.{digits}f}"
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    raise SystemExit(main())

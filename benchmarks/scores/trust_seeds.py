@@ -10,7 +10,8 @@ import dataclasses
 from collections.abc import Sequence
 from typing import Any
 
-from decentralized.benchmarks.common import table
+from decentralized.benchmarks.common import format_interval
+from decentralized.benchmarks.tables import Table
 from decentralized.training.scoring.audit import measure_changes
 from decentralized.training.scoring.retrain import draw_groups
 from decentralized.training.scoring.stage1 import Stage1
@@ -29,11 +30,11 @@ def measure_cascade(stage1: Stage1, fractions: Sequence[float]) -> dict[str, dic
     return found
 
 
-def print_seeds(lines: Sequence[dict[str, Any]], fractions: Sequence[float]) -> None:
-    """Print the accuracy or perplexity of each setting and seed, and the LDS of ``cascade`` with its interval."""
+def tabulate_seeds(lines: Sequence[dict[str, Any]], fractions: Sequence[float]) -> Table:
+    """Return the accuracy or perplexity of each setting and seed, and the LDS of ``cascade`` with its interval."""
     metric = "perplexity" if "perplexity" in lines[0] else "accuracy"
     rows = []
     for line in lines:
-        cells = ["{:.2f} [{:.2f}, {:.2f}]".format(*line["lds"][str(fraction)]["cascade"]) for fraction in fractions]
+        cells = [format_interval(line["lds"][str(fraction)]["cascade"]) for fraction in fractions]
         rows.append([line["setting"], str(line["seed"]), f"{line[metric]:.3f}", *cells])
-    table(["setting", "seed", f"test {metric}", *(f"LDS of cascade, {100 * f:g} %" for f in fractions)], rows)
+    return Table(["setting", "seed", f"test {metric}", *(f"LDS of cascade, {100 * f:g} %" for f in fractions)], rows)

@@ -19,27 +19,25 @@ A node-step is one SGD step of one node on 32 samples.
 
 from __future__ import annotations
 
-import argparse
+import contextlib
 import json
-import os
-import socket
 import statistics
 import subprocess
 import sys
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
-
-os.environ.setdefault("OMP_NUM_THREADS", "1")  # before torch loads; the measured processes inherit it
 
 import torch
 
-from decentralized.benchmarks.common import line, machine, median_ratio, spread, take_turns
+from decentralized.benchmarks.common import find_free_port, format_machine, machine, median_ratio, spread, take_turns
+from decentralized.benchmarks.harness import POSITIVE, Ended, OwnOptions, Report, benchmark, option
 from decentralized.benchmarks.simulators.peers_jobs import JOBS, Job
 from decentralized.benchmarks.simulators.peers_process import Side
-from decentralized.utils.errors import UsageError, choose
+from decentralized.benchmarks.tables import Table
+from decentralized.utils.errors import UsageError
 from decentralized.utils.process.machine import cores
-from decentralized.utils.stored.run_files import write_json
 
 OURS, OURS_AMP = "here", "here, --amp"
 SAME_LOSS = 1e-3  # relative; what rounding does to two rounds is below 1e-5
@@ -90,7 +88,7 @@ def commands_of(job: Job, pythons: dict[str, str], threads: int, amp: bool) -> d
     commands = {}
     for name, python in pythons.items():
         for layout in ("", "channels_last") if job.model == "cnn" else ("",):
-            words = PEERS[name].words.format(job=job.name, threads=threads, port=free_port()).split()
+            words = PEERS[name].words.format(job=job.name, threads=threads, port=find_free_port()).split()
             side = f"{name}, {layout}" if layout else name
             commands[side] = [python, *words, *layout.split()]
     commands[OURS] = [sys.executable, "-m", "decentralized.benchmarks.simulators.peers_fleet", job.name, str(threads)]
@@ -99,23 +97,13 @@ def commands_of(job: Job, pythons: dict[str, str], threads: int, amp: bool) -> d
     return commands
 
 
-def free_port() -> int:
-    """A port that nobody listens on."""
-    with socket.socket() as listening:
-        listening.bind(("127.0.0.1", 0))
-        return listening.getsockname()[1]
-
-
 def compare(job: Job, commands: dict[str, list[str]], seconds: float, repeats: int) -> list[dict[str, Any]]:
     """The rows of one job, whose sides take turns."""
     sides: dict[str, Side] = {}
-    try:
+    with contextlib.ExitStack() as running:
         for name, command in commands.items():  # one after the other: each start-up has the machine for itself
-            sides[name] = Side(command)
-        turns = take_turns({name: lambda side=side: side.turn(seconds) for name, side in sides.items()}, repeats)
-    finally:
-        for side in sides.values():
-            side.close()
+            sides[name] = running.enter_context(contextlib.closing(Side(command)))
+        turns = take_turns({name: partial(side.turn, seconds) for name, side in sides.items()}, repeats)
     rates = {name: [job.nodes * job.steps * a["rounds"] / a["seconds"] for a in answers]
              for name, answers in turns.items()}  # fmt: skip
     return [
@@ -162,30 +150,15 @@ peak MiB   all processes of the side, memory that they share counted once; PyTor
 """
 
 
-def print_row(row: dict[str, Any] | None) -> None:
-    """One line of the table (None: the names of the columns)."""
-    cells = [name if row is None else text(row) for name, (_, text) in COLUMNS.items()]
-    print(line(cells, [width for width, _ in COLUMNS.values()]), flush=True)
-
-
-def parse(argv: Sequence[str] | None) -> argparse.Namespace:
-    """The command line."""
-    parser = argparse.ArgumentParser(prog="python -m benchmarks.simulators.peers", description=__doc__.split("\n\n")[0])
-    for name, peer in PEERS.items():
-        parser.add_argument(peer.flag, metavar="PATH", help=f"the Python that has {name} (default: this one)")
-    parser.add_argument("--jobs", nargs="+", default=list(JOBS), help=f"of {', '.join(JOBS)}")
-    parser.add_argument("--threads", type=int, default=cores(),
-                        help="of the fleet, and clients of a peer at once (default: one a core)")  # fmt: skip
-    parser.add_argument("--amp", action="store_true", help="time bfloat16 here as well")
-    parser.add_argument("--seconds", type=float, default=6.0, help="of a turn, one round at least (default: 6)")
-    parser.add_argument("--repeats", type=int, default=3, help="turns (default: 3)")
-    parser.add_argument("--out", default="results/benchmarks/peers.json", help="JSON file to write")
-    args = parser.parse_args(argv)
-    if min(args.threads, args.repeats) < 1 or args.seconds <= 0:
-        raise UsageError("--threads, --repeats and --seconds must be positive.")
-    for job in args.jobs:
-        choose(JOBS, job, "job (--jobs)")
-    return args
+class Options(OwnOptions):
+    flower_python: str | None = option(None, "the Python that has Flower, if not this one", flag="--flower-python")
+    pfl_python: str | None = option(None, "the Python that has pfl-research, if not this one", flag="--pfl-python")
+    jobs: tuple[str, ...] = option(tuple(JOBS), "those to time", names=JOBS)
+    threads: int = option(cores(), "of the fleet, and clients of a peer at once; by default one a core", POSITIVE)
+    amp: bool = option(False, "time bfloat16 here as well")
+    seconds: float = option(6.0, "of a turn, one round at least", POSITIVE)
+    repeats: int = option(3, "turns", POSITIVE)
+    out: str = option("results/benchmarks/peers.json", "JSON file to write")
 
 
 def find(name: str, python: str | None) -> dict[str, str | None]:
@@ -201,36 +174,32 @@ def find(name: str, python: str | None) -> dict[str, str | None]:
     return {} if missing else versions
 
 
-def main(argv: Sequence[str] | None = None) -> int:
-    """Measure, print, write. Returns the exit code."""
-    try:
-        args = parse(argv)
-        given = {name: getattr(args, peer.flag[2:].replace("-", "_")) for name, peer in PEERS.items()}
-        found = {name: versions for name, python in given.items() if (versions := find(name, python))}
-    except UsageError as error:
-        print(f"error: {error}", file=sys.stderr)
-        return 2
-    record: dict[str, Any] = {
-        "machine": machine(torch.device("cpu")), "peers": found, "settings": vars(args), "rows": [], "same_job": {},
-    }  # fmt: skip
-    print("  ".join(f"{key}: {value}" for key, value in record["machine"].items() if key != "versions"))
+@benchmark(Options, __doc__)
+def main(options: Options) -> Report:
+    """Time each job on all sides that are there. The exit code is 1 where they do not train the same."""
+    given = {"Flower": options.flower_python, "pfl-research": options.pfl_python}
+    found = {name: versions for name, python in given.items() if (versions := find(name, python))}
+    record: dict[str, Any] = {"machine": machine(torch.device("cpu")), "peers": found}
+    record |= {"settings": options.list_values(), "rows": [], "same_job": {}}
+    yield format_machine(record["machine"])
     for name, versions in found.items():
-        print(f"{name}:", "  ".join(f"{package} {version}" for package, version in versions.items()))
-    print(LEGEND)
-    print_row(None)
+        yield f"{name}: " + "  ".join(f"{package} {version}" for package, version in versions.items())
+    yield LEGEND
+    yield Table(list(COLUMNS), widths=[width for width, _ in COLUMNS.values()])
     pythons = {name: given[name] or sys.executable for name in found}
-    for job in (JOBS[name] for name in args.jobs):
-        rows = compare(job, commands_of(job, pythons, args.threads, args.amp), args.seconds, args.repeats)
-        for row in rows:
-            print_row(row)
+    for job in (JOBS[name] for name in options.jobs):
+        rows = compare(job, commands_of(job, pythons, options.threads, options.amp), options.seconds, options.repeats)
+        yield from ([text(row) for _, text in COLUMNS.values()] for row in rows)
         record["rows"] += rows
         record["same_job"][job.name] = same_job(rows)
-    for name in (name for name, same in record["same_job"].items() if not same):
-        print(f"WRONG   {name}: the sides' losses in the second round differ, so they do not train the same job")
-    write_json(args.out, record)
-    print(f"\n{args.out}")
-    return 0 if all(record["same_job"].values()) else 1
+    wrong = [name for name, is_same in record["same_job"].items() if not is_same]
+    for name in wrong:
+        yield f"WRONG   {name}: the sides' losses in the second round differ, so they do not train the same job"
+    yield record
+    yield f"\n{options.out}"
+    if wrong:
+        raise Ended(1)
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    raise SystemExit(main())

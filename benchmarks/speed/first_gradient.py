@@ -7,11 +7,12 @@ from __future__ import annotations
 
 import os
 import sys
-import tempfile
 from inspect import CO_OPTIMIZED
 from pathlib import Path
 from types import FrameType
 from typing import Any
+
+from decentralized.benchmarks.harness import Ended, FurtherOptions, Report, benchmark
 
 ROOT = str(Path(__file__).resolve().parents[2]) + os.sep
 GRADIENTS = ("backward", "grad", "vjp")  # functions of PyTorch that compute one
@@ -22,7 +23,7 @@ class FirstGradient(BaseException):
     """Ends the run where the first gradient is computed."""
 
 
-def find_functions(words: list[str]) -> dict[tuple[str, str], int]:
+def find_functions(words: list[str], folder: Path) -> dict[tuple[str, str], int]:
     """Return the functions that main.py calls before the first gradient, by file and name, with the number of calls."""
     from decentralized.main import main
 
@@ -38,22 +39,27 @@ def find_functions(words: list[str]) -> dict[tuple[str, str], int]:
         elif name.rpartition(".")[2] in GRADIENTS and "torch" in file and ("workers/fleet.py", STEP) in found:
             raise FirstGradient
 
-    with tempfile.TemporaryDirectory() as folder:
-        sys.setprofile(watch)
-        try:
-            main([*words, "--quiet", "--no-plots", "--results_dir", folder, "--engine", "loop"])
-        except FirstGradient:
-            pass
-        finally:
-            sys.setprofile(None)
+    sys.setprofile(watch)
+    try:
+        if code := main([*words, "--quiet", "--no-plots", "--results_dir", str(folder), "--engine", "loop"]):
+            raise Ended(code)
+    except FirstGradient:
+        pass
+    finally:
+        sys.setprofile(None)
     return found
 
 
-if __name__ == "__main__":
-    functions = find_functions([word for word in sys.argv[1:] if word != "--list"])
-    if "--list" in sys.argv:
-        for (file, name), calls in functions.items():
-            print(f"{file}:{name}  {calls}")
+@benchmark(FurtherOptions, __doc__)
+def main(options: FurtherOptions) -> Report:
+    """Count the calls. --list is not declared: its parser would load a part of what is counted beforehand."""
+    functions = find_functions([word for word in options.further if word != "--list"], options.folder)
+    if "--list" in options.further:
+        yield from (f"{file}:{name}  {calls}" for (file, name), calls in functions.items())
     named = [place for place in functions if not place[1].endswith(("<lambda>", "comp>", "<genexpr>"))]
     files = {file for file, _ in named}
-    print(f"{len(named)} functions in {len(files)} files, {sum(functions.values()):,} calls")
+    yield f"{len(named)} functions in {len(files)} files, {sum(functions.values()):,} calls"
+
+
+if __name__ == "__main__":
+    raise SystemExit(main())

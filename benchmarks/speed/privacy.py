@@ -9,42 +9,35 @@ turns count, of the time of one worker's step. Without opacus (requirements/priv
 
 from __future__ import annotations
 
-import argparse
-import os
-import sys
-import time
+import copy
 import warnings
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    from decentralized.training.core.prepared_job import Job
+import torch
+from torch.nn.functional import cross_entropy
 
-os.environ.setdefault("OMP_NUM_THREADS", "1")
+from decentralized.benchmarks.common import median_ratio, spread, take_turns, time_calls
+from decentralized.benchmarks.harness import POSITIVE, OwnOptions, Report, benchmark, option
+from decentralized.benchmarks.settings import Changes
+from decentralized.benchmarks.tables import Table
+from decentralized.training.core.prepared_job import Job
+from decentralized.training.setup.build import build
+from decentralized.utils.config import Config
 
 
 def fleet_steps(job: Job, steps: int) -> Callable[[], float]:
     """A function that makes so many steps of all workers, and returns the seconds of one of a worker."""
-    import torch
-
     fleet = job.make_fleet()
 
-    def turn() -> float:
-        start = time.perf_counter()
+    def make_steps() -> None:
         for t in range(steps):
             fleet.step(torch.full((fleet.num_workers,), t), job.config.lr)
-        return (time.perf_counter() - start) / steps / fleet.num_workers
 
-    return turn
+    return lambda: time_calls(make_steps) / steps / fleet.num_workers
 
 
 def opacus_steps(job: Job, steps: int) -> Callable[[], float] | None:
     """The same of one worker by Opacus, on batches that are at hand already; None where it is not installed."""
-    import copy
-
-    import torch
-    from torch.nn.functional import cross_entropy
-
     try:
         from opacus import GradSampleModule
         from opacus.optimizers import DPOptimizer
@@ -57,47 +50,38 @@ def opacus_steps(job: Job, steps: int) -> Callable[[], float] | None:
     sgd = torch.optim.SGD(model.parameters(), config.lr, config.momentum, weight_decay=config.wd)
     optimizer = DPOptimizer(sgd, noise_multiplier=1.1, max_grad_norm=1.0, expected_batch_size=size)
 
-    def turn() -> float:
-        start = time.perf_counter()
-        for _ in range(steps):
-            optimizer.zero_grad()
-            cross_entropy(model(inputs), targets).backward()
-            optimizer.step()
-        return (time.perf_counter() - start) / steps
+    def make_step() -> None:
+        optimizer.zero_grad()
+        cross_entropy(model(inputs), targets).backward()
+        optimizer.step()
 
-    return turn
+    return lambda: time_calls(make_step, steps) / steps
 
 
-def main(argv: list[str] | None = None) -> int:
-    """Parse, take turns, print."""
-    from decentralized.benchmarks.common import median_ratio, spread, take_turns
-    from decentralized.training.setup.build import build
-    from decentralized.utils.config import Config
+class Options(OwnOptions):
+    num_workers: int = option(16, "workers of the fleet")
+    steps: int = option(30, "steps of a turn", POSITIVE)
+    turns: int = option(5, "turns of each side", POSITIVE)
+    models: tuple[str, ...] = option(("mlp", "cnn"), "networks")
 
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--num_workers", type=int, default=16, help="workers of the fleet (default: 16)")
-    parser.add_argument("--steps", type=int, default=30, help="steps of a turn (default: 30)")
-    parser.add_argument("--turns", type=int, default=5, help="turns of each side (default: 5)")
-    parser.add_argument("--models", nargs="+", default=["mlp", "cnn"], help="networks (default: mlp cnn)")
-    asked = parser.parse_args(argv)
+
+@benchmark(Options, __doc__)
+def main(options: Options) -> Report:
+    """Let the sides of each network take turns."""
     warnings.simplefilter("ignore")  # of Opacus, on hooks
-    print("| network | plain, ms | private, ms | Opacus, ms | private / plain | Opacus / private | spread |")
-    print("| --- | --- | --- | --- | --- | --- | --- |")
-    for model in asked.models:
-        common = dict(quiet=True, threads=1, model=model, num_workers=asked.num_workers, partition="iid")
+    yield Table(["network", "plain, ms", "private, ms", "Opacus, ms", "private / plain", "Opacus / private", "spread"])
+    for model in options.models:
+        common: Changes = dict(quiet=True, threads=1, model=model, num_workers=options.num_workers, partition="iid")
         plain, private = build(Config(**common)), build(Config(**common, dp_noise=1.1))
-        sides = {"plain": fleet_steps(plain, asked.steps), "private": fleet_steps(private, asked.steps)}
-        theirs = opacus_steps(plain, asked.steps)
-        if theirs is not None:
+        sides = {"plain": fleet_steps(plain, options.steps), "private": fleet_steps(private, options.steps)}
+        if theirs := opacus_steps(plain, options.steps):
             sides["opacus"] = theirs
-        found = take_turns(sides, asked.turns)
+        found = take_turns(sides, options.turns)
         cells = [f"{1e3 * min(found[name]):.2f}" if name in found else "-" for name in ("plain", "private", "opacus")]
         cells.append(f"{median_ratio(found['private'], found['plain']):.2f}")
         cells.append(f"{median_ratio(found['opacus'], found['private']):.2f}" if "opacus" in found else "-")
-        cells.append(", ".join(f"{spread(values):.0%}" for values in found.values()))
-        print(f"| {model} | {' | '.join(cells)} |", flush=True)
-    return 0
+        yield [model, *cells, ", ".join(f"{spread(values):.0%}" for values in found.values())]
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    raise SystemExit(main())

@@ -13,35 +13,30 @@ the last rounds of each run cost is compared: ten minutes. Further flags are tho
 
 from __future__ import annotations
 
-import argparse
 import dataclasses
-import os
-import sys
 import time
 import warnings
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
 
-from decentralized.benchmarks.learning.algorithms import ALGORITHMS
-
-if TYPE_CHECKING:
-    from decentralized.utils.config import Config
-
-os.environ.setdefault("OMP_NUM_THREADS", "1")
+from decentralized.benchmarks.common import median_ratio, spread, take_warm_turns
+from decentralized.benchmarks.harness import POSITIVE, FurtherOptions, Report, benchmark, option
+from decentralized.benchmarks.settings import ALGORITHMS, Changes
+from decentralized.benchmarks.speed.rounds_long import LENGTHS, report_lengths
+from decentralized.benchmarks.tables import Table
+from decentralized.training.protocols import load_protocol
+from decentralized.training.setup.build import build
+from decentralized.utils.config import Config
 
 LEFT_OUT = ("DiLoCo, 10 steps", "alone", "gossip")
-MORE = {
+MORE: dict[str, Changes] = {
     "DiLoCo, 1 step": {"protocol": "diloco"},
     "CHOCO, a bit each": {"protocol": "choco", "compression": "sign"},
     "CHOCO, random 5 %": {"protocol": "choco", "compression": "random_k"},
 }
 
 
-def rounds_of(base: Config, changes: dict[str, Any], rounds: int) -> Callable[[], float]:
+def rounds_of(base: Config, changes: Changes, rounds: int) -> Callable[[], float]:
     """A function that makes so many rounds, and returns the seconds of a local step of all workers."""
-    from decentralized.training.protocols import load_protocol
-    from decentralized.training.setup.build import build
-
     config = dataclasses.replace(base, **changes)
     job = build(config)
     protocol, fleet = load_protocol(config.protocol), job.make_fleet()
@@ -57,49 +52,31 @@ def rounds_of(base: Config, changes: dict[str, Any], rounds: int) -> Callable[[]
     return turn
 
 
-def main(argv: list[str] | None = None) -> int:
-    """Parse, measure, print."""
-    from decentralized.benchmarks.common import median_ratio, spread, take_turns
-    from decentralized.utils.config import Config
-    from decentralized.utils.config.parser import parse
-    from decentralized.utils.errors import UsageError, refusal
-
-    parser = argparse.ArgumentParser(
-        prog="python -m benchmarks.speed.rounds", description=__doc__, allow_abbrev=False,
-        formatter_class=argparse.RawDescriptionHelpFormatter,
+class Options(FurtherOptions):
+    turns: int = option(9, "turns of each side", POSITIVE)
+    rounds: int = option(6, "rounds a turn", POSITIVE)
+    long: tuple[int, ...] | None = option(
+        None, "compare runs of so many rounds; without a number 100 1000 10000", (lambda n: n >= 2, "2 or more"),
+        nargs="*",
     )  # fmt: skip
-    parser.add_argument("--turns", type=int, default=9, help="turns of each side")
-    parser.add_argument("--rounds", type=int, default=6, help="rounds a turn")
-    parser.add_argument("--long", type=int, nargs="*", metavar="ROUNDS",
-                        help="compare runs of so many rounds (default: 100 1000 10000)")  # fmt: skip
-    asked, rest = parser.parse_known_args(sys.argv[1:] if argv is None else argv)
-    warnings.simplefilter("ignore")
-    try:
-        if asked.long is not None:
-            from decentralized.benchmarks.speed.rounds_long import LENGTHS, lines
 
-            if min(asked.long, default=2) < 2:
-                raise UsageError(f"--long {min(asked.long)}: give numbers of rounds from 2.")
-            flags = ["--num_workers", "256", "--partition", "iid", "--quiet"]
-            for line in lines(parse(Config, [*flags, *rest], __doc__, varied=True), asked.long or LENGTHS):
-                print(line, flush=True)
-            return 0
-        flags = ["--num_workers", "16", "--epochs", "4000", "--partition", "iid", "--quiet", *rest]
-        base = parse(Config, flags, __doc__, varied=True)
-        gossip = rounds_of(base, ALGORITHMS["gossip"], asked.rounds)
-        print("| algorithm | a round, over gossip's | spread of gossip's |")
-        print("| --- | --- | --- |")
-        for name, changes in {**ALGORITHMS, **MORE}.items():
-            if name in LEFT_OUT:
-                continue
-            sides = {"gossip": gossip, name: rounds_of(base, changes, asked.rounds)}
-            times = take_turns(sides, asked.turns + 1)
-            own, other = (times[side][1:] for side in (name, "gossip"))  # the first turn warms up
-            print(f"| {name} | {median_ratio(own, other):.3f} | {spread(other):.0%} |", flush=True)
-    except UsageError as error:
-        return refusal(error)
-    return 0
+
+@benchmark(Options, __doc__)
+def main(options: Options) -> Report:
+    """Compare each algorithm with gossip, or long runs with short ones."""
+    warnings.simplefilter("ignore")
+    if options.long is not None:
+        base = options.parse_further(Config, "--num_workers", "256", "--partition", "iid", "--quiet")
+        yield from report_lengths(base, options.long or LENGTHS)
+        return
+    base = options.parse_further(Config, "--num_workers", "16", "--epochs", "4000", "--partition", "iid", "--quiet")
+    gossip = rounds_of(base, ALGORITHMS["gossip"], options.rounds)
+    yield Table(["algorithm", "a round, over gossip's", "spread of gossip's"])
+    for name, changes in (ALGORITHMS | MORE).items():
+        if name not in LEFT_OUT:
+            times = take_warm_turns({"gossip": gossip, name: rounds_of(base, changes, options.rounds)}, options.turns)
+            yield [name, f"{median_ratio(times[name], times['gossip']):.3f}", f"{spread(times['gossip']):.0%}"]
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    raise SystemExit(main())

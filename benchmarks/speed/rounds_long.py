@@ -11,7 +11,7 @@ import itertools
 import tempfile
 import time
 import warnings
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -19,6 +19,8 @@ import torch
 from torch import Tensor, nn
 
 from decentralized.benchmarks.common import Probe, peak_memory
+from decentralized.benchmarks.harness import Report
+from decentralized.benchmarks.tables import Table
 from decentralized.training.measuring.observers import Observer
 from decentralized.training.protocols import Round, load_protocol
 from decentralized.training.setup.build import build, change_length
@@ -111,10 +113,11 @@ def _measure(config: Config, rounds: int) -> Callable[[], Cost]:
     return lambda: cost_of(config, rounds)
 
 
-def lines(base: Config, lengths: Sequence[int]) -> Iterator[str]:
-    """The table, in markdown: figures of the shortest run, and how many times as large those of longer ones are."""
-    yield "| protocol | planning a round, ms | a round without gradients, ms | an evaluation, ms | memory, MiB |"
-    yield "| --- | --- | --- | --- | --- |"
+def report_lengths(base: Config, lengths: Sequence[int]) -> Report:
+    """Yield the table: figures of the shortest run, and how many times as large those of longer ones are."""
+    yield Table(
+        ["protocol", "planning a round, ms", "a round without gradients, ms", "an evaluation, ms", "memory, MiB"]
+    )
     for name in filter(lambda name: load_protocol(name).has_steps, PROTOCOLS):
         config = dataclasses.replace(base, protocol=name, **NEEDED.get(name, {}))
         costs = [dataclasses.astuple(in_own_process(config, rounds)) for rounds in lengths]
@@ -122,4 +125,4 @@ def lines(base: Config, lengths: Sequence[int]) -> Iterator[str]:
             f"{first:.3g}" + "".join(f", x {other / first:.2f}" for other in longer)
             for first, *longer in zip(*costs, strict=True)
         ]
-        yield f"| {name} | " + " | ".join(cells) + " |"
+        yield [name, *cells]

@@ -13,32 +13,30 @@ Legend: S stages, M microbatches.
 
 from __future__ import annotations
 
-import argparse
+import contextlib
 import os
-import socket
 import statistics
-import sys
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
+from functools import partial
 from typing import Any
-
-os.environ.setdefault("OMP_NUM_THREADS", "1")  # before torch loads; the measuring processes inherit it
 
 import torch
 
 from decentralized.benchmarks.common import (
     Probe,
     Stopwatch,
-    line,
+    find_free_port,
     machine,
     median_ratio,
     peak_memory,
     take_turns,
     together,
 )
+from decentralized.benchmarks.harness import POSITIVE, OwnOptions, Report, benchmark, option
+from decentralized.benchmarks.tables import Table
 from decentralized.data.core.batches import Batches, Samples
 from decentralized.networks import load_model
-from decentralized.utils.stored.run_files import write_json
 from decentralized.workers.engines.engine import Engine
 from decentralized.workers.engines.row_layout import RowLayout
 from decentralized.workers.fleet import Fleet
@@ -51,6 +49,16 @@ STAGES = 2
 LR = 0.01
 WIDTHS = (12, 6, 4, 11, 7, 7, 7, 9, 11, 9)
 HEADS = ("model", "sched.", "M", "samples/s", "ratio", "bound", "waits", "formula", "memory MiB", "share")
+
+
+class Options(OwnOptions):
+    models: tuple[str, ...] = option(("cnn", "resnet18", "mlp_deep"), "networks")
+    microbatches: tuple[int, ...] = option((1, 2, 4, 8), "parts of a batch", POSITIVE)
+    batch_size: int = option(64, "samples of a step", POSITIVE)
+    steps: int = option(5, "of a turn", POSITIVE)
+    repeats: int = option(5, "turns", POSITIVE)
+    quick: bool = option(False, "the CNN, few steps")
+    out: str | None = option(None, "a file for the figures", flag="--json")
 
 
 def build(
@@ -110,36 +118,23 @@ def timed(method: Callable, watch: Stopwatch) -> Callable:
     return run
 
 
-def free_port() -> int:
-    """A port that nobody listens on."""
-    with socket.socket() as found:
-        found.bind(("127.0.0.1", 0))
-        return found.getsockname()[1]
-
-
-def rows_of(name: str, args: argparse.Namespace) -> list[dict[str, Any]]:
+def rows_of(name: str, options: Options) -> list[dict[str, Any]]:
     """A row of figures for the whole network on one and on two threads, and for each schedule."""
-    settings = [("1 thr.", 1), ("2 thr.", 1), *((s, m) for s in ("gpipe", "1f1b") for m in args.microbatches)]
+    settings = [("1 thr.", 1), ("2 thr.", 1), *((s, m) for s in ("gpipe", "1f1b") for m in options.microbatches)]
     settings = [(s, m) for s, m in settings if s != "1f1b" or m >= STAGES]
-    probes: dict[tuple[str, int], list[Probe]] = {}
-    try:
+    sides: dict[tuple[str, int], Callable[[], list[Any]]] = {}
+    with contextlib.ExitStack() as running:
         for schedule, parts in settings:
             if schedule.endswith("thr."):
-                threads = int(schedule[0])
-                probes[schedule, parts] = [Probe(build, name, args.batch_size, threads, "", threads)]
+                processes: list[tuple] = [(int(schedule[0]), "", int(schedule[0]))]
             else:
-                port = free_port()
-                probes[schedule, parts] = [
-                    Probe(build, name, args.batch_size, 1, schedule, parts, rank, port) for rank in range(STAGES)
-                ]
-            for probe in probes[schedule, parts]:
-                probe.wait()
-        sides = {setting: lambda p=several: together(p, args.steps) for setting, several in probes.items()}
-        turns = take_turns(sides, args.repeats)
-    finally:
-        for several in probes.values():
+                port = find_free_port()
+                processes = [(1, schedule, parts, rank, port) for rank in range(STAGES)]
+            several = [running.enter_context(Probe(build, name, options.batch_size, *one)) for one in processes]
             for probe in several:
-                probe.close()
+                probe.wait()
+            sides[schedule, parts] = partial(together, several, options.steps)
+        turns = take_turns(sides, options.repeats)
     rates = {setting: [min(p["rate"] for p in turn) for turn in turns[setting]] for setting in settings}
     memory = {setting: max(p["memory"] for turn in turns[setting] for p in turn) for setting in settings}
     whole, model = settings[0], load_model(name, 10, SHAPE, seed=0)
@@ -161,31 +156,21 @@ def rows_of(name: str, args: argparse.Namespace) -> list[dict[str, Any]]:
     return rows
 
 
-def main(argv: Sequence[str] | None = None) -> int:
-    """The table; 0."""
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--models", nargs="+", default=["cnn", "resnet18", "mlp_deep"])
-    parser.add_argument("--microbatches", nargs="+", type=int, default=[1, 2, 4, 8])
-    parser.add_argument("--batch_size", type=int, default=64)
-    parser.add_argument("--steps", type=int, default=5, help="of a turn")
-    parser.add_argument("--repeats", type=int, default=5, help="turns")
-    parser.add_argument("--quick", action="store_true", help="the CNN, few steps")
-    parser.add_argument("--json", help="a file for the figures")
-    args = parser.parse_args(argv)
-    if args.quick:
-        args.models, args.microbatches, args.steps, args.repeats = ["cnn"], [1, 4], 3, 3
-    print(line(HEADS, WIDTHS))
+@benchmark(Options, __doc__)
+def main(options: Options) -> Report:
+    """Measure each network."""
+    if options.quick:
+        options.models, options.microbatches, options.steps, options.repeats = ("cnn",), (1, 4), 3, 3
+    yield Table(HEADS, widths=WIDTHS)
     rows = []
-    for name in args.models:
-        for row in rows_of(name, args):
+    for name in options.models:
+        for row in rows_of(name, options):
             rows.append(row)
             texts = [row["model"], row["schedule"], row["microbatches"], f"{row['rate']:.0f}", f"{row['ratio']:.2f}"]
             texts += [None if row[key] is None else f"{row[key]:.2f}" for key in ("bound", "waits", "bubble")]
-            print(line([*texts, f"{row['memory']:.0f}", f"{row['memory_share']:.2f}"], WIDTHS), flush=True)
-    if args.json:
-        write_json(args.json, {"machine": machine(torch.device("cpu")), "rows": rows})
-    return 0
+            yield [*texts, f"{row['memory']:.0f}", f"{row['memory_share']:.2f}"]
+    yield {"machine": machine(torch.device("cpu")), "rows": rows}
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    raise SystemExit(main())

@@ -18,22 +18,19 @@ Legend: N workers.
 
 from __future__ import annotations
 
-import argparse
+import contextlib
 import dataclasses
-import os
 import statistics
-import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Generator, Sequence
+from functools import partial
 from typing import Any
-
-os.environ.setdefault("OMP_NUM_THREADS", "1")  # before torch loads; the measuring processes inherit it
 
 import torch
 
 from decentralized.benchmarks.common import (
     MIB,
     Probe,
-    line,
+    format_machine,
     machine,
     machine_memory,
     median_ratio,
@@ -41,6 +38,7 @@ from decentralized.benchmarks.common import (
     take_turns,
     together,
 )
+from decentralized.benchmarks.harness import POSITIVE, OwnOptions, Report, benchmark, option
 from decentralized.benchmarks.speed.bars import BARS, GPU_BARS, check_bars, describe
 from decentralized.benchmarks.speed.training_probes import (
     BATCH,
@@ -52,9 +50,9 @@ from decentralized.benchmarks.speed.training_probes import (
     fleet_rounds,
 )
 from decentralized.benchmarks.speed.whole import BAR, QUICK, Size, describe_whole, measure_whole
-from decentralized.utils.errors import UsageError, choose
+from decentralized.benchmarks.tables import Table
+from decentralized.utils.errors import UsageError
 from decentralized.utils.process.machine import cores
-from decentralized.utils.stored.run_files import write_json
 from decentralized.workers.engines.row_layout import RowLayout
 
 WORKERS = (4, 16, 64, 256, 1024)
@@ -65,7 +63,33 @@ EXECUTIONS = ("auto", "vmap/nchw", *(f"{engine}/{layout}" for engine in ENGINES 
 MATRICES = 4.5  # parameters, their mix, momentum, the copy that gossip is compared with; and gradients
 
 
+class Options(OwnOptions):
+    device: str = option("cpu", "cpu, cuda or cuda:K")
+    models: tuple[str, ...] = option(None, "networks; by default all", names=IMAGE_SHAPES)
+    workers: tuple[int, ...] | None = option(None, "fleet sizes; by default 4 to 1024, less for large models", POSITIVE)
+    executions: tuple[str, ...] | None = option(None, "ENGINE/LAYOUT", names=EXECUTIONS)
+    whole: bool = option(False, "main.py from start to plots, against bare loops; by default of the cnn")
+    minutes: float = option(5.0, "that bare loops take for --whole", POSITIVE)
+    threads: int = option(cores(), "of the fleet; by default one a core", POSITIVE)
+    amp: bool = option(False, "time bfloat16 as well")
+    augment: str = option("none", "the fleet's data", choices=("none", "crop", "crop_flip"))
+    seconds: float = option(3.0, "that each side of a row is timed", POSITIVE)
+    repeats: int = option(5, "turns that they are split into", POSITIVE)
+    quick: bool = option(False, "small fleets, a fraction of a second each")
+    out: str = option("results/benchmarks/training.json", "JSON file to write")
+
+    @property
+    def amps(self) -> tuple[bool, ...]:
+        """For each precision that is timed, whether it is mixed."""
+        return (False, True) if self.amp else (False,)
+
+
 # ---- comparing ---------------------------------------------------------------------------------------
+
+
+def sum_rates(probes: Sequence[Probe], seconds: float) -> float:
+    """Return the node-steps a second of processes that run side by side."""
+    return sum(answer["rate"] for answer in together(probes, seconds))
 
 
 def measure_row(
@@ -81,10 +105,7 @@ def measure_row(
     turn = seconds / repeats
     with Probe(fleet_rounds, setting, num_workers, threads) as fleet:
         fleet.wait()
-        sides = {
-            name: lambda probes=tuple(probes): sum(a["rate"] for a in together(probes, turn))
-            for name, probes in limits.items()
-        }
+        sides: dict[str, Callable] = {name: partial(sum_rates, probes, turn) for name, probes in limits.items()}
         turns = take_turns({**sides, "fleet": lambda: fleet(turn)}, repeats, enough=4 * seconds)
     answers = turns["fleet"]
     rates = [a["rate"] for a in answers]
@@ -113,69 +134,50 @@ def measure_row(
     }
 
 
-def compare_on_cpu(args: argparse.Namespace, model: str, record: dict[str, Any]) -> None:
-    """All rows of one model against bare processes, one a core; fills ``record`` and prints as it goes."""
-    base = Setting(model, "cpu", augmentation=args.augment)
+def compare_on_cpu(options: Options, model: str, record: dict[str, Any]) -> Report:
+    """Yield all rows of one model against bare processes, one a core, and add them to ``record``."""
+    base, plain = Setting(model, "cpu", augmentation=options.augment), Setting(model, "cpu")
     layouts = (False, True) if has_convolutions(model) else (False,)
-    limits: dict[Setting, list[Probe]] = {
-        Setting(model, "cpu", channels_last=channels_last, amp=amp): []
-        for amp in ((False, True) if args.amp else (False,))
-        for channels_last in layouts
-    }
-    plain = Setting(model, "cpu")
-    try:
+    bare = [Setting(model, "cpu", channels_last=layout, amp=amp) for amp in options.amps for layout in layouts]
+    with contextlib.ExitStack() as running:
+        limits = {one: [running.enter_context(Probe(bare_loop, one)) for _ in range(options.threads)] for one in bare}
         for setting, probes in limits.items():
-            probes += [Probe(bare_loop, setting) for _ in range(args.threads)]
-        for setting, probes in limits.items():
-            record["limits"].append(measure_limit(setting, probes, args.seconds, args.repeats))
-        for num_workers in worker_counts(args, model):
-            for setting in executions(args, base, num_workers):
+            record["limits"].append(limit := measure_limit(setting, probes, options.seconds, options.repeats))
+            yield LIMIT.format(**limit)
+        for num_workers in (yield from choose_worker_counts(options, model)):
+            for setting in executions(options, base, num_workers):
                 sides = {"limit": limits[setting.bare()]}
                 if setting.bare() != plain:
                     sides["plain"] = limits[plain]
-                row = measure_row(setting, num_workers, args.threads, sides, args.seconds, args.repeats)
+                row = measure_row(setting, num_workers, options.threads, sides, options.seconds, options.repeats)
                 row.setdefault("ratio_plain", row["ratio_limit"])
                 record["rows"].append(row)
-                print_row(row)
-    finally:
-        for probe in sum(limits.values(), []):
-            probe.close()
+                yield [text(row) for _, text in COLUMNS.values()]
 
 
-def compare_on_gpu(args: argparse.Namespace, model: str, record: dict[str, Any]) -> None:
-    """All rows of one model against one model at batch 32 N, and against a plain loop over N models."""
-    base = Setting(model, args.device, augmentation=args.augment)
-    for num_workers in worker_counts(args, model):
-        for setting in executions(args, base, num_workers):
+def compare_on_gpu(options: Options, model: str, record: dict[str, Any]) -> Report:
+    """Yield all rows of one model against one model at batch 32 N, and against a plain loop over N models."""
+    base = Setting(model, options.device, augmentation=options.augment)
+    for num_workers in (yield from choose_worker_counts(options, model)):
+        for setting in executions(options, base, num_workers):
             bare = setting.bare()
             with (
                 Probe(bare_loop, bare, 1, BATCH * num_workers) as joint,
                 Probe(bare_loop, bare, num_workers) as loop,
             ):
                 sides = {"limit": [joint], "plain": [loop]}
-                row = measure_row(setting, num_workers, args.threads, sides, args.seconds, args.repeats)
+                row = measure_row(setting, num_workers, options.threads, sides, options.seconds, options.repeats)
                 row["peak_memory_joint_mib"] = joint(0.0)["peak_memory"]
                 row["peak_memory_loop_mib"] = loop(0.0)["peak_memory"]
             record["rows"].append(row)
-            print_row(row)
+            yield [text(row) for _, text in COLUMNS.values()]
 
 
 def measure_limit(setting: Setting, probes: list[Probe], seconds: float, repeats: int) -> dict[str, Any]:
     """The machine's limit: one bare process alone, and one a core side by side, taking turns."""
     turn = seconds / repeats
-    turns = take_turns(
-        {
-            "alone": lambda: probes[0](turn)["rate"],
-            "together": lambda: sum(a["rate"] for a in together(probes, turn)),
-        },
-        repeats,
-    )
-    alone, side_by_side = (statistics.median(turns[name]) for name in ("alone", "together"))
-    print(
-        f"limit of {setting.model}, {setting.layout}: {alone:.1f} node-steps/s in one process, "
-        f"{side_by_side:.1f} in {len(probes)} side by side",
-        flush=True,
-    )
+    sides = {"alone": lambda: probes[0](turn)["rate"], "together": lambda: sum_rates(probes, turn)}
+    alone, side_by_side = map(statistics.median, take_turns(sides, repeats).values())
     return {
         "model": setting.model,
         "layout": setting.layout,
@@ -193,40 +195,34 @@ def has_convolutions(model: str) -> bool:
     return any(p.dim() == 4 for p in build_model(model).parameters())
 
 
-def executions(args: argparse.Namespace, base: Setting, num_workers: int) -> list[Setting]:
+def executions(options: Options, base: Setting, num_workers: int) -> list[Setting]:
     """The settings to time: those of --executions, or those that make sense for the model."""
     engines = ["threads"] if base.device == "cpu" else ["graph", "loop"]
     layouts = LAYOUTS if has_convolutions(base.model) else LAYOUTS[:1]
-    names = args.executions or [f"{engine}/{layout}" for engine in engines for layout in layouts]
-    if not args.executions and (base.device != "cpu" or len(layouts) == 1):
+    names = list(options.executions or (f"{engine}/{layout}" for engine in engines for layout in layouts))
+    if not options.executions and (base.device != "cpu" or len(layouts) == 1):
         names.insert(0, "vmap/nchw")
     settings = []
-    for amp in (False, True) if args.amp else (False,):
+    for amp in options.amps:
         for name in names:
             engine, _, layout = name.partition("/")
-            setting = dataclasses.replace(
-                base, engine=engine, channels_last=layout == "channels_last", amp=amp
-            )
+            setting = dataclasses.replace(base, engine=engine, channels_last=layout == "channels_last", amp=amp)
             if engine == "auto":
-                with Probe(automatic, setting, num_workers, args.threads) as probe:
+                with Probe(automatic, setting, num_workers, options.threads) as probe:
                     setting = probe()
             settings.append(setting)
     return settings
 
 
-def worker_counts(args: argparse.Namespace, model: str) -> list[int]:
-    """The fleet sizes to time: those that were asked for, or the usual ones; what does not fit is skipped."""
-    if args.workers:
-        counts = args.workers
-    elif args.device != "cpu":
-        counts = [16]
-    else:
-        counts = [n for n in WORKERS if n <= MOST_WORKERS[model]]
+def choose_worker_counts(options: Options, model: str) -> Generator[str, None, list[int]]:
+    """Return the fleet sizes to time: those that were asked for, or the usual ones. Yield a line for each that does not
+    fit."""
+    counts = options.workers or ([16] if options.device != "cpu" else [n for n in WORKERS if n <= MOST_WORKERS[model]])
     row_mib = 4 * RowLayout(build_model(model)).D / MIB
-    room = 0.7 * machine_memory(torch.device(args.device))
+    room = 0.7 * machine_memory(torch.device(options.device))
     for n in counts:
         if MATRICES * n * row_mib > room:
-            print(f"{model}, N = {n}: skipped, {MATRICES * n * row_mib:.0f} MiB do not fit in this machine")
+            yield f"{model}, N = {n}: skipped, {MATRICES * n * row_mib:.0f} MiB do not fit in this machine"
     return [n for n in counts if MATRICES * n * row_mib <= room]
 
 
@@ -245,6 +241,9 @@ COLUMNS = {
     "copies": (6, lambda r: f"{r['gossip_in_copies']:.1f}"),
     "peak MiB": (8, lambda r: f"{r['peak_memory_mib']:.0f}"),
 }
+LIMIT = (
+    "limit of {model}, {layout}: {one_process:.1f} node-steps/s in one process, {limit:.1f} in {processes} side by side"
+)
 LEGEND = """
 steps/s    node-steps a second, gossip included; spread: (largest - smallest) / median of the turns
 /limit     over {limit}
@@ -267,108 +266,56 @@ MEANING = {
 }
 
 
-def print_row(row: dict[str, Any] | None) -> None:
-    """One line of the table (None: the names of the columns)."""
-    widths = [width for width, _ in COLUMNS.values()]
-    print(
-        line([name if row is None else text(row) for name, (_, text) in COLUMNS.items()], widths), flush=True
-    )
-
-
-def parse(argv: Sequence[str] | None) -> argparse.Namespace:
-    """The command line."""
-    parser = argparse.ArgumentParser(
-        prog="python -m benchmarks.speed.training", description=__doc__.split("\n\n")[0]
-    )
-    parser.add_argument("--device", default="cpu", help="cpu, cuda or cuda:K (default: cpu)")
-    parser.add_argument(
-        "--models", nargs="+", default=None, help=f"of {', '.join(IMAGE_SHAPES)} (default: all)"
-    )
-    parser.add_argument(
-        "--workers", nargs="+", type=int, help="fleet sizes (default: 4 to 1024, less for large models)"
-    )
-    parser.add_argument(
-        "--executions", nargs="+", help="ENGINE/LAYOUT, as threads/channels_last or vmap/nchw; or auto"
-    )
-    parser.add_argument(
-        "--whole", action="store_true", help="main.py from start to plots, against bare loops (default: of the cnn)"
-    )
-    parser.add_argument("--minutes", type=float, default=5.0, help="that bare loops take for --whole (default: 5)")
-    parser.add_argument(
-        "--threads", type=int, default=cores(), help="default: one a core"
-    )
-    parser.add_argument("--amp", action="store_true", help="time bfloat16 as well")
-    parser.add_argument(
-        "--augment", default="none", choices=("none", "crop", "crop_flip"), help="the fleet's data"
-    )
-    parser.add_argument(
-        "--seconds", type=float, default=3.0, help="that each side of a row is timed (default: 3)"
-    )
-    parser.add_argument("--repeats", type=int, default=5, help="turns that they are split into (default: 5)")
-    parser.add_argument("--quick", action="store_true", help="small fleets, a fraction of a second each")
-    parser.add_argument("--out", default="results/benchmarks/training.json", help="JSON file to write")
-    args = parser.parse_args(argv)
-    if args.quick:
-        args.seconds, args.repeats, args.workers = 0.2, 2, args.workers or [2 if args.whole else 4]
-    if min(args.threads, args.repeats, *(args.workers or [1])) < 1 or args.seconds <= 0:
-        raise UsageError("--threads, --repeats, --workers and --seconds must be positive.")
-    if args.minutes <= 0:
-        raise UsageError("--minutes must be positive.")
-    if args.whole and (args.device != "cpu" or set(args.models or []) & {"mlp", "mlp_wide"}):
+def complete_options(options: Options) -> None:
+    """Set the options that follow from others, and refuse those that do not go together."""
+    if options.quick:
+        options.seconds, options.repeats, options.workers = 0.2, 2, options.workers or (2 if options.whole else 4,)
+    if options.whole and (options.device != "cpu" or set(options.models or ()) & {"mlp", "mlp_wide"}):
         raise UsageError("--whole trains a network for colour pictures on a CPU: leave out --device, --models mlp.")
-    args.models = args.models or (["cnn"] if args.whole else list(IMAGE_SHAPES))
-    for model in args.models:
-        choose(IMAGE_SHAPES, model, "model (--models)")
-    for name in args.executions or []:
-        choose(dict.fromkeys(EXECUTIONS), name, "execution (--executions)")
-    if args.device.partition(":")[0] not in MEANING:
-        raise UsageError(f"unknown device '{args.device}': use cpu, cuda or cuda:K.")
-    if args.device != "cpu" and (torch.device(args.device).index or 0) >= torch.cuda.device_count():
-        raise UsageError(f"device '{args.device}' is not there: use --device cpu.")
-    return args
+    options.models = options.models or (("cnn",) if options.whole else tuple(IMAGE_SHAPES))
+    if options.device.partition(":")[0] not in MEANING:
+        raise UsageError(f"unknown device '{options.device}': use cpu, cuda or cuda:K.")
+    if options.device != "cpu" and (torch.device(options.device).index or 0) >= torch.cuda.device_count():
+        raise UsageError(f"device '{options.device}' is not there: use --device cpu.")
 
 
-def whole(args: argparse.Namespace) -> int:
-    """``--whole``: measure, print, write. Returns the exit code."""
-    size = QUICK if args.quick else Size(args.minutes)
-    if args.workers:
-        size = dataclasses.replace(size, workers=args.workers[0])
+def report_whole(options: Options) -> Report:
+    """Time main.py against bare loops."""
+    size = QUICK if options.quick else Size(options.minutes)
+    if options.workers:
+        size = dataclasses.replace(size, workers=options.workers[0])
     rows = []
-    for model in args.models:
-        for amp in (False, True) if args.amp else (False,):
-            rows.append(measure_whole(model, size, args.threads, amp))
-            print(describe_whole(rows[-1]), flush=True)
-    write_json(args.out, {"machine": machine(torch.device("cpu")), "settings": vars(args), "bar": BAR, "rows": rows})
-    print(args.out)
-    return 0
+    for model in options.models:
+        for amp in options.amps:
+            rows.append(measure_whole(model, size, options.threads, amp))
+            yield describe_whole(rows[-1])
+    yield {"machine": machine(torch.device("cpu")), "settings": options.list_values(), "bar": BAR, "rows": rows}
+    yield options.out
 
 
-def main(argv: Sequence[str] | None = None) -> int:
-    """Measure, print, write. Returns the exit code."""
-    try:
-        args = parse(argv)
-    except UsageError as error:
-        print(f"error: {error}", file=sys.stderr)
-        return 2
-    if args.whole:
-        return whole(args)
-    device = torch.device(args.device)
+@benchmark(Options, __doc__)
+def main(options: Options) -> Report:
+    """Time the fleets of each network, and hold them against their bars."""
+    complete_options(options)
+    if options.whole:
+        yield from report_whole(options)
+        return
+    device = torch.device(options.device)
     compare = compare_on_cpu if device.type == "cpu" else compare_on_gpu
-    record: dict[str, Any] = {"machine": machine(device), "settings": vars(args), "limits": [], "rows": []}
-    print("  ".join(f"{key}: {value}" for key, value in record["machine"].items() if key != "versions"))
-    print(LEGEND.format(**MEANING[device.type]))
-    print_row(None)
-    for model in args.models:
-        compare(args, model, record)
+    record: dict[str, Any] = {"machine": machine(device), "settings": options.list_values(), "limits": [], "rows": []}
+    yield format_machine(record["machine"])
+    yield LEGEND.format(**MEANING[device.type])
+    yield Table(list(COLUMNS), widths=[width for width, _ in COLUMNS.values()])
+    for model in options.models:
+        yield from compare(options, model, record)
     record["bars"] = check_bars(record["rows"], BARS if device.type == "cpu" else GPU_BARS)
-    if args.amp and device.type == "cpu" and not record["machine"]["fast_bf16"]:
-        print("\nthis processor has no bf16 instructions: the bar of --amp does not apply")
+    if options.amp and device.type == "cpu" and not record["machine"]["fast_bf16"]:
+        yield "\nthis processor has no bf16 instructions: the bar of --amp does not apply"
         record["bars"] = [c for c in record["bars"] if "bf16" not in c["execution"]]
-    print("\n" + "\n".join(describe(check) for check in record["bars"]))
-    write_json(args.out, record)
-    print(f"\n{args.out}")
-    return 0
+    yield "\n" + "\n".join(describe(check) for check in record["bars"])
+    yield record
+    yield f"\n{options.out}"
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    raise SystemExit(main())

@@ -325,9 +325,8 @@ def test_a_killed_command_keeps_what_was_done(tmp_path, monkeypatch):
         raise KeyboardInterrupt
 
     monkeypatch.setattr(gpu, "CHECKS", [Check("interrupted", interrupted, 60.0, on_cpu=True)])
-    with pytest.raises(KeyboardInterrupt):
-        certify(tmp_path)
-    record = json.loads((tmp_path / "gpu.json").read_text())
+    code, record = certify(tmp_path)
+    assert code == 130
     assert record["checks"]["interrupted"]["figures"][0]["value"] == 1.0 and not record["complete"]
 
 

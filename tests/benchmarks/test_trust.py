@@ -91,8 +91,7 @@ def test_what_a_stopped_one_has_retrained_is_kept(tmp_path, monkeypatch):
 
     monkeypatch.setattr("training.scoring.audit.compare_mask_with_removal", lambda *_: None)
     monkeypatch.setattr("training.scoring.audit.train_replicas", stops_in_the_second_audit)
-    with pytest.raises(KeyboardInterrupt):
-        trust.main(words)
+    assert trust.main(words) == 130
     [kept] = (tmp_path / "trust.jsonl.runs").glob("*/seconds.json")
     seconds = json.loads(kept.read_text())
     monkeypatch.setattr("training.scoring.audit.train_replicas", lambda *a: retrained.append(len(a[2])) or real(*a))
