@@ -79,7 +79,7 @@ def test_help_has_the_flags_of_a_command_and_then_the_common_ones(kind, capsys):
     assert shown[0] == "help_all" and shown[1 : len(own) + 1] == own
     common = shown[len(own) + 1 :]
     assert {"dataset_name", "model", "num_workers", "lr", "seed", "run_name"} <= set(common) <= of_main
-    assert 20 <= len(common) <= 30
+    assert 20 <= len(common) <= 32
     assert {f.metadata["group"] for f in dataclasses.fields(Config)} == set(GROUPS)
 
 

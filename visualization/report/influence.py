@@ -115,7 +115,7 @@ def pruned(run: Records, metric: Measure, drawn: Sequence[Picture]) -> list[Any]
             over = [_difference(values, metric) for values in (row.over_random, row.over_stage1)]
             figure = Cell(metric.text(row.final.mean), row.final.mean)
             rows.append([row.name, figure, _ends(ends, metric), *over])
-        head = ["run", f"test {metric.words}", "interval", "minus random pruning", "minus stage 1"]
+        head = ["run", f"test {metric.words}", "interval", "against random pruning", "against no pruning"]
         parts.append(Table("Models after pruning and retraining", head, rows))
         if len(paths) == 1 and paths[0].stem != "comparison":  # the sheet of all prunings would repeat the table
             drawn = [picture for picture in drawn if picture.path.stem != "comparison"]
