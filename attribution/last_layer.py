@@ -56,7 +56,7 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import Progress
 
 DAMPING = 0.1  # default delta as a share of G's mean eigenvalue, Grosse et al., arXiv 2308.03296
-UNRELIABLE = 0.08  # gradient ratio from which on scores predicted retraining badly (benchmarks.trust)
+UNRELIABLE = 0.08  # gradient ratio from which on scores predicted retraining badly (benchmarks.scores.trust)
 NOT_FINITE = (
     "the influence scores are not finite: the features or the last layer contain NaN, infinite or very large values. "
     "Check that training did not diverge."

@@ -8,7 +8,9 @@ schedule.py     a fixed order of visits, improved by the exact gradient of what 
 agent.py        who has learned: a DQN, trained, kept and read back
 paper.py        the paper's world and its agent, as published (--paper)
 order.py        the agent's choices as the order of a real run (main.py --chain_order policy)
-policy_comparison.py  all of them on walks that nobody has seen, with intervals
+policy_comparison.py
+                all of them on walks that nobody has seen, with intervals
+report/         its plots and its page
 """
 
 if __name__ == "homogeneous":  # imported by its former name

@@ -282,7 +282,7 @@ def _taken_shape(name: str, takes: str, num_outputs: int, shape: tuple[int, ...]
 
 def find_head(model: nn.Module) -> tuple[str, nn.Linear]:
     """Return the name of the last linear layer, and the layer. Raises UsageError without one."""
-    if hasattr(model, "head_name"):  # as networks.start has found it
+    if hasattr(model, "head_name"):  # as networks.trial_pass has found it
         return model.head_name, model.get_submodule(model.head_name)
     linear = [(name, module) for name, module in model.named_modules() if isinstance(module, nn.Linear)]
     if not linear:

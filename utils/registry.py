@@ -35,7 +35,7 @@ RECOGNITION = {  # (path, column with texts) -> a name of DATASETS: what --datas
     "data": "decentralized.data.recognition:recognize",
 }
 
-OBSERVERS = {  # a subclass of training.observers.Observer: of a package above training, or what --log names
+OBSERVERS = {  # an Observer (training/measuring/observers.py): of a package above training, or what --log names
     "ledger": "decentralized.ledger.signing.observer:LedgerObserver",
     "tensorboard": "decentralized.training.measuring.dashboards:TensorBoard",
     "wandb": "decentralized.training.measuring.dashboards:WeightsAndBiases",
@@ -56,7 +56,7 @@ PREDICTIONS = {  # (TrainedModel, arguments) -> exit code: python -m training.pr
     "table": "decentralized.training.prediction.table_rows:print_predictions",
 }
 
-TASKS = {  # a subclass of data.task.Task
+TASKS = {  # a subclass of data.tasks.task.Task
     "classification": "decentralized.data.tasks.classification:Classification",
     "multilabel": "decentralized.data.tasks.multilabel:Multilabel",
     "regression": "decentralized.data.tasks.regression:Regression",

@@ -7,6 +7,7 @@ features.py      what methods compare samples by: a layer of the model of all
 methods.py       what comes near it without training them, by ten methods
 knn_shapley.py   the exact Shapley value of every sample for a nearest-neighbour classifier or regression on features
 comparison.py    how near they come
+plots.py         the pictures of all this; page.py: its report
 """
 
 if __name__ == "valuation":  # imported by its former name

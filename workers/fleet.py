@@ -95,7 +95,7 @@ class Fleet:
         size = state_size(optimizer, self.layout)
         self.state_RS = torch.zeros(self.num_rows, size, device=self.device, dtype=self.dtype)
         self.extra: dict[str, Tensor] = {}  # further state of a protocol, such as a server's model
-        self.of_round: dict[str, Tensor] = {}  # what a protocol keeps for the length of a round (utils.linear)
+        self.of_round: dict[str, Tensor] = {}  # what a protocol keeps for the length of a round (linear_round.py)
         self.isolated: set[int] = set()  # workers that nobody hears any more
         self.uncounted: frozenset[int] = frozenset()  # workers that the consensus leaves out from the start
         self.watch: Callable[[], None] | None = None  # told when the local steps of a round have been made

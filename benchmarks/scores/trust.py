@@ -45,7 +45,7 @@ from decentralized.utils.stored.run_files import MetricsLog, read_record, write_
 
 METHODS = ("cascade", "dice", "delete", "if")
 FRACTIONS = (0.01, 0.05)
-VARIANTS: dict[str, dict[str, Any]] = {  # of networks.cnn.smooth_variant
+VARIANTS: dict[str, dict[str, Any]] = {  # of networks.architectures.cnn.smooth_variant
     "smooth, GELU": {"activation": "GELU", "gain": 1.5},
     "smooth, tanh": {"activation": "Tanh", "gain": 1.3},
     "smooth, ReLU": {"activation": "ReLU", "gain": 1.4},

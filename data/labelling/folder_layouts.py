@@ -24,13 +24,7 @@ from decentralized.utils.stored.formats import FORMAT, Rules
 
 if TYPE_CHECKING:
     pass
-from decentralized.data.labelling.sample_list import (
-    PARTS,
-    Found,
-    Kind,
-    Sample,
-    get_stem,
-)
+from decentralized.data.labelling.sample_list import PARTS, Found, Kind, Sample, get_stem
 
 TEST_SHARE = 0.2  # of each class, where nothing says which files are for testing
 NO_CLASS = re.compile(r"_.*_")  # folders that are none: the _background_noise_ of Speech Commands
