@@ -17,7 +17,7 @@ from decentralized.data.core.file_search import files_under
 from decentralized.data.tasks.task import task_of
 from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.tensor_files import read_tensor_file, write_tensor_file
+from decentralized.utils.stored.tensor_files import PRIVATE, read_tensor_file, write_tensor_file
 
 CACHE_VERSION = "10"  # raise it when a reader gives other samples or another order, or the cache holds something else
 TENSORS = ("inputs_n", "targets_n", "test_inputs_m", "test_targets_m")
@@ -108,7 +108,7 @@ def write_cache(file: Path, arrays: Arrays, fingerprint: dict[str, Any], files: 
     tensors |= {key: tensor for key, tensor in further.items() if isinstance(tensor, torch.Tensor)}
     metadata = {"files": files, "notes": notes, "digest": digest_json(notes)}
     try:
-        write_tensor_file(file, tensors, metadata, is_private=True)  # others may not be meant to see the pictures
+        write_tensor_file(file, tensors, metadata, PRIVATE)  # others may not be meant to see the pictures
     except OSError as error:
         warnings.warn(
             f"cannot write the cache of decoded data ({error}): the data will be decoded again next time",

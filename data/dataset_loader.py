@@ -25,6 +25,7 @@ from decentralized.data.core.holdout import (
     subset as subset,
     validation_split as validation_split,
 )
+from decentralized.data.core.legacy import first_subset as first_subset
 from decentralized.data.core.transforms import resize
 from decentralized.data.core.user_arrays import given
 from decentralized.data.duplicates import say_copies

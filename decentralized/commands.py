@@ -51,7 +51,7 @@ def main() -> int:
     if name not in COMMANDS:
         return refusal(unknown_name("command", name, COMMANDS))
     sys.argv = [f"decentralized {name}", *words]  # as its help and its messages call it
-    return make_command(name)()
+    return importlib.import_module(f"decentralized.{COMMANDS[name][0]}").main(words)
 
 
 def make_command(name: str) -> Callable[[], int]:

@@ -301,23 +301,22 @@ MOVED = {  # since version 0.1, inside the package; modules of a package that mo
     "workers.step_graph": "workers.engines.step_graph",
     "workers.worker_vision": "workers.fleet",
 }
-MOVED_APART = {  # functions and classes that went elsewhere than the rest of their module: it still gives them
-    "data.layouts": {"data.labelling.sample_list": "Findings"},
-    "data.pictures": {"data.core.file_search": "files_under say_skipped visible"},
-    "data.text_files": {"data.core.file_search": "is_about"},
-    "training.adoption": {
-        "training.storage.checkpoint": "bind_states",
-        "training.storage.legacy": "rename_first_tensors",
-    },
-    "training.memory": {"training.core.free_memory": "free_on"},
-    "utils.args": {
-        "utils.config.algorithm_flags": "is_robust",
-        "utils.config.network_flags": "check_schedule check_stages",
-    },
-    "utils.recorded": {"utils.config.legacy": "rules_begun"},
-    "utils.records": {"former_run": "Run"},
-    "visualization.class_plots": {"visualization.reading.run_records": "count_classes"},
-    "visualization.report.rooms": {"homogeneous.report.page": "report_of_walks"},
+FLAGS = " ".join(f"utils.config.{name}_flags" for name in "data network algorithm training run pruning".split())
+MOVED_APART = {  # where a module's names went that did not move with the rest: it still gives them
+    "data.layouts": "data.labelling.sample_list",
+    "data.pictures": "data.core.file_search",
+    "data.text_files": "data.core.file_search",
+    "training.adoption": "training.storage.checkpoint training.storage.legacy",
+    "training.execution": "former_code",
+    "training.memory": "training.core.free_memory",
+    "training.stored_run": "training.storage.legacy",
+    "utils.args": f"utils.config.fields {FLAGS} former_code",
+    "utils.effects": f"utils.registry {FLAGS}",
+    "utils.formats": "former_code",
+    "utils.recorded": "utils.config.legacy",
+    "utils.records": "former_code",
+    "visualization.class_plots": "visualization.reading.run_records",
+    "visualization.report.rooms": "homogeneous.report.page",
 }
 
 
@@ -355,7 +354,7 @@ class FormerNames:
         module = importlib.import_module(find_present_name(spec.name))
         spec.loader_state = module.__spec__
         if places := MOVED_APART.get(spec.name.removeprefix(f"{PACKAGE}.")):
-            _forward_names(module, {name: place for place, names in places.items() for name in names.split()})
+            _forward_names(module, places.split())
         return module
 
     def exec_module(self, module: ModuleType) -> None:
@@ -369,13 +368,14 @@ class FormerNames:
         return real.loader.get_code(real.name) if real else None  # type: ignore[union-attr]
 
 
-def _forward_names(module: ModuleType, places: dict[str, str]) -> None:
-    """Let a module give these names from their present modules, which are loaded when a name is asked for."""
+def _forward_names(module: ModuleType, places: list[str]) -> None:
+    """Let a module give the names that it lacks from other modules, which are loaded when one is asked for."""
 
     def find(name: str) -> object:
-        if name not in places:
-            raise AttributeError(f"module {module.__name__!r} has no attribute {name!r}")
-        return getattr(importlib.import_module(f"{PACKAGE}.{places[name]}"), name)
+        for place in [] if name.startswith("_") else places:
+            if name in (there := vars(importlib.import_module(f"{PACKAGE}.{place}"))):
+                return there[name]
+        raise AttributeError(f"module {module.__name__!r} has no attribute {name!r}")
 
     vars(module)["__getattr__"] = find
 

@@ -22,7 +22,7 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.files import read_bytes
 from decentralized.utils.random import derive_seed
 from decentralized.utils.stored.formats import FORMAT, check_format
-from decentralized.utils.stored.tensor_files import read_tensor_file, write_tensor_file
+from decentralized.utils.stored.tensor_files import SHARED, read_tensor_file, write_tensor_file
 
 HIDDEN = 64
 CLOSED = -1e6  # the value of a node without a link
@@ -78,7 +78,7 @@ class Agent:
         about = {"format": FORMAT, "nodes": self.values.nodes, "features": self.values.features}
         about["rules"] = self.rules.to_json()
         metadata = {"agent": json.dumps(about, sort_keys=True)}
-        write_tensor_file(path, self.values.state_dict(), metadata)
+        write_tensor_file(path, self.values.state_dict(), metadata, SHARED)
 
 
 def load_agent(path: Path) -> Agent | PaperAgent:

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import dataclasses
 import importlib.util
-from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
@@ -19,6 +18,7 @@ from decentralized.homogeneous.schedule import ROUNDS, Schedule, improved
 from decentralized.homogeneous.world import World
 from decentralized.training.runner import check_packages
 from decentralized.training.storage.application_folder import begin_results, open_results
+from decentralized.utils.config.parser import Given
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import bar
 from decentralized.utils.random import derive_seed
@@ -26,7 +26,7 @@ from decentralized.utils.stored.run_files import MetricsLog, read_record, write_
 from decentralized.visualization.report import write_report
 
 
-def run(config: WalkConfig, given: Mapping[str, Any]) -> None:
+def run(config: WalkConfig, given: Given) -> None:
     """Learn, measure all policies, and write policies.json, plots and a report."""
     check_packages(config)
     check_agent(config)

@@ -40,7 +40,7 @@ from decentralized.training.setup.build import build
 from decentralized.utils.errors import UsageError
 from decentralized.utils.random import derive_seed, integers, numpy_rng
 from decentralized.utils.stored.formats import FORMAT
-from decentralized.utils.stored.tensor_files import write_tensor_file
+from decentralized.utils.stored.tensor_files import SHARED, write_tensor_file
 
 MAIN, OTHERS = 400, 100
 COMPONENTS = 10
@@ -165,7 +165,7 @@ class PaperAgent:
         """Write it."""
         about = {"format": FORMAT, "nodes": self.network[-1].out_features, "exploration": self.exploration}
         about["rules"] = self.rules.to_json()
-        write_tensor_file(path, self.network.state_dict(), {"paper_agent": json.dumps(about, sort_keys=True)})
+        write_tensor_file(path, self.network.state_dict(), {"paper_agent": json.dumps(about, sort_keys=True)}, SHARED)
 
 
 def read_agent(about: dict[str, Any], tensors: dict[str, Tensor]) -> PaperAgent:

@@ -23,7 +23,7 @@ from torch import Tensor, nn
 from torch.nn.parameter import is_lazy
 
 from decentralized.networks.frozen_parts import share_frozen_parts
-from decentralized.networks.legacy import read_description
+from decentralized.networks.legacy import initialize_as_pytorch as initialize_as_pytorch, read_description
 from decentralized.networks.pretrained import PRETRAINED, is_counter, load_pretrained
 from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError, in_short

@@ -19,6 +19,7 @@ from decentralized.training.prediction.classify import (
     files_of as files_of,
     say_classes as say_classes,
 )
+from decentralized.training.prediction.legacy import notes_of_run as notes_of_run
 from decentralized.training.prediction.trained_model import (
     TrainedModel as TrainedModel,
     model_file as model_file,

@@ -9,7 +9,7 @@ from __future__ import annotations
 import dataclasses
 import time
 import warnings
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
@@ -24,6 +24,7 @@ from decentralized.training.setup.execution import autocast_of
 from decentralized.training.setup.privacy import check_accountant, spent
 from decentralized.training.storage.application_folder import begin_results, open_results, run_seeds
 from decentralized.utils.config.fields import where
+from decentralized.utils.config.parser import Given
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import bar
 from decentralized.utils.registry import VALUATIONS, load
@@ -44,7 +45,7 @@ from decentralized.visualization.report import write_report
 from decentralized.workers.tuning import rule
 
 
-def run(config: ValuationConfig, given: Mapping[str, Any]) -> None:
+def run(config: ValuationConfig, given: Given) -> None:
     """Value the data with each of ``--seeds``, and summarize several."""
     with open_results(config, given, "valuation") as (config, folder):
         records = run_seeds(value_data, config, folder)

@@ -15,6 +15,8 @@ import pytest
 
 from decentralized.attribution.method import load_method
 from decentralized.former_names import MOVED_APART, TOP_LEVEL, find_present_name
+from decentralized.utils.config import Config
+from decentralized.utils.config.parser import parse
 from decentralized.utils.registry import NETWORKS, load
 from tests import ROOT
 from tests.command import SMALL
@@ -74,12 +76,26 @@ def test_a_benchmark_that_moved_runs_by_its_former_name():
 
 
 def test_a_module_gives_the_names_that_left_it():
-    for former, places in MOVED_APART.items():
-        module = importlib.import_module(f"decentralized.{former}")
-        assert not hasattr(module, "nothing")
-        for place, names in places.items():
-            present = importlib.import_module(f"decentralized.{place}")
-            assert all(getattr(module, name) is getattr(present, name) for name in names.split())
+    left = {
+        "data.layouts": "Findings", "data.pictures": "files_under", "data.text_files": "is_about",
+        "training.adoption": "bind_states rename_first_tensors", "training.execution": "resolve_rules",
+        "training.memory": "free_on", "training.stored_run": "use_stored_defaults", "utils.effects": "TEXT AUDITED",
+        "utils.args": "flag POSITIVE is_robust check_together", "utils.formats": "PLAIN_QUOTES JUDGED_BY_ERROR",
+        "utils.recorded": "rules_begun", "utils.records": "Run", "visualization.class_plots": "count_classes",
+        "visualization.report.rooms": "report_of_walks",
+    }  # fmt: skip
+    assert left.keys() == MOVED_APART.keys()
+    for former, names in left.items():
+        module = importlib.import_module(former)
+        assert all(hasattr(module, name) for name in names.split()) and not hasattr(module, "nothing"), former
+    assert importlib.import_module("utils.formats").WITHOUT_README == 4
+
+
+def test_results_of_applications_are_opened_with_the_words_of_a_command(tmp_path):
+    words = ["--results_dir", str(tmp_path), "--run_name", "run"]
+    (tmp_path / "another").mkdir()
+    with importlib.import_module("training.results_folder").open_results(parse(Config, words, ""), words, "toy") as got:
+        assert got[1] == tmp_path / "run" / "toy"
 
 
 def test_the_former_reader_of_a_stage_reads_it(finished_run):

@@ -12,7 +12,7 @@ import dataclasses
 import json
 import shutil
 import warnings
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, cast
@@ -38,7 +38,7 @@ from decentralized.training.storage.same_run import check_same_run
 from decentralized.training.storage.stored_run import StoredRun, read_stored_run
 from decentralized.training.trainer import train
 from decentralized.utils.config.from_record import read_recorded, recorded_fields, stage1_at
-from decentralized.utils.config.parser import make_config
+from decentralized.utils.config.parser import Given, as_flags, make_config
 from decentralized.utils.config.pruning_flags import EXCLUDING, IF, IMAGE_DEFAULTS, PruningCommand, PruningConfig
 from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError
@@ -376,7 +376,7 @@ def sheet_of(job: Job, scores_m: np.ndarray) -> tuple[np.ndarray, np.ndarray, np
 # ---- the settings and the folder of stage 1 -------------------------------------------------------------------------
 
 
-def resolve_command(config: PruningCommand, given: Mapping[str, Any]) -> PruningConfig:
+def resolve_command(config: PruningCommand, given: Given) -> PruningConfig:
     """Return the configuration that trains and scores, with the defaults of the run that the command line names."""
     return use_model_a(use_settings_of_run(use_stored_defaults(config, given, find_pruning_folder), given))
 
@@ -397,13 +397,14 @@ def find_pruning_folder(config: PruningConfig) -> Path:
     return (path.resolve() if path.name in ("", "..") else path).parent  # '.' is its own parent
 
 
-def use_settings_of_run(config: PruningCommand, given: Mapping[str, Any]) -> PruningCommand:
+def use_settings_of_run(config: PruningCommand, given: Given) -> PruningCommand:
     """Replace the defaults for network, optimizer and length by the settings of the run that the command line names,
     where there is one: any run under its ``--run_name``, or one that an older version trained for the same command
     line. (The defaults are for runs that begin: a run of ``main.py`` or of an older version is scored as it was
     trained.)"""
     if config.config or config.stage1_dir or (config.stage == 1 and config.overwrite):
         return config
+    given = as_flags(type(config), given)
     if given.keys() & EXCLUDING:
         return config
     if config.run_name is None and (config.rules or config.model != IMAGE_DEFAULTS["model"]):

@@ -11,9 +11,9 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import shutil
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import TypeVar
 
 from decentralized.training.core.run_identity import Identity
 from decentralized.training.storage.resolve import resolve_config
@@ -21,6 +21,7 @@ from decentralized.training.storage.run_folder import find_run_folder, lock_run_
 from decentralized.training.storage.stored_run import check_same_data, compare_settings, is_continued
 from decentralized.utils.config import Config
 from decentralized.utils.config.from_record import find_rules
+from decentralized.utils.config.parser import Given
 from decentralized.utils.process.command import explain_interrupt
 from decentralized.utils.process.pending_results import ResultsMissing, run_each
 from decentralized.utils.process.progress import within
@@ -34,7 +35,7 @@ R = TypeVar("R")
 
 
 @contextlib.contextmanager
-def open_results(config: C, given: Mapping[str, Any], application: str) -> Iterator[tuple[C, Path]]:
+def open_results(config: C, given: Given, application: str) -> Iterator[tuple[C, Path]]:
     """Lock the folder of the results, and yield it with the configuration, which follows the defaults and rules by
     which stored results began. Raises :class:`UsageError` where they have other settings, or where neither ``--resume``
     nor ``--overwrite`` is given."""

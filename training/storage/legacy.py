@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import glob
 import warnings
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import TypeVar
 
 import torch
 from torch import Tensor
@@ -16,7 +16,7 @@ from decentralized.training.storage import checkpoint
 from decentralized.training.storage.stored_run import compare_settings, read_run_record
 from decentralized.utils.config import Config
 from decentralized.utils.config.legacy import rules_begun
-from decentralized.utils.config.parser import make_config
+from decentralized.utils.config.parser import Given, as_flags, make_config
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say_once
 from decentralized.utils.stored.folder_reader import RunFolder
@@ -27,7 +27,7 @@ from decentralized.utils.stored.run_files import read_json, read_labels, read_pa
 C = TypeVar("C", bound=Config)
 
 
-def use_stored_defaults(config: C, given: Mapping[str, Any], find_folder: Callable[[C], Path]) -> C:
+def use_stored_defaults(config: C, given: Given, find_folder: Callable[[C], Path]) -> C:
     """Return the configuration with the defaults that were in force when the run in its folder began: older versions
     had others, and read other things from the same data. ``given``: the flags that it was made of;
     ``find_folder`` returns the folder of a configuration."""
@@ -36,8 +36,9 @@ def use_stored_defaults(config: C, given: Mapping[str, Any], find_folder: Callab
     results = Path(config.results_dir)
     if not getattr(config, "stage1_dir", None) and not (results.is_dir() and any(results.iterdir())):
         return config  # there are no runs
+    flags = as_flags(type(config), given)
     for rules in range(FORMAT - 1, 1, -1):
-        older = make_config(type(config), {**given, "rules": rules}, varied=True)
+        older = make_config(type(config), {**flags, "rules": rules}, varied=True)
         if older.dataset_name != config.dataset_name and not config.resume:
             continue  # it was not what the user meant
         folder = glob.escape(str(find_folder(older)))

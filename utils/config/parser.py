@@ -27,6 +27,7 @@ from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.user_code import allow, is_own
 
 C = TypeVar("C", bound=Config)
+Given = Mapping[str, Any] | Sequence[str] | None  # flags by name, or argv
 
 METAVARS = {int: "N", float: "X", str: "NAME"}  # what --help calls a value, where its flag does not say
 
@@ -240,6 +241,11 @@ def read_flags(config_class: type[Config], argv: Sequence[str] | None, descripti
     for value in filter(is_own, given.values()):
         allow(value)
     return given
+
+
+def as_flags(config_class: type[Config], given: Given) -> Mapping[str, Any]:
+    """Return flags that may still be the words of a command line, as programs pass them."""
+    return given if isinstance(given, Mapping) else read_flags(config_class, given, "")
 
 
 def make_config(config_class: type[C], given: Mapping[str, Any], varied: bool = False) -> C:

@@ -118,7 +118,7 @@ class Result:
     """
 
     metric: Metric
-    value: Annotated[float | None, Key("test_{}")]
+    value: Annotated[Number | None, Key("test_{}")]
     seeds: Count = 1
     deviation: Annotated[Number | None, Key("test_{}_std")] = None
     others: Mapping[str, float] = field(default_factory=dict)

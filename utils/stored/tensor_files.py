@@ -15,20 +15,23 @@ from torch import Tensor
 from decentralized.utils.digest import digest_tensors
 from decentralized.utils.files import PathLike, replaced
 
+PRIVATE, SHARED = 0o600, 0o666  # modes: of what holds data, and of what is made to be handed on
 PAUSE = 60.0  # seconds between two states
 SHARE = 0.02  # of the time that saving may take
 
 
 def write_tensor_file(
-    path: PathLike, tensors: Mapping[str, Tensor], metadata: dict[str, str] | None = None, is_private: bool = False
+    path: PathLike, tensors: Mapping[str, Tensor], metadata: dict[str, str] | None = None, mode: int | None = None
 ) -> None:
-    """Write a file that takes its place whole. ``is_private``: only its user may read it, as it holds data. Raise
-    OSError where the disk refuses."""
+    """Write a file that takes its place whole. ``mode``: its permissions, less the umask (default: those that
+    safetensors gives). Raise OSError where the disk refuses."""
     try:
         with replaced(path) as temporary:
-            if is_private:
-                temporary.touch(0o600)
-            save_file(separate_tensors(tensors), temporary, metadata)
+            temporary.touch(mode or 0o666)
+            allowed = temporary.stat().st_mode
+            save_file(separate_tensors(tensors), temporary, metadata)  # which may put a file of its own there
+            if mode:
+                temporary.chmod(allowed)
     except SafetensorError as error:
         raise OSError(str(error)) from error
 
@@ -49,7 +52,7 @@ def read_tensor_file(
 def write_tensors(path: Path, tensors: Mapping[str, Tensor]) -> None:
     """Write tensors with their digest, for this user alone. Raise OSError where the disk refuses."""
     own = separate_tensors(tensors)
-    write_tensor_file(path, own, {"digest": digest_tensors(own)}, is_private=True)
+    write_tensor_file(path, own, {"digest": digest_tensors(own)}, PRIVATE)
 
 
 def read_tensors(path: Path) -> dict[str, Tensor]:

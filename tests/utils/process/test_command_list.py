@@ -51,6 +51,12 @@ def test_a_command_gets_its_flags_and_returns_its_exit_code(run, tmp_path):
     assert run("train", "--lr", "0")[0] == 2
 
 
+def test_a_command_gets_its_flags_in_a_notebook(run, monkeypatch):
+    monkeypatch.setattr("decentralized.utils.process.command.in_notebook", lambda: True)
+    code, text = run("runs", "--nope")
+    assert code == 2 and "--nope" in text
+
+
 @pytest.mark.parametrize(("word", "hint"), [("trian", "train"), ("--epochs", "decentralized train --epochs")])
 def test_what_is_no_command_is_refused_in_a_line(run, word, hint):
     code, text = run(word)

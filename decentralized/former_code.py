@@ -1,13 +1,32 @@
-"""``utils.records.Run``, for programs that were written against it. The project itself uses ``RunFolder``."""
+"""What the project no longer uses, for programs that import it from where it was released (former_names.py)."""
 
 from __future__ import annotations
 
 from functools import cached_property
 
+from decentralized.utils.config import Config
+from decentralized.utils.config.fields import check_groups
 from decentralized.utils.files import PathLike
 from decentralized.utils.stored import run_files
 from decentralized.utils.stored.checked_json import read_json
 from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.formats import Rules, Since
+
+RENAMED_RULES = {
+    "has_plain_server_statistics": "SERVER_KEEPS_STATISTICS", "has_end_at_best_round": "ENDS_AT_BEST_ROUND",
+    "has_consensus_check": "NO_FALSE_CONSENSUS", "has_declared_language": "NETWORKS_SAY_LANGUAGE",
+    "has_ignored_readme": "WITHOUT_README", "is_judged_by_error": "JUDGED_BY_ERROR",
+}  # fmt: skip
+globals().update({  # the first format of each rule, as in PLAIN_QUOTES = 5
+    RENAMED_RULES.get(name, name.removeprefix("has_").upper()): rule.first_format
+    for name, rule in vars(Rules).items() if isinstance(rule, Since)
+})  # fmt: skip
+check_together = check_groups
+
+
+def resolve_rules(config: Config) -> int:
+    """Return the format whose rules a configuration asks for."""
+    return int(config.rules_in_force)
 
 
 class Run:

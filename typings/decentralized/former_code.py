@@ -1,0 +1,1 @@
+../../decentralized/former_code.py
