@@ -17,6 +17,7 @@ import pytest
 from tests import ROOT
 
 ROOMS = "decentralized attribution communication utils networks data workers training visualization".split()
+ROOMS += ["valuation", "homogeneous", "ledger"]  # the table of figures has their plots
 
 PIECES = {  # registry: the file of a new entry, what it holds, and its line
     "TOPOLOGIES": (
