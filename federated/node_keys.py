@@ -82,7 +82,7 @@ def read_private_key(file: Path) -> PrivateKey:
         key = load_ssh_private_key(content, password=None)
     except (ValueError, TypeError, UnsupportedAlgorithm):  # TypeError: it has a passphrase
         raise UsageError(f"{file} is not an OpenSSH private key without a passphrase: {MAKE_KEYS}.") from None
-    if not isinstance(key, PrivateKey):
+    if not isinstance(key, ec.EllipticCurvePrivateKey):
         raise UsageError(f"{file} is not an elliptic-curve key: {MAKE_KEYS}.")
     return key
 
@@ -111,7 +111,7 @@ def _read_public_key(file: Path) -> PublicKey:
         key = load_ssh_public_key(content)
     except (ValueError, UnsupportedAlgorithm):
         raise UsageError(f"{file} is not an OpenSSH public key: {MAKE_KEYS}.") from None
-    if not isinstance(key, PublicKey):
+    if not isinstance(key, ec.EllipticCurvePublicKey):
         raise UsageError(f"{file} is not an elliptic-curve key: {MAKE_KEYS}.")
     return key
 
