@@ -1,1 +1,1 @@
-"""What only a real GPU can show: that its results are those of the CPU, and how fast they come."""
+"""Check on a real GPU that its results are those of the CPU, and measure how fast they come."""

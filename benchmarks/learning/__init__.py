@@ -1,1 +1,1 @@
-"""How well the algorithms learn: accuracy on skewed data, against published results, and what activations give away."""
+"""Measure accuracy on skewed data and against published results, and what activations give away."""

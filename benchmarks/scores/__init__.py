@@ -1,1 +1,1 @@
-"""Whether scores are right and what they cost: against retraining, for wrong labels, for single predictions."""
+"""Measure the quality and cost of scores: against retraining, for wrong labels, for single predictions."""
