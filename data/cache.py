@@ -19,7 +19,7 @@ from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.tensor_files import PRIVATE, read_tensor_file, write_tensor_file
 
-CACHE_VERSION = "10"  # raise it when a reader gives other samples or another order, or the cache holds something else
+CACHE_VERSION = "11"  # raise it when a reader gives other samples or another order, or the cache holds something else
 TENSORS = ("inputs_n", "targets_n", "test_inputs_m", "test_targets_m")
 
 
@@ -73,6 +73,8 @@ def read_cache(file: Path, files: str) -> tuple[Arrays, dict[str, Any]] | None:
             tensors.get("val_n"),
             notes["reading"],
             notes["vocabulary"],
+            tuple(notes["test_sources"]),
+            tuple(notes["test_owners"]),
         )
         return arrays, notes["fingerprint"]
     except (OSError, ValueError, KeyError, TypeError) as error:
@@ -98,6 +100,8 @@ def write_cache(file: Path, arrays: Arrays, fingerprint: dict[str, Any], files: 
             "notes": arrays.notes,
             "reading": arrays.reading,
             "vocabulary": arrays.vocabulary,
+            "test_sources": arrays.test_sources,
+            "test_owners": arrays.test_owners,
             "fingerprint": fingerprint,
         }
     )

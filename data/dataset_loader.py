@@ -19,7 +19,7 @@ import torch
 from torch import Tensor
 
 from decentralized.data.cache import TENSORS, default_cache_dir, digest_of_files, read_cache, warn_damaged, write_cache
-from decentralized.data.core.arrays import Arrays, ReadOptions
+from decentralized.data.core.arrays import Arrays, Owners, ReadOptions
 from decentralized.data.core.holdout import (
     split_validation as split_validation,
     subset as subset,
@@ -142,6 +142,10 @@ def _decoded(name: str, arrays: Arrays, options: ReadOptions) -> Arrays:
         raise UsageError(f"{name}: {wrong}; " + (CHANGE if own else "put the original files there"))
     if not arrays.sources:
         arrays = replace(arrays, sources=tuple(f"train {i}" for i in range(len(arrays.targets_n))))
+    if not arrays.test_sources:
+        arrays = replace(arrays, test_sources=tuple(f"test {i}" for i in range(len(arrays.test_targets_m))))
+    if not arrays.test_owners and arrays.owners is not None:
+        arrays = replace(arrays, test_owners=_name_test_owners(arrays.owners, len(arrays.test_targets_m)))
     if arrays.task.kind == Classification.kind and arrays.task.num_outputs == 1:
         alone = (
             f"all samples have the same class ({arrays.task.names[0]}), so there is nothing to learn: add samples of "
@@ -160,6 +164,14 @@ def _decoded(name: str, arrays: Arrays, options: ReadOptions) -> Arrays:
     inputs_n, test_inputs_m = (resize(part, size, fit) for part in (arrays.inputs_n, arrays.test_inputs_m))
     arrays = replace(arrays, inputs_n=inputs_n, test_inputs_m=test_inputs_m)
     return replace(arrays, notes=(*arrays.notes, *say_copies(arrays)))
+
+
+def _name_test_owners(owners: Owners, m: int) -> tuple[str, ...]:
+    """Return the name of the owner of each test sample; '' where ``owners`` does not tell it."""
+    if owners.test_owner_m is None or len(owners.test_owner_m) != m:
+        return ("",) * m
+    names = dict(enumerate(map(str, owners.names)))
+    return tuple(names.get(g, "") for g in torch.as_tensor(owners.test_owner_m).tolist())
 
 
 def _dataset(name: str, arrays: Arrays, fingerprint: dict[str, Any]) -> Dataset:
@@ -201,7 +213,7 @@ def _fingerprint(arrays: Arrays) -> dict[str, Any]:
 
 def _misfit(arrays: Arrays) -> str | None:
     """Where inputs, targets and the task do not fit each other, in words."""
-    n = len(arrays.targets_n)
+    n, m = len(arrays.targets_n), len(arrays.test_targets_m)
     for part, inputs, targets in (
         ("training", arrays.inputs_n, arrays.targets_n), ("test", arrays.test_inputs_m, arrays.test_targets_m)
     ):  # fmt: skip
@@ -220,6 +232,9 @@ def _misfit(arrays: Arrays) -> str | None:
         return "training and test samples differ in shape"
     if len(arrays.sources) not in (0, n):
         return f"there are {n:,} training samples but {len(arrays.sources):,} sample names"
+    for what, names in (("sample names", arrays.test_sources), ("owner names", arrays.test_owners)):
+        if len(names) not in (0, m):
+            return f"there are {m:,} test samples but {len(names):,} {what}"
     return None
 
 

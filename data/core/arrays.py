@@ -75,6 +75,10 @@ class Arrays:
     # How files become such samples, for predict: JSON-able, with a 'kind' of utils.registry.PREDICTIONS.
     reading: Mapping[str, Any] = field(default_factory=dict)
     vocabulary: int = 0  # of texts: their tokens are below it, and the last one fills up what comes after a text's end
+    test_sources: tuple[str, ...] = ()  # [m] where each test sample lies, in the style of ``sources``
+    # [m] who owns each test sample, spelled as in ``Owners.names`` ('': nobody knows); () where there are no owners.
+    # Names and not numbers: an owner may have test samples only.
+    test_owners: tuple[str, ...] = ()
 
     @property
     def pictures(self) -> bool:

@@ -46,7 +46,8 @@ def given(arrays: Arrays) -> Arrays:
         targets = [torch.stack([values, mean_C.expand_as(values)], 1) for values in targets]
     return replace(
         arrays, inputs_n=inputs_n, test_inputs_m=test_inputs_m, targets_n=targets[0], test_targets_m=targets[1],
-        notes=(*arrays.notes, *notes),
+        notes=(*arrays.notes, *notes), test_sources=tuple(map(str, arrays.test_sources)),
+        test_owners=tuple(map(str, arrays.test_owners)),
     )  # fmt: skip
 
 

@@ -49,9 +49,10 @@ def arrays_of(
     task, targets_k, of_labels = encode_labels(samples, names)
     train = [sample for sample in samples if sample.part != "test"]
     n, val_n = len(train), torch.tensor([sample.part == "val" for sample in train])
+    sources = tuple(displayable(sample.file.removeprefix(f"{path}{os.sep}")) for sample in samples)
     return Arrays(
         decoded.inputs[:n], targets_k[:n], decoded.inputs[n:], targets_k[n:], task,
         skipped=tuple(skipped),
-        sources=tuple(displayable(sample.file.removeprefix(f"{path}{os.sep}")) for sample in train),
+        sources=sources[:n], test_sources=sources[n:],
         notes=(*notes, *of_labels, *decoded.notes), val_n=val_n if val_n.any() else None, reading=decoded.reading,
     )  # fmt: skip

@@ -67,7 +67,8 @@ def read_manifest(path: Path, options: ReadOptions, kind: Kind) -> Arrays:
         decoded.inputs[:n], targets_k[:n], decoded.inputs[n:], targets_k[n:], task, skipped=skipped,
         sources=tuple(displayable(row.file) for row in train), owners=owners,
         notes=(*read, *decoded.notes) + _shared_owners(train, test) + _own_validation(val_n), val_n=val_n,
-        reading=decoded.reading,
+        reading=decoded.reading, test_sources=tuple(displayable(row.file) for row in test),
+        test_owners=tuple(row.group for row in test) if any(row.group for row in rows) else (),
     )  # fmt: skip
 
 

@@ -46,7 +46,8 @@ def elpv(path: Path, options: ReadOptions) -> Arrays:
     return Arrays(
         decoded.inputs[train], labels_k[train], decoded.inputs[test], labels_k[test], Classification(CLASSES),
         sources=tuple(rows_k[i][0] for i in train.tolist()), owners=Owners(types_k[train], TYPES), notes=decoded.notes,
-        reading=decoded.reading,
+        reading=decoded.reading, test_sources=tuple(rows_k[i][0] for i in test.tolist()),
+        test_owners=tuple(rows_k[i][2] for i in test.tolist()),
     )  # fmt: skip
 
 

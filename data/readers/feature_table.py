@@ -114,6 +114,8 @@ def table(path: Path, options: ReadOptions) -> Arrays:
         owners=None if owner is None else group_owners(rows.cells[owner].to_numpy(), is_test_R),
         val_n=is_val_n if is_val_n.any() else None,
         reading={"kind": "table", "columns": columns, "label": label},
+        test_sources=tuple(rows.source_R[is_test_R]),
+        test_owners=() if owner is None else tuple(map(displayable, rows.cells[owner][is_test_R])),
     )  # fmt: skip
 
 

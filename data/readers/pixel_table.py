@@ -73,7 +73,7 @@ def read_pixel_tables(path: Path, options: ReadOptions) -> Arrays | None:
     return Arrays(
         images[train], targets_R[train], images[test], targets_R[test], task, skipped=skipped,
         notes=(f"images are read from the pixels in {displayable(path.name)}", *notes),
-        sources=tuple(rows.source_R[train.numpy()]),
+        sources=tuple(rows.source_R[train.numpy()]), test_sources=tuple(rows.source_R[test.numpy()]),
     )  # fmt: skip
 
 

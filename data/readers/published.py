@@ -45,9 +45,9 @@ def digits(path: Path, options: ReadOptions) -> Arrays:
     from decentralized.data.core.holdout import split_validation
 
     train, test = split_validation(labels, 0.2, seed=0)
-    named = tuple(f"load_digits {i}" for i in train.tolist())
+    named, tested = (tuple(f"load_digits {i}" for i in part.tolist()) for part in (train, test))
     task = Classification("0123456789")
-    return Arrays(images[train], labels[train], images[test], labels[test], task, sources=named)
+    return Arrays(images[train], labels[train], images[test], labels[test], task, sources=named, test_sources=tested)
 
 
 # ------------------------------------------------------------------- sets that torchvision reads

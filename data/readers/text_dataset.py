@@ -229,7 +229,8 @@ def _arrays(
     return Arrays(
         inputs_k[train], targets_k[train], inputs_k[test], targets_k[test], task,
         sources=tuple(sources[i] for i in train), owners=owners, notes=tuple(notes),
-        val_n=val_n if val_n.any() else None,
+        val_n=val_n if val_n.any() else None, test_sources=tuple(sources[i] for i in test),
+        test_owners=() if owners is None else tuple(of[i].owner for i in test),
     )  # fmt: skip
 
 

@@ -8,7 +8,7 @@ Legend: n given samples, C channels, H height, W width, T steps, F features.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 import numpy as np
@@ -39,12 +39,13 @@ FORMS = "pass (X, y), (X, y, X_test, y_test), a DataFrame with a label column, o
 @dataclass(frozen=True, eq=False)
 class GivenData:
     """Samples of a program. ``index``: what the program calls each of them; ``rows``: which of them each training
-    sample is."""
+    sample is; ``test_index``: what the program calls each test sample."""
 
     name: str
     arrays: Arrays
     index: pd.Index
     rows: np.ndarray
+    test_index: pd.Index = field(default_factory=lambda: pd.RangeIndex(0))
 
     @property
     def usual_model(self) -> str | None:
@@ -58,21 +59,22 @@ class GivenData:
 
 def register_data(data: Any, label_column: str | None = None) -> GivenData:
     """Make a data set of what a program passes, and register it. Raises UsageError where that is not possible."""
-    arrays, index, rows = _read(data, label_column)
+    arrays, index, rows, test_index = _read(data, label_column)
     tensors = {"inputs": arrays.inputs_n, "targets": arrays.targets_n}
     tensors |= {"test_inputs": arrays.test_inputs_m, "test_targets": arrays.test_targets_m}
     digest = digest_json([digest_tensors(tensors), arrays.task.record(), arrays.reading])
     name = f"data-{digest[:6]}"
     DATASETS[name] = lambda path, options: arrays
-    return GivenData(name, arrays, index, rows)
+    return GivenData(name, arrays, index, rows, test_index)
 
 
-def _read(data: Any, label_column: str | None) -> tuple[Arrays, pd.Index, np.ndarray]:
-    """Return the data set, the names of the given samples, and which of them each training sample is."""
+def _read(data: Any, label_column: str | None) -> tuple[Arrays, pd.Index, np.ndarray, pd.Index]:
+    """Return the data set, the names of the given samples, which of them each training sample is, and the names of the
+    test samples."""
     if isinstance(data, Arrays):
         data = given(data)
         count = len(data.targets_n)
-        return data, pd.RangeIndex(count), np.arange(count)
+        return data, pd.RangeIndex(count), np.arange(count), pd.RangeIndex(len(data.test_targets_m))
     if isinstance(data, pd.DataFrame):
         data = _split_table(data, label_column)
     elif isinstance(data, TorchDataset):
@@ -105,11 +107,17 @@ def _read(data: Any, label_column: str | None) -> tuple[Arrays, pd.Index, np.nda
     if len(data) == 2:
         train_ids, test_ids = split_validation(task.strata(_as_stored(targets[0], task)), TEST_SHARE, seed=0)
         inputs, targets = [inputs[0][train_ids], inputs[0][test_ids]], [targets[0][train_ids], targets[0][test_ids]]
-        rows = train_ids.numpy()
+        rows, test_index = train_ids.numpy(), index[test_ids.numpy()]
+        test_sources = tuple(f"row {label}" for label in test_index)
+    else:
+        test_index = data[2].index if isinstance(data[2], pd.DataFrame) else pd.RangeIndex(len(data[2]))
+        test_sources = tuple(f"test row {label}" for label in test_index)
     sources = tuple(f"row {label}" for label in index[rows])
     reading = {**reading, **columns, "labels": label_type}
-    arrays = Arrays(inputs[0], targets[0], inputs[1], targets[1], task, sources=sources, reading=reading)
-    return arrays, index, rows
+    arrays = Arrays(
+        inputs[0], targets[0], inputs[1], targets[1], task, sources=sources, reading=reading, test_sources=test_sources
+    )
+    return arrays, index, rows, test_index
 
 
 def _split_table(table: pd.DataFrame, label_column: str | None) -> tuple[pd.DataFrame, pd.Series]:

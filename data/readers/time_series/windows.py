@@ -134,10 +134,11 @@ def windows(
     positions_SX = None if places is None else torch.from_numpy(_straight(np.array(places), degrees))
     moments = [f"step {d}" if seconds_D is None else moment(seconds_D[d]) for d in range(D)]
     sources = tuple(f"{sites[s]} {moments[d]}" for s, d in zip(owner_n.tolist(), now_n.tolist(), strict=True))
+    tested = tuple(f"{sites[s]} {moments[d]}" for s, d in zip(test[3].tolist(), test[2].tolist(), strict=True))
     owners = Owners(owner_n, tuple(sites), positions_SX, test_owner_m=test[3])
     return Arrays(
         inputs_nTF, targets_n2H, test[0], test[1], Regression.of(horizons, targets_n2H, unit, target),
-        sources=sources, owners=owners, order_n=now_n, gap=T + H,
+        sources=sources, owners=owners, order_n=now_n, gap=T + H, test_sources=tested,
     )  # fmt: skip
 
 
