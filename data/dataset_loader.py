@@ -142,10 +142,11 @@ def _decoded(name: str, arrays: Arrays, options: ReadOptions) -> Arrays:
         raise UsageError(f"{name}: {wrong}; " + (CHANGE if own else "put the original files there"))
     if not arrays.sources:
         arrays = replace(arrays, sources=tuple(f"train {i}" for i in range(len(arrays.targets_n))))
-    if not arrays.test_sources:
-        arrays = replace(arrays, test_sources=tuple(f"test {i}" for i in range(len(arrays.test_targets_m))))
-    if not arrays.test_owners and arrays.owners is not None:
-        arrays = replace(arrays, test_owners=_name_test_owners(arrays.owners, len(arrays.test_targets_m)))
+    m = len(arrays.test_targets_m)
+    if len(arrays.test_sources) != m:  # also where a program has shortened the test set of another reader
+        arrays = replace(arrays, test_sources=tuple(f"test {i}" for i in range(m)))
+    if len(arrays.test_owners) != m:
+        arrays = replace(arrays, test_owners=_name_test_owners(arrays.owners, m) if arrays.owners else ())
     if arrays.task.kind == Classification.kind and arrays.task.num_outputs == 1:
         alone = (
             f"all samples have the same class ({arrays.task.names[0]}), so there is nothing to learn: add samples of "
@@ -213,7 +214,7 @@ def _fingerprint(arrays: Arrays) -> dict[str, Any]:
 
 def _misfit(arrays: Arrays) -> str | None:
     """Where inputs, targets and the task do not fit each other, in words."""
-    n, m = len(arrays.targets_n), len(arrays.test_targets_m)
+    n = len(arrays.targets_n)
     for part, inputs, targets in (
         ("training", arrays.inputs_n, arrays.targets_n), ("test", arrays.test_inputs_m, arrays.test_targets_m)
     ):  # fmt: skip
@@ -232,9 +233,6 @@ def _misfit(arrays: Arrays) -> str | None:
         return "training and test samples differ in shape"
     if len(arrays.sources) not in (0, n):
         return f"there are {n:,} training samples but {len(arrays.sources):,} sample names"
-    for what, names in (("sample names", arrays.test_sources), ("owner names", arrays.test_owners)):
-        if len(names) not in (0, m):
-            return f"there are {m:,} test samples but {len(names):,} {what}"
     return None
 
 

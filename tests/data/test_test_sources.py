@@ -15,7 +15,6 @@ from decentralized.data.core.arrays import Arrays, Owners
 from decentralized.data.dataset_loader import load_dataset
 from decentralized.data.readers.audio import read_wav, spectrogram
 from decentralized.data.tasks.classification import Classification
-from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import DATASETS
 from tests.data.sound_files import sound_folder
 
@@ -268,7 +267,6 @@ def test_names_of_a_reader_are_kept_and_are_no_part_of_the_fingerprint(load_own)
     assert data.fingerprint == load_own(owners=owners).fingerprint
 
 
-@pytest.mark.parametrize("field, said", [("test_sources", "sample names"), ("test_owners", "owner names")])
-def test_there_is_a_name_for_each_test_sample(field, said, load_own):
-    with pytest.raises(UsageError, match=f"3 test samples but 2 {said}"):
-        load_own(**{field: ("a", "b")})
+def test_a_program_may_shorten_the_test_set_of_another_reader(load_own):
+    data = load_own(test_sources=("a", "b", "c", "d"), test_owners=("x", "x", "y", "y"))
+    assert data.test_sources == ("test 0", "test 1", "test 2") and data.test_owners == ()
