@@ -2,12 +2,18 @@
 
 from __future__ import annotations
 
+import datetime
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
 import numpy as np
 from torch import Tensor
 
 from decentralized.data.core.arrays import Arrays
 from decentralized.data.readers.tokens import Tokenizer
 from decentralized.data.tables.table_files import one_line
+
+LONGEST = 400  # letters of a text or a row
 
 
 def as_plotted(data: Arrays, inputs: Tensor) -> np.ndarray:
@@ -24,3 +30,32 @@ def texts_of(data: Arrays, tokens_kT: Tensor, longest: int | None = None) -> lis
     tokenizer = Tokenizer(data.reading["tokenizer"])
     texts = (one_line(tokenizer.text(tokens_T)) for tokens_T in tokens_kT.tolist())
     return [text if longest is None or len(text) <= longest else f"{text[: longest - 1]}…" for text in texts]
+
+
+def describe_inputs(data: Arrays, inputs_k: Tensor) -> list[str]:
+    """Return texts, and rows of a table with the names of their columns, each on a line; '' for other samples."""
+    if data.vocabulary:
+        return texts_of(data, inputs_k, LONGEST)
+    if data.pictures or inputs_k.shape[1] != 1:
+        return [""] * len(inputs_k)
+    names = data.reading.get("columns") or [f"x{f}" for f in range(inputs_k.shape[2])]
+    columns = [one if isinstance(one, Mapping) else {"name": one, "kind": "number", "missing": False} for one in names]
+    rows = (one_line("; ".join(decode_row(columns, row_F))) for row_F in inputs_k[:, 0].tolist())
+    return [row if len(row) <= LONGEST else f"{row[: LONGEST - 1]}…" for row in rows]
+
+
+def decode_row(columns: Sequence[Mapping[str, Any]], row_F: list[float]) -> Iterator[str]:
+    """Yield the name and the value of each column, from the features that the reader of tables has made of them."""
+    start = 0
+    for column in columns:
+        kind = column["kind"]
+        width = len(column["values"]) if kind == "category" else (3 if kind == "date" else 1) + column["missing"]
+        features, start = row_F[start : start + width], start + width
+        if kind == "category":
+            value = column["values"][features.index(1.0)] if 1.0 in features else "?"
+        elif np.isnan(features[0]):
+            value = "?"
+        else:
+            is_date = kind == "date"
+            value = datetime.date(1970, 1, 1) + datetime.timedelta(features[0]) if is_date else f"{features[0]:.7g}"
+        yield f"{column['name']} = {value}"

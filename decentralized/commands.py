@@ -13,6 +13,7 @@ from decentralized.utils.process.command import begin
 
 COMMANDS = {  # the module whose ``main`` it is, and what it does
     "train": ("main", "train workers without a server (python main.py)"),
+    "check_labels": ("check_labels", "find the wrong labels in the data of a finished run"),
     "prune": ("main_pruned", "score the training samples, prune, retrain and audit (python main_pruned.py)"),
     "predict": ("training.predict", "apply a trained model to new images, audio, texts, tables or time series"),
     "grid": ("training.grid", "train all combinations of several values of flags"),

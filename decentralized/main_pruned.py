@@ -2,10 +2,10 @@
 those with the lowest scores, retrain (stage 2) and compare. An audit checks the scores against actual retraining.
 
     python main_pruned.py --train_ratio 0.85            prune 15 % of the samples, retrain, compare
+    python main_pruned.py --wrong_labels drop           retrain without the labels that seem wrong (or: relabel)
     python main_pruned.py --audit                       compare the scoring methods with retraining
     python main_pruned.py --smoothness                  will scores be reliable here?
     python main_pruned.py --sweep 0.9 0.8 0.6 0.4 0.2   accuracy for several shares and methods
-    python main_pruned.py --flip_labels 0.1 --audit     do the scores find mislabelled samples?
     python main_pruned.py --edges                       which edges of the graph helped, and when?
     python main_pruned.py --explain wrong               which samples caused wrong predictions?
 
@@ -62,6 +62,8 @@ def run(config: PruningConfig) -> dict[str, Any]:
     if config.stage == 1:
         print(f"stage 1: {sentences.describe_result(Result.of(run_stage1(config)))}")
         return {}
+    if config.wrong_labels:
+        return clean_labels(config, config.wrong_labels)
     prune.check_stage2(config)
     explain.check_queries(config.explain)
     stage1, results = open_stage1(config), {}
@@ -100,6 +102,42 @@ def run(config: PruningConfig) -> dict[str, Any]:
 
         draw(stage1, results, method, run_dir)
         print(f"report: {write_report(stage1.folder, stage1.run_dir)}")
+    else:
+        print(f"results: {stage1.folder}{sentences.describe_old_report(stage1.folder)}")
+    return results
+
+
+def clean_labels(config: PruningConfig, action: str) -> dict[str, Any]:
+    """Check the labels of stage 1, and train again by ``--wrong_labels``. Return as :func:`run` does."""
+    from decentralized.check_labels import publish_check
+    from decentralized.training.core.data_split import load_data
+    from decentralized.training.labels.cleaned_run import count_suspects, retrain_cleaned
+    from decentralized.training.labels.label_check import check_labels, check_task
+    from decentralized.training.scoring.stage1 import open_finished_run, use_model_a
+    from decentralized.training.train_alone import train_baselines
+    from decentralized.utils.stored import sentences
+
+    check_task(load_data(use_model_a(config)).task)
+    stage1, results = open_finished_run(config), {}
+    if config.compare_alone:
+        train_baselines(config, stage1.summary, [stage1.run_dir])
+    check = check_labels(stage1)
+    publish_check(check, config.plots)
+    if count_suspects(check) or RunFolder(stage1.folder).is_seed:  # a comparison over seeds needs every seed
+        results["comparison"] = retrain_cleaned(check, action)
+        print(sentences.describe_comparison(results["comparison"]))
+    else:
+        print("no training label is called wrong, so there is nothing to train again")
+    if config.plots:
+        from decentralized.visualization.plots.figures import plot_folder, plot_run
+        from decentralized.visualization.report import write_report
+
+        plot_run(stage1.run_dir)
+        folder = RunFolder(stage1.folder)
+        if results:
+            plot_run(folder.locate_stage2(action))
+        plot_folder(folder, stage1.run_dir, [folder.last_comparison_path, folder.locate_comparison(action)])
+        print(f"report: {write_report(folder, stage1.run_dir)}")
     else:
         print(f"results: {stage1.folder}{sentences.describe_old_report(stage1.folder)}")
     return results

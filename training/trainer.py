@@ -37,7 +37,7 @@ from decentralized.training.protocols.links import BEST_ROUND
 from decentralized.training.setup.build import describe
 from decentralized.training.setup.memory_check import check_memory
 from decentralized.training.setup.stage_plan import in_words
-from decentralized.training.storage import checkpoint
+from decentralized.training.storage import checkpoint, kept_models
 from decentralized.training.storage.legacy import rename_first_tensors
 from decentralized.training.storage.same_run import check_same_run, follow_stored_rules
 from decentralized.utils.config.conditions import asks_graph
@@ -76,7 +76,7 @@ def train(
     With ``--patience`` the run ends with the state after its best round: ``rounds`` in the summary, the final
     checkpoint, the model and all figures are of that state. Costs are those of all ``rounds_trained``.
 
-    Writes config.json, partition.npz, topology.json, labels.npz, sources.txt, metrics.jsonl, checkpoints/,
+    Writes config.json, partition.npz, topology.json, labels.npz, sources.txt, metrics.jsonl, checkpoints/, models/,
     model.safetensors (the averaged model), predictions.npz, confusion.npz and summary.json. Where workers never
     communicate there is no averaged model: figures are means over the workers' own models, model.safetensors is that
     of the worker with the lowest validation loss, and there are no predictions. Raises :class:`UsageError` where
@@ -135,6 +135,7 @@ class Trainer:
         fewest = FEWEST_TIMES if self.config.rules_in_force.has_curves_of_short_runs else 1
         self.evaluations = plan_evaluations(job, self.rounds, workers, every, self.has_consensus, fewest)
         self.task = job.dataset.task
+        self.model_rounds = kept_models.plan_kept_rounds(job, run_dir, self.stop_after)
         self.observers = [] if self.is_finished else observers_of(self)
         self.totals = Totals()
         self.done = 0
@@ -252,6 +253,8 @@ class Trainer:
                 self._evaluate(event.lr, self.totals.seconds + time.perf_counter() - clock)
             last = last or self.stopped
             ending = last or signals.arrived
+            if self.done in self.model_rounds:  # before the checkpoint, after which this round is not made again
+                self._keep_model()
             if ending or self.done == self.stopping.best_round or self._checkpoint_due():
                 self.totals.seconds += time.perf_counter() - clock
                 clock = time.perf_counter()
@@ -261,6 +264,13 @@ class Trainer:
             if ending:
                 break
             self._keep_state_before()
+
+    def _keep_model(self) -> None:
+        """Write the run's model of this instant, for the check of labels."""
+        self.fleet.restack()
+        model_1D = self.model()
+        if self.lead:
+            kept_models.write_model(self.job, self.run_dir, self.done, model_1D)
 
     def _keep_state_before(self) -> None:
         """Copy the state where the next round may become the best one, and then has to be averaged."""
@@ -459,6 +469,7 @@ class Trainer:
             for folder in (checkpoint.FOLDER, checkpoint.TRAJECTORY):
                 checkpoint.delete_after(self.run_dir / folder, self.done)
             checkpoint.delete_before(self.run_dir / checkpoint.FOLDER, self.done)
+            kept_models.delete_unused_models(self.run_dir, self.done)
         return summary
 
 

@@ -63,6 +63,14 @@ def predictions(
     return torch.cat(_evaluate(engine, rows_RD, samples, ids_m, batch_size, samples.task.kept), 1)
 
 
+@torch.no_grad()
+def compute_outputs(
+    engine: Engine, rows_RD: Tensor, samples: Samples, ids_m: Tensor, progress: Progress = ignored
+) -> Tensor:
+    """Return the outputs [R, m, C] of models given as rows, in evaluation mode."""
+    return torch.cat(_evaluate(engine, rows_RD, samples, ids_m, None, lambda outputs, _: outputs, progress), 1)
+
+
 def _evaluate(
     engine: Engine,
     rows_RD: Tensor,

@@ -20,15 +20,19 @@ import torch
 from torch import Tensor
 
 from decentralized.api.keywords import make_arguments, name_keywords
+from decentralized.api.label_results import write_results
 from decentralized.api.model_object import Model
 from decentralized.api.user_data import GivenData, read_names, store_inputs
 from decentralized.networks import find_head
 from decentralized.training.core.frozen_features import take_raw_features
+from decentralized.training.labels.cleaned_run import retrain_cleaned
+from decentralized.training.labels.label_check import TEST, check_labels
+from decentralized.training.labels.label_listing import tabulate_labels
 from decentralized.training.prediction.trained_model import TrainedModel, open_model
 from decentralized.training.scoring.audit import audit
 from decentralized.training.scoring.explain import Queries, explain, find_queries
 from decentralized.training.scoring.prune import check_ratios, prune
-from decentralized.training.scoring.stage1 import Stage1, find_pruning_folder, open_stage1
+from decentralized.training.scoring.stage1 import Stage1, find_pruning_folder, open_finished_run, open_stage1
 from decentralized.training.storage import checkpoint
 from decentralized.training.storage.run_folder import lock_run_folder
 from decentralized.utils.config.conditions import asks_graph
@@ -36,6 +40,7 @@ from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.utils.process.command import restore_settings
+from decentralized.utils.process.progress import say
 from decentralized.utils.registry import DATASETS, NETWORKS
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_json, read_metrics, read_partition, read_result
@@ -146,6 +151,32 @@ class Run:
             return self._trained.decode([str(file) for file in files])
         return store_inputs(inputs, self._trained.input_shape, self._trained.reading)
 
+    # ---- labels -----------------------------------------------------------------------------------
+
+    def check_labels(self, **flags: Any) -> pd.DataFrame:
+        """Return a row for every labelled sample, the most suspicious label first. Where ``suggested`` differs from
+        ``label`` that is probably wrong; ``attrs["estimate"]`` is the estimated number of wrong labels."""
+        with self._configured(flags) as config:
+            check = check_labels(open_finished_run(config))
+            data = check.run.job.dataset
+            table = tabulate_labels(check, read_names(data.task.names, data.reading.get("labels")).tolist())
+            if self._data is not None:
+                names = self._data.index[self._data.rows].append(self._data.test_index)
+                places_m = check.ids_m + len(self._data.rows) * (check.part_m == TEST)
+                table["sample"] = names[places_m[check.order_m]].to_flat_index()
+            record = write_results(check, table)
+            if not config.quiet:
+                say("\n".join(record["lines"]))
+        return table
+
+    def clean_labels(self, action: str = "drop", **flags: Any) -> Run:
+        """Train again without the training samples whose label is probably wrong (``action``: drop), or with the
+        suggested labels (relabel), and return that run; ``verdict`` compares it with this one."""
+        with self._configured({**flags, "wrong_labels": action}) as config:
+            stage1 = open_finished_run(config)
+            record = retrain_cleaned(check_labels(stage1), action)
+        return Run(stage1.folder / record["runs"]["stage2"][0], self._data, record["verdict"])
+
     # ---- scores -----------------------------------------------------------------------------------
 
     def scores(self, method: str = "cascade", **flags: Any) -> pd.Series:
@@ -190,6 +221,12 @@ class Run:
     @contextlib.contextmanager
     def _opened(self, flags: dict[str, Any]) -> Iterator[Stage1]:
         """Open the run for scoring."""
+        with self._configured(flags) as config:
+            yield open_stage1(config)
+
+    @contextlib.contextmanager
+    def _configured(self, flags: dict[str, Any]) -> Iterator[PruningConfig]:
+        """Lock the run, and yield its configuration with these flags."""
         words = make_arguments({"stage1_dir": self.stage, **flags}, PruningConfig)
         for key, field, registry in (("data", "dataset_name", DATASETS), ("model", "model", NETWORKS)):
             if self.config[field] not in registry and OF_OBJECT.search(self.config[field]):
@@ -199,7 +236,7 @@ class Run:
         with restore_settings(), name_keywords():
             config = parse(PruningConfig, words, "")
             with lock_run_folder(find_pruning_folder(config)):
-                yield open_stage1(config)
+                yield config
 
     def _find_queries(self, stage1: Stage1, inputs: Any) -> Queries:
         """Return the samples whose predictions are explained."""

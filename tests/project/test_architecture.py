@@ -21,13 +21,13 @@ FOLDERS = """
     data/tasks data/core data/tables data/labelling data/readers data/readers/time_series data/preparation data
     communication attribution networks/architectures networks workers/engines workers workers/parallel
     training/core training/protocols training/setup training/storage training/measuring training/remote
-    training/prediction training training/scoring
+    training/prediction training training/scoring training/labels
     visualization/drawing visualization/reading visualization/plots visualization/report
     visualization valuation homogeneous/report homogeneous ledger/signing ledger/checking ledger/payment ledger
     federated federated/app
     decentralized/api decentralized
     benchmarks benchmarks/learning benchmarks/scores benchmarks/speed benchmarks/device benchmarks/simulators
-    benchmarks/applications
+    benchmarks/applications benchmarks/labels
 """.split()
 PACKAGES = {folder.split("/")[0] for folder in FOLDERS}
 SEES_ONLY = {  # packages that see less than all that is below them

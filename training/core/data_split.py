@@ -21,6 +21,7 @@ from decentralized.data.corruption import corrupt
 from decentralized.data.dataset_loader import Dataset, load_dataset
 from decentralized.data.partition import owners_by_size, partition
 from decentralized.data.readers.tokens import rules_of
+from decentralized.training.core.new_labels import replace_labels
 from decentralized.utils.config import Config
 from decentralized.utils.config.data_flags import ReaderFlags, ShardFlags
 from decentralized.utils.config.defaults import models_language
@@ -117,6 +118,8 @@ def split_data(config: Config) -> DataSplit:
         dataset, shards, config.flip_labels, config.bad_data, derive_seed(config.seed, "corruption"),
         config.worker_flips,
     )
+    if config.new_labels:
+        dataset = replace_labels(dataset, config.new_labels)
     return DataSplit(dataset, train_ids, val_ids, shards, owners, corruption)
 
 

@@ -27,6 +27,7 @@ from decentralized.utils.user_code import is_own, short
 
 Identity = dict[str, Any]
 OF_DATA = {*read_type_hints(ReaderFlags), "dataset_name", "dataset_path", "sound_seconds"} - {"download"}
+BY_IDS = ("drop_samples", "keep_samples", "new_labels")  # files that name samples
 
 
 def identify_run(
@@ -70,7 +71,7 @@ def check_replay(config: Config, data: Mapping[str, Any]) -> None:
         return
     text = f"--config {config.config}: the data differ from those of the recorded run ({what})"
     now = file_digests(config)
-    ids = [f"--{k}" for k in ("drop_samples", "keep_samples") if k in now and now[k] == recorded_files.get(k)]
+    ids = [f"--{k}" for k in BY_IDS if k in now and now[k] == recorded_files.get(k)]
     if ids:
         raise UsageError(f"{text}, so {' and '.join(ids)} would select other samples: restore the old files.")
     if not others:

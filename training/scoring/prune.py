@@ -13,6 +13,7 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import math
+import operator
 import warnings
 from pathlib import Path
 from typing import Any
@@ -33,6 +34,7 @@ from decentralized.training.scoring.retrain import (
     train_replicas,
 )
 from decentralized.training.scoring.stage1 import (
+    FinishedRun,
     Stage1,
     compute_t_statistics,
     describe_objective,
@@ -65,7 +67,9 @@ from decentralized.utils.stored.run_files import (
 )
 from decentralized.utils.stored.run_result import BESIDE, Interval, Metric, Result
 from decentralized.utils.stored.score_files import describe_weights, is_outdated
-from decentralized.utils.stored.sentences import describe_choice, describe_differences
+from decentralized.utils.stored.sentences import CLEANINGS, describe_choice, describe_differences
+
+WITHOUT_SHARE = ("noprune", *CLEANINGS)  # stages 2 whose names have none
 
 
 def prune(
@@ -84,6 +88,19 @@ def prune(
             raise UsageError(f"{error} (This is the run with random pruning; --no-control omits it.)") from error
     with within("stage 2"):
         summary, run_dir = run_stage2(stage1, method, ratio, reuse)
+    return compare_stages(stage1, method, ratio, (summary, run_dir), (control, control_dir), shares)
+
+
+def compare_stages(
+    stage1: Stage1 | FinishedRun,
+    method: str,
+    ratio: float,
+    stage2: tuple[dict[str, Any], Path],
+    random: tuple[dict[str, Any] | None, Path | None] = (None, None),
+    shares: dict[str, Any] | None = None,
+) -> dict[str, Any]:
+    """Write and return the comparison of stage 2 with stage 1 and a random control, each a summary and a folder."""
+    (summary, run_dir), (control, control_dir) = stage2, random
     task, before = stage1.job.dataset.task, stage1.summary
     in_both = [f"test_{name}" for name in BESIDE if f"test_{name}" in summary and f"test_{name}" in before]
     keys = (f"test_{task.metric.name}", *in_both, "test_loss", "consensus_distance", "seconds")
@@ -166,37 +183,55 @@ def run_stage2(stage1: Stage1, method: str, ratio: float, reuse: bool = False) -
         "stage1": stage1.final_state,
         **weights,
     }
-    kept, unfinished = RunFolder(run_dir).kept_samples_path, run_dir.with_name(f"{run_dir.name}.kept_samples.tmp")
-    config = configure_stage2(stage1, ratio, None if method == "noprune" else unfinished)
+    files = {} if method == "noprune" else {"keep_samples": list_kept_samples(ids, method)}
+    return train_stage2(stage1, run_dir, pruning, files, reuse)
+
+
+def list_kept_samples(ids: Tensor, method: str) -> str:
+    """Return the text of a file for ``--keep_samples``."""
+    return f"# {len(ids)} samples that {method} keeps\n" + "\n".join(map(str, ids.tolist())) + "\n"
+
+
+def train_stage2(
+    stage1: Stage1 | FinishedRun, run_dir: Path, pruning: dict[str, Any], files: dict[str, str], reuse: bool
+) -> tuple[dict[str, Any], Path]:
+    """Train or finish the stage 2 that the record ``pruning`` describes, and return its summary and its folder.
+    ``files``: the texts of the files by which it differs from stage 1, by their flags."""
+    folder = RunFolder(run_dir)
+    stored = read_json(folder.config_path).get("pruning") if folder.has_run else None
+    paths = {"keep_samples": folder.kept_samples_path, "new_labels": folder.new_labels_path}
+    unfinished = {flag: run_dir.with_name(f"{run_dir.name}.{paths[flag].stem}.tmp") for flag in files}
+    named: dict[str, Any] = {flag: str(path) for flag, path in unfinished.items()}
+    config = dataclasses.replace(configure_stage2(stage1, pruning["ratio"], None), **named)
     is_same = is_same_pruning(stored, pruning)
     if is_same and reuse and not config.overwrite:
         config = dataclasses.replace(config, resume=True)
-    if is_stored and not is_same and config.resume:
+    if folder.has_run and not is_same and config.resume:
         raise UsageError(f"{run_dir} was pruned with other settings: replace it with --overwrite.")
     try:
-        if config.keep_samples:
-            text = f"# {len(ids)} samples that {method} keeps\n" + "\n".join(map(str, ids.tolist())) + "\n"
-            write_atomically(unfinished, lambda file: file.write(text.encode()))
+        for flag, text in files.items():
+            write_atomically(unfinished[flag], operator.methodcaller("write", text.encode()))
         if is_same and not (config.resume or config.overwrite) and is_only_control(run_dir):
-            if not list_other_settings(config, read_json(RunFolder(run_dir).config_path)):
+            if not list_other_settings(config, read_json(folder.config_path)):
                 say(f"reusing {run_dir} as the run with random pruning")
                 return read_result(run_dir), run_dir
         if is_continued(config, run_dir):
             compare_settings(config, run_dir, read_run_record(run_dir))  # epochs too: a finished stage 2 gets no more
-            if RunFolder(run_dir).is_finished:
+            if folder.is_finished:
                 return read_result(run_dir), run_dir
         job = prepare_run(config, run_dir, stage1.job.execution if config.model == stage1.config.model else None)
         assert job is not None  # it has not ended
-        if config.keep_samples:
+        for flag, path in unfinished.items():
             run_dir.mkdir(exist_ok=True)
-            unfinished.replace(kept)
-            job.config = dataclasses.replace(job.config, keep_samples=str(kept))
+            named[flag] = str(path.replace(paths[flag]))
+        job.config = dataclasses.replace(job.config, **named)
     finally:
-        unfinished.unlink(missing_ok=True)
+        for path in unfinished.values():
+            path.unlink(missing_ok=True)
     return train(job, run_dir, notes={"pruning": pruning}), run_dir
 
 
-def configure_stage2(stage1: Stage1, ratio: float, kept: Path | None) -> PruningConfig:
+def configure_stage2(stage1: Stage1 | FinishedRun, ratio: float, kept: Path | None) -> PruningConfig:
     """Return stage 1's configuration with ``--model_B``, on the samples that the file ``kept`` lists: as many rounds as
     stage 1 made, or ``--stage2_epochs``."""
     config = stage1.config
@@ -239,12 +274,12 @@ def is_only_control(run_dir: Path) -> bool:
 def find_stage2(folder: Path, method: str, ratio: float, steps: int = 1, folds: int = 1) -> Path:
     """Return the folder of a stage 2; ``steps`` and ``folds``: see :func:`count_steps_and_folds`."""
     how = (f"_steps{steps}" if steps > 1 else "") + (f"_folds{folds}" if folds > 1 else "")
-    return RunFolder(folder).locate_stage2(method if method == "noprune" else f"{method}_{ratio:g}{how}").path
+    return RunFolder(folder).locate_stage2(method if method in WITHOUT_SHARE else f"{method}_{ratio:g}{how}").path
 
 
 def count_steps_and_folds(config: PruningConfig, method: str) -> dict[str, int]:
     """Return in how many ``steps`` a method prunes, and by how many ``folds``; random scores need one of each."""
-    if method in ("random", "noprune"):
+    if method in ("random", *WITHOUT_SHARE):
         return {"steps": 1, "folds": 1}
     return {"steps": config.prune_steps, "folds": config.val_folds}
 

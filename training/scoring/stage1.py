@@ -56,6 +56,19 @@ FEW_VALIDATION_SAMPLES = 30
 
 
 @dataclass
+class FinishedRun:
+    """A finished stage 1 with its ``final`` checkpoint; the other fields are those of :class:`Stage1`."""
+
+    config: PruningConfig
+    folder: Path
+    run_dir: Path
+    job: Job
+    summary: dict[str, Any]
+    final: checkpoint.Checkpoint
+    final_state: str
+
+
+@dataclass
 class Stage1:
     """A finished stage 1, opened for scoring. ``folder``: where its scores and stage 2 are. ``final_state``: the digest
     of the final checkpoint's tensors."""
@@ -105,27 +118,15 @@ def open_stage1(config: PruningConfig) -> Stage1:
     """
     config = select_methods(use_model_a(config))
     check_scorable(config)
-    check_packages(config)
-    folder = find_pruning_folder(config)
-    run_dir = RunFolder(folder).stage1.path if config.stage1_dir is None else stage1_at(config.stage1_dir)
-    stored = finish_stage1(config, run_dir)
-    summary = read_result(run_dir)
+    found = open_finished_run(config)
+    folder, run_dir, summary, final = found.folder, found.run_dir, found.summary, found.final
     if summary.get("isolated"):
         raise UsageError(
             f"workers {summary['isolated']} were isolated during the run {run_dir}, so it cannot be scored."
         )
-    config = select_methods(cast(PruningConfig, stored.config))
-    job = build(config, stored.execution)
-    check_same_run(run_dir, job)
-    objective = choose_objective(config, job)
-    config, job = dataclasses.replace(config, objective=objective), dataclasses.replace(job, objective=objective)
-    try:
-        final = checkpoint.read_round(run_dir / checkpoint.FOLDER, summary["rounds"], job.identity["digest"])
-    except ValueError as error:
-        raise UsageError(
-            f"the last checkpoint of {run_dir} is missing or damaged: train the run again with --stage 1 --overwrite."
-        ) from error
-    job.decisions.update(final.state.get("decisions", {}))
+    objective = choose_objective(found.config, found.job)
+    config = dataclasses.replace(select_methods(found.config), objective=objective)
+    job = dataclasses.replace(found.job, objective=objective)
     if len(job.val_ids) < FEW_VALIDATION_SAMPLES and not config.only_explains:
         warnings.warn(
             f"only {len(job.val_ids)} validation samples: scores overfit them; raise --val_fraction", stacklevel=2
@@ -133,7 +134,27 @@ def open_stage1(config: PruningConfig) -> Stage1:
     run = RecordedRun(job, summary["rounds"], run_dir, config.memory_gb * 1e9)
     run.set_final(final.tensors)
     set_outdated_scores_aside(folder, config)
-    return Stage1(config, folder, run_dir, job, run, summary, digest_tensors(final.tensors))
+    return Stage1(config, folder, run_dir, job, run, summary, found.final_state)
+
+
+def open_finished_run(config: PruningConfig) -> FinishedRun:
+    """Open stage 1 as :func:`open_stage1` does, whether or not its samples can be scored."""
+    config = use_model_a(config)
+    check_packages(config)
+    folder = find_pruning_folder(config)
+    run_dir = RunFolder(folder).stage1.path if config.stage1_dir is None else stage1_at(config.stage1_dir)
+    stored = finish_stage1(config, run_dir)
+    config, summary = cast(PruningConfig, stored.config), read_result(run_dir)
+    job = build(config, stored.execution)
+    check_same_run(run_dir, job)
+    try:
+        final = checkpoint.read_round(run_dir / checkpoint.FOLDER, summary["rounds"], job.identity["digest"])
+    except ValueError as error:
+        raise UsageError(
+            f"the last checkpoint of {run_dir} is missing or damaged: train the run again with --stage 1 --overwrite."
+        ) from error
+    job.decisions.update(final.state.get("decisions", {}))
+    return FinishedRun(config, folder, run_dir, job, summary, final, digest_tensors(final.tensors))
 
 
 def finish_stage1(config: PruningConfig, run_dir: Path) -> StoredRun:
@@ -182,13 +203,14 @@ def read_stage1(config: PruningConfig, run_dir: Path) -> StoredRun | None:
 def run_stage1(config: PruningConfig, run_dir: Path | None = None) -> dict[str, Any]:
     """Train stage 1 with the states that scoring replays from, and return its summary."""
     config = use_model_a(config)
-    check_scorable(config)
+    if not config.wrong_labels:
+        check_scorable(config)
     run_dir = run_dir or RunFolder(find_run_folder(config)).stage1.path
     job = prepare_run(config, run_dir)
     if job is None:
         return read_result(run_dir)
     with within("stage 1"):
-        return train(job, run_dir, snapshots=has_room_for_states(job, run_dir))
+        return train(job, run_dir, snapshots=not config.wrong_labels and has_room_for_states(job, run_dir))
 
 
 def check_scorable(config: PruningConfig) -> None:

@@ -88,7 +88,7 @@ def _lengthen(run_dir: Path, kept: Path, beside: list[Path], job: Job, longer: J
             shutil.rmtree(path)
         else:
             path.unlink(missing_ok=True)
-    for folder in (checkpoint.FOLDER, checkpoint.TRAJECTORY):
+    for folder in (checkpoint.FOLDER, checkpoint.TRAJECTORY, RunFolder.models_path):
         bind_states(run_dir / folder, longer.identity["digest"], job.identity["digest"])
     write_json(RunFolder(run_dir).config_path, read_json(RunFolder(run_dir).config_path) | describe(longer))
 

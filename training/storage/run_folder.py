@@ -105,7 +105,8 @@ def delete_run(run_dir: Path) -> None:
             shutil.rmtree(run_dir)
             for path in [*list_derived_files(run_dir), *list_summaries(run_dir)]:
                 shutil.rmtree(path) if path.is_dir() else path.unlink()
-        for states in (RunFolder(run_dir).checkpoints_path, RunFolder(run_dir).trajectory_path):
+        folder = RunFolder(run_dir)
+        for states in (folder.checkpoints_path, folder.trajectory_path, folder.models_path):
             shutil.rmtree(states, ignore_errors=True)
     distributed.barrier()
 

@@ -177,6 +177,10 @@ class SampleFlags:
         None, help="file with ids of the samples to train on; the number of steps stays the same", metavar="FILE",
         marks="file",
     )
+    new_labels: str | None = flag(
+        None, help="file with labels that replace those of training samples; a line has the id of a sample, then the "
+        "number of its class, its findings or its values", metavar="FILE", marks="file",
+    )
 
 
 @flag_group("data")

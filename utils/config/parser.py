@@ -263,6 +263,8 @@ def make_config(config_class: type[C], given: Mapping[str, Any], varied: bool = 
         recorded = recorded_fields(f"{flag} {source}", record, config_class)
         if "train_ratio" in given:
             recorded.pop("choose_ratio", None)  # which would choose it
+        if given.keys() & {"pruning_algorithm", "audit", "smoothness", "sweep", "edges", "explain"}:
+            recorded.pop("wrong_labels", None)  # which uses no scores
         if "config" not in given:  # what is asked of the run is not what was asked of it before
             recorded = {name: value for name, value in recorded.items() if name in main_fields()}
         config = config_class(**{**recorded, **given})

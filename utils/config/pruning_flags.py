@@ -43,7 +43,7 @@ def _prunes(c: Any) -> bool:
 
 
 def _retrains(c: Any) -> bool:
-    return c.prunes_by is not None or bool(c.sweep)
+    return c.prunes_by is not None or bool(c.sweep) or bool(getattr(c, "wrong_labels", None))
 
 
 def _methods(c: Any) -> set[str | None]:
@@ -70,7 +70,8 @@ PRUNES_BY_SCORES = When(
 )
 SCOPED = When(lambda c: _prunes(c) or bool(c.sweep), "nothing is pruned here (add --pruning_algorithm METHOD)")
 CONTROLLED = When(
-    lambda c: _prunes(c) and c.prunes_by != "random" and (c.train_ratio < 1 or c.chooses),
+    lambda c: getattr(c, "wrong_labels", None) == "drop"
+    or (_prunes(c) and c.prunes_by != "random" and (c.train_ratio < 1 or c.chooses)),
     "random pruning is only trained for comparison with another --pruning_algorithm and a --train_ratio below 1",
 )
 RETRAINS = When(_retrains, "there is no stage 2 here (add --pruning_algorithm METHOD or --sweep)")
@@ -110,7 +111,11 @@ class SelectionFlags:
 
     pruning_algorithm: str | None = flag(
         None, help="scoring method for pruning; noprune retrains on all samples (default: cascade, or no pruning with "
-        "--audit, --smoothness, --sweep, --edges or --explain)", choices=METHODS,
+        "--wrong_labels, --audit, --smoothness, --sweep, --edges or --explain)", choices=METHODS,
+    )
+    wrong_labels: str | None = flag(
+        None, help="check all labels, and train again without the training samples whose label seems wrong (drop), or "
+        "with the suggested labels (relabel)", choices=("drop", "relabel"),
     )
     train_ratio: float = flag(0.95, help="share of the training samples to keep", check=SHARE, when=(PRUNES, FIXED))
     choose_ratio: tuple[float, ...] = flag(
@@ -233,7 +238,7 @@ class PruningConfig(AuditFlags, InfluenceFlags, SelectionFlags, StageFlags, Conf
     @property
     def prunes_by(self) -> str | None:
         """The method that prunes for stage 2; None where only an audit, a sweep or the like was asked for."""
-        others = self.audit or self.smoothness or self.sweep or self.edges or self.explain
+        others = self.audit or self.smoothness or self.sweep or self.edges or self.explain or self.wrong_labels
         return self.pruning_algorithm or (None if others else "cascade")
 
     @property
@@ -255,6 +260,12 @@ class PruningConfig(AuditFlags, InfluenceFlags, SelectionFlags, StageFlags, Conf
             raise UsageError(
                 "--stage 1, which trains a run, contradicts --stage1_dir, which uses a finished one: remove one of "
                 "them."
+            )
+        scores = self.prunes_by or self.audit or self.smoothness or self.sweep or self.edges or self.explain
+        if self.wrong_labels and scores:
+            raise UsageError(
+                "--wrong_labels uses no scores: ask for --pruning_algorithm, --audit, --smoothness, --sweep, --edges "
+                "or --explain in a command of its own."
             )
         if self.stage1_dir is not None and self.seeds > 1:
             raise UsageError("--seeds contradicts --stage1_dir, which has only one seed: remove one of them.")

@@ -21,7 +21,7 @@ from decentralized.utils.stored.run_result import Metric, Result
 DERIVED = (  # what is computed from stage 1 and lies beside it
     "alone", "influence", "jobs", "audit.*", "retrainings-*.json", "queries-*.json", "smoothness*.json",
     "shares-*.json", "sweep.*", "comparison*", "node_view_*", "edges.png", "explain.*", "scores_*.png",
-    "extremes_*.png", "report.html", "outdated",
+    "extremes_*.png", "report.html", "outdated", "label_check.*",
 )  # fmt: skip
 OVER_SEEDS = ("audit.json", "sweep.*", "comparison*.json", "summary.json", "seeds.png", "report.html")  # above seeds
 
@@ -55,9 +55,11 @@ class RunFolder:
     sources_path = _Entry("sources.txt")
     texts_path = _Entry("texts.txt")
     kept_samples_path = _Entry("kept_samples.txt")
+    new_labels_path = _Entry("new_labels.txt")
     model_path = _Entry("model.safetensors")
     checkpoints_path = _Entry("checkpoints")
     trajectory_path = _Entry("trajectory")
+    models_path = _Entry("models")
     # of a run
     influence_path = _Entry("influence")
     edges_path = _Entry("influence/edges.zarr")
@@ -66,6 +68,8 @@ class RunFolder:
     sweep_path = _Entry("sweep.json")
     last_comparison_path = _Entry("comparison.json")
     explain_path = _Entry("explain.json")
+    label_check_path = _Entry("label_check.json")
+    label_table_path = _Entry("label_check.csv")
     report_path = _Entry("report.html")
     # above the runs of a grid
     grid_path = _Entry("grid.json")
@@ -258,6 +262,10 @@ class RunFolder:
     def read_explanations(self) -> list[schema.Explanation]:
         """Read the predictions that were explained."""
         return _open(self.explain_path).get("queries", list[schema.Explanation])
+
+    def read_label_check(self) -> schema.LabelCheck | None:
+        """Read which labels seem wrong; None where they were not checked."""
+        return _open(self.label_check_path).convert(schema.LabelCheck) if self.label_check_path.is_file() else None
 
     @staticmethod
     def read_node_view(path: Path) -> schema.NodeView:

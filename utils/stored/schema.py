@@ -119,6 +119,39 @@ class Comparison(TypedDict):
     figures: dict[str, Array | None]
 
 
+class Suspect(TypedDict):
+    """A sample whose label may be wrong. ``content``: its text, or the values of its row."""
+
+    part: str
+    sample: str
+    source: str
+    owner: str
+    label: str
+    suggested: str
+    probability: Number
+    is_wrong: bool
+    content: str
+
+
+class Tally(TypedDict):
+    """The labels of a part of the data or of an owner: how many seem wrong, and how many are called so."""
+
+    name: str
+    samples: Count
+    estimate: Number
+    called: Count
+
+
+class LabelCheck(TypedDict):
+    """label_check.json. ``lines``: the result in sentences."""
+
+    lines: list[str]
+    has_wrong_labels: bool
+    parts: list[Tally]
+    owners: list[Tally]
+    suspects: list[Suspect]
+
+
 class Share(TypedDict):
     share: float
     change: Number

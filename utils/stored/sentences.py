@@ -17,6 +17,7 @@ DIFFERENT = 0.02  # of accuracy, or as a share of another metric: workers that d
 BETTER, WORSE, NO_DIFFERENCE = "better than", "worse than", "not significantly different from"
 COMMON = 0.6  # share of the test samples from which a class may drown out the others
 FAR_APART = 0.05  # accuracies of the best and the worst worker, from which other settings are suggested
+CLEANINGS = {"drop": "dropping wrong labels", "relabel": "replacing wrong labels"}  # by the value of --wrong_labels
 
 # ---- a run ----------------------------------------------------------------------------------------------------------
 
@@ -140,12 +141,13 @@ def describe_differences(
     changes = {other: change for other, change in others.items() if change is not None}
     if not changes:
         return None
+    what = CLEANINGS.get(method, f"pruning by {method}")
     relations = {other: describe_relation(change, metric) for other, change in changes.items()}
     if set(relations.values()) == {NO_DIFFERENCE}:
         parts = [f"{metric.format_change(change)} over {other}" for other, change in changes.items()]
-        return f"pruning by {method} made no measurable difference: {', '.join(parts)}; 95 % intervals {scope}"
+        return f"{what} made no measurable difference: {', '.join(parts)}; 95 % intervals {scope}"
     parts = [f"{relations[other]} {other} ({metric.format_change(change)})" for other, change in changes.items()]
-    return f"pruning by {method}: {', '.join(parts)}; 95 % intervals {scope}"
+    return f"{what}: {', '.join(parts)}; 95 % intervals {scope}"
 
 
 def describe_relation(change: Interval, metric: Metric) -> str:
@@ -160,6 +162,8 @@ def describe_comparison(record: Mapping[str, Any]) -> str:
     """Return a comparison of trainings on all samples, on those that a method keeps and on random ones, of one run or
     over seeds, as one or two lines."""
     kept = f"{100 * record['ratio']:.4g} % kept by {describe_pruning_method(record)}"
+    cleaned = {"drop": f"{100 * record['ratio']:.4g} % without wrong labels", "relabel": "with suggested labels"}
+    kept = cleaned.get(record["algorithm"], kept)
     metric = Metric.of(record if "metric" in record else record["stage1"])
     key, values = f"test_{metric.name}", []
     for stage, name in (("stage1", "all samples"), ("stage2", kept), ("control", "as many at random")):

@@ -128,6 +128,10 @@ FIGURES: dict[str, Plot] = {
         needs=("config.json",),
         draw=draw_run_stages,
     ),
+    "label_check": Plot(
+        section="Wrong labels",
+        alt="The samples whose labels are most likely wrong, with the suggested labels",
+    ),
     "explain": Plot(
         section="Why the model said this",
         alt="Predictions, and the training samples with the lowest and the highest scores for each of them",

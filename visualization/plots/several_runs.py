@@ -45,7 +45,7 @@ from decentralized.visualization.drawing.style import (
     styled,
 )
 
-UNSCORED = ("random", "noprune")  # ways of pruning in which no score has a say
+UNSCORED = ("random", "noprune", "drop", "relabel")  # ways of pruning in which no score has a say
 LONGEST_FILE_NAME = 80  # letters of the runs' names in that of their sheet
 
 

@@ -21,6 +21,7 @@ from decentralized.visualization.plots.figures import find_pictures
 from decentralized.visualization.plots.several_runs import load_final
 from decentralized.visualization.reading.run_records import Records
 from decentralized.visualization.report import influence, training, wrong_labels
+from decentralized.visualization.report.checked_labels import list_check_parts, summarize_check
 from decentralized.visualization.report.html_page import Commands, Picture, Report, Section, Text
 from decentralized.visualization.report.page_frame import list_added_sections
 from decentralized.visualization.report.summary import (
@@ -48,11 +49,12 @@ def report_of(folder: Path, stage: Path) -> Report:
     run = Records(folder, stage)
     found = wrong_labels.detected(run)
     there = [*sections(run)]
-    there.insert(2, Section("Wrong labels", wrong_labels.table(found)))
+    check, drawn = run.run_folder.read_label_check(), find_pictures(folder).get("Wrong labels", [])
+    there.insert(2, Section("Wrong labels", [*list_check_parts(check, drawn), *wrong_labels.table(found)]))
     there = [section for section in there if section.parts]
     final = load_final([run.stage], run.metric) if run.summary else None
     headlines = list_headlines(run, final.interval or _interval(run)) if final else []
-    summary = [*wrong_labels.say_detected(found), *summarize(run)]
+    summary = [*summarize_check(check), *wrong_labels.say_detected(found), *summarize(run)]
     return Report(folder.resolve().name, summary, there, data(run), headlines)
 
 
@@ -84,6 +86,7 @@ def sections(run: Records) -> list[Section]:
     def take(section: str) -> list[Picture]:
         return drawn.pop(section, [])
 
+    take("Wrong labels")  # a section that the caller adds
     predictions = "Confusion and per-class accuracy" if run.metric.is_accuracy else "Predictions"
     return [
         Section("Overview", take("Overview")),
@@ -125,6 +128,9 @@ def commands(run: Records) -> Commands:
         if stage.is_stage2 and stage.has_run and stage.path in compared:
             lines.append((f"python main.py --config {_quoted(stage.config_path)}", f"the pruned run {stage.path.name}"))
     where = f"--config {config} --stage1_dir {_quoted(run.stage)}"
+    task = run.config_file.get("task") or {}
+    if run.summary and task.get("kind") != "language" and not run.run_folder.label_check_path.is_file():
+        lines.append((f"python -m decentralized check_labels {_quoted(run.folder)}", "finds wrong labels"))
     if run.audit is None and can_be_scored(run):
         lines.append((f"python main_pruned.py {where} --audit", "compares scores with actual retraining"))
     lines.append((f"python -m visualization.report {_quoted(run.folder)}", "writes this page again"))

@@ -13,6 +13,7 @@ import numpy as np
 from decentralized.utils.stored.run_result import Commonest, spell_metric
 from decentralized.utils.stored.score_files import EDGES, describe_weights, is_outdated, read_scores
 from decentralized.utils.stored.sentences import (
+    CLEANINGS,
     FAIR_LDS,
     GOOD_LDS,
     describe_constant_answer,
@@ -120,7 +121,7 @@ def describe_prunings(comparisons: Sequence[Mapping[str, Any]]) -> list[Text]:
             kind = "good" if (over[1] > 0) == record["metric"].higher_is_better else "bad"
         kept = f"{100 * record['ratio']:.4g} % of the samples kept by {describe_pruning_method(record)}"
         verdict = record["verdict"].removeprefix("pruning by " + record["algorithm"] + ": ")
-        text = f"{kept}: {verdict}."
+        text = f"{verdict[0].upper()}{verdict[1:]}." if record["algorithm"] in CLEANINGS else f"{kept}: {verdict}."
         found.append(Text(text.replace(" -", " −").replace("[-", "[−").replace("(-", "(−"), kind))
     return found
 
@@ -184,6 +185,7 @@ def describe_outdated_scores(run: Records) -> list[Text]:
     if any(is_outdated(read_scores(path)["settings"], run.config) for path in paths):
         found.append(Text("These scores ignore the weights of the samples: main_pruned.py computes them again.", "bad"))
     prunings = {stage.path.name: stage.read_setup()["pruning"] for stage in run.run_folder.list_stages()}
+    prunings = {name: one for name, one in prunings.items() if one and one.get("algorithm") not in CLEANINGS}
     if names := sorted(name for name, one in prunings.items() if one and is_outdated(one, run.config)):
         found.append(Text(f"Pruned by scores that ignored the weights of the samples: {', '.join(names)}.", "note"))
     return found

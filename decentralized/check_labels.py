@@ -1,0 +1,115 @@
+"""Rank every labelled sample of a finished run by how likely its label is wrong, and estimate how many are.
+
+    python -m decentralized check_labels results/NAME
+    python main_pruned.py --stage1_dir results/NAME --wrong_labels drop    then: train again without them
+
+The ranking is written to results/NAME/label_check.csv, and the report shows its first samples. It covers training,
+validation and test samples, and changes none of your files. A sample is called wrong where the suggested label differs
+from the given one; probability is what the model gives the given label. docs/manual/wrong-labels.md has the details.
+"""
+
+from __future__ import annotations
+
+import argparse
+import shlex
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from decentralized.utils.config.parser import Help, Parser, make_config
+from decentralized.utils.config.pruning_flags import PruningConfig
+from decentralized.utils.errors import UsageError
+from decentralized.utils.process.command import command, explain_interrupt, leave
+from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.stage_folders import seeds_or_stage
+from decentralized.utils.user_code import CODE, allow_all
+
+if TYPE_CHECKING:
+    from decentralized.training.labels.label_check import LabelCheck
+
+LONGEST_CELL = 48  # letters in the terminal
+
+
+@command
+def main(argv: list[str]) -> None:
+    """Check the labels of a run, or of each of its seeds."""
+    asked = parse_flags(argv)
+    stages = seeds_or_stage(asked.run)
+    if unfinished := [stage for stage in stages if not RunFolder(stage).is_finished]:
+        raise UsageError(f"the run {unfinished[0]} has not ended: finish it with its command and --resume.")
+    with explain_interrupt("the run is unchanged: run the same command again"):
+        for stage in stages:
+            if len(stages) > 1:
+                print(f"{stage.parent.name}:")
+            check_stage(stage, asked)
+
+
+def parse_flags(argv: list[str]) -> argparse.Namespace:
+    """Read the command line, and allow the code that it names."""
+    parser = Parser(
+        prog="python -m decentralized check_labels", description=__doc__, formatter_class=Help, allow_abbrev=False
+    )
+    parser.add_argument("run", metavar="RUN", help="folder of a finished run, such as results/NAME")
+    parser.add_argument("--show", type=int, default=10, metavar="N", help="number of samples to print [10]")
+    parser.add_argument("--dataset_path", metavar="FOLDER", help="where the data are now, if they have moved")
+    parser.add_argument("--code", nargs="+", default=[], metavar="FILE.py:FUNCTION", help=CODE)
+    parser.add_argument("--no-plots", dest="plots", action="store_false", help="write no picture and no report")
+    parser.add_argument("--quiet", action="store_true", help="no progress bars")
+    asked = parser.parse_args(argv)
+    if asked.show < 0:
+        raise UsageError(f"--show is {asked.show}: it must be 0 or greater.")
+    allow_all(asked.code)
+    return asked
+
+
+def check_stage(stage: Path, asked: argparse.Namespace) -> None:
+    """Check one training, print the result, and write the report."""
+    given = {"stage1_dir": str(stage), "quiet": asked.quiet}
+    config = make_config(PruningConfig, given | ({"dataset_path": asked.dataset_path} if asked.dataset_path else {}))
+    from decentralized.training.labels.cleaned_run import count_suspects
+    from decentralized.training.labels.label_check import check_labels
+    from decentralized.training.scoring.stage1 import find_pruning_folder, open_finished_run
+    from decentralized.training.storage.run_folder import lock_run_folder
+
+    with lock_run_folder(find_pruning_folder(config)):
+        check = check_labels(open_finished_run(config))
+        publish_check(check, asked.plots, asked.show)
+        folder = check.run.folder
+        if asked.plots:
+            from decentralized.visualization.report import write_report
+
+            print(f"report: {write_report(folder, stage)}")
+    if count_suspects(check):
+        where = shlex.quote(str(folder if RunFolder(stage).is_stage1 else stage))
+        print(f"train again without them: python main_pruned.py --stage1_dir {where} --wrong_labels drop (or relabel)")
+
+
+def publish_check(check: LabelCheck, has_plots: bool, shown: int = 0) -> None:
+    """Write the results of a check, and print the verdict and so many samples."""
+    from decentralized.api.label_results import write_results
+    from decentralized.training.labels.label_listing import tabulate_labels
+
+    table = tabulate_labels(check)
+    record = write_results(check, table, has_plots)
+    print("\n".join(record["lines"]))
+    if shown:
+        print(f"\n{format_rows(table.head(shown).to_dict('records'))}\n")
+    print(f"all samples: {RunFolder(check.run.folder).label_table_path}")
+
+
+def format_rows(rows: list[dict[Any, Any]]) -> str:
+    """Return rows of the ranking in columns."""
+    from decentralized.data.tables.table_files import one_line
+    from decentralized.training.labels.label_listing import format_cell
+
+    def shorten(value: Any) -> str:
+        text = one_line(format_cell(value))
+        return text if len(text) <= LONGEST_CELL else f"…{text[1 - LONGEST_CELL :]}"
+
+    cells = [list(rows[0])]
+    cells += [list(map(shorten, (row | {"probability": f"{row['probability']:.2g}"}).values())) for row in rows]
+    widths = [max(map(len, column)) for column in zip(*cells, strict=True)]
+    return "\n".join("  ".join(map(str.ljust, line, widths)).rstrip() for line in cells)
+
+
+if __name__ == "__main__":
+    leave(main())

@@ -1,0 +1,98 @@
+"""Turn the outputs of several states into probabilities of the true class, although some labels are wrong.
+
+    logits = sum over states of weight * outputs  +  terms @ matrix  +  bias
+
+Equal weights alone give the margin averaged over training (Pleiss et al. 2020, arXiv 2001.10528). The bias makes up for
+classes that are rare or that few workers hold. The terms are the mean outputs, by which classes correct each other
+(matrix scaling), and the row of a table. All parts have priors that keep them near the plain average.
+
+Legend: S states, m samples, C classes, F features of a table, K terms, P parameters.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+import numpy as np
+from scipy.optimize import minimize
+from scipy.special import log_softmax, softmax
+
+# Standard deviations of the priors, for outputs of deviation 1.
+OF_STATE = 0.3  # the logarithm of the weight of one state
+OF_TEMPERATURE = 1.0  # the logarithm of the sum of all weights, around that of SHARPNESS
+OF_BIAS = 3.0
+OF_OUTPUTS = 0.7  # what all mean outputs add to a logit through the matrix
+OF_ROW = 1.5  # what all features of a row add to it
+SHARPNESS = 3.0
+MOST_CLASSES = 200  # that correct each other
+MOST_FEATURES = 1000  # of a table whose rows are terms
+
+
+@dataclass(frozen=True)
+class Calibration:
+    """The outputs [S, m, C] and terms [m, K] of samples, scaled so that priors mean the same for every model."""
+
+    outputs_SmC: np.ndarray
+    terms_mK: np.ndarray
+
+    @classmethod
+    def of_outputs(cls, outputs_SmC: np.ndarray, rows_mF: np.ndarray | None = None) -> Calibration:
+        """Centre and scale the outputs of a model, and the rows of a table where the samples are such."""
+        S, m, C = outputs_SmC.shape
+        outputs_SmC = outputs_SmC - outputs_SmC.mean(2, keepdims=True)
+        outputs_SmC -= outputs_SmC.mean(1, keepdims=True)
+        outputs_SmC /= S * (outputs_SmC.mean(0).std() or 1.0)
+        terms = [np.zeros((m, 0), outputs_SmC.dtype)]
+        if C <= MOST_CLASSES:
+            terms.append(scale_terms(outputs_SmC.sum(0), OF_OUTPUTS))
+        if rows_mF is not None and rows_mF.shape[1] <= MOST_FEATURES:
+            terms.append(scale_terms(rows_mF, OF_ROW))
+        return cls(outputs_SmC, np.concatenate(terms, 1))
+
+    def select(self, places: np.ndarray) -> Calibration:
+        """Return some of the samples, in float64."""
+        return Calibration(self.outputs_SmC[:, places].astype(float), self.terms_mK[places].astype(float))
+
+    def guess_parameters(self, labels_m: np.ndarray) -> np.ndarray:
+        """Return the parameters [P] of the plain average, with the frequency of each label as its bias."""
+        S, m, C = self.outputs_SmC.shape
+        bias_C = np.log((np.bincount(labels_m, minlength=C) + 1) * C / (m + C))
+        return np.concatenate([np.zeros(1 + S), bias_C / OF_BIAS, np.zeros(self.terms_mK.shape[1] * C)])
+
+    def compute_logits(self, parameters_P: np.ndarray) -> np.ndarray:
+        """Return the logits [m, C]."""
+        weights_S, bias_C, matrix_KC = self._unpack(parameters_P)
+        return np.tensordot(weights_S, self.outputs_SmC, 1) + self.terms_mK @ matrix_KC + bias_C
+
+    def compute_probabilities(self, parameters_P: np.ndarray) -> np.ndarray:
+        """Return the probabilities [m, C] of the true class."""
+        return softmax(self.compute_logits(parameters_P), 1)
+
+    def fit_parameters(self, start_P: np.ndarray, likelihood_mC: np.ndarray, steps: int) -> np.ndarray:
+        """Return the parameters [P] under which the labels are most probable, after at most so many steps of L-BFGS.
+        ``likelihood_mC``: the probability of each sample's label, for each class that the sample may truly have."""
+
+        def measure_loss(parameters_P: np.ndarray) -> tuple[float, np.ndarray]:
+            probabilities_mC = np.exp(log_softmax(self.compute_logits(parameters_P), 1))
+            joint_mC = probabilities_mC * likelihood_mC
+            of_label_m = joint_mC.sum(1)
+            slopes_mC = probabilities_mC - joint_mC / of_label_m[:, None]
+            of_states_S = np.tensordot(self.outputs_SmC, slopes_mC, 2) * self._unpack(parameters_P)[0]
+            of_rest = OF_BIAS * slopes_mC.sum(0), (self.terms_mK.T @ slopes_mC).ravel()
+            gradient_P = np.concatenate([[OF_TEMPERATURE * of_states_S.sum()], OF_STATE * of_states_S, *of_rest])
+            return parameters_P @ parameters_P / 2 - np.log(of_label_m).sum(), parameters_P + gradient_P
+
+        return minimize(measure_loss, start_P, jac=True, method="L-BFGS-B", options={"maxiter": steps}).x
+
+    def _unpack(self, parameters_P: np.ndarray) -> tuple[np.ndarray, np.ndarray, np.ndarray]:
+        """Return weights, bias and matrix. Parameters are in deviations of their priors."""
+        S, _, C = self.outputs_SmC.shape
+        temperature_1, states_S, bias_C, matrix = np.split(parameters_P, [1, 1 + S, 1 + S + C])
+        weights_S = SHARPNESS * np.exp(np.minimum(OF_TEMPERATURE * temperature_1 + OF_STATE * states_S, 20.0))
+        return weights_S, OF_BIAS * bias_C, matrix.reshape(-1, C)
+
+
+def scale_terms(terms_mK: np.ndarray, length: float) -> np.ndarray:
+    """Return centred terms whose rows have this length on average."""
+    centred_mK = terms_mK - terms_mK.mean(0)
+    return centred_mK * (length / (float(np.sqrt(np.square(centred_mK).sum(1).mean())) or 1.0))

@@ -1,0 +1,99 @@
+"""Rank all labelled samples of a finished run by how likely their label is wrong.
+
+Legend: S states, m samples (training, validation, test), C outputs, F features of a table.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from dataclasses import dataclass
+from functools import cached_property
+
+import numpy as np
+import torch
+
+from decentralized.data.tasks.task import Task
+from decentralized.training.core.new_labels import KINDS, view_labels
+from decentralized.training.core.prepared_job import Job
+from decentralized.training.labels.label_noise import Judgement, judge_classes, judge_findings
+from decentralized.training.labels.model_outputs import collect_outputs, list_parts
+from decentralized.training.labels.value_outliers import judge_values
+from decentralized.training.scoring.stage1 import FinishedRun
+from decentralized.utils.errors import UsageError
+
+PARTS = ("train", "val", "test")
+TRAIN, VAL, TEST = range(3)
+FEWEST_SAMPLES = 20
+
+
+@dataclass(frozen=True)
+class LabelCheck:
+    """The samples of a run and what is thought of their labels. ``part_m``: places in PARTS. ``ids_m``: sample ids, and
+    numbers of test samples. ``worker_m``: -1 outside training. Labels are as the data set has them."""
+
+    run: FinishedRun
+    part_m: np.ndarray
+    ids_m: np.ndarray
+    worker_m: np.ndarray
+    labels_m: np.ndarray
+    judgement: Judgement
+
+    @cached_property
+    def order_m(self) -> np.ndarray:
+        """Return the places of the samples, most suspicious first; those that are called wrong precede all others."""
+        return np.lexsort((-self.judgement.suspicion_m, ~self.judgement.is_wrong_m))
+
+    def take_inputs(self, places_k: np.ndarray) -> torch.Tensor:
+        """Return the inputs of some samples, as the data set holds them."""
+        data = self.run.job.dataset
+        of_part = data.inputs_n, data.inputs_n, data.test_inputs_m
+        return torch.stack([of_part[self.part_m[i]][self.ids_m[i]] for i in places_k])
+
+
+def check_labels(run: FinishedRun) -> LabelCheck:
+    """Judge every label of a run. Raises :class:`UsageError` where there are none, or too few."""
+    job, data = run.job, run.job.dataset
+    check_task(data.task)
+    ids = [ids.numpy() for _, ids in list_parts(job)]
+    ids_m, part_m = np.concatenate(ids), np.repeat([TRAIN, VAL, TEST], list(map(len, ids)))
+    if len(ids_m) < FEWEST_SAMPLES:
+        raise UsageError(f"the run has {len(ids_m)} samples, but checking labels needs {FEWEST_SAMPLES}: add more.")
+    worker_n = np.full(len(data.targets_n), -1)
+    for k, shard in enumerate(job.shards):
+        worker_n[shard.numpy()] = k
+    worker_m = np.concatenate([worker_n[ids[TRAIN]], np.full(len(ids[VAL]) + len(ids[TEST]), -1)])
+    targets_m = torch.cat([data.targets_n[job.train_ids], data.targets_n[job.val_ids], data.test_targets_m])
+    labels_m, outputs_SmC = view_labels(targets_m, data.task.kind).numpy(), collect_outputs(run)
+    is_trained_m = part_m == TRAIN
+    is_trained_m[: len(ids[TRAIN])] = job.sample_weights_n[job.train_ids].numpy() > 0
+    if data.task.kind == "regression":
+        judgement = judge_values(outputs_SmC, data.task.encoded(targets_m)[:, 0].numpy(), is_trained_m)
+        judgement = restore_unit(judgement, data.task, targets_m)
+    else:
+        group_m = np.where(part_m == TRAIN, worker_m, len(job.shards) + part_m - VAL)
+        judge = judge_classes if data.task.one_class else judge_findings
+        judgement = judge(outputs_SmC, labels_m, is_trained_m, group_m, read_rows(job))
+    return LabelCheck(run, part_m, ids_m, worker_m, labels_m, judgement)
+
+
+def check_task(task: Task) -> None:
+    """Raise :class:`UsageError` where samples have no labels that could be wrong."""
+    if task.kind not in KINDS:
+        raise UsageError(f"only classes, findings and values can be checked, but the task here is {task.kind}.")
+    if task.one_class and task.num_outputs < 2:
+        raise UsageError("all samples have the same class, so no label can be told from another: add other classes.")
+
+
+def read_rows(job: Job) -> np.ndarray | None:
+    """Return the standardized features [m, F] where samples are rows of a table, or else None."""
+    if len(job.samples.shape) != 2 or job.samples.shape[0] != 1:
+        return None
+    rows = [samples.plain(ids.to(samples.targets_n.device))[0][:, 0] for samples, ids in list_parts(job)]
+    return torch.cat(rows).float().cpu().numpy()
+
+
+def restore_unit(judgement: Judgement, task: Task, targets_m: torch.Tensor) -> Judgement:
+    """Return a judgement of standardized values with suggestions in the unit of the data."""
+    is_changed_mC = judgement.suggested_m != task.encoded(targets_m)[:, 0].numpy()
+    suggested_mC = task.predicted(torch.from_numpy(judgement.suggested_m)).float().numpy()
+    return dataclasses.replace(judgement, suggested_m=np.where(is_changed_mC, suggested_mC, targets_m[:, 0].numpy()))

@@ -1,0 +1,127 @@
+"""Say what a check of labels has found: as a table of all samples, as sentences, and as the record for the report.
+
+Legend: m samples, k of them, C findings or values.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+import numpy as np
+import pandas as pd
+
+from decentralized.data.core.file_search import listed
+from decentralized.data.display import describe_inputs
+from decentralized.data.tasks.task import Task
+from decentralized.training.labels.label_check import PARTS, TEST, LabelCheck
+from decentralized.utils.statistics import measure_detection
+from decentralized.utils.stored.formats import FORMAT
+
+RECORDED = 100  # of the most suspicious samples, for the report
+NEXT_TO_NONE = 3, 0.005  # a number and a share of wrong labels, below both of which there seem to be none
+WEAK = 0.8  # mean probability of the labels that are not called wrong, below which the estimate is rough
+
+
+def tabulate_labels(check: LabelCheck, classes: Sequence[Any] | None = None) -> pd.DataFrame:
+    """Return a row for each sample, most suspicious first. ``classes``: what stands for each, if not its name."""
+    data, found = check.run.job.dataset, check.judgement
+    sources = data.sources, data.sources, data.test_sources
+    table = pd.DataFrame(
+        {
+            "part": np.array(PARTS)[check.part_m],
+            "sample": check.ids_m,
+            "source": [sources[part][i] for part, i in zip(check.part_m, check.ids_m, strict=True)],
+            "owner": name_owners(check),
+            "label": name_labels(data.task, check.labels_m, classes),
+            "suggested": name_labels(data.task, found.suggested_m, classes),
+            "probability": found.probability_m,
+        }
+    )
+    table = table.iloc[check.order_m].reset_index(drop=True)
+    table.attrs = {"estimate": round(float(found.expected_m.sum())), "suspects": int(found.is_wrong_m.sum())}
+    return table
+
+
+def name_owners(check: LabelCheck) -> pd.Series:
+    """Return the owner of each sample where the data name owners, and else the worker of each training sample."""
+    data = check.run.job.dataset
+    if data.owners is None:
+        return pd.Series(check.worker_m, dtype="Int64").mask(check.worker_m < 0)
+    owner_k = np.asarray(data.owners.owner_n)[check.ids_m[check.part_m != TEST]]
+    return pd.Series([*(data.owners.names[g] for g in owner_k), *(name or "unknown" for name in data.test_owners)])
+
+
+def name_labels(task: Task, labels_m: np.ndarray, classes: Sequence[Any] | None) -> list[Any]:
+    """Return labels as people read them: a class, a tuple of the findings that are there, or one or more values."""
+    if task.one_class:
+        names = task.names if classes is None else classes
+        return [names[c] for c in labels_m]
+    if task.kind == "multilabel":
+        return [tuple(task.names[c] for c in np.flatnonzero(labels_C == 1)) for labels_C in labels_m]
+    values = [tuple(float(str(value)) for value in values_C) for values_C in labels_m]  # 0.1, not 0.10000000149
+    return values if task.num_outputs > 1 else [value for (value,) in values]
+
+
+def format_cell(value: Any) -> str:
+    """Return a cell of the table as text."""
+    if isinstance(value, tuple):
+        return "; ".join(map(format_cell, value))
+    return "" if pd.isna(value) else str(value)
+
+
+def record_check(check: LabelCheck, table: pd.DataFrame) -> dict[str, Any]:
+    """Return what label_check.json holds. ``table``: of :func:`tabulate_labels`."""
+    places_k, found = check.order_m[:RECORDED], check.judgement
+    contents = describe_inputs(check.run.job.dataset, check.take_inputs(places_k))
+    suspects = [
+        {name: format_cell(value) for name, value in row.items()}
+        | {"probability": row["probability"], "is_wrong": bool(found.is_wrong_m[i]), "content": content}
+        for row, i, content in zip(table.head(RECORDED).to_dict("records"), places_k, contents, strict=True)
+    ]
+    counts = pd.DataFrame({"samples": 1, "estimate": found.expected_m, "called": found.is_wrong_m})
+    parts, owners = (
+        counts.groupby(by, sort=is_sorted).sum().rename(str).rename_axis("name").reset_index().to_dict("records")
+        for by, is_sorted in ((np.array(PARTS)[check.part_m], False), (name_owners(check), True))
+    )
+    lines = describe_check(check)
+    record = {"format": FORMAT, "lines": lines, "has_wrong_labels": has_wrong_labels(check)}
+    return record | {"parts": parts, "owners": owners, "suspects": suspects}
+
+
+def has_wrong_labels(check: LabelCheck) -> bool:
+    """Return whether more labels seem wrong than the few odd samples that any data have."""
+    estimate, (number, share) = round(check.judgement.expected_m.sum()), NEXT_TO_NONE
+    return bool(estimate > min(number, share * len(check.ids_m)))
+
+
+def describe_check(check: LabelCheck) -> list[str]:
+    """Return how many labels seem wrong, and what limits that estimate."""
+    job, found, m = check.run.job, check.judgement, len(check.ids_m)
+    task, estimate, called = job.dataset.task, found.expected_m.sum(), int(found.is_wrong_m.sum())
+    if has_wrong_labels(check):
+        of_parts = np.bincount(check.part_m, found.expected_m)
+        shares = ", ".join(f"{count:,.0f} in {part}" for part, count in zip(PARTS, of_parts, strict=True))
+        lines = [f"about {estimate:,.0f} of {m:,} labels are wrong ({100 * estimate / m:.1f} %): {shares}"]
+    elif round(estimate):
+        lines = [f"there seem to be no wrong labels, or next to none: about {estimate:.0f} of {m:,}"]
+    else:
+        lines = [f"there seem to be no wrong labels among {m:,}"]
+    if called:
+        first = f"the first {called:,} samples are" if called > 1 else "the first sample is"
+        lines.append(f"{first} probably wrong, and another label is suggested")
+    if task.one_class and found.probability_m[~found.is_wrong_m].mean() < WEAK:
+        lines.append("the model is often unsure, so the estimate is rough: a more accurate model finds more")
+    if found.unknown:
+        names = listed([task.names[c] for c in found.unknown], most=5)
+        lines.append(f"the model recognizes few samples of {names}: such a label is called wrong only where that is "
+                     "nearly certain")  # fmt: skip
+    if unused := len(job.dataset.targets_n) - int((check.part_m != TEST).sum()):
+        lines.append(f"{unused:,} samples that the run did not use are not checked")
+    is_flipped_m = np.isin(check.ids_m, job.corruption.get("flipped", [])) & (check.part_m != TEST)
+    if is_flipped_m.any() and not job.config.new_labels:
+        detected = measure_detection(np.argsort(check.order_m), is_flipped_m)
+        count, share = is_flipped_m.sum(), 100 * detected["found_as_many"]
+        lines.append(f"{count:,} labels were flipped on purpose: {share:.0f} % of them are among the first {count:,} "
+                     f"samples (AUROC {detected['auroc']:.3f})")  # fmt: skip
+    return lines

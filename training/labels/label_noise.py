@@ -1,0 +1,191 @@
+"""Estimate how often the labels of classes and findings are wrong, and which ones are.
+
+A sample has a true class, whose probabilities follow from the model's outputs (calibration.py), and a label, which is
+another class at a rate of its group (a worker, the validation set or the test set) and of the pair of classes. Both are
+fitted by expectation maximization. A model's own mistakes lie where it is unsure, and the calibration explains them;
+wrong labels also lie where it is sure. Bayes' rule then gives each label its probability of being wrong.
+
+Legend: S states, m samples, C classes, G groups, F features of a table.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+import numpy as np
+from scipy.special import expit, gammaln, softmax
+
+from decentralized.data.tasks.multilabel import UNKNOWN
+from decentralized.training.labels.calibration import Calibration
+from decentralized.training.labels.memorization import remove_memorization
+
+FIRST_RATE = 0.15  # of wrong labels: estimates fall to the truth faster than they rise to it
+HIGHEST_RATE = 0.5  # of the samples of a class: above it the label would be the class
+LOWEST_RATE = 1e-9
+RANKING_RATE = 0.01  # added for the ranking, so that it does not hang on the ratio of rates that are all but zero
+PRIOR_SAMPLES = 100  # of all groups, which count towards the rate of each
+CONCENTRATIONS = (0.03, 0.1, 0.3, 1, 3, 10, 30, 100, 1000)  # of the Gamma prior of a pair's rate; high: all are alike
+ROUNDS = 20  # of expectation maximization
+FOLDS = 5
+MOST_FITTED, MOST_OUTPUTS = 20_000, 2_000_000  # samples that the calibration is fitted to, and their outputs
+KNOWN = 0.5  # share of the samples with a label that the model must give this class
+SURE = 0.9  # probability from which a label of a class that the model does not know is called wrong
+TINY = 1e-300
+
+
+@dataclass(frozen=True)
+class Judgement:
+    """What is thought of each label. ``suspicion_m``: higher where it is more likely wrong. ``is_wrong_m``: it is
+    called wrong. ``suggested_m``: the better label of these, and the given one of the others. ``probability_m``: the
+    model's, of the label. ``expected_m``: sums to the estimated number of wrong labels. ``unknown``: classes that the
+    model recognizes too rarely to judge their labels well."""
+
+    suspicion_m: np.ndarray
+    is_wrong_m: np.ndarray
+    suggested_m: np.ndarray
+    probability_m: np.ndarray
+    expected_m: np.ndarray
+    unknown: tuple[int, ...] = ()
+
+
+@dataclass(frozen=True)
+class Noise:
+    """A sample of group g and class k gets the label j != k with the probability ``rate_G[g] * pairs_CC[k, j]``."""
+
+    rate_G: np.ndarray
+    pairs_CC: np.ndarray
+
+    @classmethod
+    def guess(cls, G: int, C: int) -> Noise:
+        """Return noise that treats all groups and pairs alike."""
+        return cls(np.full(G, FIRST_RATE), (1 - np.eye(C)) / (C - 1))
+
+    @classmethod
+    def estimate(cls, before: Noise, probabilities_mC: np.ndarray, labels_m: np.ndarray, group_m: np.ndarray) -> Noise:
+        """Return the noise after a round of expectation maximization."""
+        (m, C), G = probabilities_mC.shape, len(before.rate_G)
+        joint_mC = probabilities_mC * before.compute_likelihood(labels_m, group_m)
+        posterior_mC = joint_mC / joint_mC.sum(1, keepdims=True)
+        wrong_m = 1 - posterior_mC[np.arange(m), labels_m]
+        rate = wrong_m.mean() + LOWEST_RATE
+        sizes_G = np.bincount(group_m, minlength=G)
+        rate_G = (np.bincount(group_m, wrong_m, G) + PRIOR_SAMPLES * rate) / (sizes_G + PRIOR_SAMPLES)
+        counts_CC = np.stack([np.bincount(labels_m, of_class_m, C) for of_class_m in posterior_mC.T])
+        return cls(rate_G, estimate_pairs(counts_CC, rate, find_known_classes(probabilities_mC, labels_m)))
+
+    def compute_likelihood(self, labels_m: np.ndarray, group_m: np.ndarray, added_rate: float = 0.0) -> np.ndarray:
+        """Return the probability [m, C] of each sample's label, for each class that the sample may truly have."""
+        sums_C = self.pairs_CC.sum(1)
+        rate_mC = np.minimum(self.rate_G[group_m, None] + added_rate, HIGHEST_RATE / sums_C)
+        likelihood_mC, own = rate_mC * self.pairs_CC.T[labels_m], (np.arange(len(labels_m)), labels_m)
+        likelihood_mC[own] = 1 - rate_mC[own] * sums_C[labels_m]
+        return likelihood_mC
+
+
+def estimate_pairs(counts_CC: np.ndarray, rate: float, is_known_C: np.ndarray) -> np.ndarray:
+    """Return how wrong labels are spread over pairs of classes [C, C], from the counts of true class and label.
+
+    Pairs differ as far as the counts show that they do (empirical Bayes). A label that the model does not know is no
+    likelier than by chance: else the right samples of a rare class would pass for a confusion with a similar one."""
+    C, sizes_C = len(counts_CC), counts_CC.sum(1)
+    is_pair_CC = ~np.eye(C, dtype=bool)
+    even_CC = np.outer(sizes_C * rate / (C - 1), np.ones(C))
+    is_free_CC = is_pair_CC & is_known_C
+    found, even = counts_CC[is_free_CC], even_CC[is_free_CC]
+
+    def measure_evidence(a: float) -> float:
+        return float((gammaln(found + a) - gammaln(a) + a * np.log(a) - (found + a) * np.log(a + even)).sum())
+
+    concentration = max(CONCENTRATIONS, key=measure_evidence)
+    pairs_CC = (counts_CC + concentration) / (even_CC + concentration)
+    pairs_CC = np.where(is_free_CC, pairs_CC, np.minimum(pairs_CC, 1.0)) * is_pair_CC
+    return pairs_CC * sizes_C.sum() / (pairs_CC.sum(1) @ sizes_C)
+
+
+def find_known_classes(probabilities_mC: np.ndarray, labels_m: np.ndarray) -> np.ndarray:
+    """Return which classes [C] the model gives to most samples with this label."""
+    C = probabilities_mC.shape[1]
+    agreed_C = np.bincount(labels_m, probabilities_mC.argmax(1) == labels_m, C)
+    return agreed_C >= KNOWN * np.bincount(labels_m, minlength=C)
+
+
+def fit_noise(calibration: Calibration, labels_m: np.ndarray, group_m: np.ndarray) -> tuple[np.ndarray, Noise]:
+    """Return the probabilities [m, C] of the true classes, each by a calibration that has not seen the label of its
+    sample, and the noise."""
+    _, m, C = calibration.outputs_SmC.shape
+    by_label_m = np.argsort(labels_m, kind="stable")
+    stride = -(-m // min(MOST_FITTED, MOST_OUTPUTS // C))
+    fold_m = np.argsort(by_label_m) // stride % FOLDS
+    fitted = by_label_m[::stride]
+    some, labels, groups = calibration.select(fitted), labels_m[fitted], group_m[fitted]
+    noise = Noise.guess(int(group_m.max()) + 1, C)
+    parameters_P = start_P = some.guess_parameters(labels)
+    for r in range(ROUNDS):
+        if r > 1:  # a calibration that came first would take confusions of similar classes for doubts of the model
+            parameters_P = some.fit_parameters(parameters_P, noise.compute_likelihood(labels, groups), steps=4)
+        noise = Noise.estimate(noise, some.compute_probabilities(parameters_P), labels, groups)
+    probabilities_mC, likelihood = np.empty((m, C)), noise.compute_likelihood(labels, groups)
+    for fold in range(FOLDS):
+        others, own = np.flatnonzero(fold_m[fitted] != fold), np.flatnonzero(fold_m == fold)
+        parameters_P = some.select(others).fit_parameters(start_P, likelihood[others], steps=40)
+        probabilities_mC[own] = calibration.select(own).compute_probabilities(parameters_P)
+    for _ in range(ROUNDS // 4):
+        noise = Noise.estimate(noise, probabilities_mC, labels_m, group_m)
+    return probabilities_mC, noise
+
+
+def judge_classes(
+    outputs_SmC: np.ndarray,
+    labels_m: np.ndarray,
+    is_trained_m: np.ndarray,
+    group_m: np.ndarray,
+    rows_mF: np.ndarray | None = None,
+) -> Judgement:
+    """Judge labels by the logits of S states of a training. ``rows_mF``: the inputs, where they are rows of a table."""
+    _, m, C = outputs_SmC.shape
+    is_label_mC = labels_m[:, None] == np.arange(C)
+    centred_SmC = outputs_SmC - outputs_SmC.mean(2, keepdims=True)
+    centred_SmC = remove_memorization(centred_SmC, is_label_mC, is_trained_m, lambda logits: softmax(logits, 1))
+    probabilities_mC, noise = fit_noise(Calibration.of_outputs(centred_SmC, rows_mF), labels_m, group_m)
+
+    def weigh_others(added_rate: float) -> tuple[np.ndarray, np.ndarray]:
+        """Return the log odds [m] that the label is wrong, and the likeliest other class [m]."""
+        joint_mC = probabilities_mC * noise.compute_likelihood(labels_m, group_m, added_rate) + TINY
+        others_mC = np.where(is_label_mC, 0.0, joint_mC)
+        return np.log(others_mC.sum(1)) - np.log(joint_mC[is_label_mC]), others_mC.argmax(1)
+
+    wrong_m, (odds_m, other_m) = expit(weigh_others(0.0)[0]), weigh_others(RANKING_RATE)
+    is_known_C = find_known_classes(probabilities_mC, labels_m)
+    is_wrong_m = wrong_m > np.where(is_known_C[labels_m], 0.5, SURE)
+    unknown = tuple(np.flatnonzero(~is_known_C).tolist())
+    suggested_m = np.where(is_wrong_m, other_m, labels_m)
+    return Judgement(odds_m, is_wrong_m, suggested_m, probabilities_mC[is_label_mC], wrong_m, unknown)
+
+
+def judge_findings(
+    outputs_SmC: np.ndarray,
+    labels_mC: np.ndarray,
+    is_trained_m: np.ndarray,
+    group_m: np.ndarray,
+    rows_mF: np.ndarray | None = None,
+) -> Judgement:
+    """Judge each finding as two classes, on the samples of which it is known. A sample is wrong where any is."""
+    m, C = labels_mC.shape
+    odds_m, right_m, probability_m = np.full(m, -np.inf), np.ones(m), np.ones(m)
+    suggested_mC, unknown = labels_mC.copy(), []
+    for c in range(C):
+        known = np.flatnonzero(labels_mC[:, c] != UNKNOWN)
+        labels, logits_Sk = labels_mC[known, c].astype(np.int64), outputs_SmC[:, known, c]
+        if len(np.unique(labels)) < 2:
+            unknown.append(c)
+            continue
+        outputs_Sk2 = np.stack([np.zeros_like(logits_Sk), logits_Sk], 2)
+        rows = None if rows_mF is None else rows_mF[known]
+        one = judge_classes(outputs_Sk2, labels, is_trained_m[known], group_m[known], rows)
+        odds_m[known] = np.logaddexp(odds_m[known], one.suspicion_m)
+        right_m[known] *= 1 - one.expected_m
+        probability_m[known] *= one.probability_m
+        suggested_mC[known, c] = one.suggested_m
+        unknown += [c] * bool(one.unknown)
+    is_wrong_m = (suggested_mC != labels_mC).any(1)
+    return Judgement(odds_m, is_wrong_m, suggested_mC, probability_m, 1 - right_m, tuple(unknown))

@@ -1,0 +1,123 @@
+"""Compute what the models of a finished run say of every sample that it trained on or was measured on.
+
+Samples are in this order: training, validation, test.
+
+Legend: S states, m samples, R models of one state, D floats a row, C outputs, F features.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import numpy as np
+import torch
+from torch import Tensor
+
+from decentralized.data.core.batches import Samples
+from decentralized.training.core.prepared_job import Job
+from decentralized.training.measuring.evaluation_plan import evenly_spread
+from decentralized.training.protocols import load_protocol
+from decentralized.training.protocols.ridge import Ridge, Sums, choose_scale, solve_ridge, standardize_sums
+from decentralized.training.scoring.stage1 import FinishedRun
+from decentralized.training.storage import checkpoint
+from decentralized.training.storage.kept_models import choose_rounds, read_model
+from decentralized.training.storage.legacy import rename_first_tensors
+from decentralized.utils.errors import UsageError
+from decentralized.utils.process.machine import memory
+from decentralized.utils.process.progress import bar
+from decentralized.workers.evaluation import compute_outputs
+from decentralized.workers.fleet import Fleet
+
+MOST_MODELS = 16  # of workers that never average theirs, whose mean output stands for the run
+COPIES = 5  # of all outputs, at most, while labels are judged
+SHARE_OF_MEMORY = 0.6
+PIECE = 8192  # samples whose features are in float64 at once
+
+
+def list_parts(job: Job) -> list[tuple[Samples, Tensor]]:
+    """Return the samples and the ids for training, validation and testing."""
+    test_ids = torch.arange(len(job.dataset.test_targets_m))
+    return [(job.samples, job.train_ids), (job.samples, job.val_ids), (job.test_samples, test_ids)]
+
+
+def collect_outputs(run: FinishedRun) -> np.ndarray:
+    """Return the outputs [S, m, C] in float32. Raises :class:`UsageError` where they are not finite, or too many."""
+    job, parts, rounds = run.job, list_parts(run.job), choose_rounds(run.summary["rounds"])
+    if isinstance(load_protocol(job.config.protocol), Ridge):
+        return leave_one_out(job)[None].float().numpy()
+    m, C = sum(len(ids) for _, ids in parts), job.dataset.task.num_outputs
+    if COPIES * 4 * len(rounds) * m * C > SHARE_OF_MEMORY * memory():
+        raise UsageError(
+            f"{C:,} outputs of {m:,} samples do not fit into the memory: check a run with a smaller --max_train."
+        )
+    outputs_SmC = np.empty((len(rounds), m, C), np.float32)
+    with bar(len(rounds), "checking labels", "model", job.config.quiet) as ticks:
+        for outputs_mC, rows_RD in zip(outputs_SmC, find_models(run, rounds), strict=True):
+            of_parts = [compute_outputs(job.engine, rows_RD, samples, ids).float().mean(0) for samples, ids in parts]
+            outputs_mC[:] = torch.cat(of_parts).cpu().numpy()
+            ticks.update(1)
+    if not np.isfinite(outputs_SmC).all():
+        raise UsageError(f"the outputs of {run.run_dir} are not finite: train with a smaller --lr, and check that run.")
+    return outputs_SmC
+
+
+def find_models(run: FinishedRun, rounds: list[int]) -> Iterator[Tensor]:
+    """Yield the models [R, D] after these rounds, the last of which is the run's: kept ones, or else by replay."""
+    job, protocol = run.job, load_protocol(run.job.config.protocol)
+    fleet = job.make_fleet()
+    protocol.start(fleet, job)
+    missing = [done for done in rounds[:-1] if read_model(job, run.run_dir, done) is None]
+    replay = protocol.run(fleet, job)
+    with bar(max(missing, default=0), "replaying the training", "round", job.config.quiet or not missing) as ticks:
+        for done in rounds[:-1]:
+            if (model_1D := read_model(job, run.run_dir, done)) is not None:
+                yield model_1D
+                continue
+            for event in replay:
+                ticks.update(1)
+                if event.done == done:
+                    break
+            yield select_models(job, fleet)
+    checkpoint.restore(fleet, rename_first_tensors(run.final.tensors))
+    fleet.isolated = set(run.final.state.get("isolated", ()))
+    yield select_models(job, fleet)
+
+
+def select_models(job: Job, fleet: Fleet) -> Tensor:
+    """Return the run's model [1, D], or those of some workers [R, D] where their average is no model."""
+    protocol = load_protocol(job.config.protocol)
+    fleet.restack()
+    if protocol.has_consensus(job):
+        return protocol.model(fleet)
+    return fleet.rows_RD[evenly_spread(fleet.counted().nonzero()[:, 0], MOST_MODELS).to(fleet.device)]
+
+
+def leave_one_out(job: Job) -> Tensor:
+    """Return the output [m, C] for each sample of the ridge regression of all others, of any part of the data.
+
+    Without a sample of leverage h its residual is 1 / (1 - h) times as large. That is exact for a fixed penalty and
+    scale of the features, and needs the sample and the sums that workers average, no other sample."""
+    task, C = job.samples.task, job.dataset.task.num_outputs
+
+    def read_pieces() -> Iterator[tuple[Tensor, Tensor, Tensor]]:
+        for part, (samples, all_ids) in enumerate(list_parts(job)):
+            for ids in all_ids.split(PIECE):
+                features_bF, targets_b = samples.plain(ids.to(samples.targets_n.device))
+                weights_b = task.weights(targets_b).cpu() * (job.sample_weights_n[ids] > 0 if part == 0 else 1)
+                targets_bC = torch.nn.functional.one_hot(targets_b, C) if task.one_class else targets_b[:, 0]
+                targets_bC = targets_bC.double().cpu()
+                yield features_bF.double().cpu(), targets_bC.nan_to_num(), weights_b * targets_bC.isfinite().all(1)
+
+    total_S = torch.zeros((), dtype=torch.float64)
+    for piece in read_pieces():
+        total_S = total_S + Sums.of_samples(*piece).flatten()
+    sums = Sums.from_vector(total_S, job.samples.shape[0] + 1, C)
+    solution, (moments, _) = solve_ridge(sums, 1), standardize_sums(sums, 1)
+    inverse_FF = torch.linalg.inv(moments.covariance_FF + solution.penalty * torch.eye(len(moments.std_F)).double())
+    outputs = []
+    for features_bF, targets_bC, weights_b in read_pieces():
+        scaled_bF = (features_bF - moments.mean_F) / moments.std_F
+        leverage_b = weights_b * (1 + (scaled_bF @ inverse_FF * scaled_bF).sum(1)) / moments.n
+        residuals_bC = targets_bC - features_bF @ solution.weight_CF.T - solution.bias_C
+        outputs.append(targets_bC - residuals_bC / (1 - leverage_b[:, None]).clamp(min=1e-12))
+    return torch.cat(outputs) * (choose_scale(solution) if task.one_class else 1.0)

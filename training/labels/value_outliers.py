@@ -1,0 +1,51 @@
+"""Find the values that are far from what a model predicts, in robust deviations of its errors.
+
+Legend: S states, m samples, k samples of which a value is known, C values, B bins.
+"""
+
+from __future__ import annotations
+
+import numpy as np
+from scipy.special import erfc
+
+from decentralized.training.labels.label_noise import Judgement
+from decentralized.training.labels.memorization import remove_memorization
+
+FAR = 5.0  # robust deviations; errors of real data have heavier tails than a normal distribution
+NORMAL = 1.4826  # the deviation of a normal distribution, in medians of its absolute values
+MOST_BINS, SAMPLES_OF_BIN = 10, 100  # of predictions, each with its own deviation
+SMALLEST_DEVIATION = 0.01  # of standardized values: where most are predicted exactly, a small error is no wrong label
+
+
+def judge_values(outputs_SmC: np.ndarray, values_mC: np.ndarray, is_trained_m: np.ndarray) -> Judgement:
+    """Judge standardized values, NaN where unknown, by the outputs of S states of a training. The probability of a
+    label is that of an error at least as large, if errors were normal."""
+    distance_mC, predicted_mC = np.zeros(values_mC.shape), values_mC.astype(float)
+    for c in range(values_mC.shape[1]):
+        if len(known := np.flatnonzero(np.isfinite(values_mC[:, c]))):
+            values_k = values_mC[known, c]
+            predicted_k = predict_values(outputs_SmC[:, known, c], values_k, is_trained_m[known])
+            predicted_mC[known, c] = predicted_k
+            distance_mC[known, c] = np.abs(values_k - predicted_k) / measure_deviations(predicted_k, values_k)
+    distance_m = distance_mC.max(1)
+    is_wrong_m, suggested_mC = distance_m > FAR, np.where(distance_mC > FAR, predicted_mC, values_mC)
+    return Judgement(distance_m, is_wrong_m, suggested_mC, erfc(distance_m / np.sqrt(2)), is_wrong_m.astype(float))
+
+
+def predict_values(outputs_Sk: np.ndarray, values_k: np.ndarray, is_trained_k: np.ndarray) -> np.ndarray:
+    """Return the mean output [k] of consecutive states: of those whose median error is smallest."""
+    outputs_Sk = remove_memorization(outputs_Sk[..., None], values_k[:, None], is_trained_k, np.asarray)[..., 0]
+    S = len(outputs_Sk)
+    means = (outputs_Sk[first:end].mean(0) for first in range(S) for end in range(first + 1, S + 1))
+    centred = (mean_k + np.median(values_k - mean_k) for mean_k in means)
+    return min(centred, key=lambda predicted_k: float(np.median(np.abs(values_k - predicted_k))))
+
+
+def measure_deviations(predicted_k: np.ndarray, values_k: np.ndarray) -> np.ndarray:
+    """Return the robust deviation [k] of the errors at each prediction: prices and counts err more where they are
+    large. It is nowhere far below that of all errors, which a bin may be by chance."""
+    errors_k = np.abs(values_k - predicted_k)
+    bins = np.array_split(np.argsort(predicted_k), np.clip(len(errors_k) // SAMPLES_OF_BIN, 1, MOST_BINS))
+    medians_B, centres_B = ([np.median(of_k[one]) for one in bins] for of_k in (errors_k, predicted_k))
+    medians_k = np.maximum(np.interp(predicted_k, centres_B, medians_B), 0.8 * np.median(errors_k))
+    return np.maximum(NORMAL * medians_k, SMALLEST_DEVIATION)

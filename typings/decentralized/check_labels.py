@@ -1,0 +1,1 @@
+../../decentralized/check_labels.py

@@ -1,0 +1,50 @@
+"""The samples whose labels are most likely wrong, each with its label and the suggested one.
+
+Legend: k samples.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+
+import numpy as np
+from matplotlib.figure import Figure
+
+from decentralized.utils.stored.run_files import PathLike
+from decentralized.utils.stored.schema import Suspect
+from decentralized.visualization.drawing.style import BLACK, RED, plain, save, styled
+from decentralized.visualization.plots.contact_sheet import painter
+
+SHOWN, COLUMNS = 32, 8
+CELL, CAPTION, HEADING, MARGIN = 1.4, 0.62, 0.55, 0.1  # inches
+LETTERS = 19  # of a line in a cell
+
+
+def plot_suspects(inputs_k: np.ndarray, suspects: Sequence[Suspect], out: PathLike) -> Path:
+    """Draw the samples, and write the sheet to ``out``."""
+    return save(draw_suspects(inputs_k, suspects), out)
+
+
+@styled
+def draw_suspects(inputs_k: np.ndarray, suspects: Sequence[Suspect]) -> Figure:
+    """Draw images or sequences, as the contact sheet takes them, in the order of the ranking."""
+    paint, painted = painter(inputs_k)
+    width, height = MARGIN + COLUMNS * CELL, HEADING + -(-len(suspects) // COLUMNS) * (CELL + CAPTION)
+    figure = Figure(figsize=(width, height), layout="none")
+    title = f"The most suspicious labels{painted}\nrank and label, suggested label (red), source"
+    figure.text(MARGIN / width, 1 - MARGIN / height, title, va="top", fontsize=11)
+    for place, (sample, suspect) in enumerate(zip(inputs_k, suspects, strict=True)):
+        row, column = divmod(place, COLUMNS)
+        x, y, side = MARGIN + column * CELL, height - HEADING - (row + 1) * (CELL + CAPTION) + MARGIN, CELL - MARGIN
+        paint(figure.add_axes((x / width, y / height, side / width, side / height)), sample)
+        source = suspect["source"]
+        lines = (
+            (f"{place + 1}.  {suspect['label'] or 'none'}", BLACK),
+            (f"→ {suspect['suggested'] or 'none'}" if suspect["is_wrong"] else "", RED),
+            (source if len(source) <= LETTERS else f"…{source[1 - LETTERS :]}", BLACK),
+        )
+        for k, (text, colour) in enumerate(lines):
+            at = x / width, (y + side + 0.06 + 0.16 * (2 - k)) / height
+            figure.text(*at, plain(text, LETTERS), color=colour, fontsize=8.5)
+    return figure

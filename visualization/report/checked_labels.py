@@ -1,0 +1,57 @@
+"""The section on the labels that seem wrong (``check_labels``)."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.schema import LabelCheck, Tally
+from decentralized.visualization.report.html_page import Cell, Picture, Table, Text, number
+
+
+def summarize_check(check: LabelCheck | None) -> list[Text]:
+    """Return the verdict for the top of the page."""
+    if check is None or not check["lines"]:
+        return []
+    return [Text(make_sentence(check["lines"][0]), "bad" if check["has_wrong_labels"] else "good")]
+
+
+def list_check_parts(check: LabelCheck | None, drawn: Sequence[Picture]) -> list[Any]:
+    """Return the sentences, the most suspicious samples, and the numbers by part and owner."""
+    if check is None:
+        return []
+    has_content = any(one["content"] for one in check["suspects"])
+    head = ["rank", "label", "suggested", "probability", *["sample"] * has_content, "source", "part", "owner"]
+    rows: list[list[str | Cell]] = [
+        [
+            number(rank, "d"), one["label"], (one["suggested"] or "none") if one["is_wrong"] else "",
+            number(one["probability"], ".2g"), *[one["content"]] * has_content,
+            one["source"], one["part"], one["owner"],
+        ]
+        for rank, one in enumerate(check["suspects"], start=1)
+    ]  # fmt: skip
+    return [
+        Text(" ".join(map(make_sentence, check["lines"]))),
+        *drawn,
+        Table(f"The most suspicious labels ({RunFolder.label_table_path} has all samples)", head, rows),
+        tabulate_counts("Wrong labels by part of the data", "part", check["parts"]),
+        tabulate_counts("Wrong labels by owner", "owner", check["owners"]),
+    ]
+
+
+def tabulate_counts(caption: str, name: str, tallies: Sequence[Tally]) -> Table:
+    """Return how many labels of each group seem wrong."""
+    rows: list[list[str | Cell]] = [
+        [
+            one["name"], number(one["samples"], ",.0f"), number(one["estimate"], ",.0f"),
+            number(100 * one["estimate"] / max(1, one["samples"]), ".1f", " %"), number(one["called"], ",.0f"),
+        ]
+        for one in tallies
+    ]  # fmt: skip
+    return Table(caption, [name, "samples", "wrong, estimated", "share", "with a suggested label"], rows)
+
+
+def make_sentence(line: str) -> str:
+    """Return a line of the terminal as a sentence."""
+    return f"{line[:1].upper()}{line[1:]}."
