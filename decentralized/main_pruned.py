@@ -63,6 +63,8 @@ def run(config: PruningConfig) -> dict[str, Any]:
         print(f"stage 1: {sentences.describe_result(Result.of(run_stage1(config)))}")
         return {}
     if config.wrong_labels:
+        from decentralized.check_labels import clean_labels
+
         return clean_labels(config, config.wrong_labels)
     prune.check_stage2(config)
     explain.check_queries(config.explain)
@@ -102,42 +104,6 @@ def run(config: PruningConfig) -> dict[str, Any]:
 
         draw(stage1, results, method, run_dir)
         print(f"report: {write_report(stage1.folder, stage1.run_dir)}")
-    else:
-        print(f"results: {stage1.folder}{sentences.describe_old_report(stage1.folder)}")
-    return results
-
-
-def clean_labels(config: PruningConfig, action: str) -> dict[str, Any]:
-    """Check the labels of stage 1, and train again by ``--wrong_labels``. Return as :func:`run` does."""
-    from decentralized.check_labels import publish_check
-    from decentralized.training.core.data_split import load_data
-    from decentralized.training.labels.cleaned_run import count_suspects, retrain_cleaned
-    from decentralized.training.labels.label_check import check_labels, check_task
-    from decentralized.training.scoring.stage1 import open_finished_run, use_model_a
-    from decentralized.training.train_alone import train_baselines
-    from decentralized.utils.stored import sentences
-
-    check_task(load_data(use_model_a(config)).task)
-    stage1, results = open_finished_run(config), {}
-    if config.compare_alone:
-        train_baselines(config, stage1.summary, [stage1.run_dir])
-    check = check_labels(stage1)
-    publish_check(check, config.plots)
-    if count_suspects(check) or RunFolder(stage1.folder).is_seed:  # a comparison over seeds needs every seed
-        results["comparison"] = retrain_cleaned(check, action)
-        print(sentences.describe_comparison(results["comparison"]))
-    else:
-        print("no training label is called wrong, so there is nothing to train again")
-    if config.plots:
-        from decentralized.visualization.plots.figures import plot_folder, plot_run
-        from decentralized.visualization.report import write_report
-
-        plot_run(stage1.run_dir)
-        folder = RunFolder(stage1.folder)
-        if results:
-            plot_run(folder.locate_stage2(action))
-        plot_folder(folder, stage1.run_dir, [folder.last_comparison_path, folder.locate_comparison(action)])
-        print(f"report: {write_report(folder, stage1.run_dir)}")
     else:
         print(f"results: {stage1.folder}{sentences.describe_old_report(stage1.folder)}")
     return results

@@ -16,7 +16,7 @@ from decentralized.data.tasks.task import Task
 from decentralized.training.core.new_labels import KINDS, view_labels
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.labels.label_noise import Judgement, judge_classes, judge_findings
-from decentralized.training.labels.model_outputs import collect_outputs, list_parts
+from decentralized.training.labels.model_outputs import collect_outputs, is_solved, leave_one_out, list_parts
 from decentralized.training.labels.value_outliers import judge_values
 from decentralized.training.scoring.stage1 import FinishedRun
 from decentralized.utils.errors import UsageError
@@ -73,6 +73,9 @@ def check_labels(run: FinishedRun) -> LabelCheck:
         group_m = np.where(part_m == TRAIN, worker_m, len(job.shards) + part_m - VAL)
         judge = judge_classes if data.task.one_class else judge_findings
         judgement = judge(outputs_SmC, labels_m, is_trained_m, group_m, read_rows(job))
+        if is_solved(job) and judgement.is_wrong_m.any():  # wrong labels also spoil the outputs for other samples
+            trust_m = 1 - judgement.expected_m * judgement.is_wrong_m
+            judgement = judge(leave_one_out(job, trust_m)[None].float().numpy(), labels_m, is_trained_m, group_m)
     return LabelCheck(run, part_m, ids_m, worker_m, labels_m, judgement)
 
 

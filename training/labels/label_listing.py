@@ -18,9 +18,8 @@ from decentralized.training.labels.label_check import PARTS, TEST, LabelCheck
 from decentralized.utils.statistics import measure_detection
 from decentralized.utils.stored.formats import FORMAT
 
-RECORDED = 100  # of the most suspicious samples, for the report
+RECORDED = 50  # of the most suspicious samples, for the report
 NEXT_TO_NONE = 3, 0.005  # a number and a share of wrong labels, below both of which there seem to be none
-WEAK = 0.8  # mean probability of the labels that are not called wrong, below which the estimate is rough
 
 
 def tabulate_labels(check: LabelCheck, classes: Sequence[Any] | None = None) -> pd.DataFrame:
@@ -86,6 +85,7 @@ def record_check(check: LabelCheck, table: pd.DataFrame) -> dict[str, Any]:
     )
     lines = describe_check(check)
     record = {"format": FORMAT, "lines": lines, "has_wrong_labels": has_wrong_labels(check)}
+    record["is_unsure"] = found.is_unsure
     return record | {"parts": parts, "owners": owners, "suspects": suspects}
 
 
@@ -103,6 +103,8 @@ def describe_check(check: LabelCheck) -> list[str]:
         of_parts = np.bincount(check.part_m, found.expected_m)
         shares = ", ".join(f"{count:,.0f} in {part}" for part, count in zip(PARTS, of_parts, strict=True))
         lines = [f"about {estimate:,.0f} of {m:,} labels are wrong ({100 * estimate / m:.1f} %): {shares}"]
+    elif found.is_unsure:
+        lines = [f"no wrong labels stand out among {m:,}, but there may be some"]
     elif round(estimate):
         lines = [f"there seem to be no wrong labels, or next to none: about {estimate:.0f} of {m:,}"]
     else:
@@ -110,7 +112,7 @@ def describe_check(check: LabelCheck) -> list[str]:
     if called:
         first = f"the first {called:,} samples are" if called > 1 else "the first sample is"
         lines.append(f"{first} probably wrong, and another label is suggested")
-    if task.one_class and found.probability_m[~found.is_wrong_m].mean() < WEAK:
+    if found.is_unsure:
         lines.append("the model is often unsure, so the estimate is rough: a more accurate model finds more")
     if found.unknown:
         names = listed([task.names[c] for c in found.unknown], most=5)

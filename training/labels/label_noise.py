@@ -28,8 +28,10 @@ CONCENTRATIONS = (0.03, 0.1, 0.3, 1, 3, 10, 30, 100, 1000)  # of the Gamma prior
 ROUNDS = 20  # of expectation maximization
 FOLDS = 5
 MOST_FITTED, MOST_OUTPUTS = 20_000, 2_000_000  # samples that the calibration is fitted to, and their outputs
-KNOWN = 0.5  # share of the samples with a label that the model must give this class
+RARE = 0.75  # of the mean size of a class
+LEARNED, KNOWN, KNOWN_IF_RARE = 0.05, 0.2, 0.5  # shares of the samples with a label that the model recognizes
 SURE = 0.9  # probability from which a label of a class that the model does not know is called wrong
+WEAK = 0.8  # mean probability of the likeliest class, below which a model is unsure
 TINY = 1e-300
 
 
@@ -38,13 +40,14 @@ class Judgement:
     """What is thought of each label. ``suspicion_m``: higher where it is more likely wrong. ``is_wrong_m``: it is
     called wrong. ``suggested_m``: the better label of these, and the given one of the others. ``probability_m``: the
     model's, of the label. ``expected_m``: sums to the estimated number of wrong labels. ``unknown``: classes that the
-    model recognizes too rarely to judge their labels well."""
+    model recognizes too rarely to judge their labels well. ``is_unsure``: the model is too weak to rule out any."""
 
     suspicion_m: np.ndarray
     is_wrong_m: np.ndarray
     suggested_m: np.ndarray
     probability_m: np.ndarray
     expected_m: np.ndarray
+    is_unsure: bool
     unknown: tuple[int, ...] = ()
 
 
@@ -66,11 +69,12 @@ class Noise:
         (m, C), G = probabilities_mC.shape, len(before.rate_G)
         joint_mC = probabilities_mC * before.compute_likelihood(labels_m, group_m)
         posterior_mC = joint_mC / joint_mC.sum(1, keepdims=True)
-        wrong_m = 1 - posterior_mC[np.arange(m), labels_m]
+        counts_CC = np.stack([np.bincount(labels_m, of_class_m, C) for of_class_m in posterior_mC.T])
+        counted_C = limit_unlearned_labels(counts_CC, measure_recognition(probabilities_mC, labels_m) >= LEARNED)
+        wrong_m = (1 - posterior_mC[np.arange(m), labels_m]) * counted_C[labels_m]
         rate = wrong_m.mean() + LOWEST_RATE
         sizes_G = np.bincount(group_m, minlength=G)
         rate_G = (np.bincount(group_m, wrong_m, G) + PRIOR_SAMPLES * rate) / (sizes_G + PRIOR_SAMPLES)
-        counts_CC = np.stack([np.bincount(labels_m, of_class_m, C) for of_class_m in posterior_mC.T])
         return cls(rate_G, estimate_pairs(counts_CC, rate, find_known_classes(probabilities_mC, labels_m)))
 
     def compute_likelihood(self, labels_m: np.ndarray, group_m: np.ndarray, added_rate: float = 0.0) -> np.ndarray:
@@ -82,15 +86,25 @@ class Noise:
         return likelihood_mC
 
 
+def limit_unlearned_labels(counts_CC: np.ndarray, is_learned_C: np.ndarray) -> np.ndarray:
+    """Return which share [C] of the seeming errors with each label counts, from the counts of true class and label.
+
+    To a model that has not learned a class all its samples look wrong. So no more of them count than get another label
+    by mistake, which keeps the right samples of a rare class from being the evidence against themselves."""
+    errors_C, others_C = counts_CC.sum(0) - counts_CC.diagonal(), counts_CC.sum() - counts_CC.sum(1)
+    rate = errors_C[is_learned_C].sum() / (others_C[is_learned_C].sum() + TINY)
+    return np.where(is_learned_C, 1.0, np.minimum(1.0, rate * others_C / np.maximum(errors_C, LOWEST_RATE)))
+
+
 def estimate_pairs(counts_CC: np.ndarray, rate: float, is_known_C: np.ndarray) -> np.ndarray:
     """Return how wrong labels are spread over pairs of classes [C, C], from the counts of true class and label.
 
-    Pairs differ as far as the counts show that they do (empirical Bayes). A label that the model does not know is no
-    likelier than by chance: else the right samples of a rare class would pass for a confusion with a similar one."""
+    Pairs differ as far as the counts show that they do (empirical Bayes). Those with a class that the model does not
+    know are no likelier than others: there its own mistakes cannot be told from wrong labels."""
     C, sizes_C = len(counts_CC), counts_CC.sum(1)
     is_pair_CC = ~np.eye(C, dtype=bool)
     even_CC = np.outer(sizes_C * rate / (C - 1), np.ones(C))
-    is_free_CC = is_pair_CC & is_known_C
+    is_free_CC = is_pair_CC & is_known_C & is_known_C[:, None]
     found, even = counts_CC[is_free_CC], even_CC[is_free_CC]
 
     def measure_evidence(a: float) -> float:
@@ -98,15 +112,23 @@ def estimate_pairs(counts_CC: np.ndarray, rate: float, is_known_C: np.ndarray) -
 
     concentration = max(CONCENTRATIONS, key=measure_evidence)
     pairs_CC = (counts_CC + concentration) / (even_CC + concentration)
-    pairs_CC = np.where(is_free_CC, pairs_CC, np.minimum(pairs_CC, 1.0)) * is_pair_CC
+    usual = min(1.0, pairs_CC[is_free_CC].mean()) if is_free_CC.any() else pairs_CC.min()
+    pairs_CC = np.where(is_free_CC, pairs_CC, np.minimum(pairs_CC, usual)) * is_pair_CC
     return pairs_CC * sizes_C.sum() / (pairs_CC.sum(1) @ sizes_C)
 
 
-def find_known_classes(probabilities_mC: np.ndarray, labels_m: np.ndarray) -> np.ndarray:
-    """Return which classes [C] the model gives to most samples with this label."""
+def measure_recognition(probabilities_mC: np.ndarray, labels_m: np.ndarray) -> np.ndarray:
+    """Return the share [C] of the samples with each label to which the model gives this class."""
     C = probabilities_mC.shape[1]
     agreed_C = np.bincount(labels_m, probabilities_mC.argmax(1) == labels_m, C)
-    return agreed_C >= KNOWN * np.bincount(labels_m, minlength=C)
+    return agreed_C / np.bincount(labels_m, minlength=C).clip(min=1)
+
+
+def find_known_classes(probabilities_mC: np.ndarray, labels_m: np.ndarray) -> np.ndarray:
+    """Return which classes [C] the model recognizes often enough to judge their labels."""
+    sizes_C = np.bincount(labels_m, minlength=probabilities_mC.shape[1])
+    least_C = np.where(sizes_C < RARE * sizes_C.mean(), KNOWN_IF_RARE, KNOWN)
+    return measure_recognition(probabilities_mC, labels_m) >= least_C
 
 
 def fit_noise(calibration: Calibration, labels_m: np.ndarray, group_m: np.ndarray) -> tuple[np.ndarray, Noise]:
@@ -157,9 +179,10 @@ def judge_classes(
     wrong_m, (odds_m, other_m) = expit(weigh_others(0.0)[0]), weigh_others(RANKING_RATE)
     is_known_C = find_known_classes(probabilities_mC, labels_m)
     is_wrong_m = wrong_m > np.where(is_known_C[labels_m], 0.5, SURE)
-    unknown = tuple(np.flatnonzero(~is_known_C).tolist())
+    unknown = tuple(np.flatnonzero(~is_known_C & is_label_mC.any(0)).tolist())
     suggested_m = np.where(is_wrong_m, other_m, labels_m)
-    return Judgement(odds_m, is_wrong_m, suggested_m, probabilities_mC[is_label_mC], wrong_m, unknown)
+    is_unsure = bool(probabilities_mC.max(1).mean() < WEAK or is_known_C.sum() < 2)
+    return Judgement(odds_m, is_wrong_m, suggested_m, probabilities_mC[is_label_mC], wrong_m, is_unsure, unknown)
 
 
 def judge_findings(
@@ -172,7 +195,7 @@ def judge_findings(
     """Judge each finding as two classes, on the samples of which it is known. A sample is wrong where any is."""
     m, C = labels_mC.shape
     odds_m, right_m, probability_m = np.full(m, -np.inf), np.ones(m), np.ones(m)
-    suggested_mC, unknown = labels_mC.copy(), []
+    suggested_mC, unknown, unsure = labels_mC.copy(), [], 0
     for c in range(C):
         known = np.flatnonzero(labels_mC[:, c] != UNKNOWN)
         labels, logits_Sk = labels_mC[known, c].astype(np.int64), outputs_SmC[:, known, c]
@@ -187,5 +210,6 @@ def judge_findings(
         probability_m[known] *= one.probability_m
         suggested_mC[known, c] = one.suggested_m
         unknown += [c] * bool(one.unknown)
+        unsure += one.is_unsure
     is_wrong_m = (suggested_mC != labels_mC).any(1)
-    return Judgement(odds_m, is_wrong_m, suggested_mC, probability_m, 1 - right_m, tuple(unknown))
+    return Judgement(odds_m, is_wrong_m, suggested_mC, probability_m, 1 - right_m, 2 * unsure >= C, tuple(unknown))

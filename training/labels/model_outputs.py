@@ -40,10 +40,15 @@ def list_parts(job: Job) -> list[tuple[Samples, Tensor]]:
     return [(job.samples, job.train_ids), (job.samples, job.val_ids), (job.test_samples, test_ids)]
 
 
+def is_solved(job: Job) -> bool:
+    """Return whether the model of a run is a ridge regression."""
+    return isinstance(load_protocol(job.config.protocol), Ridge)
+
+
 def collect_outputs(run: FinishedRun) -> np.ndarray:
     """Return the outputs [S, m, C] in float32. Raises :class:`UsageError` where they are not finite, or too many."""
     job, parts, rounds = run.job, list_parts(run.job), choose_rounds(run.summary["rounds"])
-    if isinstance(load_protocol(job.config.protocol), Ridge):
+    if is_solved(job):
         return leave_one_out(job)[None].float().numpy()
     m, C = sum(len(ids) for _, ids in parts), job.dataset.task.num_outputs
     if COPIES * 4 * len(rounds) * m * C > SHARE_OF_MEMORY * memory():
@@ -92,18 +97,22 @@ def select_models(job: Job, fleet: Fleet) -> Tensor:
     return fleet.rows_RD[evenly_spread(fleet.counted().nonzero()[:, 0], MOST_MODELS).to(fleet.device)]
 
 
-def leave_one_out(job: Job) -> Tensor:
+def leave_one_out(job: Job, trust_m: np.ndarray | None = None) -> Tensor:
     """Return the output [m, C] for each sample of the ridge regression of all others, of any part of the data.
+    ``trust_m`` multiplies their weights.
 
     Without a sample of leverage h its residual is 1 / (1 - h) times as large. That is exact for a fixed penalty and
     scale of the features, and needs the sample and the sums that workers average, no other sample."""
     task, C = job.samples.task, job.dataset.task.num_outputs
 
     def read_pieces() -> Iterator[tuple[Tensor, Tensor, Tensor]]:
+        done = 0
         for part, (samples, all_ids) in enumerate(list_parts(job)):
             for ids in all_ids.split(PIECE):
                 features_bF, targets_b = samples.plain(ids.to(samples.targets_n.device))
                 weights_b = task.weights(targets_b).cpu() * (job.sample_weights_n[ids] > 0 if part == 0 else 1)
+                if trust_m is not None:
+                    weights_b, done = weights_b * torch.from_numpy(trust_m[done : done + len(ids)]), done + len(ids)
                 targets_bC = torch.nn.functional.one_hot(targets_b, C) if task.one_class else targets_b[:, 0]
                 targets_bC = targets_bC.double().cpu()
                 yield features_bF.double().cpu(), targets_bC.nan_to_num(), weights_b * targets_bC.isfinite().all(1)

@@ -14,6 +14,7 @@ from decentralized.training.labels.memorization import remove_memorization
 FAR = 5.0  # robust deviations; errors of real data have heavier tails than a normal distribution
 NORMAL = 1.4826  # the deviation of a normal distribution, in medians of its absolute values
 MOST_BINS, SAMPLES_OF_BIN = 10, 100  # of predictions, each with its own deviation
+WEAK = 0.5  # deviation of the errors in that of the values, above which only gross errors stand out
 SMALLEST_DEVIATION = 0.01  # of standardized values: where most are predicted exactly, a small error is no wrong label
 
 
@@ -29,7 +30,9 @@ def judge_values(outputs_SmC: np.ndarray, values_mC: np.ndarray, is_trained_m: n
             distance_mC[known, c] = np.abs(values_k - predicted_k) / measure_deviations(predicted_k, values_k)
     distance_m = distance_mC.max(1)
     is_wrong_m, suggested_mC = distance_m > FAR, np.where(distance_mC > FAR, predicted_mC, values_mC)
-    return Judgement(distance_m, is_wrong_m, suggested_mC, erfc(distance_m / np.sqrt(2)), is_wrong_m.astype(float))
+    is_unsure = bool(NORMAL * np.nanmedian(np.abs(values_mC - predicted_mC)) > WEAK)
+    probability_m = erfc(distance_m / np.sqrt(2))
+    return Judgement(distance_m, is_wrong_m, suggested_mC, probability_m, is_wrong_m.astype(float), is_unsure)
 
 
 def predict_values(outputs_Sk: np.ndarray, values_k: np.ndarray, is_trained_k: np.ndarray) -> np.ndarray:

@@ -113,10 +113,6 @@ class SelectionFlags:
         None, help="scoring method for pruning; noprune retrains on all samples (default: cascade, or no pruning with "
         "--wrong_labels, --audit, --smoothness, --sweep, --edges or --explain)", choices=METHODS,
     )
-    wrong_labels: str | None = flag(
-        None, help="check all labels, and train again without the training samples whose label seems wrong (drop), or "
-        "with the suggested labels (relabel)", choices=("drop", "relabel"),
-    )
     train_ratio: float = flag(0.95, help="share of the training samples to keep", check=SHARE, when=(PRUNES, FIXED))
     choose_ratio: tuple[float, ...] = flag(
         (), help="choose the share to keep from these by cross-validation instead of --train_ratio, as in 0.95 0.9 "
@@ -221,6 +217,16 @@ class AuditFlags:
     )
 
 
+@flag_group("wrong labels", when=SCORES, changes_results=False)
+class LabelFlags:
+    """What becomes of the labels that seem wrong."""
+
+    wrong_labels: str | None = flag(
+        None, help="check all labels, and train again without the training samples whose label seems wrong (drop), or "
+        "with the suggested labels (relabel)", choices=("drop", "relabel"),
+    )
+
+
 if TYPE_CHECKING:
     InOrder = object
 else:  # as released; new flags follow
@@ -232,7 +238,7 @@ else:  # as released; new flags follow
 
 
 @dataclass(frozen=True)
-class PruningConfig(AuditFlags, InfluenceFlags, SelectionFlags, StageFlags, Config, InOrder):
+class PruningConfig(LabelFlags, AuditFlags, InfluenceFlags, SelectionFlags, StageFlags, Config, InOrder):
     """A training configuration, and what to do with the trained run."""
 
     @property

@@ -147,6 +147,7 @@ class LabelCheck(TypedDict):
 
     lines: list[str]
     has_wrong_labels: bool
+    is_unsure: bool
     parts: list[Tally]
     owners: list[Tally]
     suspects: list[Suspect]

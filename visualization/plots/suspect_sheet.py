@@ -31,8 +31,9 @@ def draw_suspects(inputs_k: np.ndarray, suspects: Sequence[Suspect]) -> Figure:
     """Draw images or sequences, as the contact sheet takes them, in the order of the ranking."""
     paint, painted = painter(inputs_k)
     width, height = MARGIN + COLUMNS * CELL, HEADING + -(-len(suspects) // COLUMNS) * (CELL + CAPTION)
-    figure = Figure(figsize=(width, height), layout="none")
-    title = f"The most suspicious labels{painted}\nrank and label, suggested label (red), source"
+    figure = Figure(figsize=(width, height))
+    figure.set_layout_engine("none")
+    title = f"The most suspicious labels{painted}\ngiven label, suggested label (→), source"
     figure.text(MARGIN / width, 1 - MARGIN / height, title, va="top", fontsize=11)
     for place, (sample, suspect) in enumerate(zip(inputs_k, suspects, strict=True)):
         row, column = divmod(place, COLUMNS)
@@ -40,7 +41,7 @@ def draw_suspects(inputs_k: np.ndarray, suspects: Sequence[Suspect]) -> Figure:
         paint(figure.add_axes((x / width, y / height, side / width, side / height)), sample)
         source = suspect["source"]
         lines = (
-            (f"{place + 1}.  {suspect['label'] or 'none'}", BLACK),
+            (suspect["label"] or "none", BLACK),
             (f"→ {suspect['suggested'] or 'none'}" if suspect["is_wrong"] else "", RED),
             (source if len(source) <= LETTERS else f"…{source[1 - LETTERS :]}", BLACK),
         )

@@ -18,7 +18,7 @@ from decentralized.utils.registry import SERVERS
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_json, read_labels, read_partition
 from decentralized.utils.stored.run_result import Result
-from decentralized.utils.stored.schema import Audit, Comparison, Corruption, Evaluation, NodeView
+from decentralized.utils.stored.schema import Audit, Comparison, Corruption, Evaluation, LabelCheck, NodeView
 from decentralized.visualization.drawing.measures import Measure, Shown, read_shown
 from decentralized.visualization.reading.sample_scores import owners_of, read_shards
 
@@ -145,6 +145,11 @@ class Records:
     def audit(self) -> Audit | None:
         """Return the comparison of scores with retraining, checked; None where there was none."""
         return self.run_folder.read_audit()
+
+    @cached_property
+    def label_check(self) -> LabelCheck | None:
+        """Return which labels seem wrong; None where they were not checked."""
+        return self.run_folder.read_label_check()
 
     @cached_property
     def audit_file(self) -> dict[str, Any]:

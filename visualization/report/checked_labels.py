@@ -14,13 +14,14 @@ def summarize_check(check: LabelCheck | None) -> list[Text]:
     """Return the verdict for the top of the page."""
     if check is None or not check["lines"]:
         return []
-    return [Text(make_sentence(check["lines"][0]), "bad" if check["has_wrong_labels"] else "good")]
+    kind = "bad" if check["has_wrong_labels"] else "unknown" if check["is_unsure"] else "good"
+    return [Text(make_sentence(check["lines"][0]), kind)]
 
 
 def list_check_parts(check: LabelCheck | None, drawn: Sequence[Picture]) -> list[Any]:
     """Return the sentences, the most suspicious samples, and the numbers by part and owner."""
     if check is None:
-        return []
+        return [*drawn]
     has_content = any(one["content"] for one in check["suspects"])
     head = ["rank", "label", "suggested", "probability", *["sample"] * has_content, "source", "part", "owner"]
     rows: list[list[str | Cell]] = [

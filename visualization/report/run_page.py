@@ -48,13 +48,10 @@ def report_of(folder: Path, stage: Path) -> Report:
     damaged."""
     run = Records(folder, stage)
     found = wrong_labels.detected(run)
-    there = [*sections(run)]
-    check, drawn = run.run_folder.read_label_check(), find_pictures(folder).get("Wrong labels", [])
-    there.insert(2, Section("Wrong labels", [*list_check_parts(check, drawn), *wrong_labels.table(found)]))
-    there = [section for section in there if section.parts]
+    there = [section for section in sections(run) if section.parts]
     final = load_final([run.stage], run.metric) if run.summary else None
     headlines = list_headlines(run, final.interval or _interval(run)) if final else []
-    summary = [*summarize_check(check), *wrong_labels.say_detected(found), *summarize(run)]
+    summary = [*summarize_check(run.label_check), *wrong_labels.say_detected(found), *summarize(run)]
     return Report(folder.resolve().name, summary, there, data(run), headlines)
 
 
@@ -86,11 +83,12 @@ def sections(run: Records) -> list[Section]:
     def take(section: str) -> list[Picture]:
         return drawn.pop(section, [])
 
-    take("Wrong labels")  # a section that the caller adds
+    flipped = wrong_labels.table(wrong_labels.detected(run))
     predictions = "Confusion and per-class accuracy" if run.metric.is_accuracy else "Predictions"
     return [
         Section("Overview", take("Overview")),
         Section("Training", [*training.curves(run), *take("Training")]),
+        Section("Wrong labels", [*list_check_parts(run.label_check, take("Wrong labels")), *flipped]),
         Section("Data and owners", [*take("Data and owners"), training.workers(run)]),
         Section("Graph", [picture for picture in take("Graph") if shows_graph(run, picture)]),
         Section(predictions, [*take("Predictions"), *training.right_and_wrong(run)]),
@@ -129,7 +127,7 @@ def commands(run: Records) -> Commands:
             lines.append((f"python main.py --config {_quoted(stage.config_path)}", f"the pruned run {stage.path.name}"))
     where = f"--config {config} --stage1_dir {_quoted(run.stage)}"
     task = run.config_file.get("task") or {}
-    if run.summary and task.get("kind") != "language" and not run.run_folder.label_check_path.is_file():
+    if run.summary and task.get("kind") != "language" and run.label_check is None:
         lines.append((f"python -m decentralized check_labels {_quoted(run.folder)}", "finds wrong labels"))
     if run.audit is None and can_be_scored(run):
         lines.append((f"python main_pruned.py {where} --audit", "compares scores with actual retraining"))

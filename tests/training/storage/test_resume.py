@@ -364,7 +364,7 @@ def test_full_disk_while_a_checkpoint_is_written(tmp_path, whole, capsys, monkey
         original, calls = tensor_files.save_file, []
 
         def save_file(*arguments):
-            calls.append(arguments)
+            calls.extend([arguments] * ("rows" in arguments[0]))  # checkpoints, and not the kept models
             return (full if len(calls) == 4 else original)(*arguments)
 
         patch.setattr(tensor_files, "save_file", save_file)

@@ -96,8 +96,8 @@ NEEDS = {
     "stages": ("--engine", "auto"),
     "split_at": ("--stages", "2", "--engine", "auto"),
 }
-FREE_TEXT = {"config", "ledger", "ledger_keys", "dataset_path", "drop_samples", "keep_samples", "topology_file",
-             "policy", "results_dir", "run_name", "stage1_dir", "target_column", "sites", "weights",
+FREE_TEXT = {"config", "ledger", "ledger_keys", "dataset_path", "drop_samples", "keep_samples", "new_labels",
+             "topology_file", "policy", "results_dir", "run_name", "stage1_dir", "target_column", "sites", "weights",
              "explain", "tokenizer", "text_column", "label_column", "owner_column"}  # fmt: skip
 RUNS_FIRST = {"target"}  # judged only after stage 1: below
 

@@ -260,7 +260,7 @@ def test_milestones_that_are_no_numbers(value, tmp_path, capsys):
 @pytest.mark.parametrize(
     "flags",
     [
-        ["--config"], ["--mode", "file", "--topology_file"], ["--drop_samples"], ["--keep_samples"],
+        ["--config"], ["--mode", "file", "--topology_file"], ["--drop_samples"], ["--keep_samples"], ["--new_labels"],
         ["--protocol", "chained", "--chain_order", "policy", "--policy"],
     ],  # fmt: skip
     ids=lambda f: f[-1],

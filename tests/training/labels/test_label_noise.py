@@ -1,0 +1,130 @@
+"""The judgement of labels, on outputs whose truth is known."""
+
+from __future__ import annotations
+
+import numpy as np
+import pytest
+from scipy.optimize import approx_fprime
+from scipy.special import softmax
+
+from decentralized.training.labels import calibration, label_noise
+from decentralized.training.labels.calibration import Calibration
+from decentralized.training.labels.label_noise import Noise, judge_classes, judge_findings
+from decentralized.training.labels.memorization import GAIN, remove_memorization
+from decentralized.training.labels.value_outliers import judge_values
+from decentralized.utils.statistics import auroc
+
+
+def draw_outputs(seed, m=1500, C=6, lead=3.5):
+    """Return a generator, the outputs [1, m, C] of a model that has seen none of the samples, and their classes."""
+    generator = np.random.default_rng(seed)
+    true_m = generator.integers(C, size=m)
+    return generator, (generator.normal(size=(m, C)) + lead * np.eye(C)[true_m])[None].astype(np.float32), true_m
+
+
+def judge(outputs_SmC, labels_m, group_m=None):
+    zeros_m = np.zeros(len(labels_m), int)
+    return judge_classes(outputs_SmC, labels_m, zeros_m > 0, zeros_m if group_m is None else group_m)
+
+
+@pytest.mark.parametrize("share", [0.03, 0.1, 0.3])
+@pytest.mark.parametrize("is_similar", [False, True])
+def test_wrong_labels_are_counted_and_corrected(share, is_similar):
+    generator, outputs, true_m = draw_outputs(0)
+    is_wrong_m = generator.random(len(true_m)) < share
+    other_m = true_m ^ 1 if is_similar else (true_m + generator.integers(1, 6, len(true_m))) % 6
+    found = judge(outputs, np.where(is_wrong_m, other_m, true_m))
+    assert found.expected_m.sum() == pytest.approx(is_wrong_m.sum(), rel=0.2)
+    assert auroc(-found.suspicion_m, is_wrong_m) > 0.99
+    assert (found.suggested_m == true_m)[found.is_wrong_m].mean() > 0.85
+
+
+@pytest.mark.parametrize("lead", [2.0, 3.5])
+def test_mistakes_of_the_model_are_no_wrong_labels(lead):
+    _, outputs, true_m = draw_outputs(1, lead=lead)
+    found = judge(outputs, true_m)
+    assert found.is_wrong_m.sum() <= 2 and (outputs[0].argmax(1) != true_m).sum() > 30
+
+
+def test_a_careless_owner_gets_its_own_rate():
+    generator, outputs, true_m = draw_outputs(2, lead=2.5)
+    group_m = np.arange(len(true_m)) % 5
+    labels_m = np.where((group_m == 3) & (generator.random(len(true_m)) < 0.4), (true_m + 1) % 6, true_m)
+    shares = np.bincount(group_m, judge(outputs, labels_m, group_m).expected_m) / 300
+    assert shares[3] == pytest.approx(0.4, abs=0.1) and np.delete(shares, 3).max() < 0.03
+
+
+def test_a_rare_class_that_the_model_takes_for_another_is_not_called_wrong():
+    _, outputs, true_m = draw_outputs(3, C=7)
+    outputs[..., 6], labels_m = -5.0, true_m.copy()
+    outputs, labels_m = outputs[:, true_m < 6], labels_m[true_m < 6]
+    labels_m[np.flatnonzero(labels_m == 0)[:15]] = 6
+    found = judge(outputs, labels_m)
+    assert found.unknown == (6,) and not found.is_wrong_m[labels_m == 6].any()
+
+
+def test_large_data_are_judged_by_a_calibration_on_a_part(monkeypatch):
+    monkeypatch.setattr(label_noise, "MOST_FITTED", 400)
+    generator, outputs, true_m = draw_outputs(4)
+    is_wrong_m = generator.random(len(true_m)) < 0.1
+    found = judge(outputs, np.where(is_wrong_m, (true_m + 2) % 6, true_m))
+    assert found.expected_m.sum() == pytest.approx(is_wrong_m.sum(), rel=0.2)
+
+
+def test_constant_outputs_accuse_nobody():
+    found = judge(np.zeros((3, 60, 3), np.float32), np.arange(60) % 3)
+    assert np.isfinite(found.suspicion_m).all() and not found.is_wrong_m.any() and found.is_unsure
+
+
+def test_the_labels_of_a_class_are_a_distribution():
+    generator = np.random.default_rng(5)
+    noise = Noise(np.array([0.01, 0.9]), generator.random((4, 4)) * (1 - np.eye(4)))
+    for group in range(2):
+        likelihood = noise.compute_likelihood(np.arange(4), np.full(4, group))
+        assert likelihood.sum(0) == pytest.approx(1) and likelihood.diagonal().min() >= 0.5 - 1e-12
+
+
+def test_the_gradient_of_the_calibration(monkeypatch):
+    generator, seen = np.random.default_rng(6), []
+    monkeypatch.setattr(calibration, "minimize", lambda loss, start, **_: seen.append(loss) or type("", (), {"x": 0}))
+    some = Calibration.of_outputs(generator.normal(size=(3, 40, 4)), generator.normal(size=(40, 5)))
+    start_P = some.guess_parameters(np.arange(40) % 4)
+    some.fit_parameters(start_P, generator.random((40, 4)), steps=1)
+    at_P = 0.3 * generator.normal(size=len(start_P))
+    assert seen[0](at_P)[1] == pytest.approx(approx_fprime(at_P, lambda p: seen[0](p)[0], 1e-7), abs=1e-4)
+
+
+def test_memorization_is_what_training_samples_gain_beyond_held_out_ones():
+    generator, outputs, true_m = draw_outputs(7, lead=1.0)
+    targets_mC, is_trained_m = np.eye(6)[true_m], np.arange(len(true_m)) < 1000
+    residuals_mC = targets_mC - softmax(outputs[0], 1)
+    learned_mC = 1.3 * outputs[0] + 0.5 * residuals_mC + 0.01 * generator.normal(size=residuals_mC.shape)
+    for slope in (0.0, 2.0):
+        own_mC = slope * residuals_mC * is_trained_m[:, None]
+        states = np.stack([outputs[0], learned_mC + own_mC])
+        corrected = remove_memorization(states, targets_mC, is_trained_m, lambda logits: softmax(logits, 1))
+        assert np.abs(corrected[1] - (states[1] - GAIN * own_mC)).max() < 0.01
+
+
+def test_findings_are_judged_one_by_one_and_unknown_ones_stay():
+    generator = np.random.default_rng(8)
+    true_mC = (generator.random((1000, 3)) < [0.4, 0.1, 0.0]).astype(np.uint8)
+    outputs = (generator.normal(size=true_mC.shape) + 6.0 * true_mC - 3)[None].astype(np.float32)
+    labels_mC = true_mC.copy()
+    labels_mC[:40, 0] ^= 1
+    labels_mC[20:200, 1] = 255
+    found = judge_findings(outputs, labels_mC, np.zeros(1000, bool), np.zeros(1000, int))
+    assert found.is_wrong_m[:40].sum() >= 38 and found.is_wrong_m[40:].sum() <= 2 and found.unknown == (2,)
+    assert (found.suggested_m[20:200, 1] == 255).all() and (found.suggested_m[:, 0] == true_mC[:, 0]).mean() > 0.995
+
+
+def test_values_are_judged_by_the_errors_of_similar_predictions():
+    generator = np.random.default_rng(9)
+    predicted_m = np.sort(generator.uniform(0.5, 5, 2000))
+    values_mC = np.stack([predicted_m * (1 + 0.1 * generator.normal(size=2000)), predicted_m], 1)
+    values_mC[100:110, 0] += 1.5  # no larger than the usual errors of the largest values
+    values_mC[::3, 1] = np.nan
+    found = judge_values(np.stack([predicted_m, predicted_m], 1)[None], values_mC, np.zeros(2000, bool))
+    assert np.flatnonzero(found.is_wrong_m).tolist() == list(range(100, 110))
+    assert found.suggested_m[100:110, 0] == pytest.approx(predicted_m[100:110], abs=0.05)
+    assert np.array_equal(found.suggested_m[110:], values_mC[110:], equal_nan=True)
