@@ -75,9 +75,7 @@ def check_stage(stage: Path, asked: argparse.Namespace) -> None:
         publish_check(check, asked.plots, asked.show)
         folder = check.run.folder
         if asked.plots:
-            from decentralized.visualization.report import write_report
-
-            print(f"report: {write_report(folder, stage)}")
+            publish_report(folder, stage)
     if count_suspects(check):
         where = shlex.quote(str(folder if RunFolder(stage).is_stage1 else stage))
         print(f"train again without them: python main_pruned.py --stage1_dir {where} --wrong_labels drop (or relabel)")
@@ -105,14 +103,13 @@ def clean_labels(config: PruningConfig, action: str) -> dict[str, Any]:
         print("no training label is called wrong, so there is nothing to train again")
     if config.plots:
         from decentralized.visualization.plots.figures import plot_folder, plot_run
-        from decentralized.visualization.report import write_report
 
         plot_run(stage1.run_dir)
         folder = RunFolder(stage1.folder)
         if results:
             plot_run(folder.locate_stage2(action))
         plot_folder(folder, stage1.run_dir, [folder.last_comparison_path, folder.locate_comparison(action)])
-        print(f"report: {write_report(folder, stage1.run_dir)}")
+        publish_report(stage1.folder, stage1.run_dir)
     else:
         print(f"results: {stage1.folder}{sentences.describe_old_report(stage1.folder)}")
     return results
@@ -131,13 +128,20 @@ def publish_check(check: LabelCheck, has_plots: bool, shown: int = 0) -> None:
     print(f"all samples: {RunFolder(check.run.folder).label_table_path}")
 
 
+def publish_report(folder: Path, stage: Path) -> None:
+    """Write the report, and say where it is. A stage 2 has none of its own: that of its run is about stage 1."""
+    from decentralized.visualization.report import write_report
+
+    print(f"results: {folder}" if RunFolder(folder).is_stage2 else f"report: {write_report(folder, stage)}")
+
+
 def format_rows(rows: list[dict[Any, Any]]) -> str:
     """Return rows of the ranking in columns."""
     from decentralized.data.tables.table_files import one_line
     from decentralized.training.labels.label_listing import format_cell
 
     def shorten(value: Any) -> str:
-        text = one_line(format_cell(value))
+        text = one_line(format_cell(value, is_short=True))
         return text if len(text) <= LONGEST_CELL else f"…{text[1 - LONGEST_CELL :]}"
 
     cells = [list(rows[0])]

@@ -172,7 +172,7 @@ class Run:
     def clean_labels(self, action: str = "drop", **flags: Any) -> Run:
         """Train again without the training samples whose label is probably wrong (``action``: drop), or with the
         suggested labels (relabel), and return that run; ``verdict`` compares it with this one."""
-        with self._configured({**flags, "wrong_labels": action}) as config:
+        with self._configured({**flags, "wrong_labels": str(action)}) as config:
             stage1 = open_finished_run(config)
             record = retrain_cleaned(check_labels(stage1), action)
         return Run(stage1.folder / record["runs"]["stage2"][0], self._data, record["verdict"])

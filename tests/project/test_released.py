@@ -13,7 +13,7 @@ import safetensors.torch
 import torch
 from torch import nn
 
-from decentralized import main, main_pruned
+from decentralized import check_labels, main, main_pruned
 from decentralized.data.tasks.task import task_of
 from decentralized.homogeneous.__main__ import main as homogeneous
 from decentralized.homogeneous.agent import load_agent
@@ -63,6 +63,16 @@ def copied(tmp_path):
         return run, ["--config", config, "--results_dir", str(run.parent), "--run_name", "run", "--no-plots", "--quiet"]
 
     return copy
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ["d28febd/digits", "974456b/text", "23af286/series", "5cf48c2/table", "5cf48c2/ridge"])
+def test_the_labels_of_a_stored_run_are_checked(name, copied):
+    run, _ = copied(name)
+    assert check_labels.main([str(run), "--quiet"]) == 0
+    parts = {part["name"]: part["samples"] for part in load(run / "label_check.json")["parts"]}
+    assert list(parts) == ["train", "val", "test"] and "Wrong labels by part" in (run / "report.html").read_text()
+    assert len((run / "label_check.csv").read_text().splitlines()) == 1 + sum(parts.values())
 
 
 def rows(run_dir: Path) -> torch.Tensor:

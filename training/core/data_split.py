@@ -21,7 +21,7 @@ from decentralized.data.corruption import corrupt
 from decentralized.data.dataset_loader import Dataset, load_dataset
 from decentralized.data.partition import owners_by_size, partition
 from decentralized.data.readers.tokens import rules_of
-from decentralized.training.core.new_labels import replace_labels
+from decentralized.training.core.new_labels import read_new_labels, replace_labels
 from decentralized.utils.config import Config
 from decentralized.utils.config.data_flags import ReaderFlags, ShardFlags
 from decentralized.utils.config.defaults import models_language
@@ -119,7 +119,10 @@ def split_data(config: Config) -> DataSplit:
         config.worker_flips,
     )
     if config.new_labels:
-        dataset = replace_labels(dataset, config.new_labels)
+        ids, labels = read_new_labels(config.new_labels, dataset)
+        warn_of_other_ids("--new_labels", ids, train_ids)
+        is_trained = torch.isin(ids, train_ids)
+        dataset = replace_labels(dataset, config.new_labels, ids[is_trained], labels[is_trained])
     return DataSplit(dataset, train_ids, val_ids, shards, owners, corruption)
 
 

@@ -58,9 +58,9 @@ def read_new_labels(path: str, dataset: Dataset) -> tuple[Tensor, Tensor]:
     return torch.tensor(list(rows), dtype=torch.int64), labels_k
 
 
-def replace_labels(dataset: Dataset, path: str) -> Dataset:
-    """Return the data set with the labels of a file. Its fingerprint stays that of the data as they were read."""
-    (ids_k, labels_k), targets_n = read_new_labels(path, dataset), dataset.targets_n.clone()
+def replace_labels(dataset: Dataset, path: str, ids_k: Tensor, labels_k: Tensor) -> Dataset:
+    """Return the data set with these labels of a file. Its fingerprint stays that of the data as they were read."""
+    targets_n = dataset.targets_n.clone()
     view_labels(targets_n, dataset.task.kind)[ids_k] = labels_k
     if misfit := dataset.task.misfit(targets_n):
         raise UsageError(f"--new_labels {path}: {misfit}.")

@@ -87,9 +87,14 @@ def check_task(task: Task) -> None:
         raise UsageError("all samples have the same class, so no label can be told from another: add other classes.")
 
 
+def has_rows(job: Job) -> bool:
+    """Return whether the models of a run take rows of a table."""
+    return len(job.samples.shape) == 2 and job.samples.shape[0] == 1
+
+
 def read_rows(job: Job) -> np.ndarray | None:
     """Return the standardized features [m, F] where samples are rows of a table, or else None."""
-    if len(job.samples.shape) != 2 or job.samples.shape[0] != 1:
+    if not has_rows(job):
         return None
     rows = [samples.plain(ids.to(samples.targets_n.device))[0][:, 0] for samples, ids in list_parts(job)]
     return torch.cat(rows).float().cpu().numpy()

@@ -5,6 +5,7 @@ Legend: m samples, k of them, C findings or values.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from typing import Any
 
@@ -14,12 +15,13 @@ import pandas as pd
 from decentralized.data.core.file_search import listed
 from decentralized.data.display import describe_inputs
 from decentralized.data.tasks.task import Task
-from decentralized.training.labels.label_check import PARTS, TEST, LabelCheck
+from decentralized.training.labels.label_check import PARTS, TEST, LabelCheck, has_rows
 from decentralized.utils.statistics import measure_detection
 from decentralized.utils.stored.formats import FORMAT
 
 RECORDED = 50  # of the most suspicious samples, for the report
 NEXT_TO_NONE = 3, 0.005  # a number and a share of wrong labels, below both of which there seem to be none
+DOMINANT = 10  # times the variance of the other values
 
 
 def tabulate_labels(check: LabelCheck, classes: Sequence[Any] | None = None) -> pd.DataFrame:
@@ -58,14 +60,16 @@ def name_labels(task: Task, labels_m: np.ndarray, classes: Sequence[Any] | None)
         return [names[c] for c in labels_m]
     if task.kind == "multilabel":
         return [tuple(task.names[c] for c in np.flatnonzero(labels_C == 1)) for labels_C in labels_m]
-    values = [tuple(float(str(value)) for value in values_C) for values_C in labels_m]  # 0.1, not 0.10000000149
+    # 0.1 and not 0.10000000149; and always the same NaN, with which equal tuples compare equal
+    values = [tuple(math.nan if np.isnan(one) else float(str(one)) for one in values_C) for values_C in labels_m]
     return values if task.num_outputs > 1 else [value for (value,) in values]
 
 
-def format_cell(value: Any) -> str:
-    """Return a cell of the table as text."""
+def format_cell(value: Any, is_short: bool = False) -> str:
+    """Return a cell of the table as text. ``is_short``: each of several values has three digits."""
     if isinstance(value, tuple):
-        return "; ".join(map(format_cell, value))
+        rounded = (f"{float(f'{one:.3g}'):g}" if is_short and isinstance(one, float) else one for one in value)
+        return "; ".join(map(format_cell, rounded))
     return "" if pd.isna(value) else str(value)
 
 
@@ -74,7 +78,7 @@ def record_check(check: LabelCheck, table: pd.DataFrame) -> dict[str, Any]:
     places_k, found = check.order_m[:RECORDED], check.judgement
     contents = describe_inputs(check.run.job.dataset, check.take_inputs(places_k))
     suspects = [
-        {name: format_cell(value) for name, value in row.items()}
+        {name: format_cell(value, is_short=True) for name, value in row.items()}
         | {"probability": row["probability"], "is_wrong": bool(found.is_wrong_m[i]), "content": content}
         for row, i, content in zip(table.head(RECORDED).to_dict("records"), places_k, contents, strict=True)
     ]
@@ -93,6 +97,12 @@ def has_wrong_labels(check: LabelCheck) -> bool:
     """Return whether more labels seem wrong than the few odd samples that any data have."""
     estimate, (number, share) = round(check.judgement.expected_m.sum()), NEXT_TO_NONE
     return bool(estimate > min(number, share * len(check.ids_m)))
+
+
+def is_dominated(check: LabelCheck) -> bool:
+    """Return whether the values that are called wrong make up nearly all of the variance."""
+    usual_kC = check.labels_m[~check.judgement.is_wrong_m]
+    return bool(pd.DataFrame(check.labels_m).var().gt(DOMINANT * pd.DataFrame(usual_kC).var()).any())
 
 
 def describe_check(check: LabelCheck) -> list[str]:
@@ -114,6 +124,11 @@ def describe_check(check: LabelCheck) -> list[str]:
         lines.append(f"{first} probably wrong, and another label is suggested")
     if found.is_unsure:
         lines.append("the model is often unsure, so the estimate is rough: a more accurate model finds more")
+    if called and task.kind == "regression" and is_dominated(check):
+        lines.append("these values are so far off that they have spoilt the training, and suggestions are rough: "
+                     "correct them in the data, train again, and check again")  # fmt: skip
+    elif has_wrong_labels(check) and (task.kind == "regression" or has_rows(job)):
+        lines.append("an outcome that the inputs do not explain looks like a wrong label: look at these samples first")
     if found.unknown:
         names = listed([task.names[c] for c in found.unknown], most=5)
         lines.append(f"the model recognizes few samples of {names}: such a label is called wrong only where that is "

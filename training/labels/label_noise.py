@@ -17,7 +17,7 @@ from scipy.special import expit, gammaln, softmax
 
 from decentralized.data.tasks.multilabel import UNKNOWN
 from decentralized.training.labels.calibration import Calibration
-from decentralized.training.labels.memorization import remove_memorization
+from decentralized.training.labels.memorization import SIGNIFICANT, remove_memorization
 
 FIRST_RATE = 0.15  # of wrong labels: estimates fall to the truth faster than they rise to it
 HIGHEST_RATE = 0.5  # of the samples of a class: above it the label would be the class
@@ -53,15 +53,17 @@ class Judgement:
 
 @dataclass(frozen=True)
 class Noise:
-    """A sample of group g and class k gets the label j != k with the probability ``rate_G[g] * pairs_CC[k, j]``."""
+    """A sample of group g and class k gets the label j != k with the probability ``rate_G[g] * pairs_CC[k, j]``.
+    ``is_even``: all pairs stay alike."""
 
     rate_G: np.ndarray
     pairs_CC: np.ndarray
+    is_even: bool = False
 
     @classmethod
-    def guess(cls, G: int, C: int) -> Noise:
+    def guess(cls, G: int, C: int, is_even: bool) -> Noise:
         """Return noise that treats all groups and pairs alike."""
-        return cls(np.full(G, FIRST_RATE), (1 - np.eye(C)) / (C - 1))
+        return cls(np.full(G, FIRST_RATE), (1 - np.eye(C)) / (C - 1), is_even)
 
     @classmethod
     def estimate(cls, before: Noise, probabilities_mC: np.ndarray, labels_m: np.ndarray, group_m: np.ndarray) -> Noise:
@@ -75,6 +77,8 @@ class Noise:
         rate = wrong_m.mean() + LOWEST_RATE
         sizes_G = np.bincount(group_m, minlength=G)
         rate_G = (np.bincount(group_m, wrong_m, G) + PRIOR_SAMPLES * rate) / (sizes_G + PRIOR_SAMPLES)
+        if before.is_even:
+            return cls(rate_G, before.pairs_CC, is_even=True)
         return cls(rate_G, estimate_pairs(counts_CC, rate, find_known_classes(probabilities_mC, labels_m)))
 
     def compute_likelihood(self, labels_m: np.ndarray, group_m: np.ndarray, added_rate: float = 0.0) -> np.ndarray:
@@ -131,7 +135,24 @@ def find_known_classes(probabilities_mC: np.ndarray, labels_m: np.ndarray) -> np
     return measure_recognition(probabilities_mC, labels_m) >= least_C
 
 
-def fit_noise(calibration: Calibration, labels_m: np.ndarray, group_m: np.ndarray) -> tuple[np.ndarray, Noise]:
+def choose_noise(calibration: Calibration, labels_m: np.ndarray, group_m: np.ndarray) -> tuple[np.ndarray, Noise]:
+    """Return as :func:`fit_noise` does. Between two classes a bias of the model looks much like errors in one
+    direction, so both directions have the same rate unless the labels clearly say otherwise."""
+    uneven = fit_noise(calibration, labels_m, group_m, is_even=False)
+    if calibration.outputs_SmC.shape[2] > 2:
+        return uneven
+    even = fit_noise(calibration, labels_m, group_m, is_even=True)
+    of_even_m, of_uneven_m = (
+        np.log((probabilities_mC * noise.compute_likelihood(labels_m, group_m)).sum(1))
+        for probabilities_mC, noise in (even, uneven)
+    )
+    gain_m = of_uneven_m - of_even_m
+    return uneven if gain_m.mean() > SIGNIFICANT * gain_m.std() / np.sqrt(len(gain_m)) else even
+
+
+def fit_noise(
+    calibration: Calibration, labels_m: np.ndarray, group_m: np.ndarray, is_even: bool
+) -> tuple[np.ndarray, Noise]:
     """Return the probabilities [m, C] of the true classes, each by a calibration that has not seen the label of its
     sample, and the noise."""
     _, m, C = calibration.outputs_SmC.shape
@@ -140,7 +161,7 @@ def fit_noise(calibration: Calibration, labels_m: np.ndarray, group_m: np.ndarra
     fold_m = np.argsort(by_label_m) // stride % FOLDS
     fitted = by_label_m[::stride]
     some, labels, groups = calibration.select(fitted), labels_m[fitted], group_m[fitted]
-    noise = Noise.guess(int(group_m.max()) + 1, C)
+    noise = Noise.guess(int(group_m.max()) + 1, C, is_even)
     parameters_P = start_P = some.guess_parameters(labels)
     for r in range(ROUNDS):
         if r > 1:  # a calibration that came first would take confusions of similar classes for doubts of the model
@@ -168,7 +189,7 @@ def judge_classes(
     is_label_mC = labels_m[:, None] == np.arange(C)
     centred_SmC = outputs_SmC - outputs_SmC.mean(2, keepdims=True)
     centred_SmC = remove_memorization(centred_SmC, is_label_mC, is_trained_m, lambda logits: softmax(logits, 1))
-    probabilities_mC, noise = fit_noise(Calibration.of_outputs(centred_SmC, rows_mF), labels_m, group_m)
+    probabilities_mC, noise = choose_noise(Calibration.of_outputs(centred_SmC, rows_mF), labels_m, group_m)
 
     def weigh_others(added_rate: float) -> tuple[np.ndarray, np.ndarray]:
         """Return the log odds [m] that the label is wrong, and the likeliest other class [m]."""

@@ -16,6 +16,7 @@ from pathlib import Path
 from decentralized.utils.errors import UsageError
 from decentralized.utils.stored import schema
 from decentralized.utils.stored.checked_json import Number, Numbers, Record, read_json, read_lines
+from decentralized.utils.stored.formats import NewerFormat
 from decentralized.utils.stored.run_result import Metric, Result
 
 DERIVED = (  # what is computed from stage 1 and lies beside it
@@ -265,7 +266,12 @@ class RunFolder:
 
     def read_label_check(self) -> schema.LabelCheck | None:
         """Read which labels seem wrong; None where they were not checked."""
-        return _open(self.label_check_path).convert(schema.LabelCheck) if self.label_check_path.is_file() else None
+        try:
+            return _open(self.label_check_path).convert(schema.LabelCheck) if self.label_check_path.is_file() else None
+        except NewerFormat:
+            raise
+        except UsageError as error:
+            raise UsageError(f"{self.label_check_path} is damaged: delete it, or run check_labels again.") from error
 
     @staticmethod
     def read_node_view(path: Path) -> schema.NodeView:

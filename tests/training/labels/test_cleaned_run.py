@@ -9,7 +9,7 @@ import torch
 from sklearn.datasets import load_digits
 
 import decentralized as dl
-from decentralized import main, main_pruned
+from decentralized import check_labels, main, main_pruned
 from decentralized.training.core.data_split import split_data
 from decentralized.utils.config import Config
 from decentralized.utils.stored.run_files import read_labels, read_partition
@@ -36,6 +36,7 @@ def test_drop_removes_the_suspects_and_compares_with_as_many_random_samples(tmp_
     assert (folder / "stage2_drop" / "summary.json").read_bytes() == before
 
 
+@pytest.mark.slow
 def test_relabel_trains_on_the_suggestions_and_can_be_replayed_and_repeated(tmp_path):
     stage = train(tmp_path, *NOISY, "--protocol", "fedasync")  # of which samples have no scores
     folder, second = stage.parent, stage.parent / "stage2_relabel"
@@ -45,6 +46,9 @@ def test_relabel_trains_on_the_suggestions_and_can_be_replayed_and_repeated(tmp_
     assert (after_n[suspects["sample"]] == suspects["suggested"]).all()
     assert all(map(np.array_equal, read_partition(stage), read_partition(second)))
     assert "Replacing wrong labels" in (folder / "report.html").read_text()
+    page = (folder / "report.html").read_bytes()
+    assert check_labels.main([str(second)]) == 0 and (second / "label_check.csv").is_file()
+    assert (folder / "report.html").read_bytes() == page
     again = ["--results_dir", str(tmp_path), "--run_name", "again", "--no-plots"]
     assert main.main(["--config", str(second / "config.json"), *again]) == 0
     assert same_tensors(second / "model.safetensors", tmp_path / "again" / "stage1" / "model.safetensors")
@@ -52,12 +56,14 @@ def test_relabel_trains_on_the_suggestions_and_can_be_replayed_and_repeated(tmp_
     assert (read_labels(third.stage)[0] != before_n)[suspects["sample"]].mean() > 0.95
 
 
+@pytest.mark.slow
 def test_seeds_are_compared_together(tmp_path, capsys):
     folder = prune(tmp_path, *NOISY, "--wrong_labels", "drop", "--seeds", "2", "--no-control")
     assert load(folder / "comparison_drop.json")["runs"]["stage2"] == ["seed-0/stage2_drop", "seed-1/stage2_drop"]
     assert "over 2 seeds" in capsys.readouterr().out
 
 
+@pytest.mark.slow
 def test_nothing_is_trained_where_nothing_is_wrong(tmp_path, capsys):
     folder = prune(tmp_path, "--wrong_labels", "drop", "--epochs", "20", "--max_train", "2000")
     assert "nothing to train again" in capsys.readouterr().out and not list(folder.glob("stage2*"))
@@ -66,6 +72,7 @@ def test_nothing_is_trained_where_nothing_is_wrong(tmp_path, capsys):
 
 
 @pytest.mark.parametrize("kind", ["values", "findings"])
+@pytest.mark.slow
 def test_values_and_findings_are_replaced(kind, tmp_path):
     inputs, digits = load_digits(return_X_y=True)
     generator = np.random.default_rng(0)
@@ -89,6 +96,10 @@ def test_new_labels_change_these_labels_and_no_shard(tmp_path):
     assert changed.dataset.targets_n[[5, 7]].tolist() == [9, 0]
     assert (plain.dataset.targets_n != changed.dataset.targets_n).sum() <= 2
     assert all(map(torch.equal, plain.shards, changed.shards))
+    file.write_text("".join(f"{i} 0\n" for i in plain.val_ids.tolist()))
+    with pytest.warns(UserWarning, match="143 of 143 ids are not training samples"):
+        kept = split_data(Config(quiet=True, new_labels=str(file)))
+    assert torch.equal(kept.dataset.targets_n, plain.dataset.targets_n)
 
 
 @pytest.mark.parametrize("line", ["5", "5 10", "5 -1", "5 1 2", "99999 1", "-1 1", "five 1", "5 1.5", "5 " + "9" * 30])

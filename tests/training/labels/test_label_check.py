@@ -21,6 +21,7 @@ from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.registry import BUILT_IN
 from decentralized.utils.statistics import auroc
+from decentralized.visualization.report import __main__ as report
 from tests.command import LONGER, arguments, load, read_files, refused, train, train_until_killed
 
 COLUMNS = ["part", "sample", "source", "owner", "label", "suggested", "probability"]
@@ -65,6 +66,7 @@ def test_wrong_labels_of_every_part_come_first(tmp_path):
     assert table.query("part != 'train'")["owner"].isna().all()
 
 
+@pytest.mark.slow
 def test_a_long_training_does_not_hide_wrong_labels(tmp_path):
     labels, is_wrong = flip(Y[:700], 0.15)
     run = fit(tmp_path, (X[:700], labels), epochs=150, workers=2, wd=0.0)
@@ -84,6 +86,7 @@ def test_rare_classes_and_those_that_neighbours_lack_are_not_called_wrong(flags,
     assert (table["label"] != table["suggested"]).sum() <= 3 and (table.query("label == 8")["suggested"] == 8).all()
 
 
+@pytest.mark.slow
 def test_clean_digits_seem_to_have_none(tmp_path, capsys):
     stage = train(tmp_path, "--max_train", "2000", "--epochs", "20")
     assert check(stage.parent, "--no-plots") == 0
@@ -106,6 +109,17 @@ def test_wrong_values_are_found_and_corrected(tmp_path):
     assert (table["label"] == table["suggested"])[table.attrs["suspects"] :].all()
 
 
+def test_typos_among_several_values_of_which_some_are_missing(tmp_path, capsys):
+    inputs = np.random.default_rng(0).normal(size=(400, 3))
+    values = 50 + 5 * inputs[:, :2]
+    values[::10, 1], values[5:400:100, 0] = np.nan, 1000 * values[5:400:100, 0]
+    table = fit(tmp_path, (inputs, values), workers=2, epochs=5, lr=0.01).check_labels(quiet=False)
+    suspects = table[table.label != table.suggested]
+    assert sorted(suspects["sample"]) == [5, 105, 205, 305] and all(30 < one < 70 for one, _ in suspects["suggested"])
+    assert "have spoilt the training" in capsys.readouterr().err
+
+
+@pytest.mark.slow
 def test_wrong_findings_are_found_and_corrected(tmp_path):
     true = pd.DataFrame({"even": Y % 2 == 0, "large": Y > 4, "zero": Y == 0}).astype(int)
     labels = true ^ (np.random.default_rng(0).random(true.shape) < 0.02)
@@ -207,6 +221,7 @@ def test_a_table_keeps_lines_owners_and_values_and_text_stays_text(tmp_path, cap
     assert "colour = &lt;b&gt;blue" in page and "<b>blue" not in page and "Wrong labels by owner" in page
 
 
+@pytest.mark.slow
 def test_the_report_shows_the_pictures_of_each_seed(tmp_path, capsys):
     train(tmp_path, "--seeds", "2", "--flip_labels", "0.2", "--epochs", "8")
     assert check(tmp_path / "run", "--show", "3") == 0
@@ -221,6 +236,9 @@ def test_refusals(tmp_path, capsys):
     stage = train_until_killed(tmp_path, 5)
     assert "has not ended" in refused(capsys, check(stage.parent))
     assert "--show" in refused(capsys, check(stage.parent, "--show", "-1"))
+    train(tmp_path, *LONGER, "--resume")
+    (stage.parent / "label_check.json").write_text('{"lines": [')
+    assert "run check_labels again" in refused(capsys, report.main([str(stage.parent)]))
     (tmp_path / "text.txt").write_text("the cat sat on the mat\n" * 300)
     language = ["--dataset_path", tmp_path / "text.txt", "--model", "gpt", "--layers", "1", "--context", "16"]
     assert main_pruned.main(arguments(tmp_path, *language, "--wrong_labels", "drop", name="text")) == 2

@@ -128,3 +128,19 @@ def test_values_are_judged_by_the_errors_of_similar_predictions():
     assert np.flatnonzero(found.is_wrong_m).tolist() == list(range(100, 110))
     assert found.suggested_m[100:110, 0] == pytest.approx(predicted_m[100:110], abs=0.05)
     assert np.array_equal(found.suggested_m[110:], values_mC[110:], equal_nan=True)
+
+
+def test_a_gross_error_gets_a_suggestion_among_the_usual_values():
+    generator = np.random.default_rng(10)
+    values_m1 = 0.001 * generator.normal(size=(300, 1))  # standardized by a deviation that the error has made
+    outputs = generator.normal(size=(2, 300, 1))
+    values_m1[7], outputs[:, 7] = 17.0, 9.0
+    found = judge_values(outputs, values_m1, np.arange(300) < 200)
+    assert np.flatnonzero(found.is_wrong_m).tolist() == [7] and abs(found.suggested_m[7, 0]) < 0.001 and found.is_unsure
+
+
+def test_errors_in_one_direction_between_two_classes():
+    generator, outputs, true_m = draw_outputs(11, C=2, lead=4.0)
+    is_missed_m = (true_m == 1) & (generator.random(len(true_m)) < 0.25)
+    found = judge(outputs, np.where(is_missed_m, 0, true_m))
+    assert found.expected_m.sum() == pytest.approx(is_missed_m.sum(), rel=0.15)
