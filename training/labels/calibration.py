@@ -20,7 +20,7 @@ from scipy.special import log_softmax, softmax
 # Standard deviations of the priors, for outputs of deviation 1.
 OF_STATE = 0.3  # the logarithm of the weight of one state
 OF_TEMPERATURE = 1.0  # the logarithm of the sum of all weights, around that of SHARPNESS
-OF_BIAS = 3.0
+OF_BIAS = 1.0
 OF_OUTPUTS = 0.7  # what all mean outputs add to a logit through the matrix
 OF_ROW = 1.5  # what all features of a row add to it
 SHARPNESS = 3.0

@@ -17,7 +17,7 @@ from scipy.special import expit, gammaln, softmax
 
 from decentralized.data.tasks.multilabel import UNKNOWN
 from decentralized.training.labels.calibration import Calibration
-from decentralized.training.labels.memorization import SIGNIFICANT, remove_memorization
+from decentralized.training.labels.memorization import remove_memorization
 
 FIRST_RATE = 0.15  # of wrong labels: estimates fall to the truth faster than they rise to it
 HIGHEST_RATE = 0.5  # of the samples of a class: above it the label would be the class
@@ -75,8 +75,10 @@ class Noise:
         counted_C = limit_unlearned_labels(counts_CC, measure_recognition(probabilities_mC, labels_m) >= LEARNED)
         wrong_m = (1 - posterior_mC[np.arange(m), labels_m]) * counted_C[labels_m]
         rate = wrong_m.mean() + LOWEST_RATE
-        sizes_G = np.bincount(group_m, minlength=G)
-        rate_G = (np.bincount(group_m, wrong_m, G) + PRIOR_SAMPLES * rate) / (sizes_G + PRIOR_SAMPLES)
+        # Some labels are wrong more often than others, and a worker that holds mostly those is not more careless.
+        usual_m = (np.bincount(labels_m, wrong_m, C) / np.bincount(labels_m, minlength=C).clip(min=1))[labels_m]
+        found_G, usual_G = (np.bincount(group_m, of_m, G) + PRIOR_SAMPLES * rate for of_m in (wrong_m, usual_m))
+        rate_G = rate * found_G / usual_G
         if before.is_even:
             return cls(rate_G, before.pairs_CC, is_even=True)
         return cls(rate_G, estimate_pairs(counts_CC, rate, find_known_classes(probabilities_mC, labels_m)))
@@ -136,18 +138,16 @@ def find_known_classes(probabilities_mC: np.ndarray, labels_m: np.ndarray) -> np
 
 
 def choose_noise(calibration: Calibration, labels_m: np.ndarray, group_m: np.ndarray) -> tuple[np.ndarray, Noise]:
-    """Return as :func:`fit_noise` does. Between two classes a bias of the model looks much like errors in one
-    direction, so both directions have the same rate unless the labels clearly say otherwise."""
-    uneven = fit_noise(calibration, labels_m, group_m, is_even=False)
-    if calibration.outputs_SmC.shape[2] > 2:
-        return uneven
-    even = fit_noise(calibration, labels_m, group_m, is_even=True)
-    of_even_m, of_uneven_m = (
-        np.log((probabilities_mC * noise.compute_likelihood(labels_m, group_m)).sum(1))
+    """Return as :func:`fit_noise` does. A model that confuses two classes looks much like labels that do, so all
+    pairs have the same rate unless the labels clearly say otherwise."""
+    even, uneven = (fit_noise(calibration, labels_m, group_m, is_even) for is_even in (True, False))
+    of_even, of_uneven = (
+        np.log((probabilities_mC * noise.compute_likelihood(labels_m, group_m)).sum(1)).sum()
         for probabilities_mC, noise in (even, uneven)
     )
-    gain_m = of_uneven_m - of_even_m
-    return uneven if gain_m.mean() > SIGNIFICANT * gain_m.std() / np.sqrt(len(gain_m)) else even
+    _, m, C = calibration.outputs_SmC.shape
+    penalty = C / 2 * np.log1p(m / C)  # Schwarz's, for one rate of each class, from the samples of this class
+    return uneven if of_uneven - of_even > penalty else even
 
 
 def fit_noise(
