@@ -22,6 +22,7 @@ def read_suspects(folder):
     return pd.read_csv(folder / "label_check.csv").query("part == 'train' and label != suggested")
 
 
+@pytest.mark.slow
 def test_drop_removes_the_suspects_and_compares_with_as_many_random_samples(tmp_path, capsys):
     folder = prune(tmp_path, *NOISY, "--wrong_labels", "drop")
     first, second, control = (read_partition(folder / name) for name in ("stage1", "stage2_drop", "stage2_drop_random"))

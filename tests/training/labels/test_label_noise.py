@@ -144,3 +144,12 @@ def test_errors_in_one_direction_between_two_classes():
     is_missed_m = (true_m == 1) & (generator.random(len(true_m)) < 0.25)
     found = judge(outputs, np.where(is_missed_m, 0, true_m))
     assert found.expected_m.sum() == pytest.approx(is_missed_m.sum(), rel=0.15)
+
+
+def test_a_worker_that_holds_a_rare_label_does_not_raise_the_estimate():
+    generator = np.random.default_rng(12)
+    true_m = (generator.random(3000) < 0.15).astype(int)
+    outputs = (generator.normal(size=(3000, 2)) + 1.5 * np.eye(2)[true_m])[None].astype(np.float32)
+    labels_m = true_m ^ (generator.random(3000) < 0.1)
+    by_label, together = (judge(outputs, labels_m, group_m).expected_m.sum() for group_m in (labels_m, None))
+    assert by_label == pytest.approx(together, rel=0.02)
