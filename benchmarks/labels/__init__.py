@@ -1,1 +1,1 @@
-"""How well wrong labels are found, beside cleanlab (docs/measurements/labels-results.md)."""
+"""Measure how well wrong labels are found, beside cleanlab (docs/measurements/labels-results.md)."""

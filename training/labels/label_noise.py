@@ -37,7 +37,7 @@ TINY = 1e-300
 
 @dataclass(frozen=True)
 class Judgement:
-    """What is thought of each label. ``suspicion_m``: higher where it is more likely wrong. ``is_wrong_m``: it is
+    """Hold a verdict on each label. ``suspicion_m``: higher where it is more likely wrong. ``is_wrong_m``: it is
     called wrong. ``suggested_m``: the better label of these, and the given one of the others. ``probability_m``: the
     model's, of the label. ``expected_m``: sums to the estimated number of wrong labels. ``unknown``: classes that the
     model recognizes too rarely to judge their labels well. ``is_unsure``: the model is too weak to rule out any."""

@@ -32,7 +32,7 @@ def plan_kept_rounds(job: Job, run_dir: Path, rounds: int) -> list[int]:
     protocol = load_protocol(job.config.protocol)
     is_checked = RunFolder(run_dir).is_stage1 and job.dataset.task.kind in KINDS and protocol.has_steps
     is_small = (STATES - 1) * job.initial_ND[0].nbytes <= FREE_BYTES or 2 * job.config.num_workers >= STATES
-    is_planned = not job.config.patience  # else nobody knows how long it will be
+    is_planned = not job.config.patience  # which makes the length unknown
     return choose_rounds(rounds)[:-1] if is_checked and is_small and is_planned and protocol.has_consensus(job) else []
 
 
