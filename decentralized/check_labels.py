@@ -21,7 +21,7 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.process.command import command, explain_interrupt, leave
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.stage_folders import seeds_or_stage
-from decentralized.utils.user_code import CODE, allow_all
+from decentralized.utils.user_code import CODE, allow_all, is_own
 
 if TYPE_CHECKING:
     from decentralized.training.labels.label_check import LabelCheck
@@ -77,8 +77,10 @@ def check_stage(stage: Path, asked: argparse.Namespace) -> None:
         if asked.plots:
             publish_report(folder, stage)
     if count_suspects(check):
-        where = shlex.quote(str(folder if RunFolder(stage).is_stage1 else stage))
-        print(f"train again without them: python main_pruned.py --stage1_dir {where} --wrong_labels drop (or relabel)")
+        again = {"stage1_dir": folder if RunFolder(stage).is_stage1 else stage, "dataset_path": asked.dataset_path}
+        again |= {name: value for name, value in vars(config).items() if is_own(value)}
+        flags = " ".join(f"--{name} {shlex.quote(str(value))}" for name, value in again.items() if value)
+        print(f"train again without them: python main_pruned.py {flags} --wrong_labels drop (or relabel)")
 
 
 def clean_labels(config: PruningConfig, action: str) -> dict[str, Any]:
