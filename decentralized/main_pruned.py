@@ -52,8 +52,9 @@ def main(argv: list[str]) -> None:
 def run(config: PruningConfig) -> dict[str, Any]:
     """Do all that the flags ask for with one seed. Return what its audit.json, sweep.json and comparison.json hold, by
     name."""
-    from decentralized.training.scoring import audit, edges, explain, prune, reliability
+    from decentralized.training.scoring import audit, edges, explain, reliability
     from decentralized.training.scoring.stage1 import open_stage1, run_stage1
+    from decentralized.training.stage2 import prune, ratio_choice
     from decentralized.training.train_alone import train_baselines
     from decentralized.utils.stored import sentences
     from decentralized.utils.stored.run_result import Result
@@ -92,7 +93,7 @@ def run(config: PruningConfig) -> dict[str, Any]:
             plot_explanations(record, *queries.prepare_plot(stage1.job), stage1.folder / "explain.png")
     method, run_dir = config.prunes_by, None
     if method:
-        ratio, shares = prune.choose_ratio(stage1, method) if config.chooses else (config.train_ratio, None)
+        ratio, shares = ratio_choice.choose_ratio(stage1, method) if config.chooses else (config.train_ratio, None)
         record = results["comparison"] = prune.prune(stage1, method, ratio, bool(results or shares), shares)
         run_dir = stage1.folder / record["runs"]["stage2"][0]
         if method != "noprune":
@@ -111,7 +112,7 @@ def run(config: PruningConfig) -> dict[str, Any]:
 
 def summarize(folder: Path, results: list[dict[str, Any]], plots: bool) -> None:
     """Write and print the summaries of several seeds, in the folder above them."""
-    from decentralized.training.scoring.across_seeds import SUMMARIES
+    from decentralized.training.stage2.across_seeds import SUMMARIES
     from decentralized.utils.stored.sentences import describe_old_report
 
     for name in [name for name in SUMMARIES if all(name in one for one in results)]:
@@ -129,8 +130,8 @@ def summarize(folder: Path, results: list[dict[str, Any]], plots: bool) -> None:
 def draw(stage1: Stage1, results: dict[str, Any], method: str | None, run_dir: Path | None) -> None:
     """Draw the figures of what this command recorded (``run_dir``: stage 2), and the samples with the highest and the
     lowest scores."""
-    from decentralized.training.scoring.prune import comparison_name
     from decentralized.training.scoring.stage1 import sheet_of
+    from decentralized.training.stage2.stage2_run import comparison_name
     from decentralized.visualization.plots.contact_sheet import plot_contact_sheet
     from decentralized.visualization.plots.figures import plot_folder, plot_run
 

@@ -25,14 +25,14 @@ from decentralized.api.model_object import Model
 from decentralized.api.user_data import GivenData, read_names, store_inputs
 from decentralized.networks import find_head
 from decentralized.training.core.frozen_features import take_raw_features
-from decentralized.training.labels.cleaned_run import retrain_cleaned
 from decentralized.training.labels.label_check import TEST, check_labels
 from decentralized.training.labels.label_listing import tabulate_labels
 from decentralized.training.prediction.trained_model import TrainedModel, open_model
 from decentralized.training.scoring.audit import audit
 from decentralized.training.scoring.explain import Queries, explain, find_queries
-from decentralized.training.scoring.prune import check_ratios, prune
 from decentralized.training.scoring.stage1 import Stage1, find_pruning_folder, open_finished_run, open_stage1
+from decentralized.training.stage2.cleaned_run import retrain_cleaned
+from decentralized.training.stage2.prune import check_ratios, prune
 from decentralized.training.storage import checkpoint
 from decentralized.training.storage.run_folder import lock_run_folder
 from decentralized.utils.config.conditions import asks_graph

@@ -9,9 +9,9 @@ import torch
 
 from decentralized import main, main_pruned
 from decentralized.training.measuring.observers import Observer
-from decentralized.training.scoring.prune import run_stage2
 from decentralized.training.scoring.stage1 import open_stage1
 from decentralized.training.setup.build import build
+from decentralized.training.stage2.prune import run_stage2
 from decentralized.training.train_alone import train_baselines
 from decentralized.training.trainer import Trainer, train
 from decentralized.utils.config import Config

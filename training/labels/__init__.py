@@ -1,11 +1,10 @@
-"""Find the wrong labels of a finished run by what its models say of each sample, and train again without them.
+"""Find the wrong labels of a finished run by what its models say of each sample.
 
     model_outputs.py    the outputs for all labelled samples, at several states of the training
     memorization.py     the same without what a training sample has taught the models about itself
     label_noise.py      classes and findings: how often labels are wrong, and which ones (with calibration.py)
     value_outliers.py   values: which ones are far from the prediction
     label_check.py      the ranking of a run; label_listing.py has it as a table and in words
-    cleaned_run.py      stage 2 without the wrong labels, or with the suggested ones
 
 Only the first of these steps reads inputs, and an owner needs its own samples and the models for it. The others fit a
 few numbers by sums over samples. docs/manual/wrong-labels.md describes the method.

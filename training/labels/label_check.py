@@ -50,20 +50,22 @@ class LabelCheck:
         return torch.stack([of_part[self.part_m[i]][self.ids_m[i]] for i in places_k])
 
 
-def check_labels(run: FinishedRun) -> LabelCheck:
-    """Judge every label of a run. Raises :class:`UsageError` where there are none, or too few."""
+def check_labels(run: FinishedRun, has_test: bool = True) -> LabelCheck:
+    """Judge every label of a run; without ``has_test`` no test sample is read. Raises :class:`UsageError` where there
+    are no labels, or too few."""
     job, data = run.job, run.job.dataset
     check_task(data.task)
-    ids = [ids.numpy() for _, ids in list_parts(job)]
-    ids_m, part_m = np.concatenate(ids), np.repeat([TRAIN, VAL, TEST], list(map(len, ids)))
+    ids = [ids.numpy() for _, ids in list_parts(job, has_test)]
+    ids_m, part_m = np.concatenate(ids), np.repeat(range(len(ids)), list(map(len, ids)))
     if len(ids_m) < FEWEST_SAMPLES:
         raise UsageError(f"the run has {len(ids_m)} samples, but checking labels needs {FEWEST_SAMPLES}: add more.")
     worker_n = np.full(len(data.targets_n), -1)
     for k, shard in enumerate(job.shards):
         worker_n[shard.numpy()] = k
-    worker_m = np.concatenate([worker_n[ids[TRAIN]], np.full(len(ids[VAL]) + len(ids[TEST]), -1)])
+    worker_m = np.concatenate([worker_n[ids[TRAIN]], np.full(len(ids_m) - len(ids[TRAIN]), -1)])
     targets_m = torch.cat([data.targets_n[job.train_ids], data.targets_n[job.val_ids], data.test_targets_m])
-    labels_m, outputs_SmC = view_labels(targets_m, data.task.kind).numpy(), collect_outputs(run)
+    targets_m = targets_m[: len(ids_m)]
+    labels_m, outputs_SmC = view_labels(targets_m, data.task.kind).numpy(), collect_outputs(run, has_test)
     is_trained_m = part_m == TRAIN
     is_trained_m[: len(ids[TRAIN])] = job.sample_weights_n[job.train_ids].numpy() > 0
     if data.task.kind == "regression":
@@ -72,10 +74,11 @@ def check_labels(run: FinishedRun) -> LabelCheck:
     else:
         group_m = np.where(part_m == TRAIN, worker_m, len(job.shards) + part_m - VAL)
         judge = judge_classes if data.task.one_class else judge_findings
-        judgement = judge(outputs_SmC, labels_m, is_trained_m, group_m, read_rows(job))
+        judgement = judge(outputs_SmC, labels_m, is_trained_m, group_m, read_rows(job, has_test))
         if is_solved(job) and judgement.is_wrong_m.any():  # wrong labels also spoil the outputs for other samples
             trust_m = 1 - judgement.expected_m * judgement.is_wrong_m
-            judgement = judge(leave_one_out(job, trust_m)[None].float().numpy(), labels_m, is_trained_m, group_m)
+            outputs_SmC = leave_one_out(job, trust_m, has_test)[None].float().numpy()
+            judgement = judge(outputs_SmC, labels_m, is_trained_m, group_m)
     return LabelCheck(run, part_m, ids_m, worker_m, labels_m, judgement)
 
 
@@ -92,11 +95,12 @@ def has_rows(job: Job) -> bool:
     return len(job.samples.shape) == 2 and job.samples.shape[0] == 1
 
 
-def read_rows(job: Job) -> np.ndarray | None:
+def read_rows(job: Job, has_test: bool = True) -> np.ndarray | None:
     """Return the standardized features [m, F] where samples are rows of a table, or else None."""
     if not has_rows(job):
         return None
-    rows = [samples.plain(ids.to(samples.targets_n.device))[0][:, 0] for samples, ids in list_parts(job)]
+    parts = list_parts(job, has_test)
+    rows = [samples.plain(ids.to(samples.targets_n.device))[0][:, 0] for samples, ids in parts]
     return torch.cat(rows).float().cpu().numpy()
 
 

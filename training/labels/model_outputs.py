@@ -34,10 +34,10 @@ SHARE_OF_MEMORY = 0.6
 PIECE = 8192  # samples whose features are in float64 at once
 
 
-def list_parts(job: Job) -> list[tuple[Samples, Tensor]]:
+def list_parts(job: Job, has_test: bool = True) -> list[tuple[Samples, Tensor]]:
     """Return the samples and the ids for training, validation and testing."""
-    test_ids = torch.arange(len(job.dataset.test_targets_m))
-    return [(job.samples, job.train_ids), (job.samples, job.val_ids), (job.test_samples, test_ids)]
+    parts = [(job.samples, job.train_ids), (job.samples, job.val_ids)]
+    return parts + [(job.test_samples, torch.arange(len(job.dataset.test_targets_m)))] * has_test
 
 
 def is_solved(job: Job) -> bool:
@@ -45,11 +45,11 @@ def is_solved(job: Job) -> bool:
     return isinstance(load_protocol(job.config.protocol), Ridge)
 
 
-def collect_outputs(run: FinishedRun) -> np.ndarray:
+def collect_outputs(run: FinishedRun, has_test: bool = True) -> np.ndarray:
     """Return the outputs [S, m, C] in float32. Raises :class:`UsageError` where they are not finite, or too many."""
-    job, parts, rounds = run.job, list_parts(run.job), choose_rounds(run.summary["rounds"])
+    job, parts, rounds = run.job, list_parts(run.job, has_test), choose_rounds(run.summary["rounds"])
     if is_solved(job):
-        return leave_one_out(job)[None].float().numpy()
+        return leave_one_out(job, has_test=has_test)[None].float().numpy()
     m, C = sum(len(ids) for _, ids in parts), job.dataset.task.num_outputs
     if COPIES * 4 * len(rounds) * m * C > SHARE_OF_MEMORY * memory():
         raise UsageError(
@@ -97,7 +97,7 @@ def select_models(job: Job, fleet: Fleet) -> Tensor:
     return fleet.rows_RD[evenly_spread(fleet.counted().nonzero()[:, 0], MOST_MODELS).to(fleet.device)]
 
 
-def leave_one_out(job: Job, trust_m: np.ndarray | None = None) -> Tensor:
+def leave_one_out(job: Job, trust_m: np.ndarray | None = None, has_test: bool = True) -> Tensor:
     """Return the output [m, C] for each sample of the ridge regression of all others, of any part of the data.
     ``trust_m`` multiplies their weights.
 
@@ -107,7 +107,7 @@ def leave_one_out(job: Job, trust_m: np.ndarray | None = None) -> Tensor:
 
     def read_pieces() -> Iterator[tuple[Tensor, Tensor, Tensor]]:
         done = 0
-        for part, (samples, all_ids) in enumerate(list_parts(job)):
+        for part, (samples, all_ids) in enumerate(list_parts(job, has_test)):
             for ids in all_ids.split(PIECE):
                 features_bF, targets_b = samples.plain(ids.to(samples.targets_n.device))
                 weights_b = task.weights(targets_b).cpu() * (job.sample_weights_n[ids] > 0 if part == 0 else 1)

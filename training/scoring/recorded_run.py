@@ -27,6 +27,7 @@ from decentralized.networks import head
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import check_differentiable, load_protocol
 from decentralized.training.storage import checkpoint
+from decentralized.utils.errors import UsageError
 from decentralized.utils.process.devices import send
 from decentralized.utils.process.progress import Progress, ignored
 from decentralized.utils.stored.tensor_files import Unfinished
@@ -348,3 +349,25 @@ class RecordedRun:
             task.residuals(train_mC, targets_m), judge.residuals(val_vC, targets_v),
             task.weights(targets_m), judge.weigh(val_vC, targets_v),
         )  # fmt: skip
+
+    def embed_shards(self) -> Iterator[tuple[Tensor, Tensor]]:
+        """Yield for each worker's samples the inputs [k, F] of the last linear layer of its own final model and the
+        outputs [k, C], on the CPU. Without such a layer the outputs stand for its inputs."""
+        samples = self.job.samples
+        model = copy.deepcopy(self.job.model).to(samples.dtype).to(self.fleet.device).eval()
+        seen = threading.local()  # threads share the module
+        with contextlib.suppress(UsageError):
+            head(model).register_forward_pre_hook(lambda _, inputs: setattr(seen, "inputs", inputs[0]))
+
+        @torch.no_grad()
+        def embed_piece(ids_b: Tensor) -> tuple[Tensor, Tensor]:
+            seen.inputs = None
+            outputs_bC = model(samples.plain(ids_b)[0])
+            has_rows = seen.inputs is not None and len(seen.inputs) == len(ids_b)
+            return (seen.inputs if has_rows else outputs_bC).flatten(1).float().cpu(), outputs_bC.double().cpu()
+
+        for row_D, shard in zip(self.final(), self.job.shards, strict=True):
+            self.fleet.layout.attach(model, row_D)
+            pieces = self.fleet.engine.map(embed_piece, send(shard, self.fleet.device).split(piece_size(samples)))
+            features_kF, outputs_kC = (torch.cat(part) for part in zip(*pieces, strict=True))
+            yield features_kF, outputs_kC

@@ -68,11 +68,11 @@ MOST_REMOVED = 0.4  # at once: without the 40 % lowest-scored samples the loss w
 
 def warn_of_unreliable_scores(stage1: Stage1) -> None:
     """Warn in one line where the scores by which this run is about to be pruned or explained are unlikely to predict
-    retraining."""
+    retraining. A cover does not need them to (docs/measurements/pruning-results.md)."""
     config = stage1.config
     doubts: dict[str, list[str]] = {}
     asked = [config.prunes_by or "noprune", *(config.methods if config.sweep else ())]
-    pruning = set(asked) - {"random", "noprune"}
+    pruning = set(asked) - {"random", "noprune"} if stage1.selection == "top" else set()
     for method in sorted(pruning | ({"cascade"} if config.explain else set())):
         if reason := find_doubt(stage1, method):
             doubts.setdefault(reason, []).append(method)

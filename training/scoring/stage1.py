@@ -24,7 +24,8 @@ from torch import Tensor
 from decentralized.attribution.last_layer import load_ekfac
 from decentralized.attribution.method import Options, load_method, score_samples
 from decentralized.data.display import as_plotted
-from decentralized.training.core.data_split import resolve_workers
+from decentralized.training.core.data_split import load_data, resolve_workers
+from decentralized.training.core.new_labels import KINDS
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import check_differentiable, load_protocol
 from decentralized.training.runner import check_packages, prepare_run
@@ -86,9 +87,25 @@ class Stage1:
         """The worker whose model is the run's; None where it is the mean of all."""
         return self.summary.get("model_of_worker")
 
+    @property
+    def default_selection(self) -> str:
+        """Return how scores select the samples to keep where no flag says it: ``cover`` or ``top``."""
+        can_cover = self.config.prune_scope == "worker" and self.job.dataset.task.kind in KINDS
+        return "cover" if can_cover and self.job.execution.rules.has_cover else "top"
+
+    @property
+    def selection(self) -> str:
+        """Return how scores select the samples to keep."""
+        return self.config.selection or self.default_selection
+
     def scores(self, method: str) -> tuple[Tensor, Path]:
         """Return the scores [n] of a method and the path where they are stored."""
         return load_scores(self, method)
+
+    def read_finished_run(self) -> FinishedRun:
+        """Return this run with its last checkpoint."""
+        final = read_final_state(self.run_dir, self.job, self.summary)
+        return FinishedRun(self.config, self.folder, self.run_dir, self.job, self.summary, final, self.final_state)
 
     def job_on(self, kept_ids: Tensor) -> Job:
         """Build the run on these training samples only."""
@@ -96,16 +113,18 @@ class Stage1:
         job.decisions.update(self.job.decisions)
         return dataclasses.replace(job, objective=self.job.objective)
 
-    def scores_on(self, kept_ids: Tensor, method: str) -> Tensor:
-        """Train on these samples only, and return the scores [n] to prune by in that run; -inf for other samples."""
+    def retrain_on(self, kept_ids: Tensor) -> Stage1:
+        """Train on these samples only, in memory, and return that run."""
         job = self.job_on(kept_ids)
         run = RecordedRun(job, self.run.rounds, memory_limit=self.config.memory_gb * 1e9)
         with bar(run.num_steps, "retraining on the kept samples", "step", self.config.quiet) as ticks:
             final_state = digest_tensors({"rows": run.final(ticks.update)})
-        found_n = load_pruning_scores(dataclasses.replace(self, job=job, run=run, final_state=final_state), method)
-        scores_n = torch.full_like(found_n, -torch.inf)
-        scores_n[job.train_ids] = found_n[job.train_ids]
-        return scores_n
+        return dataclasses.replace(self, job=job, run=run, final_state=final_state)
+
+    def scores_on(self, kept_ids: Tensor, method: str) -> Tensor:
+        """Train on these samples only, and return the scores [n] to prune by in that run; -inf for other samples."""
+        step = self.retrain_on(kept_ids)
+        return load_pruning_scores(step, method).where(step.run.worker_of_n.cpu() >= 0, -torch.inf)
 
 
 # ---- open and train -------------------------------------------------------------------------------------------------
@@ -147,14 +166,19 @@ def open_finished_run(config: PruningConfig) -> FinishedRun:
     config, summary = cast(PruningConfig, stored.config), read_result(run_dir)
     job = build(config, stored.execution)
     check_same_run(run_dir, job)
+    final = read_final_state(run_dir, job, summary)
+    job.decisions.update(final.state.get("decisions", {}))
+    return FinishedRun(config, folder, run_dir, job, summary, final, digest_tensors(final.tensors))
+
+
+def read_final_state(run_dir: Path, job: Job, summary: dict[str, Any]) -> checkpoint.Checkpoint:
+    """Return the last checkpoint of a finished run."""
     try:
-        final = checkpoint.read_round(run_dir / checkpoint.FOLDER, summary["rounds"], job.identity["digest"])
+        return checkpoint.read_round(run_dir / checkpoint.FOLDER, summary["rounds"], job.identity["digest"])
     except ValueError as error:
         raise UsageError(
             f"the last checkpoint of {run_dir} is missing or damaged: train the run again with --stage 1 --overwrite."
         ) from error
-    job.decisions.update(final.state.get("decisions", {}))
-    return FinishedRun(config, folder, run_dir, job, summary, final, digest_tensors(final.tensors))
 
 
 def finish_stage1(config: PruningConfig, run_dir: Path) -> StoredRun:
@@ -216,6 +240,8 @@ def run_stage1(config: PruningConfig, run_dir: Path | None = None) -> dict[str, 
 def check_scorable(config: PruningConfig) -> None:
     """Raises :class:`UsageError` where no influence method could score the run, before it is trained."""
     check_differentiable(config)
+    if config.selection == "cover" and (kind := load_data(config).task.kind) not in KINDS:
+        raise UsageError(f"--selection cover needs classes, findings or values, but the task is {kind}: use top.")
     if config.if_backend == "pydvl" and IF.counts(config):
         load_ekfac()
     if config.edges and not load_protocol(config.protocol).has_edges:
@@ -400,7 +426,22 @@ def sheet_of(job: Job, scores_m: np.ndarray) -> tuple[np.ndarray, np.ndarray, np
 
 def resolve_command(config: PruningCommand, given: Given) -> PruningConfig:
     """Return the configuration that trains and scores, with the defaults of the run that the command line names."""
-    return use_model_a(use_settings_of_run(use_stored_defaults(config, given, find_pruning_folder), given))
+    own = use_model_a(use_settings_of_run(use_stored_defaults(config, given, find_pruning_folder), given))
+    return find_run_of_main(own, given) or own
+
+
+def find_run_of_main(own: PruningConfig, given: Given) -> PruningConfig | None:
+    """Return the configuration of the finished run that ``main.py`` makes of the same flags, where a pruning has no
+    stage 1 of its ``own`` and takes that one; None elsewhere."""
+    if not own.only_prunes or own.config or own.stage1_dir or RunFolder(find_pruning_folder(own)).list_first_stages():
+        return None
+    flags = as_flags(type(own), given)
+    plain = use_model_a(use_stored_defaults(make_config(PruningConfig, flags, varied=True), flags, find_pruning_folder))
+    folder = RunFolder(find_pruning_folder(plain))
+    if not all(run.stage1.is_finished for run in folder.locate_seeds(plain.seed, plain.seeds)):
+        return None
+    say(f"stage 1 is the finished run of main.py with these flags: {folder}")
+    return plain
 
 
 def use_model_a(config: PruningConfig) -> PruningConfig:

@@ -71,6 +71,7 @@ PRUNES_BY_SCORES = When(
 SCOPED = When(lambda c: _prunes(c) or bool(c.sweep), "nothing is pruned here (add --pruning_algorithm METHOD)")
 CONTROLLED = When(
     lambda c: getattr(c, "wrong_labels", None) == "drop"
+    or (c.stage2_epochs is not None and _retrains(c))
     or (_prunes(c) and c.prunes_by != "random" and (c.train_ratio < 1 or c.chooses)),
     "random pruning is only trained for comparison with another --pruning_algorithm and a --train_ratio below 1",
 )
@@ -126,10 +127,11 @@ class SelectionFlags:
         "which keeps samples whose scores are mostly noise", check=POSITIVE, when=PRUNES_BY_SCORES,
     )
     control: bool = flag(
-        True, help="also retrain after random pruning of the same size, for comparison", when=CONTROLLED,
+        True, help="for comparison, also retrain after random pruning of the same size and, with --stage2_epochs, on "
+        "all samples", when=CONTROLLED,
     )
     prune_scope: str = flag(
-        "worker", help="prune the lowest scores of each worker (worker), or of all workers together (global)",
+        "worker", help="prune the same share of each worker (worker), or the lowest scores of all together (global)",
         choices=("worker", "global"), when=SCOPED,
     )
     model_B: str | None = flag(
@@ -227,6 +229,17 @@ class LabelFlags:
     )
 
 
+@flag_group("selection", when=SCORES, changes_results=False)
+class CoverFlags:
+    """How scores select the samples to keep."""
+
+    selection: str | None = flag(
+        None, help="keep samples that cover each worker's data, with the size of their scores as weights (cover), or "
+        "those with the highest scores (top) (default: cover; top for --prune_scope global, language models and runs "
+        "of formats before 8)", choices=("cover", "top"), when=PRUNES_BY_SCORES,
+    )
+
+
 if TYPE_CHECKING:
     InOrder = object
 else:  # as released; new flags follow
@@ -238,7 +251,7 @@ else:  # as released; new flags follow
 
 
 @dataclass(frozen=True)
-class PruningConfig(LabelFlags, AuditFlags, InfluenceFlags, SelectionFlags, StageFlags, Config, InOrder):
+class PruningConfig(CoverFlags, LabelFlags, AuditFlags, InfluenceFlags, SelectionFlags, StageFlags, Config, InOrder):
     """A training configuration, and what to do with the trained run."""
 
     @property
@@ -252,6 +265,12 @@ class PruningConfig(LabelFlags, AuditFlags, InfluenceFlags, SelectionFlags, Stag
         """Whether nothing is asked of the validation samples: single predictions are explained, and that is all."""
         others = self.prunes_by or self.audit or self.smoothness or self.sweep or self.edges
         return bool(self.explain) and not others
+
+    @property
+    def only_prunes(self) -> bool:
+        """Return whether a stage 2 is all that is asked for, so that no score needs to predict retraining."""
+        is_scored = self.audit or self.smoothness or self.edges or self.explain
+        return self.stage == 2 and _retrains(self) and not is_scored
 
     @property
     def chooses(self) -> bool:
@@ -272,6 +291,11 @@ class PruningConfig(LabelFlags, AuditFlags, InfluenceFlags, SelectionFlags, Stag
             raise UsageError(
                 "--wrong_labels uses no scores: ask for --pruning_algorithm, --audit, --smoothness, --sweep, --edges "
                 "or --explain in a command of its own."
+            )
+        if self.selection == "cover" and self.prune_scope == "global":
+            raise UsageError(
+                "--selection cover, by which each worker chooses among its own samples, contradicts --prune_scope "
+                "global: remove one of them."
             )
         if self.stage1_dir is not None and self.seeds > 1:
             raise UsageError("--seeds contradicts --stage1_dir, which has only one seed: remove one of them.")

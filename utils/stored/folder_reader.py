@@ -22,9 +22,9 @@ from decentralized.utils.stored.run_result import Metric, Result
 DERIVED = (  # what is computed from stage 1 and lies beside it
     "alone", "influence", "jobs", "audit.*", "retrainings-*.json", "queries-*.json", "smoothness*.json",
     "shares-*.json", "sweep.*", "comparison*", "node_view_*", "edges.png", "explain.*", "scores_*.png",
-    "extremes_*.png", "report.html", "outdated", "label_check.*",
+    "extremes_*.png", "report.html", "outdated", "label_check.*", "loss.png",
 )  # fmt: skip
-OVER_SEEDS = ("audit.json", "sweep.*", "comparison*.json", "summary.json", "seeds.png", "report.html")  # above seeds
+OVER_SEEDS = ("audit.json", "sweep.*", "comparison*.json", "summary.json", "seeds.png", "loss.png", "report.html")
 
 
 class _Entry:
@@ -86,6 +86,10 @@ class RunFolder:
     def locate_scores(self, name: str) -> Path:
         """Return the path of the scores of a method."""
         return self.influence_path / f"{name}.zarr"
+
+    def locate_cover(self, digest: str) -> Path:
+        """Return the path of the order in which a cover keeps samples, by the digest of its run and scores."""
+        return self.influence_path / f"cover-{digest}.safetensors"
 
     def locate_node_view(self, method: str) -> Path:
         """Return the path of the influence of each worker's data by a method."""

@@ -133,6 +133,8 @@ class Rules(int):
     has_adam_for_squeezenet = Since(8)
     # a run is evaluated a few times, whatever that costs; before, at least at its end
     has_curves_of_short_runs = Since(8)
+    # pruning keeps a cover of each worker's data; before, the highest scores
+    has_cover = Since(8)
 
 
 def resolve_network(name: str, rules: int) -> str:

@@ -13,7 +13,7 @@ from typing import Annotated, Any, TypedDict
 from decentralized.utils.files import PathLike
 from decentralized.utils.stored.checked_json import Count, Estimate, Key, Number, Numbers, Record
 
-SPELLED = {"rmse": "RMSE", "mae": "MAE", "macro_auroc": "macro AUROC", "macro_f1": "macro F1"}  # others are their words
+SPELLED = {"rmse": "RMSE", "mae": "MAE", "auroc": "AUROC", "macro_auroc": "macro AUROC", "macro_f1": "macro F1"}
 BESIDE = ("balanced_accuracy", "macro_f1")  # of accuracy, which says little where one class is common
 
 Interval = tuple[float, float, float]  # mean, and the ends of its 95 % interval (NaN where it is not known)
@@ -46,7 +46,7 @@ class Metric:
     @property
     def is_share(self) -> bool:
         """Return whether it is a share of right answers, which is read as a percentage."""
-        return self.name in ("accuracy", "balanced_accuracy")
+        return self.name in ("accuracy", "balanced_accuracy", "recall")
 
     def format(self, value: float | None, with_unit: bool = True) -> str:
         """Return a value as text."""

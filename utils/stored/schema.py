@@ -27,7 +27,7 @@ from decentralized.utils.stored.checked_json import (
 from decentralized.utils.stored.run_result import Metric, StoredMetric, find_metric
 
 CURVES = ("epoch", "train_loss", "val_loss", "consensus_val_loss", "consensus_distance", "virtual_seconds", "bytes")
-STAGES = ("stage1", "stage2", "control")  # of a pruning
+STAGES = ("stage1", "stage2", "control", "equal_steps")  # of a pruning; the last: all samples for --stage2_epochs
 One = Annotated[Positive, Key(default=1)]
 Evaluation = dict[str, Any]  # a line of metrics.jsonl, whose keys depend on the metric
 
@@ -102,6 +102,16 @@ class Audit(TypedDict):
     objective: Annotated[str, Key(default="loss")]
 
 
+class Loser(TypedDict):
+    """A class or a worker (``kind``) whose ``metric`` is measurably worse after stage 2 than after stage 1."""
+
+    kind: str
+    name: str
+    metric: str
+    before: float
+    after: float
+
+
 class Comparison(TypedDict):
     """comparison_<method>_<share>.json. ``runs``, ``figures``: for each of STAGES the folder and the test metric of
     each seed, or None."""
@@ -111,6 +121,8 @@ class Comparison(TypedDict):
     steps: One
     folds: One
     seeds: One
+    selection: str | None
+    losers: Annotated[list[Loser], Key(default=[])]
     verdict: str | None
     over_stage1: Estimate | None
     over_random: Estimate | None
@@ -184,6 +196,8 @@ class Sweep(TypedDict):
     ratios: KnownNumbers
     methods: dict[str, SweptMethod]
     stage1: Unpruned
+    equal_steps: Unpruned | None
+    selection: str | None
     seeds: Positive | None
     metric: Metric
 

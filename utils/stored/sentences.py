@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import shlex
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -12,12 +12,15 @@ import numpy as np
 
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_result import Interval, Metric, Result, spell_metric
+from decentralized.utils.stored.schema import Loser
 
 DIFFERENT = 0.02  # of accuracy, or as a share of another metric: workers that differ by more are mentioned
 BETTER, WORSE, NO_DIFFERENCE = "better than", "worse than", "not significantly different from"
 COMMON = 0.6  # share of the test samples from which a class may drown out the others
 FAR_APART = 0.05  # accuracies of the best and the worst worker, from which other settings are suggested
 CLEANINGS = {"drop": "dropping wrong labels", "relabel": "replacing wrong labels"}  # by the value of --wrong_labels
+EQUAL_STEPS = "all samples for as many steps"
+MOST_LOSERS = 2  # classes, and workers, that a verdict names
 
 # ---- a run ----------------------------------------------------------------------------------------------------------
 
@@ -126,28 +129,64 @@ def describe_privacy(found: Mapping[str, Any]) -> str:
 
 
 def describe_pruning_method(pruning: Mapping[str, Any]) -> str:
-    """Return the method of a pruning, and in how many steps and by how many folds where there are several."""
-    steps, folds = pruning.get("steps", 1), pruning.get("folds", 1)
+    """Return the method of a pruning with its selection, and in how many steps and by how many folds where there are
+    several."""
+    steps, folds, selection = pruning.get("steps", 1), pruning.get("folds", 1), pruning.get("selection")
     how = (f" in {steps} steps" if steps > 1 else "") + (f" by {folds} folds" if folds > 1 else "")
-    return pruning["algorithm"] + how
+    return pruning["algorithm"] + (f" ({selection})" if selection else "") + how
 
 
 def describe_differences(
-    method: str, metric: Metric, over_stage1: Interval | None, over_random: Interval | None, scope: str
+    method: str,
+    metric: Metric,
+    over_stage1: Interval | None,
+    over_random: Interval | None,
+    scope: str,
+    over_equal_steps: Interval | None = None,
+    losers: Sequence[Loser] = (),
 ) -> str | None:
-    """Return whether training on the samples that a method keeps is better than on random ones, and than on all.
-    ``scope``: the source of variation that the intervals cover."""
-    others = {"random pruning of the same size": over_random, "training on all samples": over_stage1}
+    """Return whether training on the samples that a method keeps is better than on random ones and than on all, and who
+    lost by it. ``scope``: the source of variation that the intervals cover."""
+    others = {
+        "random pruning of the same size": over_random,
+        "training on all samples": over_stage1,
+        EQUAL_STEPS: over_equal_steps,
+    }
     changes = {other: change for other, change in others.items() if change is not None}
+    what, lost = CLEANINGS.get(method, f"pruning by {method}"), describe_losers(losers, metric)
     if not changes:
-        return None
-    what = CLEANINGS.get(method, f"pruning by {method}")
+        return f"{what}: {lost}" if lost else None
     relations = {other: describe_relation(change, metric) for other, change in changes.items()}
+    end = f"; 95 % intervals {scope}{lost and f'; {lost}'}"
     if set(relations.values()) == {NO_DIFFERENCE}:
         parts = [f"{metric.format_change(change)} over {other}" for other, change in changes.items()]
-        return f"{what} made no measurable difference: {', '.join(parts)}; 95 % intervals {scope}"
+        return f"{what} made no measurable difference{' on average' * bool(lost)}: {', '.join(parts)}{end}"
     parts = [f"{relations[other]} {other} ({metric.format_change(change)})" for other, change in changes.items()]
-    return f"{what}: {', '.join(parts)}; 95 % intervals {scope}"
+    return f"{what}: {', '.join(parts)}{end}"
+
+
+def describe_losers(losers: Sequence[Loser], first: Metric) -> str:
+    """Return the classes and workers that lost most; empty where none did. ``first``: the metric of the run."""
+    parts = []
+    for kind, plural in (("class", "classes"), ("worker", "workers")):
+        found = [one for one in losers if one["kind"] == kind]
+        for one in found[:MOST_LOSERS]:
+            metric = first if one["metric"] == first.name else Metric(one["metric"])
+            change = f"from {metric.format(one['before'])} to {metric.format(one['after'])}"
+            parts.append(f"{kind} {repr(one['name']) if kind == 'class' else one['name']} ({metric.words} {change})")
+        if (more := len(found) - MOST_LOSERS) > 0:
+            parts.append(f"{more} more {plural if more > 1 else kind}")
+    return f"measurably worse than with all samples: {', '.join(parts)}" if parts else ""
+
+
+def describe_savings(saved: Mapping[str, Sequence[int]]) -> str:
+    """Return what stage 2 needs less than stage 1, from the samples and rounds of both; empty where it is nothing."""
+    (samples, kept), (rounds, made) = saved["samples"], saved["rounds"]
+    data = f"{samples - kept:,} of {samples:,} samples"
+    if made < rounds:
+        return f"saved: {f'{data} and ' * (kept < samples)}{rounds - made:,} of {rounds:,} rounds of training"
+    steps = "as many steps as stage 1 (--stage2_epochs makes fewer)" if made == rounds else "more steps than stage 1"
+    return f"saved: {data}, but no time: stage 2 makes {steps}" if kept < samples else ""
 
 
 def describe_relation(change: Interval, metric: Metric) -> str:
@@ -160,18 +199,21 @@ def describe_relation(change: Interval, metric: Metric) -> str:
 
 def describe_comparison(record: Mapping[str, Any]) -> str:
     """Return a comparison of trainings on all samples, on those that a method keeps and on random ones, of one run or
-    over seeds, as one or two lines."""
+    over seeds, in up to three lines."""
     kept = f"{100 * record['ratio']:.4g} % kept by {describe_pruning_method(record)}"
     cleaned = {"drop": f"{100 * record['ratio']:.4g} % without wrong labels", "relabel": "with suggested labels"}
     kept = cleaned.get(record["algorithm"], kept)
     metric = Metric.of(record if "metric" in record else record["stage1"])
     key, values = f"test_{metric.name}", []
-    for stage, name in (("stage1", "all samples"), ("stage2", kept), ("control", "as many at random")):
+    names = {"stage1": "all samples", "stage2": kept, "control": "as many at random", "equal_steps": EQUAL_STEPS}
+    for stage, name in names.items():
         if spread := record.get(f"{stage}_{key}"):
             values.append(f"{name} {format_value(metric, spread['mean'], spread['std'])}")
         elif record.get(stage):
             values.append(f"{name} {metric.format(record[stage][key])}")
-    return "\n".join(filter(None, (f"test {metric.words}: {', '.join(values)}", record["verdict"])))
+    is_pruned = "saved" in record and record["algorithm"] not in CLEANINGS
+    savings = describe_savings(record["saved"]) if is_pruned else ""
+    return "\n".join(filter(None, (f"test {metric.words}: {', '.join(values)}", record["verdict"], savings)))
 
 
 def describe_sweep(record: Mapping[str, Any]) -> str:
@@ -182,8 +224,19 @@ def describe_sweep(record: Mapping[str, Any]) -> str:
     for method, entry in record["methods"].items():
         deviations = entry.get(f"{key}_std") or [None] * len(entry[key])
         cells = [format_value(metric, value, std) for value, std in zip(entry[key], deviations, strict=True)]
-        rows.append([method, *cells])
-    return align_columns(rows)
+        rows.append([name_swept_method(method, record), *cells])
+    unpruned = [
+        f"{name} {format_value(metric, record[stage][key], record[stage].get(f'{key}_std'))}"
+        for stage, name in (("stage1", "all samples"), ("equal_steps", EQUAL_STEPS))
+        if stage in record
+    ]
+    return f"{align_columns(rows)}\n{', '.join(unpruned)}".rstrip()
+
+
+def name_swept_method(method: str, sweep: Mapping[str, Any]) -> str:
+    """Return a method of a sweep with its selection."""
+    selection = None if method == "random" else sweep.get("selection")
+    return describe_pruning_method({"algorithm": method, "selection": selection})
 
 
 def align_columns(rows: list[list[str]]) -> str:

@@ -9,9 +9,9 @@ import pytest
 import torch
 
 from decentralized import main_pruned
-from decentralized.training.scoring.prune import select_best
 from decentralized.training.scoring.retrain import mask_samples, train_replicas
 from decentralized.training.scoring.stage1 import load_scores, open_stage1, select_fold
+from decentralized.training.stage2.kept_samples import select_best
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.stored.run_files import read_partition
@@ -155,7 +155,7 @@ def judged(*changes: list[float]) -> np.ndarray:
     ],
 )  # fmt: skip
 def test_no_share_is_chosen_but_for_sure(chosen, monkeypatch, capsys, changes, share):
-    monkeypatch.setattr("training.scoring.prune.measure_losses_by_fold", lambda *_: judged(*changes))
+    monkeypatch.setattr("training.stage2.ratio_choice.measure_losses_by_fold", lambda *_: judged(*changes))
     for path in chosen.glob("comparison*.json"):
         path.unlink()  # of other choices
     folder = prune(chosen.parent, *CHOOSE, "--plots")
@@ -170,7 +170,7 @@ def test_no_share_is_chosen_but_for_sure(chosen, monkeypatch, capsys, changes, s
 
 
 def test_what_was_judged_is_not_judged_again(chosen, monkeypatch):
-    monkeypatch.setattr("training.scoring.prune.train_replicas", None)
+    monkeypatch.setattr("training.stage2.ratio_choice.train_replicas", None)
     prune(chosen.parent, *CHOOSE)
 
 
@@ -182,7 +182,7 @@ def test_seeds_may_choose_differently(tmp_path, monkeypatch, capsys):
         by_half = -2.0 if stage1.config.seed == 0 else 1.0
         return judged(np.ones(F), by_half + np.arange(F) / 100)
 
-    monkeypatch.setattr("training.scoring.prune.measure_losses_by_fold", choice)
+    monkeypatch.setattr("training.stage2.ratio_choice.measure_losses_by_fold", choice)
     folder = prune(tmp_path, *CHOOSE, "--seeds", "2", "--plots")
     record = command.load(folder / "comparison.json")
     assert record["ratios"] == [0.5, 1] and record["ratio"] == 0.75

@@ -297,9 +297,9 @@ def test_a_path_that_is_not_utf8_can_be_printed(command, tmp_path, monkeypatch, 
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr("training.runner.train_seeds", lambda _: (done, []))
     monkeypatch.setattr("training.scoring.stage1.open_stage1", lambda _: stage1)
-    monkeypatch.setattr("training.scoring.prune.check_ratios", lambda _: None)
+    monkeypatch.setattr("training.stage2.prune.check_ratios", lambda _: None)
     monkeypatch.setattr("training.scoring.reliability.warn_of_unreliable_scores", lambda _: None)
-    monkeypatch.setattr("training.scoring.prune.prune", lambda *_, **__: record)
+    monkeypatch.setattr("training.stage2.prune.prune", lambda *_, **__: record)
     monkeypatch.setattr("training.scoring.audit.print_flipped_labels", lambda _: {})
     flags = ["--pruning_algorithm", "noprune"] if command == "main_pruned" else []
     monkeypatch.setattr(sys, "argv", arguments(Path("caf\udce9"), *flags))

@@ -20,7 +20,8 @@ from torch import Tensor
 
 from decentralized.training.core.new_labels import format_new_labels, read_new_labels
 from decentralized.training.labels.label_check import TRAIN, LabelCheck
-from decentralized.training.scoring.prune import compare_stages, find_stage2, list_kept_samples, train_stage2
+from decentralized.training.stage2.stage2_run import find_stage2, list_kept_samples, train_for_equal_steps, train_stage2
+from decentralized.training.stage2.stage_comparison import compare_stages
 from decentralized.utils.digest import digest_json
 from decentralized.utils.process.progress import within
 from decentralized.utils.random import uniform
@@ -35,11 +36,11 @@ def count_suspects(check: LabelCheck) -> int:
 def retrain_cleaned(check: LabelCheck, action: str) -> dict[str, Any]:
     """Train stage 2 by an ``action``, drop or relabel, and return its comparison, which is also written."""
     run = check.run
-    run_dir = find_stage2(run.folder, action, 1.0)
+    run_dir, equal_steps = find_stage2(run.folder, action, 1.0), train_for_equal_steps(run)
     if action == "relabel":
         with within("stage 2"):
             stage2 = train_variant(check, run_dir, action, 1.0, {"new_labels": list_suggested_labels(check)})
-        return compare_stages(run, action, 1.0, stage2)
+        return compare_stages(run, action, 1.0, stage2, equal_steps=equal_steps)
     kept_k = select_samples(check, np.argsort(check.order_m))
     ratio = round(len(kept_k) / len(run.job.train_ids), 4)
     control: tuple[dict[str, Any] | None, Path | None] = None, None
@@ -51,7 +52,7 @@ def retrain_cleaned(check: LabelCheck, action: str) -> dict[str, Any]:
             control = train_variant(check, control_dir, "random", ratio, files)
     with within("stage 2"):
         stage2 = train_variant(check, run_dir, action, ratio, {"keep_samples": list_kept_samples(kept_k, action)})
-    return compare_stages(run, action, ratio, stage2, control)
+    return compare_stages(run, action, ratio, stage2, control, equal_steps=equal_steps)
 
 
 def select_samples(check: LabelCheck, trust_m: np.ndarray) -> Tensor:

@@ -11,7 +11,8 @@ from pathlib import Path
 from typing import Any
 
 from decentralized.training.scoring.audit import Detection
-from decentralized.training.scoring.prune import find_stage2, write_comparison
+from decentralized.training.stage2.losing_groups import find_losers_over_seeds
+from decentralized.training.stage2.stage_comparison import write_comparison
 from decentralized.utils.statistics import mean_interval
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import write_json
@@ -40,8 +41,9 @@ def summarize_comparisons(folder: Path, records: Sequence[dict[str, Any]]) -> st
         ]  # fmt: skip
     metric = Metric.of(first["stage1"])
     key = f"test_{metric.name}"
-    summaries = {stage: [one[stage] for one in records] for stage in STAGES}
-    values = {stage: [one and one[key] for one in summaries[stage]] for stage in STAGES}
+    stages = (*STAGES, *["equal_steps"] * all("equal_steps" in one for one in records))
+    summaries = {stage: [one[stage] for one in records] for stage in stages}
+    values = {stage: [one and one[key] for one in summaries[stage]] for stage in stages}
     known = {stage: values_S for stage, values_S in values.items() if None not in values_S}
 
     def compare_with(stage: str) -> tuple[float, float, float] | None:
@@ -56,27 +58,35 @@ def summarize_comparisons(folder: Path, records: Sequence[dict[str, Any]]) -> st
         for other in (f"test_{name}" for name in BESIDE)
         if all(one.get(other) is not None for one in summaries[stage])
     }
-    verdict = describe_differences(method, metric, over_stage1, over_random, f"over {S} seeds")
+    over_equal, losers = compare_with("equal_steps"), find_losers_over_seeds(records)
+    verdict = describe_differences(method, metric, over_stage1, over_random, f"over {S} seeds", over_equal, losers)
     record = {
         "seeds": S,
         "algorithm": method,
         "ratio": ratio,
         "steps": first["steps"],
         "folds": first["folds"],
+        **{name: first[name] for name in ("selection",) if name in first},
         "ratios": ratios,
-        "runs": {stage: list_runs(records, stage) for stage in STAGES},
+        "runs": {stage: list_runs(records, stage) for stage in stages},
         "metric": vars(metric),
-        **{f"{stage}_{key}": compute_spread(known[stage]) if stage in known else None for stage in STAGES},
+        **{f"{stage}_{key}": compute_spread(known[stage]) if stage in known else None for stage in stages},
         **others,
         "difference": compute_spread([one["difference"][key] for one in records]),
         "over_stage1": over_stage1,
         "over_random": over_random,
+        **({"over_equal_steps": over_equal} if "equal_steps" in stages else {}),
+        "losers": losers,
+        "saved": {
+            what: [round(statistics.fmean(one["saved"][what][stage] for one in records)) for stage in (0, 1)]
+            for what in first["saved"]
+        },
         "verdict": verdict,
     }
-    run_dir = find_stage2(folder, method, ratio, first["steps"], first["folds"])
+    name = first["runs"]["stage2"][0]
     if is_mixed:
-        run_dir = run_dir.with_name(run_dir.name.replace(f"{ratio:g}", "chosen", 1))
-    write_comparison(folder, run_dir, record)
+        name = name.replace(f"_{method}_{ratios[0]:g}", f"_{method}_chosen", 1)
+    write_comparison(folder, folder / name, record)
     return f"mean and standard deviation of {S} seeds:\n{describe_comparison(record)}"
 
 
@@ -95,12 +105,17 @@ def summarize_sweeps(folder: Path, records: Sequence[dict[str, Any]]) -> str:
         values_SR = [one["methods"][method][key] for one in records]
         spreads = [compute_spread(values_S) for values_S in zip(*values_SR, strict=True)]
         methods[method] = {key: [one["mean"] for one in spreads], f"{key}_std": [one["std"] for one in spreads]}
-    stage1 = compute_spread([one["stage1"][key] for one in records])
+    unpruned = {
+        stage: compute_spread([one[stage][key] for one in records])
+        for stage in ("stage1", "equal_steps")
+        if all(stage in one for one in records)
+    }
     record = {
         "seeds": len(records),
         "ratios": records[0]["ratios"],
         "methods": methods,
-        "stage1": {key: stage1["mean"], f"{key}_std": stage1["std"]},
+        **{stage: {key: spread["mean"], f"{key}_std": spread["std"]} for stage, spread in unpruned.items()},
+        **{name: records[0][name] for name in ("selection",) if name in records[0]},
         "metric": vars(metric),
     }
     write_json(RunFolder(folder).sweep_path, record)

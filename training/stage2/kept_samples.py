@@ -1,0 +1,152 @@
+"""Choose the samples that stage 2 keeps: those with the highest scores, or a cover of each worker's data (cover.py).
+
+Legend: n samples of the data set, k samples of a worker, N workers, F features, C classes or outputs.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import warnings
+
+import numpy as np
+import torch
+from torch import Tensor
+
+from decentralized.data.tasks.multilabel import UNKNOWN
+from decentralized.data.tasks.task import Task
+from decentralized.training.core.new_labels import view_labels
+from decentralized.training.labels.label_check import TRAIN, check_labels
+from decentralized.training.scoring.stage1 import Stage1, load_pruning_scores
+from decentralized.training.stage2.cover import delay_contradicted, place_in_class, weigh_samples
+from decentralized.training.stage2.stage2_run import count_steps_and_folds
+from decentralized.utils.digest import digest_json, digest_tensors
+from decentralized.utils.errors import UsageError
+from decentralized.utils.process.progress import bar, say, within
+from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.tensor_files import read_tensors, write_tensors
+
+
+def select_kept_samples(stage1: Stage1, method: str, ratio: float) -> Tensor:
+    """Return the ids of the samples that stage 2 trains on. With ``--prune_steps`` K they are scored K times, and each
+    step keeps the same share of what the step before has left."""
+    if method == "noprune" or ratio == 1:
+        return stage1.job.train_ids
+    config, worker_n = stage1.config, stage1.run.worker_of_n.cpu()
+    ranks_n = load_pruning_scores(stage1, method)
+    if method != "random":
+        ranks_n = rank_samples(stage1, ranks_n)
+    steps = count_steps_and_folds(config, method)["steps"]
+    for step in range(1, steps):
+        with within(f"pruning step {step + 1} of {steps}"):
+            pruned = stage1.retrain_on(select_best(ranks_n, worker_n, ratio ** (step / steps), config.prune_scope))
+            ranks_n = rank_samples(stage1, load_pruning_scores(pruned, method), pruned)
+    return select_best(ranks_n, worker_n, ratio, config.prune_scope)
+
+
+def rank_samples(stage1: Stage1, scores_n: Tensor, pruned: Stage1 | None = None) -> Tensor:
+    """Return numbers [n] whose highest are kept: the scores, or by a cover, which is stored; -inf outside training.
+    ``pruned``: the run on what earlier steps have left, where the scores are of that one."""
+    scored = pruned or stage1
+    if stage1.selection == "top":
+        return scores_n.where(scored.run.worker_of_n.cpu() >= 0, -torch.inf)
+    digest = digest_json([scored.final_state, digest_tensors({"scores": scores_n})])
+    path = RunFolder(stage1.folder).locate_cover(digest[:12])
+    with contextlib.suppress(OSError, ValueError, KeyError):  # it is missing or damaged
+        return read_tensors(path)["ranks"]
+    suspicion_n = stage1.job.once("suspicion", lambda: suspect_labels(stage1))
+    ranks_n = torch.from_numpy(-place_in_covers(scored, scores_n.numpy(), suspicion_n))
+    path.parent.mkdir(parents=True, exist_ok=True)
+    write_tensors(path, {"ranks": ranks_n})
+    return ranks_n
+
+
+def suspect_labels(stage1: Stage1) -> np.ndarray:
+    """Return 0 for each sample [n], or up to 1 for those whose label is called wrong: the surer, the more. Test labels
+    have no say, since they judge the result."""
+    suspicion_n = np.zeros(len(stage1.job.dataset.targets_n))
+    run = stage1.read_finished_run()
+    try:
+        check = check_labels(run, has_test=False)
+    except UsageError as error:
+        warnings.warn(f"the cover is chosen without a check of the labels: {error}", stacklevel=2)
+        return suspicion_n
+    wrong = [i for i in check.order_m if check.judgement.is_wrong_m[i] and check.part_m[i] == TRAIN]
+    suspicion_n[check.ids_m[wrong]] = np.linspace(1, 0, len(wrong), endpoint=False)
+    if wrong:
+        say(f"{len(wrong):,} training labels seem wrong: their samples are the first to go")
+    return suspicion_n
+
+
+def place_in_covers(stage1: Stage1, scores_n: np.ndarray, suspicion_n: np.ndarray) -> np.ndarray:
+    """Return the share [n] of its worker's samples from which on each one is kept, so that every class keeps its part.
+    It is above 1 for wrong labels, 3 for samples without weight, and inf outside training."""
+    job, task = stage1.job, stage1.job.dataset.task
+    targets_n, strata_n = task.encoded(job.dataset.targets_n), task.strata(job.dataset.targets_n).numpy()
+    shares_n = np.where(job.sample_weights_n.numpy() > 0, 1 + suspicion_n, 3.0)
+    shares_n[stage1.run.worker_of_n.numpy() < 0] = np.inf
+    is_sound_n = shares_n == 1
+    offsets_NC = stagger_workers([strata_n[ids[is_sound_n[ids]]] for ids in map(Tensor.numpy, job.shards)])
+    with bar(len(job.train_ids), "covering the data", "sample", stage1.config.quiet) as ticks:
+        for shard, embedded, offsets_C in zip(job.shards, stage1.run.embed_shards(), offsets_NC, strict=True):
+            sound = np.flatnonzero(is_sound_n[shard.numpy()])
+            ids_k, (features_kF, outputs_kC) = shard.numpy()[sound], (part[sound] for part in embedded)
+            if len(ids_k):
+                points_kF, errors_k, delays_k = describe_samples(task, features_kF, outputs_kC, targets_n[ids_k])
+                weights_k = weigh_samples(scores_n[ids_k], errors_k)
+                for c in np.unique(strata_n[ids_k]):
+                    own = np.flatnonzero(strata_n[ids_k] == c)
+                    places = place_in_class(points_kF[own], weights_k[own], delays_k[own])
+                    shares_n[ids_k[own]] = (places + offsets_C[c]) / len(own)
+            ticks.update(len(shard))
+    return shares_n
+
+
+def stagger_workers(strata: list[np.ndarray]) -> np.ndarray:
+    """Return how each worker rounds its share of each class [N, C], from 0 (up) to 1 (down), given the classes of its
+    samples. The one with most of a class rounds up, so that no class is rounded away by all workers."""
+    C = max(one.max(initial=0) for one in strata) + 1
+    counts_NC = np.stack([np.bincount(one, minlength=C) for one in strata])
+    ranks_NC = np.argsort(-counts_NC, axis=0, kind="stable").argsort(0)
+    return ranks_NC / (counts_NC > 0).sum(0).clip(min=1)
+
+
+def describe_samples(
+    task: Task, features_kF: Tensor, outputs_kC: Tensor, targets_k: Tensor
+) -> tuple[np.ndarray, np.ndarray, np.ndarray]:
+    """Return what a cover knows of samples: where they lie [k, F], the errors [k] of the model, and their delays [k].
+    Findings and values are part of where a sample lies."""
+    if not (features_kF.isfinite().all() and outputs_kC.isfinite().all()):
+        raise UsageError("the outputs of a worker are not finite, so no cover is found: train with a smaller --lr.")
+    errors_k = task.residuals(outputs_kC, targets_k).norm(dim=1).numpy()
+    if task.one_class:
+        return features_kF.numpy(), errors_k, delay_contradicted(outputs_kC.softmax(1).numpy(), targets_k.numpy())
+    labels_kC = view_labels(targets_k, task.kind).float()
+    labels_kC = labels_kC.nan_to_num() if task.kind == "regression" else labels_kC.where(labels_kC != UNKNOWN, 0.5)
+    parts = [part / (float(part.var(0, correction=0).sum().sqrt()) or 1.0) for part in (features_kF, labels_kC)]
+    return torch.cat(parts, 1).numpy(), errors_k, np.zeros(len(errors_k))
+
+
+def select_best(scores_n: Tensor, worker_of_n: Tensor, ratio: float, scope: str = "worker") -> Tensor:
+    """Return the ids of the samples to keep, ascending: the highest-scored ``ratio`` of each worker, or of all samples
+    together (then every worker keeps its best one at least).
+
+    Raises :class:`UsageError` where a worker would be left with nothing.
+    """
+    ids = (worker_of_n >= 0).nonzero()[:, 0]
+    workers = worker_of_n[ids]
+    # Descending by score, then by id: ties do not depend on the sort.
+    order = torch.from_numpy(np.lexsort((ids.numpy(), -scores_n[ids].numpy())))
+    is_kept = torch.zeros(len(ids), dtype=torch.bool)
+    for k in workers.unique().tolist():
+        own = order[workers[order] == k]
+        count = round(ratio * len(own)) if scope == "worker" else 1
+        if count == 0:
+            raise UsageError(
+                f"--train_ratio {ratio} would remove all {len(own)} samples of worker {k}: use at least "
+                f"{1 / len(own):.2g}, or --prune_scope global."
+            )
+        is_kept[own[:count]] = True
+    if scope == "global":
+        others = order[~is_kept[order]]
+        is_kept[others[: max(0, round(ratio * len(ids)) - int(is_kept.sum()))]] = True
+    return ids[is_kept]

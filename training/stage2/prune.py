@@ -1,0 +1,184 @@
+"""Prune by scores: keep a share of the samples, train again (stage 2), and measure what that was worth.
+
+    results/<run_name>/sweep.json    several methods at several ratios
+
+Legend: n samples of the data set, N workers.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import torch
+
+from decentralized.attribution.dice import score_worker_pairs, select_steps
+from decentralized.training.scoring.stage1 import (
+    Stage1,
+    find_pruning_folder,
+    load_pruning_scores,
+    load_scores,
+    select_fold,
+)
+from decentralized.training.stage2.kept_samples import select_best, select_kept_samples
+from decentralized.training.stage2.ratio_choice import count_choosing_folds
+from decentralized.training.stage2.stage2_run import (
+    count_steps_and_folds,
+    describe_selection,
+    find_stage2,
+    is_only_control,
+    list_kept_samples,
+    train_for_equal_steps,
+    train_stage2,
+)
+from decentralized.training.stage2.stage_comparison import compare_stages
+from decentralized.training.storage.stored_run import is_continued
+from decentralized.utils.config.pruning_flags import PruningConfig
+from decentralized.utils.digest import digest_tensors
+from decentralized.utils.errors import UsageError
+from decentralized.utils.process.progress import bar, say, within
+from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.run_files import read_json, read_partition, write_json
+from decentralized.utils.stored.run_result import Metric
+from decentralized.utils.stored.score_files import describe_weights, is_outdated
+
+
+def prune(
+    stage1: Stage1, method: str, ratio: float, reuse: bool = False, shares: dict[str, Any] | None = None
+) -> dict[str, Any]:
+    """Train stage 2 and its controls (``--no-control``: without), compare them, and return the comparison, which
+    is also written. ``reuse``: as of :func:`run_stage2`. ``shares``: how the ratio was chosen, for the record."""
+    control = control_dir = None
+    if method != "noprune" and ratio < 1:
+        load_pruning_scores(stage1, method)  # first: they are kept where training is interrupted
+    if stage1.config.control and method not in ("random", "noprune") and ratio < 1:
+        try:  # first, so that one which is refused costs nothing
+            with within("random control"):
+                control, control_dir = run_stage2(stage1, "random", ratio, reuse=True)
+        except UsageError as error:
+            raise UsageError(f"{error} (This is the run with random pruning; --no-control omits it.)") from error
+    equal_steps = train_for_equal_steps(stage1) if method != "noprune" and ratio < 1 else None
+    with within("stage 2"):
+        stage2 = run_stage2(stage1, method, ratio, reuse)
+    return compare_stages(stage1, method, ratio, stage2, (control, control_dir), shares, equal_steps)
+
+
+def sweep(stage1: Stage1) -> dict[str, Any]:
+    """Train stage 2 of all ``--methods`` at all ratios of ``--sweep``. Return their test metrics, and write
+    sweep.json."""
+    config = stage1.config
+    runs = [(method, ratio) for method in config.methods for ratio in config.sweep]
+    key = f"test_{stage1.job.dataset.task.metric.name}"
+    values: dict[str, list[float]] = {method: [] for method in config.methods}
+    equal_steps = train_for_equal_steps(stage1)
+    for i, (method, ratio) in enumerate(runs):
+        with within(f"run {i + 1} of {len(runs)}, {method}, {ratio:.4g} kept"):
+            values[method].append(run_stage2(stage1, method, ratio, reuse=True)[0][key])
+    record = {
+        "ratios": list(config.sweep),
+        "methods": {method: {key: values[method], f"{key}_std": None} for method in config.methods},
+        "stage1": {key: stage1.summary[key]},
+        "metric": vars(Metric.of(stage1.summary)),
+        **({"equal_steps": {key: equal_steps[0][key]}} if equal_steps else {}),
+    }
+    for method in config.methods:
+        record |= describe_selection(stage1, method)
+    write_json(RunFolder(stage1.folder).sweep_path, record)
+    return record
+
+
+def run_stage2(stage1: Stage1, method: str, ratio: float, reuse: bool = False) -> tuple[dict[str, Any], Path]:
+    """Train on the samples that a method keeps, for as many rounds as stage 1. Return the summary and the run's folder.
+
+    Stage 2 is an ordinary run with ``--keep_samples``: its config.json replays it. ``reuse``: take a finished stage 2
+    made under the same settings without asking (the sweep does). One that was trained as a control is taken the first
+    time that it is asked for, and said to be there.
+    """
+    how, selection = count_steps_and_folds(stage1.config, method), describe_selection(stage1, method)
+    suffix = stage1.selection if selection and stage1.selection != stage1.default_selection else ""
+    run_dir = find_stage2(stage1.folder, method, ratio, how["steps"], how["folds"], suffix)
+    is_stored = RunFolder(run_dir).has_run
+    stored = read_json(RunFolder(run_dir).config_path).get("pruning") if is_stored else None
+    weights = describe_weights(vars(stage1.config), method) if ratio < 1 else {}
+    is_by_old_scores = weights and isinstance(stored, dict) and is_outdated(stored, vars(stage1.config))
+    if is_by_old_scores and not stage1.config.overwrite:
+        say(f"{run_dir} was pruned by scores that ignored the weights of the samples: --overwrite prunes it again")
+        ids, weights = torch.from_numpy(np.sort(np.concatenate(read_partition(run_dir)))), {}
+    else:
+        ids = select_kept_samples(stage1, method, ratio)
+    pruning = {
+        "algorithm": method,
+        "ratio": ratio,
+        **{name: count for name, count in how.items() if count > 1},
+        **selection,
+        "scope": stage1.config.prune_scope,
+        "kept": len(ids),
+        "kept_digest": digest_tensors({"ids": ids}),
+        "stage1": stage1.final_state,
+        **weights,
+    }
+    files = {} if method == "noprune" else {"keep_samples": list_kept_samples(ids, method)}
+    return train_stage2(stage1, run_dir, pruning, files, reuse)
+
+
+def check_stage2(config: PruningConfig) -> None:
+    """Raises :class:`UsageError` where stage 2 is stored already and no flag says what becomes of it. (Whether a
+    control is the answer shows once the samples to keep are known, and the folder of a ``--selection`` once stage 1
+    is open.)"""
+    is_decided = config.resume or config.overwrite or config.audit or config.sweep or config.chooses
+    if config.prunes_by and not is_decided and config.selection is None:
+        steps, folds = count_steps_and_folds(config, config.prunes_by).values()
+        run_dir = find_stage2(find_pruning_folder(config), config.prunes_by, config.train_ratio, steps, folds)
+        if not is_only_control(run_dir):
+            is_continued(config, run_dir)
+
+
+def check_ratios(stage1: Stage1) -> None:
+    """Raises :class:`UsageError` where a ratio would leave a worker with nothing, or folds would be too small."""
+    config, worker_n = stage1.config, stage1.run.worker_of_n.cpu()
+    is_pruned = config.prunes_by not in (None, "noprune")
+    if is_pruned or config.sweep:
+        select_fold(stage1.run, 0, config.val_folds)
+    if config.chooses and len(stage1.job.val_ids) < 2 * (F := count_choosing_folds(config)):
+        raise UsageError(
+            f"--choose_ratio needs at least {2 * F} validation samples, but there are {len(stage1.job.val_ids)}: raise "
+            "--val_fraction."
+        )
+    flags = {"--sweep": config.sweep}
+    if config.chooses:
+        flags["--choose_ratio"] = config.choose_ratio
+    elif is_pruned:
+        flags["--train_ratio"] = (config.train_ratio,)
+    for flag, ratios in flags.items():
+        for ratio in ratios:
+            try:
+                select_best(torch.zeros(len(worker_n)), worker_n, ratio, config.prune_scope)
+            except UsageError as error:
+                raise UsageError(str(error).replace("--train_ratio", flag, 1)) from error
+
+
+def write_node_view(stage1: Stage1, method: str) -> Path:
+    """Write node_view_<method>.json, and return its path: the scores summed by worker and, for ``dice`` where plots are
+    drawn, the N x N table of how much worker j's data helped worker k within r hops (it costs as much as the scores).
+    """
+    config, worker_n = stage1.config, stage1.run.worker_of_n.cpu()
+    scores_n, _ = load_scores(stage1, method)
+    is_held = worker_n >= 0
+    sums_N = torch.zeros(stage1.run.num_workers, dtype=torch.float64)
+    sums_N.index_add_(0, worker_n[is_held], scores_n[is_held])
+    table = None
+    if method == "dice" and config.plots:
+        steps = len(select_steps(stage1.run.num_steps, config.dice_hops, config.dice_rounds))
+        with bar(steps, "influence between workers (dice)", "step", config.quiet) as ticks:
+            table = score_worker_pairs(stage1.run, config.dice_hops, config.dice_rounds, ticks.update).tolist()
+    record = {
+        "algorithm": method,
+        "worker_influence": sums_N.tolist(),
+        "table": table,
+        "hops": None if table is None else config.dice_hops,
+        "bad_workers": stage1.job.corruption.get("bad_workers", []),
+    }
+    path = RunFolder(stage1.folder).locate_node_view(method)
+    write_json(path, record)
+    return path

@@ -1,0 +1,157 @@
+"""Name, configure and train a stage 2: an ordinary run that differs from stage 1 by a few files.
+
+    results/<run_name>/stage2_<method>_<ratio>/    the run on the samples that were kept
+    results/<run_name>/stage2_noprune_epochs<E>/   with --stage2_epochs E: all samples for as many steps
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import operator
+from pathlib import Path
+from typing import Any
+
+from torch import Tensor
+
+from decentralized.training.runner import prepare_run
+from decentralized.training.scoring.stage1 import FinishedRun, Stage1
+from decentralized.training.storage.stored_run import (
+    compare_settings,
+    is_continued,
+    list_other_settings,
+    read_run_record,
+)
+from decentralized.training.trainer import train
+from decentralized.utils.config.pruning_flags import PruningConfig
+from decentralized.utils.errors import UsageError
+from decentralized.utils.process.progress import say, within
+from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.run_files import read_json, read_result, write_atomically
+from decentralized.utils.stored.sentences import CLEANINGS
+
+WITHOUT_SHARE = ("noprune", *CLEANINGS)  # stages 2 whose names have none
+
+
+def train_stage2(
+    stage1: Stage1 | FinishedRun, run_dir: Path, pruning: dict[str, Any], files: dict[str, str], reuse: bool
+) -> tuple[dict[str, Any], Path]:
+    """Train or finish the stage 2 that the record ``pruning`` describes, and return its summary and its folder.
+    ``files``: the texts of the files by which it differs from stage 1, by their flags."""
+    folder = RunFolder(run_dir)
+    stored = read_json(folder.config_path).get("pruning") if folder.has_run else None
+    paths = {"keep_samples": folder.kept_samples_path, "new_labels": folder.new_labels_path}
+    unfinished = {flag: run_dir.with_name(f"{run_dir.name}.{paths[flag].stem}.tmp") for flag in files}
+    named: dict[str, Any] = {flag: str(path) for flag, path in unfinished.items()}
+    config = dataclasses.replace(configure_stage2(stage1, pruning["ratio"], None), **named)
+    is_same = is_same_pruning(stored, pruning)
+    if is_same and reuse and not config.overwrite:
+        config = dataclasses.replace(config, resume=True)
+    if folder.has_run and not is_same and config.resume:
+        raise UsageError(f"{run_dir} was pruned with other settings: replace it with --overwrite.")
+    try:
+        for flag, text in files.items():
+            write_atomically(unfinished[flag], operator.methodcaller("write", text.encode()))
+        if is_same and not (config.resume or config.overwrite) and is_only_control(run_dir):
+            if not list_other_settings(config, read_json(folder.config_path)):
+                say(f"reusing {run_dir} as the run with random pruning")
+                return read_result(run_dir), run_dir
+        if is_continued(config, run_dir):
+            compare_settings(config, run_dir, read_run_record(run_dir))  # epochs too: a finished stage 2 gets no more
+            if folder.is_finished:
+                return read_result(run_dir), run_dir
+        job = prepare_run(config, run_dir, stage1.job.execution if config.model == stage1.config.model else None)
+        assert job is not None  # it has not ended
+        for flag, path in unfinished.items():
+            run_dir.mkdir(exist_ok=True)
+            named[flag] = str(path.replace(paths[flag]))
+        job.config = dataclasses.replace(job.config, **named)
+    finally:
+        for path in unfinished.values():
+            path.unlink(missing_ok=True)
+    return train(job, run_dir, notes={"pruning": pruning}), run_dir
+
+
+def train_for_equal_steps(stage1: Stage1 | FinishedRun) -> tuple[dict[str, Any], Path] | None:
+    """Train on all samples for ``--stage2_epochs``, or take the run that was, and return its summary and its folder.
+    Return None where stage 1 is that run, or no control is wanted."""
+    config, epochs = stage1.config, stage1.config.stage2_epochs
+    if epochs is None or not config.control or (epochs == stage1.summary["epochs"] and not config.restarts):
+        return None
+    run_dir = RunFolder(stage1.folder).locate_stage2(f"noprune_epochs{epochs:g}").path
+    pruning = {"algorithm": "noprune", "ratio": 1.0, "stage1": stage1.final_state}
+    try:
+        with within("all samples for as many steps"):
+            return train_stage2(stage1, run_dir, pruning, {}, reuse=True)
+    except UsageError as error:
+        raise UsageError(f"{error} (This is the run on all samples; --no-control omits it.)") from error
+
+
+def configure_stage2(stage1: Stage1 | FinishedRun, ratio: float, kept: Path | None) -> PruningConfig:
+    """Return stage 1's configuration with ``--model_B``, on the samples that the file ``kept`` lists: as many rounds as
+    stage 1 made, or ``--stage2_epochs``."""
+    config = stage1.config
+    rounds, rounds_trained = (stage1.summary.get(name) for name in ("rounds", "rounds_trained"))
+    is_cut = stage1.summary["stopped_early"] or rounds_trained is not None and rounds < rounds_trained
+    changes: dict[str, Any] = {"max_rounds": rounds} if is_cut else {}  # --patience ended stage 1 before its time
+    if config.stage2_epochs is not None:
+        changes = {"epochs": config.stage2_epochs, "restarts": (), "max_rounds": None}
+    if config.chooses:
+        changes |= {"choose_ratio": (), "train_ratio": ratio}  # the record says what it was made with
+    changes["rules"] = int(stage1.job.execution.rules)  # also with another network, and under --overwrite
+    model, keep_samples = config.model_B or config.model, None if kept is None else str(kept)
+    return dataclasses.replace(config, model=model, patience=0, keep_samples=keep_samples, ledger=None, **changes)
+
+
+def list_kept_samples(ids: Tensor, method: str) -> str:
+    """Return the text of a file for ``--keep_samples``."""
+    return f"# {len(ids)} samples that {method} keeps\n" + "\n".join(map(str, ids.tolist())) + "\n"
+
+
+def is_same_pruning(then: dict[str, Any] | None, now: dict[str, Any]) -> bool:
+    """Return whether a stage 2 was pruned as it would be now. Format 1 names no stage 1 and says --stage2_epochs, which
+    is a setting of the run."""
+    if then is not None and "stage2_epochs" in then:
+        now = {**now, "stage2_epochs": then["stage2_epochs"]}
+        del now["stage1"]
+    return then == now
+
+
+def is_only_control(run_dir: Path) -> bool:
+    """Return whether a finished run was trained as the random control of other prunings, and nobody has asked for it.
+    (Who does names ``random`` in the settings, a sweep among its methods, and gets a comparison of it.)"""
+    is_finished = all((run_dir / f"{name}.json").exists() for name in ("config", "summary"))
+    if not is_finished or run_dir.with_name(f"{comparison_name(run_dir)}.json").exists():
+        return False
+    record = read_json(RunFolder(run_dir).config_path)
+    try:
+        config, pruning = record["config"], record["pruning"]
+        is_swept = pruning["ratio"] in config["sweep"] and "random" in config["methods"]
+        return pruning["algorithm"] == "random" != config["pruning_algorithm"] and not is_swept
+    except (KeyError, TypeError):  # no pruning, or one of before there were controls
+        return False
+
+
+def find_stage2(folder: Path, method: str, ratio: float, steps: int = 1, folds: int = 1, suffix: str = "") -> Path:
+    """Return the folder of a stage 2; ``steps`` and ``folds``: see :func:`count_steps_and_folds`. ``suffix``: the
+    selection, where it is not the default."""
+    how = (f"_steps{steps}" if steps > 1 else "") + (f"_folds{folds}" if folds > 1 else "") + (suffix and f"_{suffix}")
+    return RunFolder(folder).locate_stage2(method if method in WITHOUT_SHARE else f"{method}_{ratio:g}{how}").path
+
+
+def describe_selection(stage1: Stage1 | FinishedRun, method: str) -> dict[str, str]:
+    """Return what records say of the selection: nothing where no scores select, or ``top`` goes without saying."""
+    if method in ("random", *WITHOUT_SHARE) or not isinstance(stage1, Stage1):
+        return {}
+    return {} if stage1.selection == stage1.default_selection == "top" else {"selection": stage1.selection}
+
+
+def count_steps_and_folds(config: PruningConfig, method: str) -> dict[str, int]:
+    """Return in how many ``steps`` a method prunes, and by how many ``folds``; random scores need one of each."""
+    if method in ("random", *WITHOUT_SHARE):
+        return {"steps": 1, "folds": 1}
+    return {"steps": config.prune_steps, "folds": config.val_folds}
+
+
+def comparison_name(run_dir: Path) -> str:
+    """Return the name of the files that compare a stage 2, without their endings."""
+    return f"comparison_{run_dir.name.removeprefix('stage2_')}"

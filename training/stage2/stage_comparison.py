@@ -1,0 +1,126 @@
+"""Compare a stage 2 with stage 1 and with its controls, on the test samples.
+
+    results/<run_name>/comparison_<method>_<ratio>.json    comparison.json: the last one
+
+Legend: m test samples.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import warnings
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+
+from decentralized.data.tasks.task import Task
+from decentralized.training.measuring.final_result import measure_lead
+from decentralized.training.scoring.stage1 import FinishedRun, Stage1
+from decentralized.training.stage2.losing_groups import find_losers
+from decentralized.training.stage2.stage2_run import comparison_name, count_steps_and_folds, describe_selection
+from decentralized.utils.errors import UsageError
+from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.run_files import read_partition, read_predictions, read_result, write_json
+from decentralized.utils.stored.run_result import BESIDE, Interval, Metric, Result
+from decentralized.utils.stored.sentences import describe_differences
+
+Predictions = tuple[np.ndarray, np.ndarray, np.ndarray]
+
+
+def compare_stages(
+    stage1: Stage1 | FinishedRun,
+    method: str,
+    ratio: float,
+    stage2: tuple[dict[str, Any], Path],
+    random: tuple[dict[str, Any] | None, Path | None] = (None, None),
+    shares: dict[str, Any] | None = None,
+    equal_steps: tuple[dict[str, Any], Path] | None = None,
+) -> dict[str, Any]:
+    """Write and return the comparison of stage 2 with stage 1, a random control and all samples for ``equal_steps``,
+    each a summary and a folder."""
+    (summary, run_dir), (control, control_dir) = stage2, random
+    task, before = stage1.job.dataset.task, stage1.summary
+    in_both = [f"test_{name}" for name in BESIDE if f"test_{name}" in summary and f"test_{name}" in before]
+    keys = (f"test_{task.metric.name}", *in_both, "test_loss", "consensus_distance", "seconds")
+    is_known = {key: summary[key] is not None and before[key] is not None for key in keys}
+    predictions = read_both_predictions(task, stage1.run_dir, run_dir)
+    over_stage1 = predictions and measure_lead(task, *reversed(predictions))
+    over_random = None if control_dir is None else measure_difference(task, run_dir, control_dir)
+    over_equal_steps = equal_steps and measure_difference(task, run_dir, equal_steps[1])
+    losers = find_losers(before, summary, task.names, predictions)
+    verdict = describe_differences(
+        method, Metric.of(before), over_stage1, over_random, "over the test samples", over_equal_steps, losers
+    )
+    record: dict[str, Any] = {
+        "algorithm": method,
+        "ratio": 1.0 if method == "noprune" else ratio,
+        **count_steps_and_folds(stage1.config, method),
+        **describe_selection(stage1, method),
+        "seed": stage1.config.seed,
+        "shares": shares,
+        "runs": {
+            "stage1": [stage1.run_dir.name],
+            "stage2": [run_dir.name],
+            "control": control_dir and [control_dir.name],
+        },
+        "stage1": before,
+        "stage2": summary,
+        "control": control,
+        "difference": {key: summary[key] - before[key] if is_known[key] else None for key in keys},
+        "over_stage1": over_stage1,
+        "over_random": over_random,
+        "losers": losers,
+        "saved": {
+            "samples": [len(stage1.job.train_ids), sum(map(len, read_partition(run_dir)))],
+            "rounds": [before["rounds"], summary["rounds"]],
+        },
+        "verdict": verdict,
+    }
+    if equal_steps:
+        record |= {"equal_steps": equal_steps[0], "over_equal_steps": over_equal_steps}
+        record["runs"]["equal_steps"] = [equal_steps[1].name]
+    write_comparison(stage1.folder, run_dir, record)
+    return record
+
+
+def measure_difference(task: Task, run_dir: Path, other_dir: Path) -> Interval | None:
+    """Return the first metric of one run minus that of another, with an interval over the test samples; None where
+    their predictions cannot be compared."""
+    predictions = read_both_predictions(task, other_dir, run_dir)
+    return predictions and measure_lead(task, *reversed(predictions))
+
+
+def read_both_predictions(task: Task, run_dir: Path, other_dir: Path) -> Predictions | None:
+    """Return the targets of the test samples and what each run predicts. Return None where a run did not record its
+    predictions (an older version made it), and with a warning where they are damaged."""
+    if not all(RunFolder(folder).predictions_path.exists() for folder in (run_dir, other_dir)):
+        return None
+    try:
+        (targets_m, a_m), (others_m, b_m) = (read_sound_predictions(task, one) for one in (run_dir, other_dir))
+    except UsageError as error:
+        warnings.warn(f"no confidence interval: {error}", stacklevel=2)
+        return None
+    if not np.array_equal(targets_m, others_m, equal_nan=targets_m.dtype.kind == "f"):
+        return None
+    return targets_m, a_m, b_m
+
+
+def read_sound_predictions(task: Task, run_dir: Path) -> tuple[np.ndarray, np.ndarray]:
+    """Return the targets [m, ...] of the test samples and a run's predictions [m, ...]. Raises :class:`UsageError`
+    where the run's summary has another metric than they do."""
+    targets_m, predicted_m = read_predictions(run_dir)
+    recorded, found = Result.of(read_result(run_dir)).value, None
+    with contextlib.suppress(ValueError, IndexError, TypeError):  # predictions of another shape
+        found = task.score(predicted_m, targets_m) if len(targets_m) else None
+    if found is None or recorded is None or not np.isclose(found, recorded, rtol=1e-4, atol=1e-6):
+        raise UsageError(
+            f"{RunFolder(run_dir).predictions_path} does not match the {task.metric.name} in the summary of the run."
+        )
+    return targets_m, predicted_m
+
+
+def write_comparison(folder: Path, run_dir: Path, record: dict[str, Any]) -> None:
+    """Write the comparison of the stage 2 in ``run_dir``, under its name and as the last one."""
+    write_json(folder / f"{comparison_name(run_dir)}.json", record)
+    write_json(RunFolder(folder).last_comparison_path, record)
