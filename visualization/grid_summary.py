@@ -160,6 +160,8 @@ def draw_grid(axes: dict[str, list[str]], points: list[tuple[dict[str, str], Row
     if counts := sorted({len(row.values) for _, row in ended}):
         seeds = " to ".join(map(str, dict.fromkeys([counts[0], counts[-1]])))
         title += f" ({seeds} seeds, ± standard deviation)" if counts[-1] > 1 else " (1 seed)"
+    if unfinished := sum(row.unfinished for _, row in points):
+        title += f"; left out: {unfinished} unfinished run{'s' * (unfinished > 1)}"
     figure.suptitle(textwrap.fill(title, round(12 * figure.get_figwidth())), x=0.01, ha="left", fontsize=11)
     return figure
 

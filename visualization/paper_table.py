@@ -19,6 +19,7 @@ from decentralized.utils.stored.run_result import spell_metric
 from decentralized.utils.user_code import is_own
 from decentralized.visualization.grid_summary import spell_flag
 from decentralized.visualization.paper_columns import choose_columns, has_effect, list_left_out
+from decentralized.visualization.reading.stage_groups import add_progress
 from decentralized.visualization.runs import (
     FIGURES,
     Row,
@@ -157,13 +158,13 @@ def _spell_value(name: str, value: object) -> str:
 def _spell_result(row: Row, alike: Sequence[Row]) -> str:
     """Return mean and deviation, with as many decimals as the rows of the same data and metric have."""
     if math.isnan(row.mean):
-        return UNKNOWN
+        return row.progress or UNKNOWN
     factor, decimals = (100, 2) if row.metric["name"] == "accuracy" else (1, 0)
     if factor == 1:
         largest = max((abs(one.mean) for one in alike if math.isfinite(one.mean)), default=0) or 1
         decimals = max(0, DIGITS - 1 - math.floor(math.log10(largest)))
     spread = "" if math.isnan(row.deviation) else f" ± {factor * row.deviation:.{decimals}f}"
-    return f"{factor * row.mean:.{decimals}f}{spread}"
+    return add_progress(f"{factor * row.mean:.{decimals}f}{spread}", row.progress)
 
 
 def _write_latex(table: _Table) -> str:

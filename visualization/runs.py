@@ -28,6 +28,7 @@ from decentralized.utils.stored.stage_folders import seeds_of, stages_of
 from decentralized.utils.user_code import is_own, short
 from decentralized.visualization.drawing.fonts import measure_text
 from decentralized.visualization.drawing.measures import bytes_text, setting_text
+from decentralized.visualization.reading.stage_groups import add_progress, group_stages
 from decentralized.visualization.spreadsheet import write_table
 
 DEEPEST = 6  # folders below the one that is named
@@ -59,7 +60,8 @@ examples:
 @dataclass
 class Row:
     """Hold a run, or its seeds together. ``values``: the result of each seed, in the unit of ``metric``.
-    ``test_digests``: those of the inputs and the labels of its test set, where they are recorded."""
+    ``test_digests``: those of the inputs and the labels of its test set, where they are recorded.
+    ``unfinished``: how many seeds have begun and not ended; ``progress`` says it in words."""
 
     name: str
     folder: Path
@@ -71,6 +73,8 @@ class Row:
     seconds: float
     lds: dict[str, float] = field(default_factory=dict)
     test_digests: tuple[str, str] | None = None
+    unfinished: int = 0
+    progress: str = ""
 
     @property
     def source(self) -> tuple[str, str]:
@@ -126,15 +130,15 @@ def _folders(folder: Path, depth: int) -> Iterator[Path]:
 
 def rows_of(folder: Path, root: Path) -> list[Row]:
     """Return the row of a run, and of each of its prunings."""
-    runs = seeds_of(folder) or [folder]
-    names = sorted({stage.name for run in runs for stage in stages_of(run)})
     lds = {name: mean for name, (mean, _) in RunFolder(folder).read_lds().items()}
     rows = []
-    for name in names:
-        stages = [stage for run in runs if (stage := RunFolder(run / name)).has_metrics]
+    for name, group in group_stages(folder).items():
+        stages = list(map(RunFolder, group.stages))
         label = folder.resolve().name if folder in (root, root.parent) else os.path.relpath(folder, root)
         row = _row(label if stages[0].is_stage1 else f"{label} {name}", folder, stages)
         row.lds = lds if stages[0].is_stage1 else {}
+        if group.unfinished:
+            row.unfinished, row.progress = len(group.unfinished), group.describe_progress()
         rows.append(row)
     return rows
 
@@ -333,10 +337,10 @@ def _figure(value: float, spec: str = ".4g") -> str:
 def _result(row: Row) -> str:
     """Return the metric with its deviation."""
     if not row.values:
-        return "not finished"
+        return row.progress or "no value"
     spec = ".4f" if row.metric["name"] == "accuracy" else ".4g"
     spread = "" if math.isnan(row.deviation) else f" ± {row.deviation:{spec}}"
-    return f"{row.mean:{spec}}{spread}"
+    return add_progress(f"{row.mean:{spec}}{spread}", row.progress)
 
 
 def list_columns(rows: Sequence[Row], settings: Sequence[str]) -> list[str]:
@@ -385,10 +389,10 @@ def write_csv(path: PathLike, rows: Sequence[Row]) -> None:
     """Write every setting and result, in all digits."""
     settings = [name for name in dict.fromkeys(name for row in rows for name in row.config) if name != "seeds"]
     methods = sorted({name for row in rows for name in row.lds})
-    figures = ["run", "metric", "mean", "deviation", "seeds", "rounds", "bytes", "seconds"]
+    figures = ["run", "metric", "mean", "deviation", "seeds", "rounds", "bytes", "seconds", "unfinished"]
     lines = [[*figures, *(f"LDS {name}" for name in methods), *settings]]
     for row in rows:
-        numbers = [row.mean, row.deviation, row.config["seeds"], row.rounds, row.bytes, row.seconds]
+        numbers = [row.mean, row.deviation, row.config["seeds"], row.rounds, row.bytes, row.seconds, row.unfinished]
         numbers += [row.lds.get(name, math.nan) for name in methods]
         shown = ["" if isinstance(value, float) and math.isnan(value) else repr(value) for value in numbers]
         own = [setting_text(row.config.get(name)) for name in settings]

@@ -158,7 +158,7 @@ def test_a_run_that_has_not_ended_and_one_that_is_damaged(results, tmp_path, cap
     stage.mkdir(parents=True)
     (stage / "metrics.jsonl").write_text(json.dumps({"round": 0}) + "\n")
     assert command([str(tmp_path)]) == 0
-    assert "not finished" in capsys.readouterr().out
+    assert "unfinished" in capsys.readouterr().out
     write_json(stage / "summary.json", {"test_accuracy": "high"})
     assert command([str(tmp_path)]) == 2
     assert "summary.json" in capsys.readouterr().err

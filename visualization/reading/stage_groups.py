@@ -1,0 +1,81 @@
+"""The same stage of several seeds as one group: which of them make its mean, and what is said of the others.
+
+An unfinished stage, one without a summary, would cut a mean over the rounds that all seeds logged. So it counts only
+where no seed has finished.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from decentralized.utils.files import PathLike
+from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.schema import Evaluation
+from decentralized.utils.stored.stage_folders import is_stage, seeds_of, seeds_or_stage, stages_of
+
+UNFINISHED = "unfinished"
+
+
+@dataclass(frozen=True)
+class StageGroup:
+    """Hold a stage of each seed that has begun it. ``missing``: how many further seeds of the run have not."""
+
+    stages: Sequence[Path]
+    missing: int = 0
+
+    @property
+    def unfinished(self) -> list[Path]:
+        """Return the stages that have not ended."""
+        return [stage for stage in self.stages if not RunFolder(stage).is_finished]
+
+    @property
+    def averaged(self) -> list[Path]:
+        """Return the stages that make the mean: the finished ones, or all where there are none."""
+        unfinished = self.unfinished
+        return [stage for stage in self.stages if stage not in unfinished] or unfinished
+
+    def read_curves(self) -> list[list[Evaluation]]:
+        """Read the evaluations of the stages that make the mean."""
+        return [RunFolder(stage).read_evaluations() for stage in self.averaged]
+
+    def describe_progress(self) -> str:
+        """Return how many seeds are unfinished or lack the stage; empty where all have finished it."""
+        count, seeds = len(self.unfinished), len(self.stages) + self.missing
+        if not count:
+            return f"{self.missing} of {seeds} seeds missing" * bool(self.missing)
+        if seeds == 1:
+            return UNFINISHED
+        left_out = " and left out" * (count < len(self.stages))
+        return f"{count} of {seeds} seeds {UNFINISHED}{left_out}" + f", {self.missing} missing" * bool(self.missing)
+
+
+def add_progress(text: str, progress: str) -> str:
+    """Return a name or a result, followed by what is to be said of the progress of its seeds."""
+    return f"{text} ({progress})" if progress else text
+
+
+def group_stages(folder: PathLike) -> dict[str, StageGroup]:
+    """Return the stages of a run, or of all its seeds, by the name of their folder; stage 1 comes first."""
+    runs = seeds_of(folder) or [Path(folder)]
+    found: dict[str, list[Path]] = {}
+    for stage in (stage for run in runs for stage in stages_of(run)):
+        found.setdefault(stage.name, []).append(stage)
+    return {name: StageGroup(found[name], len(runs) - len(found[name])) for name in sorted(found)}
+
+
+def group_named_folders(folders: Sequence[PathLike], is_merged: bool = True) -> dict[Path, StageGroup]:
+    """Return a group for each folder that a user names, by its path.
+
+    ``is_merged``: the stages RUN/seed-S/STAGE of several seeds become one group, whose path is RUN/STAGE.
+    """
+    found: dict[Path, list[Path]] = {}
+    for folder in map(Path, folders):
+        stage = folder.resolve()
+        is_of_seed = is_merged and is_stage(stage) and RunFolder(stage.parent).is_seed
+        found.setdefault(stage.parents[1] / stage.name if is_of_seed else stage, []).append(folder)
+    return {
+        path if len(named) > 1 else named[0]: StageGroup([stage for one in named for stage in seeds_or_stage(one)])
+        for path, named in found.items()
+    }
