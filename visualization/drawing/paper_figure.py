@@ -31,6 +31,7 @@ LOWEST, LEAST_HEIGHT = 0.6, 1.6  # of its own height, and inches
 MARGIN = 0.6  # of the width of the panel before it, below which a panel of the same rows belongs to that one
 SMALLEST_TEXT = 0.8  # of the size on a screen: 8 instead of 10 points
 LEAST_POINTS = 7.0
+ONE_COLUMN = 3.4  # inches of a column of many journals
 COLUMN = 4.5  # inches: figures up to this width all have the small size, so that they look alike in a paper
 BESIDE = 0.5  # inches of a panel that numbers and labels at its axes take
 LETTER = 0.56  # width of a letter, in heights of it
@@ -306,8 +307,10 @@ def _fit_legends(figure: Figure, kept: Sequence[_Panel], gone: set[str]) -> floa
         legend.remove()
         if entries := {label: named.get(label, handle) for label, handle in _read_legend(legend) if label not in gone}:
             look = _lay_out(legend, entries, figure.get_figwidth())
-            figure.legend(list(entries.values()), list(entries), loc="outside lower center", **look)
+            below = figure.legend(list(entries.values()), list(entries), loc="outside lower center", **look)
             more += look["fontsize"] / 72 * 1.5 * (-(-len(entries) // look["ncols"]) - 1)
+            more += sum(_wrap_text(text, figure.get_figwidth() - BESIDE) for text in below.get_texts())
+            _wrap_text(below.get_title(), figure.get_figwidth())
     for part in kept:
         if (own := part.axes.get_legend()) is None:
             continue

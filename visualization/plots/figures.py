@@ -34,6 +34,7 @@ from decentralized.visualization.plots.training_plots import (
     draw_training,
 )
 from decentralized.visualization.reading.run_records import Records
+from decentralized.visualization.reading.stage_groups import UNFINISHED, add_progress
 
 
 @dataclass(frozen=True)
@@ -233,7 +234,18 @@ def _find(of: str, run: Records) -> Iterator[tuple[str, list[Path], Callable[[],
         else:
             records = {name: [path for paths in found for path in paths]}
         for file, paths in records.items():
-            yield file, paths, partial(plot.draw, run, *(paths[:1] if "*" in name else ()))
+            draw = partial(plot.draw, run, *(paths[:1] if "*" in name else ()))
+            is_unfinished = of == "stage" and not run.stage_folder.is_finished
+            yield file, paths, partial(_draw_unfinished, draw) if is_unfinished else draw
+
+
+def _draw_unfinished(draw: Callable[[], Figure | None]) -> Figure | None:
+    """Draw a figure of a stage that has not ended, and say so below its curves."""
+    figure = draw()
+    for axes in figure.axes if figure else ():
+        if axes.get_xlabel() in ("round", "epoch"):
+            axes.xaxis.label.set_text(add_progress(axes.get_xlabel(), f"training {UNFINISHED}"))
+    return figure
 
 
 def _read_star(pattern: str, path: Path) -> str:

@@ -43,6 +43,7 @@ from decentralized.visualization.drawing.style import (
     styled,
 )
 from decentralized.visualization.plots.several_runs import UNSCORED, Final, draw_finals, load_final, rows_of
+from decentralized.visualization.reading.stage_groups import StageGroup, add_progress
 
 if TYPE_CHECKING:
     from decentralized.visualization.reading.run_records import Records
@@ -78,7 +79,7 @@ def draw_run_comparison(run: Records, path: Path) -> Figure | None:
         "stage2": (f"{describe_pruning_method(record)}, {ratio}", {"color": RED, "marker": "s"}),
     }
     stages = [
-        Stage(name, [RunFolder(stage).read_evaluations() for stage in record["runs"][key]], _final(record, key), look)
+        Stage(name, StageGroup(record["runs"][key]).read_curves(), _final(record, key), look)
         for key, (name, look) in named.items()
         if record["figures"][key] is not None
     ]
@@ -137,7 +138,7 @@ def _draw_curves(axes: Axes, stage: Stage, name: str) -> None:
             ends = _range_of_workers(stage.runs[0], f"worker_val_{name}")
             axes.fill_between(*ends, color=look["color"], alpha=0.18, linewidth=0)
     key, _ = choose_curve(stage.runs, name)
-    label = plain(stage.name, LONGEST_LABEL)
+    label = add_progress(plain(stage.name, LONGEST_LABEL), stage.final.progress)
     draw_mean_curve(axes, stage.runs, "epoch", key, alpha=0.18, label=label, linewidth=2.4, **look)
 
 
@@ -195,7 +196,9 @@ def _row(name: str, record: Comparison, key: str, look: dict[str, Any], starts_g
 
 def _final(record: Comparison, key: str) -> Final:
     """The recorded figures of a stage; those of accuracy with their interval, where its predictions are there."""
-    return Final(record["figures"][key], load_final(record["runs"][key], Measure.wrap(record["metric"])).interval)
+    interval = load_final(record["runs"][key], Measure.wrap(record["metric"])).interval
+    begun = [stage for stage in record["runs"][key] if RunFolder(stage).has_metrics]  # perhaps anew since the record
+    return Final(record["figures"][key], interval, StageGroup(begun).describe_progress())
 
 
 @styled

@@ -10,7 +10,7 @@ import math
 import os
 import re
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -23,11 +23,11 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.checked_json import damaged
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import PathLike, read_predictions
-from decentralized.utils.stored.stage_folders import seeds_or_stage
 from decentralized.visualization.drawing.measures import ACCURACY, Measure, Shown, metric_scale, number_axis, read_shown
 from decentralized.visualization.drawing.style import (
     BLUE,
     CATEGORIES,
+    GREY,
     LONGEST_LABEL,
     SKY,
     Lines,
@@ -44,8 +44,10 @@ from decentralized.visualization.drawing.style import (
     series,
     styled,
 )
+from decentralized.visualization.reading.stage_groups import UNFINISHED, StageGroup, add_progress, group_named_folders
 
 UNSCORED = ("random", "noprune", "drop", "relabel")  # ways of pruning in which no score has a say
+EPOCHS_PANEL = 2  # the number of the curves over epochs on a sheet of several runs
 LONGEST_FILE_NAME = 80  # letters of the runs' names in that of their sheet
 
 
@@ -57,19 +59,24 @@ def plot_compare(runs: Sequence[PathLike], out: PathLike, loss: bool = False) ->
 def draw_runs(runs: Sequence[PathLike], loss: bool = False, names: Sequence[str] | None = None) -> Figure:
     """Draw several runs on one sheet.
 
-    ``runs``: stage directories, or folders of seeds, which are shown as mean and standard deviation. ``loss``: in the
-    place of their metric. ``names``: what to call them, the different parts of their paths unless given. Raises
-    UsageError where they are not measured alike.
+    ``runs``: stage directories, or folders of seeds, which are shown as mean and standard deviation. So is the same
+    stage of several seeds of a run, unless the sheet has nothing else or each has a name. ``loss``: in the place of
+    their metric. ``names``: what to call them, the different parts of their paths unless given. Raises UsageError where
+    they are not measured alike.
     """
-    found, stages = run_names(runs), [seeds_or_stage(path) for path in runs]
-    names = found if names is None else names
-    if len(names) != len(runs) or len(set(names)) < len(names):
-        raise UsageError(f"--names takes a different name for each of the {len(runs)} runs")
-    shown = common_measures([stage for each in stages for stage in each])
+    _resolve(runs)
+    groups = group_named_folders(runs)
+    if len(groups) == 1 or len(names or ()) == len(runs):
+        groups = group_named_folders(runs, is_merged=False)
+    names = run_names(list(groups)) if names is None else names
+    if len(names) != len(groups) or len(set(names)) < len(names):
+        raise UsageError(f"--names takes a different name for each of the {len(groups)} runs")
+    stages = [stage for group in groups.values() for stage in group.stages]
+    shown = common_measures(stages)
     measure = shown.loss if loss else shown.metric
-    lines = [[RunFolder(stage).read_evaluations() for stage in each] for each in stages]
-    finals = [load_final(each, measure) for each in stages]
-    chosen = any(was_pruned(stage) for each in stages for stage in each)
+    lines = [group.read_curves() for group in groups.values()]
+    finals = [load_group_final(group, measure) for group in groups.values()]
+    chosen = any(map(was_pruned, stages))
     return draw_compare(dict(zip(names, lines, strict=True)), dict(zip(names, finals, strict=True)), measure, chosen)
 
 
@@ -108,7 +115,8 @@ def draw_compare(
     panels += [("bytes", "bytes sent", "Over bytes sent")]
     logged = {x for x, *_ in panels if any(len(series(lines, x, key)[0]) for each in runs.values() for lines in each)}
     panels = [panel for panel in panels if panel[0] in logged | {"epoch"}]
-    figure = Figure(figsize=(4.0 + 3.3 * len(panels), max(4.0, 1.6 + 0.26 * len(runs))))
+    left, row = (5.2, 0.36) if any(one.remark for one in finals.values()) else (4.0, 0.26)  # inches
+    figure = Figure(figsize=(left + 3.3 * len(panels), max(4.0, 1.6 + row * len(runs))))
     final, *all_axes = figure.subplots(1, 1 + len(panels), width_ratios=(3, *[4] * len(panels)))
     looks = [category(k) for k in range(len(runs))]
     draw_finals(final, [finals[name] for name in runs], list(runs), looks, measure)
@@ -119,7 +127,7 @@ def draw_compare(
             axes.tick_params(axis="y", labelleft=False)
         missing = 0
         for look, (name, each) in zip(looks, runs.items(), strict=True):
-            curve = {"label": plain(name, LONGEST_LABEL), "linewidth": 2, **look}
+            curve = {"label": add_progress(plain(name, LONGEST_LABEL), finals[name].progress), "linewidth": 2, **look}
             missing += not draw_mean_curve(axes, each, x, key, alpha=0.15, **curve)
         axes.set(xlabel=label, title=title)
         if missing:
@@ -161,24 +169,32 @@ def draw_runs_of_seeds(run_dirs: Sequence[PathLike]) -> Figure:
     """Draw the runs of several seeds as mean and standard deviation."""
     _resolve(run_dirs)
     shown = common_measures(run_dirs)
-    lines = [RunFolder(path).read_evaluations() for path in run_dirs]
-    return draw_seeds(lines, load_final(run_dirs, shown.metric), shown)
+    group = StageGroup([Path(path) for path in run_dirs])
+    left_out = [RunFolder(stage).read_evaluations() for stage in group.stages if stage not in group.averaged]
+    return draw_seeds(group.read_curves(), load_group_final(group, shown.metric), shown, left_out)
 
 
 @styled
-def draw_seeds(runs: Sequence[Lines], final: Final | None = None, shown: Shown | None = None) -> Figure:
+def draw_seeds(
+    runs: Sequence[Lines], final: Final | None = None, shown: Shown | None = None, left_out: Sequence[Lines] = ()
+) -> Figure:
     """Draw the mean over seeds (thick), its sample standard deviation (band) and each seed (thin).
 
     Validation loss and metric of the averaged model (the workers' mean where there is none) over the epochs
     that all seeds logged; ``final``: the test figures at the end. ``shown``: what they are, accuracies unless given.
+    ``left_out``: unfinished seeds, which are dotted and no part of the mean.
     """
     shown = shown or Shown()
+    mean = add_progress("mean of the seeds", final.progress if final else "")
     figure = Figure(figsize=(9, 3.8))
     for axes, measure in zip(figure.subplots(1, 2), shown.both, strict=True):
         key, of = choose_curve(runs, measure.name)
         for k, lines in enumerate(runs):
             line(axes, *series(lines, "epoch", key), color=SKY, linewidth=0.9, label=None if k else "each seed")
-        look = {"color": BLUE, "linewidth": 2.4, "label": "mean of the seeds"}
+        for k, lines in enumerate(left_out):
+            label = None if k else f"{UNFINISHED} seed"
+            line(axes, *series(lines, "epoch", key), color=GREY, linewidth=1.2, linestyle=":", label=label)
+        look = {"color": BLUE, "linewidth": 2.4, "label": mean}
         common = draw_mean_curve(axes, runs, "epoch", key, alpha=0.2, band="± standard deviation", **look)
         units = measure.units if measure is shown.metric else ""
         axes.set(xlabel="epoch", ylabel=f"validation {measure.words}{units}, {of}")
@@ -256,6 +272,13 @@ class Final:
 
     values_S: np.ndarray  # float; NaN: not finished, or not finite
     interval: tuple[float, float] | None = None  # of one run: 95 %, over the test samples
+    progress: str = ""  # what is to be said of unfinished or missing seeds
+    is_unfinished: bool = False  # no seed has ended
+
+    @property
+    def remark(self) -> str:
+        """Return what is said below its name; a single unfinished run says so in the place of its value."""
+        return "" if self.is_unfinished and self.progress == UNFINISHED else self.progress
 
     @property
     def mean(self) -> float:
@@ -284,6 +307,12 @@ def load_final(run_dirs: Sequence[PathLike], measure: Measure = ACCURACY) -> Fin
     return Final(values_S, wilson_interval(int((targets_m == predicted_m).sum()), len(targets_m)))
 
 
+def load_group_final(group: StageGroup, measure: Measure) -> Final:
+    """Return the test figure of the seeds that make the mean of a group, with what is to be said of the others."""
+    final = load_final(group.averaged, measure)
+    return replace(final, progress=group.describe_progress(), is_unfinished=group.averaged == group.unfinished)
+
+
 def wilson_interval(right: int, count: int) -> tuple[float, float]:
     """The ends of the 95 % interval of a share, ``right`` of ``count`` (Wilson 1927): inside [0, 1] and of sensible
     width also near its ends. Of test samples it covers the choice of the samples, not that of the seed."""
@@ -298,7 +327,7 @@ def bars_say(finals: Sequence[Final]) -> str:
     said = []
     if any(len(final.values_S) == 1 and final.interval for final in finals):
         said.append("bar: 95 % interval over the test samples")
-    counts = sorted({len(final.values_S) for final in finals if len(final.values_S) > 1})
+    counts = sorted({len(final.values_S) for final in finals if len(final.values_S) > 1 and not final.is_unfinished})
     if counts:
         said.append(f"bar: ± standard deviation over {', '.join(map(str, counts))} seeds")
     return "\n".join(said)
@@ -321,9 +350,11 @@ def draw_finals(
             axes.scatter(final.values_S, row + spread, s=9, color=color, alpha=0.5, linewidths=0)
         axes.plot([final.mean], [row], look.get("marker", "o"), color=color, markersize=7)
         known = np.isfinite(final.mean)
-        text = measure.text(final.mean) if known else "no value"
+        text = measure.text(final.mean) if known else UNFINISHED if final.is_unfinished else "no value"
         axes.text(1.02, row, text, transform=axes.get_yaxis_transform(), va="center", size=9)
-    rows_of(axes, len(names), names)
+    rows_of(axes, len(names))
+    labels = [(plain(name, LONGEST_ROW_NAME), final.remark) for name, final in zip(names, finals, strict=True)]
+    axes.set_yticklabels(["\n".join(filter(None, label)) for label in labels])
     axes.margins(x=0.08)
     axes.xaxis.set_major_locator(MaxNLocator(4, steps=[1, 2, 5, 10]))
     number_axis(axes.xaxis, measure)
@@ -335,9 +366,9 @@ def draw_finals(
     axes.set_xlabel("\n".join(filter(None, said)))
 
 
-def rows_of(axes: Axes, count: int, names: Sequence[str] | None = None) -> None:
-    """So many rows, the first on top, with or without their names."""
+def rows_of(axes: Axes, count: int) -> None:
+    """So many rows without names, the first on top."""
     axes.set_ylim(count - 0.4, -0.6)
-    axes.set_yticks(range(count), [plain(name, LONGEST_ROW_NAME) for name in names] if names else [""] * count)
+    axes.set_yticks(range(count), [""] * count)
     axes.tick_params(axis="y", left=False)
     axes.grid(False, axis="y")
