@@ -14,6 +14,7 @@ from decentralized.visualization.drawing.measures import Measure
 from decentralized.visualization.plots.pruning_plots import prunings
 from decentralized.visualization.reading.run_records import Records
 from decentralized.visualization.reading.sample_scores import load_rows
+from decentralized.visualization.reading.stage_groups import add_progress
 from decentralized.visualization.report.html_page import Cell, Picture, Table, number
 
 EXTREMES = 12  # samples of each end in a table
@@ -114,7 +115,7 @@ def pruned(run: Records, metric: Measure, drawn: Sequence[Picture]) -> list[Any]
             ends = row.final.ends or (np.nan, np.nan)
             over = [_difference(values, metric) for values in (row.over_random, row.over_stage1)]
             figure = Cell(metric.text(row.final.mean), row.final.mean)
-            rows.append([row.name, figure, _ends(ends, metric), *over])
+            rows.append([add_progress(row.name, row.final.progress), figure, _ends(ends, metric), *over])
         head = ["run", f"test {metric.words}", "interval", "against random pruning", "against no pruning"]
         parts.append(Table("Models after pruning and retraining", head, rows))
         if len(paths) == 1 and paths[0].stem != "comparison":  # the sheet of all prunings would repeat the table

@@ -33,6 +33,7 @@ from decentralized.visualization.report.summary import (
     describe_smoothness,
     describe_state,
     describe_training,
+    describe_unfinished_prunings,
     find_supported_sums,
     list_headlines,
 )
@@ -66,7 +67,8 @@ def summarize(run: Records) -> list[Text]:
     if privacy := run.result.privacy:
         guarantee = describe_privacy(privacy).capitalize()
         found.append(Text(f"{guarantee}; docs/manual/privacy.md says for whom this holds."))
-    found += [*describe_prunings(run.comparisons), *describe_outdated_scores(run)]
+    found += [*describe_prunings(run.comparisons), *describe_unfinished_prunings(run.folder)]
+    found += describe_outdated_scores(run)
     found += describe_influence(run.node_views, run.owners, run.bad["bad_workers"], find_supported_sums(run))
     return [*found, *describe_edges(run), describe_audit(run), *describe_smoothness(run)]
 

@@ -19,6 +19,7 @@ from decentralized.visualization.drawing.measures import Measure
 from decentralized.visualization.plots.figures import find_pictures
 from decentralized.visualization.plots.several_runs import common_measures
 from decentralized.visualization.reading.run_records import Records
+from decentralized.visualization.reading.stage_groups import UNFINISHED, StageGroup
 from decentralized.visualization.report.html_page import Cell, Commands, Headline, Report, Section, Table, Text, number
 from decentralized.visualization.report.influence import pruned
 from decentralized.visualization.report.summary import (
@@ -27,6 +28,7 @@ from decentralized.visualization.report.summary import (
     describe_outdated_scores,
     describe_prunings,
     describe_training,
+    describe_unfinished_prunings,
 )
 from decentralized.visualization.report.training import faults
 from decentralized.visualization.report.wrong_labels import detected, say_detected_over_seeds
@@ -47,7 +49,7 @@ def report_of_seeds(folder: Path, seeds: Sequence[Path]) -> Report:
     for run in runs:
         doubts = (*faults(run), *describe_answers(run), *describe_outdated_scores(run))
         said += [Text(f"{run.folder.name}: {doubt.text}", doubt.kind) for doubt in doubts]
-    said += describe_prunings(above.comparisons)
+    said += [*describe_prunings(above.comparisons), *describe_unfinished_prunings(folder)]
     if not lds and above.run_folder.audit_path.is_file():
         said.append(Text("The audit belongs to other seeds: run --audit again.", "unknown"))
     for name, one_S in lds.items():
@@ -59,7 +61,7 @@ def report_of_seeds(folder: Path, seeds: Sequence[Path]) -> Report:
         [
             [
                 Cell(run.folder.name, href=f"{run.folder.name}/{RunFolder.report_path}"),
-                Cell(metric.text(value), value) if np.isfinite(value) else Cell("–"),
+                Cell(metric.text(value), value) if np.isfinite(value) else Cell("–" if run.summary else UNFINISHED),
                 number(run.result.rounds, "g"), number(run.result.seconds, ".3g"),
                 *(number(one_S[s], ".3f") for one_S in lds.values()),
             ]
@@ -105,10 +107,12 @@ def _headlines(metric: Measure, values_S: np.ndarray, has_consensus: bool) -> li
 def _result(metric: Measure, values_S: np.ndarray, runs: Sequence[Records]) -> list[Text]:
     """Return lines where seeds have no result, and on the metrics beside accuracy."""
     known_S, figures = values_S[np.isfinite(values_S)], [run.result for run in runs if run.summary]
+    progress = StageGroup([run.stage for run in runs]).describe_progress()
+    found = [Text(f"{progress.capitalize()}.", "unknown")] if progress else []
     if not len(known_S):
-        return [Text("No seed has ended with a finite test metric.", "unknown")]
-    missing = len(values_S) - len(known_S)
-    found = [Text(f"{missing} of {len(values_S)} seeds have not ended, or diverged.", "unknown")] if missing else []
+        return [*found, Text("No seed has ended with a finite test metric.", "unknown")]
+    if diverged := len(figures) - len(known_S):
+        found.append(Text(f"{diverged} of {len(values_S)} seeds diverged.", "unknown"))
     beside = {n: float(np.mean([f.others.get(n, np.nan) for f in figures])) for n in figures[0].others}
     return [*found, *describe_other_metrics(metric, float(known_S.mean()), beside, figures[0].commonest)]
 

@@ -6,10 +6,12 @@ Legend: N workers.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from pathlib import Path
 from typing import Any
 
 import numpy as np
 
+from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_result import Commonest, spell_metric
 from decentralized.utils.stored.score_files import EDGES, describe_weights, is_outdated, read_scores
 from decentralized.utils.stored.sentences import (
@@ -25,6 +27,7 @@ from decentralized.utils.stored.sentences import (
 )
 from decentralized.visualization.drawing.measures import Measure, bytes_text
 from decentralized.visualization.reading.run_records import Records
+from decentralized.visualization.reading.stage_groups import group_stages
 from decentralized.visualization.report.html_page import Headline, Text
 
 COMMON = 0.3  # share of the most frequent class from which on accuracy alone is misleading
@@ -80,12 +83,18 @@ def describe_training(run: Records) -> Text:
 def describe_state(run: Records) -> list[Text]:
     """Return a line where a run has not ended or diverged, and where its accuracy is that of a constant answer."""
     if not run.summary:
-        return [Text("The run has not ended yet; the curves show its progress.", "unknown")]
+        return [Text("The run is unfinished; the curves show its progress.", "unknown")]
     value = run.result.value
     if value is None or not np.isfinite(value):
         return [Text("The test metric is not finite: the training diverged.", "bad")]
     others = describe_other_metrics(run.metric, value, run.result.others, run.result.commonest)
     return [*describe_answers(run), *others]
+
+
+def describe_unfinished_prunings(folder: Path) -> list[Text]:
+    """Return a line for each stage 2 of a run, or of its seeds, that has begun and not ended."""
+    groups = {name: group for name, group in group_stages(folder).items() if RunFolder(name).is_stage2}
+    return [Text(f"{name}: {one.describe_progress()}.", "unknown") for name, one in groups.items() if one.unfinished]
 
 
 def describe_answers(run: Records) -> list[Text]:

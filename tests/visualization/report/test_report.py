@@ -223,7 +223,7 @@ def test_what_is_no_run_is_one_line(tmp_path, capsys):
 
 def test_a_run_that_has_not_ended_has_a_report(copied):
     (copied / "stage1" / "summary.json").unlink()
-    assert "The run has not ended" in Page(write_report(copied)).text
+    assert "The run is unfinished" in Page(write_report(copied)).text
 
 
 def test_a_run_that_diverged_says_so(copied):
@@ -326,7 +326,7 @@ def test_seeds_have_their_report_also_beside_a_single_run(tmp_path):
     assert "mean of 3 seeds" in report_without_plots(tmp_path, "--seeds", "3").text
     (tmp_path / "run" / "seed-1" / "stage1" / "summary.json").unlink()
     page = Page(write_report(tmp_path / "run"))
-    assert "1 of 3 seeds have not ended" in page.text
+    assert "1 of 3 seeds unfinished and left out" in page.text
     write_json(tmp_path / "run" / "audit.json", {"methods": {"cascade": {"lds": {"values": [0.5, 0.6]}}}})
     assert "The audit belongs to other seeds" in Page(write_report(tmp_path / "run")).text
 
