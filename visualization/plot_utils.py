@@ -16,10 +16,11 @@ from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.utils.process.command import command, leave
 from decentralized.utils.stored.run_files import PathLike
 from decentralized.utils.stored.stage_folders import first_stage, is_stage, no_run, seeds_of, stages_of, stages_of_seeds
-from decentralized.visualization.drawing.paper_figure import fit_figure
+from decentralized.visualization.drawing.paper_figure import COLUMN, ONE_COLUMN, fit_figure
 from decentralized.visualization.drawing.style import FORMATS, save
 from decentralized.visualization.plots.figures import FIGURES, list_figures, plot_folder, plot_run
 from decentralized.visualization.plots.several_runs import (
+    EPOCHS_PANEL,
     compare_path,
     draw_runs,
     draw_runs_of_seeds,
@@ -27,6 +28,7 @@ from decentralized.visualization.plots.several_runs import (
     plot_seeds,
     seeds_path,
 )
+from decentralized.visualization.stage_losses import draw_stage_losses, find_run
 
 __all__ = ["draw", "main", "plot_compare", "plot_folder", "plot_run", "plot_seeds"]
 
@@ -44,7 +46,12 @@ examples:
   python -m visualization.plot_utils results/A/stage*         the stages of a run on one sheet
   python -m visualization.plot_utils --seeds results/A results/B --out AB.png
                                                               runs that differ in the seed: mean and deviation
+  python -m visualization.plot_utils results/A/seed-*/stage1 results/A/seed-*/stage2_if_0.85
+                                                              a mean and deviation over seeds for each stage
 for a paper, as PDF or SVG with its text as text:
+  python -m visualization.plot_utils results/NAME --loss --out loss.pdf
+                                                              the loss of stage 1 and stage 2, means over seeds
+                                                              with bands, in the size of a column
   python -m visualization.plot_utils results/NAME --out figure.pdf --plot training --panels 2 --width 3.4
   python -m visualization.plot_utils results/A results/B --out AB.pdf --names "my run" baseline --title ""
 """
@@ -72,7 +79,12 @@ def main(argv: Sequence[str] | None = None) -> None:
         help="a .pdf, .svg or .png file for the sheet of several runs or seeds, or for a figure of one run; replaced "
         "if it is there (default for a sheet: compare_<names>.png or seeds.png in the folder that the runs share)",
     )
-    parser.add_argument("--loss", action="store_true", help="the loss, not the metric, on a sheet of several runs")
+    parser.add_argument(
+        "--loss",
+        action="store_true",
+        help="of one run: the loss of both stages in one panel (default file: loss.png in its folder); on a sheet of "
+        "several runs: the loss, not the metric",
+    )
     paper = parser.add_argument_group("figures for a paper")
     paper.add_argument(
         "--plot",
@@ -88,8 +100,14 @@ def main(argv: Sequence[str] | None = None) -> None:
         metavar="TEXT",
         help='a title for the figure, or one for each panel; "" removes all titles',
     )
-    paper.add_argument("--names", nargs="+", metavar="TEXT", help="what a sheet of several runs calls them, in order")
-    paper.add_argument("--width", type=float, metavar="INCHES", help="width: 3.4 is a column of many journals")
+    paper.add_argument("--names", nargs="+", metavar="TEXT", help="what the runs or stages are called, in order")
+    paper.add_argument(
+        "--width",
+        type=float,
+        metavar="INCHES",
+        help=f"width: {ONE_COLUMN} is a column of many journals; up to {COLUMN} a sheet of several runs has only its "
+        "curves over epochs, unless --panels chooses",
+    )
     paper.add_argument("--height", type=float, metavar="INCHES", help="height (default: follows the width)")
     args = parser.parse_args(argv)
     if args.out and (args.out.suffix.lower().removeprefix(".") not in FORMATS or args.out.is_dir()):
@@ -99,19 +117,28 @@ def main(argv: Sequence[str] | None = None) -> None:
             raise UsageError(f"--{name} {getattr(args, name):g}: give inches from {SMALLEST:g} to {LARGEST:g}")
     paper_words = {"panels": args.panels, "title": args.title, "width": args.width, "height": args.height}
     given = [f"--{name}" for name, value in paper_words.items() if value is not None]
+    is_of_stages = args.loss and len(args.runs) == 1 and not args.seeds and not args.plot
+    is_sheet = len(args.runs) > 1 and not args.seeds
+    if is_of_stages:
+        args.width = args.width or ONE_COLUMN
+    elif is_sheet and args.width and args.width <= COLUMN and len(args.title or ()) <= 1:
+        args.panels = args.panels or [EPOCHS_PANEL]  # all of them below each other would be higher than a page
 
     def write(figure: Figure, path: Path) -> Path:
         """Fit a figure into the paper, if there is one, and write it."""
-        if given:
+        if given or is_of_stages:
             fit_figure(figure, args.width, args.height, args.panels or (), args.title)
         return save(figure, path)
 
-    if args.plot or (args.out and len(args.runs) == 1 and not args.seeds and not seeds_of(args.runs[0])):
+    if is_of_stages:
+        folder = Path(args.runs[0])
+        paths = [write(draw_stage_losses(folder, args.names), args.out or find_run(folder) / "loss.png")]
+    elif args.plot or (args.out and len(args.runs) == 1 and not args.seeds and not seeds_of(args.runs[0])):
         paths = _draw_chosen(args, given, write)
     elif given and len(args.runs) == 1 and not args.seeds and not args.out:
         raise UsageError(f"{given[0]} needs --out FILE: the plots of a run and its report stay as they are")
     elif args.names and (args.seeds or len(args.runs) == 1):
-        raise UsageError("--names is for a sheet of several runs")
+        raise UsageError("--names is for a sheet of several runs, or for the stages of one with --loss")
     else:
         paths = draw(args.runs, args.seeds, args.out, args.loss, args.names, write)
     for path in paths:
@@ -128,7 +155,7 @@ def draw(
 ) -> list[Path]:
     """Draw what a user names on the command line and return the files. ``write`` saves the sheet of several runs."""
     if loss and (seeds or len(folders) == 1):
-        raise UsageError("--loss is for a sheet of several runs; all other plots show the loss anyway")
+        raise UsageError("--loss is for several runs or both stages of one; all other plots show the loss anyway")
     if seeds:
         stages = stages_of_seeds(folders)
         return [write(draw_runs_of_seeds(stages), out or seeds_path(stages))]

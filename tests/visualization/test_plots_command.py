@@ -128,7 +128,7 @@ def test_refusals_say_what_to_do(results, capsys, monkeypatch):
     assert "name one of the runs in it: results/ring, results/seeds, results/star" in refused(capsys, results)
     assert "there is no stage1/metrics.jsonl in it" in refused(capsys, ring / "influence")
     assert "there is no results/no" in refused(capsys, ring, results / "no")
-    assert "--loss is for a sheet of several runs" in refused(capsys, ring, "--loss")
+    assert "--loss is for several runs or both stages" in refused(capsys, "--seeds", ring, star, "--loss")
     for flags in [], ["--seeds"]:
         assert "a run is named twice" in refused(capsys, ring, ring / "stage1", *flags)
     for name in "x.jpg", "x", "", "results":
