@@ -27,7 +27,7 @@ FOLDERS = """
     federated federated/app
     decentralized/api decentralized
     benchmarks benchmarks/learning benchmarks/scores benchmarks/speed benchmarks/device benchmarks/simulators
-    benchmarks/applications benchmarks/labels
+    benchmarks/applications benchmarks/labels benchmarks/pruning
 """.split()
 PACKAGES = {folder.split("/")[0] for folder in FOLDERS}
 SEES_ONLY = {  # packages that see less than all that is below them

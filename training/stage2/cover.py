@@ -4,10 +4,14 @@ Within a class, each next sample is the one that lowers most the weighted distan
 chosen one: greedy facility location, as in CRAIG (Mirzasoleiman et al., arXiv 1906.01827). Samples that the model
 contradicts join late, since a few hard samples mislead where many refine (CCS: Zheng et al., arXiv 2210.15809).
 
-Legend: k samples of a worker, b samples of a block, F features, C classes.
+The constants were chosen on other seeds than those of docs/measurements/pruning-results.md.
+
+Legend: N workers, k samples of a worker, b samples of a block, F features, C classes.
 """
 
 from __future__ import annotations
+
+from typing import NamedTuple
 
 import numpy as np
 import torch
@@ -15,67 +19,93 @@ import torch
 BLOCK = 2048  # samples that are compared with each other: a larger class is covered in interleaved parts
 LEVELS = 2**16  # of distances. They and the weights are whole numbers, so that sums are exact in any order.
 WEIGHT_LEVELS = 2**10  # in a weight of 1
-LEAST_WEIGHT = 0.3
-FIRST_JOIN = 0.25  # share of its class that is chosen before a sample which the model barely contradicts may be
-LAST_JOIN = 1.0
-ERROR = 1.0
+REACH = 2.0  # how far a sample counts as lying before any is chosen, in root mean square distances from the centre
+LEAST_WEIGHT, POWER = 0.1, 0.75  # the power keeps a few huge scores from taking all weight
+FIRST_DELAY = 0.25  # of a sample that the model barely contradicts
+RARE = 0.5  # of the mean size of a class
+QUOTA = 0.5  # of its proportional part, which a class keeps at least; a rare one keeps it all
+
+
+class Candidates(NamedTuple):
+    """The samples of a worker: where they lie, their classes, how much it counts that each is covered, and the share of
+    its class that is chosen before it counts at all."""
+
+    points_kF: np.ndarray
+    classes_k: np.ndarray
+    weights_k: np.ndarray
+    delays_k: np.ndarray
 
 
 def weigh_samples(scores_k: np.ndarray, errors_k: np.ndarray) -> np.ndarray:
-    """Return how much it counts [k] that each sample is covered. Roots keep a few huge scores from taking it all."""
-
-    def compress(values_k: np.ndarray) -> np.ndarray:
-        sizes_k = np.abs(values_k)
-        return np.sqrt(sizes_k / (sizes_k.mean() or 1.0))
-
-    return LEAST_WEIGHT + compress(scores_k) + ERROR * compress(errors_k)
+    """Return weights [k] by the size of the scores and of the model's errors, which carry where scores are noise."""
+    sizes = np.abs(scores_k), np.abs(errors_k)
+    return LEAST_WEIGHT + sum((sizes_k / (sizes_k.mean() or 1.0)) ** POWER for sizes_k in sizes)
 
 
 def delay_contradicted(probabilities_kC: np.ndarray, labels_k: np.ndarray) -> np.ndarray:
-    """Return the share [k] of its class from which on a sample counts: 0 where the model agrees with its label, and the
-    more, the further another class is ahead."""
+    """Return delays [k]: 0 where the model agrees with a label, and up to 1, the further another class is ahead."""
     lead_k = probabilities_kC.max(1) - probabilities_kC[np.arange(len(labels_k)), labels_k]
-    return np.where(lead_k > 0, FIRST_JOIN + (1 - FIRST_JOIN) * lead_k / LAST_JOIN, 0.0)
+    return np.where(lead_k > 0, FIRST_DELAY + (1 - FIRST_DELAY) * lead_k, 0.0)
 
 
-def place_in_class(points_kF: np.ndarray, weights_k: np.ndarray, delays_k: np.ndarray) -> np.ndarray:
-    """Return the place [k] of each sample of a class in its cover, from 0. Time and memory grow in proportion to k."""
-    k = len(points_kF)
-    count, places_k = -(-k // BLOCK), np.empty(k, np.int64)
-    for first in range(count):
-        block_b = np.arange(first, k, count)
-        order_b = order_by_cover(points_kF[block_b], weights_k[block_b], delays_k[block_b])
-        places_k[block_b[order_b]] = block_b  # the blocks take turns
-    return places_k
+def reserve_places(counts_NC: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
+    """Return how much [C] of its proportional part a class keeps at least, and how each worker rounds it [N, C], given
+    how many samples they have of each. The one with most rounds up, so that no class is rounded away by all."""
+    totals_C = counts_NC.sum(0)
+    is_rare_C = totals_C * (totals_C > 0).sum() < RARE * totals_C.sum()
+    ranks_NC = np.argsort(-counts_NC, axis=0, kind="stable").argsort(0)
+    return np.where(is_rare_C, 1.0, QUOTA), ranks_NC / (counts_NC > 0).sum(0).clip(min=1)
 
 
-def order_by_cover(points_bF: np.ndarray, weights_b: np.ndarray, delays_b: np.ndarray) -> np.ndarray:
-    """Return the rows [b] in the order of the greedy choice. Gains are updated for the samples that got a nearer
-    neighbour alone, which are few after the first steps."""
-    b, distances_bb = len(points_bF), measure_distances(points_bF)
-    weights_b, waiting_b = np.round(weights_b * WEIGHT_LEVELS), np.argsort(delays_b, kind="stable")
+def place_in_cover(samples: Candidates, quota_C: np.ndarray, offset_C: np.ndarray) -> np.ndarray:
+    """Return the share [k] of a worker's samples from which on each is kept. Classes take turns by their gains, but
+    each has at least ``quota_C`` of its proportional part; ``offset_C``: how it is rounded, from 0 (up) to 1 (down)."""
+    k = len(samples.classes_k)
+    reach = REACH * float(np.sqrt(samples.points_kF.var(0, dtype=np.float64).sum())) or 1.0
+    gains_k, earliest_k, latest_k = np.empty(k), np.empty(k), np.empty(k)
+    for c in np.unique(samples.classes_k):
+        own = np.flatnonzero(samples.classes_k == c)
+        count = -(-len(own) // BLOCK)
+        for block_b in (own[first::count] for first in range(count)):
+            distances_bb = measure_distances(samples.points_kF[block_b], reach)
+            order_b, gains_b = order_by_gain(distances_bb, samples.weights_k[block_b], samples.delays_k[block_b])
+            chosen_b = block_b[order_b]
+            gains_k[chosen_b] = np.minimum.accumulate(gains_b)
+            earliest_k[chosen_b] = np.maximum.accumulate(samples.delays_k[chosen_b])
+            latest_k[chosen_b] = (np.arange(len(block_b)) + offset_C[c]) / len(block_b) / quota_C[c]
+    by_gain_k = np.lexsort((latest_k, -gains_k)).argsort() / k
+    return np.lexsort((latest_k, np.minimum(np.maximum(by_gain_k, earliest_k), latest_k))).argsort() / k
+
+
+def order_by_gain(
+    distances_bb: np.ndarray, weights_b: np.ndarray, delays_b: np.ndarray
+) -> tuple[np.ndarray, np.ndarray]:
+    """Return the samples [b] in the order of the greedy choice, and the gain of each choice [b]. Gains are updated for
+    the samples that got a nearer neighbour alone, which are few after the first steps."""
+    b, weights_b, waiting_b = len(weights_b), np.round(weights_b * WEIGHT_LEVELS), np.argsort(delays_b, kind="stable")
     joined_b = np.maximum(np.searchsorted(delays_b[waiting_b] * b, np.arange(b), "right"), np.arange(1, b + 1))
-    nearest_b, gains_b = np.full(b, float(LEVELS)), np.zeros(b)
-    has_joined_b, is_open_b, order_b = np.zeros(b, bool), np.zeros(b, bool), np.empty(b, np.int64)
+    nearest_b, gains_b, has_joined_b, is_open_b = np.full(b, float(LEVELS)), np.zeros(b), *np.zeros((2, b), bool)
+    order, gained = [], []
 
     def sum_gains(rows: np.ndarray) -> np.ndarray:
         """Return how much nearer each sample [b] is to these rows than their nearest chosen one, weighted."""
         return weights_b[rows] @ np.maximum(nearest_b[rows, None] - distances_bb[rows], 0)
 
-    for place, joining in enumerate(np.split(waiting_b, joined_b[:-1])):
+    for joining in np.split(waiting_b, joined_b[:-1]):
         gains_b += sum_gains(joining)
         has_joined_b[joining] = is_open_b[joining] = True
-        chosen = order_b[place] = np.where(is_open_b, gains_b, -1).argmax()
+        chosen = np.where(is_open_b, gains_b, -1).argmax()
+        order.append(chosen)
+        gained.append(gains_b[chosen])
         is_open_b[chosen] = False
         nearer = np.flatnonzero(has_joined_b & (distances_bb[chosen] < nearest_b))
         gains_b -= sum_gains(nearer)
         np.minimum(nearest_b, distances_bb[chosen], out=nearest_b)
         gains_b += sum_gains(nearer)
-    return order_b
+    return np.array(order), np.array(gained)
 
 
-def measure_distances(points_bF: np.ndarray) -> np.ndarray:
-    """Return the Euclidean distances [b, b] as whole numbers from 0 to LEVELS."""
+def measure_distances(points_bF: np.ndarray, reach: float) -> np.ndarray:
+    """Return the Euclidean distances [b, b] as whole numbers, of which LEVELS is the ``reach``."""
     centred_bF = torch.from_numpy(points_bF - points_bF.mean(0, dtype=np.float64))
-    distances_bb = torch.cdist(centred_bF, centred_bF).fill_diagonal_(0).numpy()
-    return np.round(distances_bb * (LEVELS / (distances_bb.max() or 1.0)))
+    return torch.cdist(centred_bF, centred_bF).fill_diagonal_(0).mul_(LEVELS / reach).round_().numpy()

@@ -17,7 +17,13 @@ from decentralized.data.tasks.task import Task
 from decentralized.training.core.new_labels import view_labels
 from decentralized.training.labels.label_check import TRAIN, check_labels
 from decentralized.training.scoring.stage1 import Stage1, load_pruning_scores
-from decentralized.training.stage2.cover import delay_contradicted, place_in_class, weigh_samples
+from decentralized.training.stage2.cover import (
+    Candidates,
+    delay_contradicted,
+    place_in_cover,
+    reserve_places,
+    weigh_samples,
+)
 from decentralized.training.stage2.stage2_run import count_steps_and_folds
 from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError
@@ -78,36 +84,26 @@ def suspect_labels(stage1: Stage1) -> np.ndarray:
 
 
 def place_in_covers(stage1: Stage1, scores_n: np.ndarray, suspicion_n: np.ndarray) -> np.ndarray:
-    """Return the share [n] of its worker's samples from which on each one is kept, so that every class keeps its part.
-    It is above 1 for wrong labels, 3 for samples without weight, and inf outside training."""
+    """Return the share [n] of its worker's samples from which on each one is kept. It is above 1 for wrong labels, 3
+    for samples without weight, and inf outside training."""
     job, task = stage1.job, stage1.job.dataset.task
-    targets_n, strata_n = task.encoded(job.dataset.targets_n), task.strata(job.dataset.targets_n).numpy()
+    targets_n, classes_n = task.encoded(job.dataset.targets_n), task.strata(job.dataset.targets_n).numpy()
     shares_n = np.where(job.sample_weights_n.numpy() > 0, 1 + suspicion_n, 3.0)
     shares_n[stage1.run.worker_of_n.numpy() < 0] = np.inf
-    is_sound_n = shares_n == 1
-    offsets_NC = stagger_workers([strata_n[ids[is_sound_n[ids]]] for ids in map(Tensor.numpy, job.shards)])
+    shards = [shard.numpy() for shard in job.shards]
+    sound = [np.flatnonzero(shares_n[shard] == 1) for shard in shards]
+    C = classes_n.max() + 1
+    counts = [np.bincount(classes_n[ids[own]], minlength=C) for ids, own in zip(shards, sound, strict=True)]
+    quota_C, offsets_NC = reserve_places(np.stack(counts))
     with bar(len(job.train_ids), "covering the data", "sample", stage1.config.quiet) as ticks:
-        for shard, embedded, offsets_C in zip(job.shards, stage1.run.embed_shards(), offsets_NC, strict=True):
-            sound = np.flatnonzero(is_sound_n[shard.numpy()])
-            ids_k, (features_kF, outputs_kC) = shard.numpy()[sound], (part[sound] for part in embedded)
-            if len(ids_k):
-                points_kF, errors_k, delays_k = describe_samples(task, features_kF, outputs_kC, targets_n[ids_k])
-                weights_k = weigh_samples(scores_n[ids_k], errors_k)
-                for c in np.unique(strata_n[ids_k]):
-                    own = np.flatnonzero(strata_n[ids_k] == c)
-                    places = place_in_class(points_kF[own], weights_k[own], delays_k[own])
-                    shares_n[ids_k[own]] = (places + offsets_C[c]) / len(own)
-            ticks.update(len(shard))
+        for k, (features_kF, outputs_kC) in enumerate(stage1.run.embed_shards()):
+            if len(ids_k := shards[k][sound[k]]):
+                embedded = features_kF[sound[k]], outputs_kC[sound[k]]
+                points_kF, errors_k, delays_k = describe_samples(task, *embedded, targets_n[ids_k])
+                samples = Candidates(points_kF, classes_n[ids_k], weigh_samples(scores_n[ids_k], errors_k), delays_k)
+                shares_n[ids_k] = place_in_cover(samples, quota_C, offsets_NC[k])
+            ticks.update(len(shards[k]))
     return shares_n
-
-
-def stagger_workers(strata: list[np.ndarray]) -> np.ndarray:
-    """Return how each worker rounds its share of each class [N, C], from 0 (up) to 1 (down), given the classes of its
-    samples. The one with most of a class rounds up, so that no class is rounded away by all workers."""
-    C = max(one.max(initial=0) for one in strata) + 1
-    counts_NC = np.stack([np.bincount(one, minlength=C) for one in strata])
-    ranks_NC = np.argsort(-counts_NC, axis=0, kind="stable").argsort(0)
-    return ranks_NC / (counts_NC > 0).sum(0).clip(min=1)
 
 
 def describe_samples(

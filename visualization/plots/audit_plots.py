@@ -14,6 +14,7 @@ from matplotlib.lines import Line2D
 from matplotlib.ticker import MaxNLocator, PercentFormatter
 
 from decentralized.utils.stored.schema import Audit, Sweep
+from decentralized.utils.stored.sentences import name_swept_method
 from decentralized.visualization.drawing.measures import LOSS, Measure, metric_scale
 from decentralized.visualization.drawing.style import BLACK, GREY, METHODS, OTHER, note, plain, power_ticks, styled
 
@@ -100,8 +101,9 @@ def draw_sweep(sweep: Sweep) -> Figure:
             deviation_R = deviation_R[order_R]
         shift = 0.004 * (k - (len(sweep["methods"]) - 1) / 2)  # bars of several methods side by side
         axes.errorbar(
-            ratio_R[order_R] + shift * (deviation_R is not None), mean_R[order_R], deviation_R, label=plain(name),
-            linewidth=2, markersize=6, capsize=2, elinewidth=1, zorder=2 - (name == "random"), **look,
+            ratio_R[order_R] + shift * (deviation_R is not None), mean_R[order_R], deviation_R,
+            label=plain(name_swept_method(name, sweep)), linewidth=2, markersize=6, capsize=2, elinewidth=1,
+            zorder=2 - (name == "random"), **look,
         )  # fmt: skip
     full, deviation = sweep["stage1"]["mean"], sweep["stage1"]["deviation"]
     digits = ".1%" if metric.is_accuracy else ".4g"
@@ -110,6 +112,9 @@ def draw_sweep(sweep: Sweep) -> Figure:
         axes.axhspan(full - deviation, full + deviation, color=BLACK, alpha=0.1, linewidth=0, zorder=0)
         label = f"no pruning\n({full:{digits}} ± {deviation:{digits}})"
     axes.axhline(full, color=BLACK, linewidth=1.2, linestyle=":", label=label)
+    if shorter := sweep.get("equal_steps"):
+        label = f"no pruning, as many\nsteps ({shorter['mean']:{digits}})"
+        axes.axhline(shorter["mean"], color=BLACK, linewidth=1.2, linestyle="-.", label=label)
     title = f"{metric.title} after pruning and retraining\n{'; '.join(notes)}".rstrip()
     axes.set(xlabel="training samples kept", ylabel=metric.label("test"), title=title)
     axes.xaxis.set_major_formatter(PercentFormatter(1))

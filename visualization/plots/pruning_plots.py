@@ -21,7 +21,7 @@ from matplotlib.ticker import MaxNLocator
 
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.schema import Comparison
-from decentralized.utils.stored.sentences import describe_pruning_method, describe_relation
+from decentralized.utils.stored.sentences import EQUAL_STEPS, describe_pruning_method, describe_relation
 from decentralized.visualization.drawing.measures import ACCURACY, Measure, Shown, metric_scale, read_shown
 from decentralized.visualization.drawing.style import (
     BLACK,
@@ -31,6 +31,7 @@ from decentralized.visualization.drawing.style import (
     METHODS,
     OTHER,
     RED,
+    SKY,
     Lines,
     choose_curve,
     draw_mean_curve,
@@ -49,6 +50,7 @@ if TYPE_CHECKING:
     from decentralized.visualization.reading.run_records import Records
 
 LONGEST_TITLE = 120  # letters
+EQUAL_STEPS_LOOK = {"color": SKY, "marker": "D"}
 
 
 @dataclass(frozen=True)
@@ -75,6 +77,7 @@ def draw_run_comparison(run: Records, path: Path) -> Figure | None:
     ratio = f"{100 * record['ratio']:.4g} % kept"
     named = {
         "stage1": ("stage 1, all samples", {"color": BLUE}),
+        "equal_steps": (EQUAL_STEPS, EQUAL_STEPS_LOOK),
         "control": (f"random, {ratio}", {"color": GREY, "marker": "X"}),
         "stage2": (f"{describe_pruning_method(record)}, {ratio}", {"color": RED, "marker": "s"}),
     }
@@ -171,6 +174,10 @@ def prunings(records: Sequence[Comparison]) -> list[Pruning]:
     records = sorted(records, key=describe_pruning_method)
     records.sort(key=lambda record: (-record["ratio"], _place(record["algorithm"])))
     rows = [_row("stage 1, all samples", records[0], "stage1", {"color": BLACK})]
+    shorter = {record["runs"]["equal_steps"][0].name: record for record in records if record["runs"]["equal_steps"]}
+    for name, record in shorter.items():
+        label = EQUAL_STEPS if len(shorter) == 1 else f"all samples, {name.rpartition('epochs')[2]} epochs"
+        rows.append(_row(label, record, "equal_steps", EQUAL_STEPS_LOOK))
     for ratio in dict.fromkeys(record["ratio"] for record in records):
         group = [record for record in records if record["ratio"] == ratio]
         methods = [record["algorithm"] for record in group]

@@ -10,6 +10,7 @@ import numpy as np
 
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.schema import Cause, Explanation
+from decentralized.utils.stored.sentences import name_swept_method
 from decentralized.visualization.drawing.measures import Measure
 from decentralized.visualization.plots.pruning_plots import prunings
 from decentralized.visualization.reading.run_records import Records
@@ -124,7 +125,7 @@ def pruned(run: Records, metric: Measure, drawn: Sequence[Picture]) -> list[Any]
         sweep = run.run_folder.read_sweep()
         head = ["method", *(f"{ratio:.0%} kept" for ratio in sweep["ratios"])]
         rows = [
-            [name, *(Cell(metric.text(v), float(v)) for v in method["mean_R"])]
+            [name_swept_method(name, sweep), *(Cell(metric.text(v), float(v)) for v in method["mean_R"])]
             for name, method in sweep["methods"].items()
         ]
         parts += [Table(f"Test {metric.words} by share of samples kept", head, rows)]

@@ -128,6 +128,8 @@ def describe_prunings(comparisons: Sequence[Mapping[str, Any]]) -> list[Text]:
         kind = "unknown"
         if over is not None and np.isfinite(over[1]) and (over[1] > 0 or over[2] < 0):
             kind = "good" if (over[1] > 0) == record["metric"].higher_is_better else "bad"
+        if kind == "good" and record.get("losers"):
+            kind = "unknown"
         kept = f"{100 * record['ratio']:.4g} % of the samples kept by {describe_pruning_method(record)}"
         verdict = record["verdict"].removeprefix("pruning by " + record["algorithm"] + ": ")
         text = f"{verdict[0].upper()}{verdict[1:]}." if record["algorithm"] in CLEANINGS else f"{kept}: {verdict}."

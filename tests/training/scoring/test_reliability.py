@@ -36,6 +36,7 @@ def stage1(tmp_path, monkeypatch):
             folder=tmp_path,
             run=SimpleNamespace(num_steps=steps),
             smoothness=smoothness,
+            selection=config.selection or "top",
             summary={"test_accuracy": 0.9},
         )
 
@@ -104,6 +105,7 @@ def test_what_was_measured_counts_more_than_the_network(stage1):
         ({"train_ratio": 0.2}, "removing 80 % of the samples at once"),
         ({"train_ratio": 0.2, "prune_steps": 4}, None),
         ({"train_ratio": 0.85}, None),
+        ({"train_ratio": 0.2, "selection": "cover", "model": "cnn"}, None),
         ({"train_ratio": 0.2, "pruning_algorithm": "random"}, None),
         ({"sweep": (0.9, 0.3), "methods": ("cascade",)}, "removing 70 %"),
     ],
