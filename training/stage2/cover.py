@@ -22,6 +22,7 @@ WEIGHT_LEVELS = 2**10  # in a weight of 1
 REACH = 2.0  # how far a sample counts as lying before any is chosen, in root mean square distances from the centre
 LEAST_WEIGHT, POWER = 0.1, 0.75  # the power keeps a few huge scores from taking all weight
 FIRST_DELAY = 0.25  # of a sample that the model barely contradicts
+LARGE_ERROR, HUGE_ERROR = 3, 9  # of values, in median errors: the first delay, and the last
 RARE = 0.5  # of the mean size of a class
 QUOTA = 0.5  # of its proportional part, which a class keeps at least; a rare one keeps it all
 
@@ -46,6 +47,12 @@ def delay_contradicted(probabilities_kC: np.ndarray, labels_k: np.ndarray) -> np
     """Return delays [k]: 0 where the model agrees with a label, and up to 1, the further another class is ahead."""
     lead_k = probabilities_kC.max(1) - probabilities_kC[np.arange(len(labels_k)), labels_k]
     return np.where(lead_k > 0, FIRST_DELAY + (1 - FIRST_DELAY) * lead_k, 0.0)
+
+
+def delay_outliers(errors_k: np.ndarray) -> np.ndarray:
+    """Return delays [k] for samples with values: 0 for usual errors of the model, and up to 1 for large ones."""
+    excess_k = (errors_k / (np.median(errors_k) or np.inf) - LARGE_ERROR) / (HUGE_ERROR - LARGE_ERROR)
+    return np.where(excess_k > 0, FIRST_DELAY + (1 - FIRST_DELAY) * excess_k.clip(max=1), 0.0)
 
 
 def reserve_places(counts_NC: np.ndarray) -> tuple[np.ndarray, np.ndarray]:

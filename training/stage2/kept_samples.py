@@ -20,6 +20,7 @@ from decentralized.training.scoring.stage1 import Stage1, load_pruning_scores
 from decentralized.training.stage2.cover import (
     Candidates,
     delay_contradicted,
+    delay_outliers,
     place_in_cover,
     reserve_places,
     weigh_samples,
@@ -117,9 +118,12 @@ def describe_samples(
     if task.one_class:
         return features_kF.numpy(), errors_k, delay_contradicted(outputs_kC.softmax(1).numpy(), targets_k.numpy())
     labels_kC = view_labels(targets_k, task.kind).float()
-    labels_kC = labels_kC.nan_to_num() if task.kind == "regression" else labels_kC.where(labels_kC != UNKNOWN, 0.5)
+    if task.kind == "regression":
+        labels_kC, delays_k = labels_kC.nan_to_num(), delay_outliers(errors_k)
+    else:  # no delays: a model errs on most samples of a rare finding
+        labels_kC, delays_k = labels_kC.where(labels_kC != UNKNOWN, 0.5), np.zeros(len(errors_k))
     parts = [part / (float(part.var(0, correction=0).sum().sqrt()) or 1.0) for part in (features_kF, labels_kC)]
-    return torch.cat(parts, 1).numpy(), errors_k, np.zeros(len(errors_k))
+    return torch.cat(parts, 1).numpy(), errors_k, delays_k
 
 
 def select_best(scores_n: Tensor, worker_of_n: Tensor, ratio: float, scope: str = "worker") -> Tensor:

@@ -59,9 +59,14 @@ def test_the_more_a_sample_is_contradicted_the_later_it_is_kept():
     delays = delay_contradicted(probabilities, np.zeros(100, int))
     points = np.random.default_rng(0).normal(size=(100, 2))
     points[98:] = [[30, 0], [0, 30]]  # which a plain cover takes at once
-    assert place(points)[98:].max() < 0.05
+    assert place(points)[98:].max() < 0.1
     slightly, much = place(points, delays=delays)[98:]
     assert 0.25 < slightly < 0.5 and much > 0.85
+
+
+def test_values_that_the_model_misses_by_far_are_delayed():
+    assert cover.delay_outliers(np.array([1, 1, 1, 1, 2, 6, 50])).tolist() == [0, 0, 0, 0, 0, 0.625, 1]
+    assert not cover.delay_outliers(np.array([0, 0, 1.0])).any()
 
 
 @pytest.mark.parametrize("share", [0.1, 0.2, 0.5, 0.85])

@@ -61,7 +61,7 @@ def test_equal_models_rarely_have_a_loser():
     rng, targets = np.random.default_rng(0), np.arange(300) % 2
     pairs = [[np.where(rng.random(300) < 0.8, targets, 1 - targets) for _ in range(2)] for _ in range(200)]
     found = [find_losers(*(summarize(targets, one) for one in pair), NAMES, (targets, *pair)) for pair in pairs]
-    assert sum(map(bool, found)) <= 0.05 * 200
+    assert sum(map(bool, found)) <= stats.binom.ppf(0.99, 200, 0.05)
 
 
 def test_the_test_of_a_finding_agrees_with_a_bootstrap():

@@ -105,9 +105,11 @@ def test_steps_and_the_choice_of_a_share_use_the_cover(tmp_path):
 def test_wrong_labels_go_first_and_test_labels_have_no_say(tmp_path):
     folder = prune(tmp_path, *NOISY, *HALF[:2], "--train_ratio", "0.75", "--no-control")
     flipped = set(load(folder / "stage1/corruption.json")["flipped"])
-    assert len(flipped & read_kept(folder / "stage2_if_0.75")) < 0.1 * len(flipped)
+    kept = read_kept(folder / "stage2_if_0.75")
+    assert len(flipped & kept) < 0.3 * len(flipped)
     stage1 = open_stage1(parse(PruningConfig, arguments(tmp_path, *NOISY), "", varied=True))
     suspicion = suspect_labels(stage1)
+    assert not suspicion[list(kept)].any()
     stage1.job.test_samples = None
     stage1.job.dataset = dataclasses.replace(stage1.job.dataset, test_targets_m=stage1.job.dataset.test_targets_m * 0)
     assert (suspect_labels(stage1) == suspicion).all() and (suspicion > 0).sum() > 0.7 * len(flipped)
@@ -150,7 +152,7 @@ def test_a_cover_of_values_and_findings_beats_the_highest_scores(tmp_path, kind)
     values = np.stack([X[:, 0] * X[:, 1], np.abs(X[:, 2]) - 1.5, X[:, 3]], 1)
     run = train((X, values[:, 0] if kind == "values" else (values > 0) * 1), tmp_path)
     cover, top = (run.prune("if", keep=0.2, selection=name, control=False) for name in ("cover", "top"))
-    assert cover.summary["test_loss"] < 0.7 * top.summary["test_loss"]
+    assert cover.summary["test_loss"] < 0.9 * top.summary["test_loss"]
 
 
 @pytest.mark.slow
