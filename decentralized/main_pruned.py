@@ -1,7 +1,7 @@
-"""Train N workers without a server (stage 1), score each training sample by its effect on the trained models, prune
-those with the lowest scores, retrain (stage 2) and compare. An audit checks the scores against actual retraining.
+"""Train N workers without a server (stage 1), score each training sample by its effect on the trained models, keep
+samples that cover the data, retrain (stage 2) and compare. An audit checks the scores against actual retraining.
 
-    python main_pruned.py --train_ratio 0.85            prune 15 % of the samples, retrain, compare
+    python main_pruned.py --train_ratio 0.2             keep 20 % of the samples, retrain, compare
     python main_pruned.py --wrong_labels drop           retrain without the labels that seem wrong (or: relabel)
     python main_pruned.py --audit                       compare the scoring methods with retraining
     python main_pruned.py --smoothness                  will scores be reliable here?
@@ -12,7 +12,7 @@ those with the lowest scores, retrain (stage 2) and compare. An audit checks the
 A positive score means that the sample helps: it lowers the expected error on the validation samples, or their loss for
 data without classes (--objective). The flags of main.py configure stage 1. For images the defaults are --model
 cnn_smooth_stem --batch_size 8 --lr 0.004 --wd 0.02 --epochs 20, which make scores reliable, unless a flag sets another
-network, optimizer or number of epochs.
+network, optimizer or number of epochs, or a pruning finds the finished run of main.py with the same flags.
 """
 
 from __future__ import annotations
@@ -101,10 +101,10 @@ def run(config: PruningConfig) -> dict[str, Any]:
         print(sentences.describe_comparison(record))
     results |= audit.print_flipped_labels(stage1)
     if config.plots:
-        from decentralized.visualization.report import write_report
+        from decentralized.check_labels import publish_report
 
         draw(stage1, results, method, run_dir)
-        print(f"report: {write_report(stage1.folder, stage1.run_dir)}")
+        publish_report(stage1.folder, stage1.run_dir)
     else:
         print(f"results: {stage1.folder}{sentences.describe_old_report(stage1.folder)}")
     return results

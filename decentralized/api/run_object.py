@@ -203,8 +203,8 @@ class Run:
         return pd.DataFrame(rows, columns=["query", "predicted", "sample", "score", "label", "worker"])
 
     def prune(self, method: str = "cascade", *, keep: float = 0.85, **flags: Any) -> Run:
-        """Train again without the samples with the lowest scores, and return that run; ``verdict`` compares it with
-        this one and with random pruning."""
+        """Train again on the share ``keep`` of the samples, and return that run; ``verdict`` compares it with this one
+        and with random pruning. They cover each worker's data, or with ``selection="top"`` have the highest scores."""
         with self._opened({**flags, "pruning_algorithm": method, "train_ratio": keep}) as stage1:
             check_ratios(stage1)
             record = prune(stage1, method, keep, reuse=True)

@@ -23,18 +23,20 @@ REACH = 2.0  # how far a sample counts as lying before any is chosen, in root me
 LEAST_WEIGHT, POWER = 0.1, 0.75  # the power keeps a few huge scores from taking all weight
 FIRST_DELAY = 0.25  # of a sample that the model barely contradicts
 LARGE_ERROR, HUGE_ERROR = 3, 9  # of values, in median errors: the first delay, and the last
+SURE, UNSURE = 0.75, 0.5  # mean probabilities of the labels, between which classes get ever more their own parts
 RARE = 0.5  # of the mean size of a class
 QUOTA = 0.5  # of its proportional part, which a class keeps at least; a rare one keeps it all
 
 
 class Candidates(NamedTuple):
     """The samples of a worker: where they lie, their classes, how much it counts that each is covered, and the share of
-    its class that is chosen before it counts at all."""
+    its class that is chosen before it counts at all. ``evenness``: see :func:`choose_evenness`."""
 
     points_kF: np.ndarray
     classes_k: np.ndarray
     weights_k: np.ndarray
     delays_k: np.ndarray
+    evenness: float = 0.0
 
 
 def weigh_samples(scores_k: np.ndarray, errors_k: np.ndarray) -> np.ndarray:
@@ -55,6 +57,13 @@ def delay_outliers(errors_k: np.ndarray) -> np.ndarray:
     return np.where(excess_k > 0, FIRST_DELAY + (1 - FIRST_DELAY) * excess_k.clip(max=1), 0.0)
 
 
+def choose_evenness(probabilities_kC: np.ndarray, labels_k: np.ndarray) -> float:
+    """Return how strictly all classes keep their proportional parts, from 0 to 1. A model that is still unsure follows
+    the sizes of the classes, so more samples of those that it misses would only make it miss the others."""
+    own = probabilities_kC[np.arange(len(labels_k)), labels_k].mean()
+    return float(np.clip((SURE - own) / (SURE - UNSURE), 0, 1))
+
+
 def reserve_places(counts_NC: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
     """Return how much [C] of its proportional part a class keeps at least, and how each worker rounds it [N, C], given
     how many samples they have of each. The one with most rounds up, so that no class is rounded away by all."""
@@ -69,7 +78,7 @@ def place_in_cover(samples: Candidates, quota_C: np.ndarray, offset_C: np.ndarra
     each has at least ``quota_C`` of its proportional part; ``offset_C``: how it is rounded, from 0 (up) to 1 (down)."""
     k = len(samples.classes_k)
     reach = REACH * float(np.sqrt(samples.points_kF.var(0, dtype=np.float64).sum())) or 1.0
-    gains_k, earliest_k, latest_k = np.empty(k), np.empty(k), np.empty(k)
+    gains_k, earliest_k, even_k = np.empty(k), np.empty(k), np.empty(k)
     for c in np.unique(samples.classes_k):
         own = np.flatnonzero(samples.classes_k == c)
         count = -(-len(own) // BLOCK)
@@ -79,9 +88,15 @@ def place_in_cover(samples: Candidates, quota_C: np.ndarray, offset_C: np.ndarra
             chosen_b = block_b[order_b]
             gains_k[chosen_b] = np.minimum.accumulate(gains_b)
             earliest_k[chosen_b] = np.maximum.accumulate(samples.delays_k[chosen_b])
-            latest_k[chosen_b] = (np.arange(len(block_b)) + offset_C[c]) / len(block_b) / quota_C[c]
-    by_gain_k = np.lexsort((latest_k, -gains_k)).argsort() / k
-    return np.lexsort((latest_k, np.minimum(np.maximum(by_gain_k, earliest_k), latest_k))).argsort() / k
+            even_k[chosen_b] = (np.arange(len(block_b)) + offset_C[c]) / len(block_b)
+    latest_k = even_k / quota_C[samples.classes_k]
+
+    def spread(keys_k: np.ndarray) -> np.ndarray:
+        """Return the share [k] of the samples that have lower keys."""
+        return np.lexsort((latest_k, keys_k)).argsort() / k
+
+    by_gain_k = spread(np.minimum(np.maximum(spread(-gains_k), earliest_k), latest_k))
+    return spread(by_gain_k + samples.evenness * (even_k - by_gain_k))
 
 
 def order_by_gain(

@@ -19,6 +19,7 @@ from decentralized.training.labels.label_check import TRAIN, check_labels
 from decentralized.training.scoring.stage1 import Stage1, load_pruning_scores
 from decentralized.training.stage2.cover import (
     Candidates,
+    choose_evenness,
     delay_contradicted,
     delay_outliers,
     place_in_cover,
@@ -100,30 +101,30 @@ def place_in_covers(stage1: Stage1, scores_n: np.ndarray, suspicion_n: np.ndarra
         for k, (features_kF, outputs_kC) in enumerate(stage1.run.embed_shards()):
             if len(ids_k := shards[k][sound[k]]):
                 embedded = features_kF[sound[k]], outputs_kC[sound[k]]
-                points_kF, errors_k, delays_k = describe_samples(task, *embedded, targets_n[ids_k])
-                samples = Candidates(points_kF, classes_n[ids_k], weigh_samples(scores_n[ids_k], errors_k), delays_k)
+                samples = describe_samples(task, *embedded, targets_n[ids_k], classes_n[ids_k], scores_n[ids_k])
                 shares_n[ids_k] = place_in_cover(samples, quota_C, offsets_NC[k])
             ticks.update(len(shards[k]))
     return shares_n
 
 
 def describe_samples(
-    task: Task, features_kF: Tensor, outputs_kC: Tensor, targets_k: Tensor
-) -> tuple[np.ndarray, np.ndarray, np.ndarray]:
-    """Return what a cover knows of samples: where they lie [k, F], the errors [k] of the model, and their delays [k].
-    Findings and values are part of where a sample lies."""
+    task: Task, features_kF: Tensor, outputs_kC: Tensor, targets_k: Tensor, classes_k: np.ndarray, scores_k: np.ndarray
+) -> Candidates:
+    """Return what a cover knows of the samples of a worker. Findings and values are part of where a sample lies."""
     if not (features_kF.isfinite().all() and outputs_kC.isfinite().all()):
         raise UsageError("the outputs of a worker are not finite, so no cover is found: train with a smaller --lr.")
     errors_k = task.residuals(outputs_kC, targets_k).norm(dim=1).numpy()
+    weights_k = weigh_samples(scores_k, errors_k)
     if task.one_class:
-        return features_kF.numpy(), errors_k, delay_contradicted(outputs_kC.softmax(1).numpy(), targets_k.numpy())
+        said = outputs_kC.softmax(1).numpy(), targets_k.numpy()
+        return Candidates(features_kF.numpy(), classes_k, weights_k, delay_contradicted(*said), choose_evenness(*said))
     labels_kC = view_labels(targets_k, task.kind).float()
     if task.kind == "regression":
         labels_kC, delays_k = labels_kC.nan_to_num(), delay_outliers(errors_k)
     else:  # no delays: a model errs on most samples of a rare finding
         labels_kC, delays_k = labels_kC.where(labels_kC != UNKNOWN, 0.5), np.zeros(len(errors_k))
     parts = [part / (float(part.var(0, correction=0).sum().sqrt()) or 1.0) for part in (features_kF, labels_kC)]
-    return torch.cat(parts, 1).numpy(), errors_k, delays_k
+    return Candidates(torch.cat(parts, 1).numpy(), classes_k, weights_k, delays_k)
 
 
 def select_best(scores_n: Tensor, worker_of_n: Tensor, ratio: float, scope: str = "worker") -> Tensor:

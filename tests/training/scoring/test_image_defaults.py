@@ -71,14 +71,14 @@ def test_without_a_name_the_run_of_an_older_version_is_found(tmp_path, rules, ex
 def test_a_run_of_main_is_scored_and_its_network_warned_about(tmp_path, capsys):
     few = ("--model", "cnn", "--batch_size", "99", "--max_rounds", "1", "--max_train", "80", "--flip_labels", "0.2")
     run_dir = train(tmp_path, *few)
-    words = arguments(tmp_path, *few[4:], "--pruning_algorithm", "if", "--no-control")
+    words = arguments(tmp_path, *few[4:], "--pruning_algorithm", "if", "--no-control", "--selection", "top")
     start = words.index("--epochs")
     del words[start : start + 2], words[: words.index("--engine")]  # no network, no length
     from decentralized import main_pruned
 
     assert main_pruned.main(words) == 0
     said = capsys.readouterr()
-    settings = [load(path / "config.json")["config"] for path in (run_dir, tmp_path / "run" / "stage2_if_0.95")]
+    settings = [load(path / "config.json")["config"] for path in (run_dir, tmp_path / "run" / "stage2_if_0.95_top")]
     assert [(one["model"], one["batch_size"], one["epochs"]) for one in settings] == [("cnn", 99, 2)] * 2
     [line] = [line for line in said.err.splitlines() if "unlikely to predict retraining" in line]
     assert line.startswith("warning: scores of if") and "ReLU or max-pooling" in line

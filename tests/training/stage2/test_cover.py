@@ -77,6 +77,15 @@ def test_a_rare_class_keeps_its_part_though_it_is_dull_light_and_contradicted(sh
     assert (shares[classes == 1] < share).sum() >= round(50 * share) - 1
 
 
+def test_under_an_unsure_model_all_classes_keep_their_parts():
+    classes = np.repeat([0, 1], 100)
+    sure, unsure = (cover.choose_evenness(np.where(np.eye(2)[classes], p, 1 - p), classes) for p in (0.9, 0.45))
+    samples = Candidates(np.random.default_rng(0).normal(size=(200, 3)), classes, 1.0 + 30 * classes, np.zeros(200))
+    shares = [place_in_cover(samples._replace(evenness=one), np.full(2, 0.5), np.zeros(2)) for one in (sure, unsure)]
+    by_gain, even = (classes[one < 0.3].mean() for one in shares)
+    assert by_gain > 0.6 and even == 0.5
+
+
 def test_a_class_of_which_each_worker_has_one_sample_is_not_rounded_away():
     quota, offsets = reserve_places(np.array([[99, 1]] * 8))
     classes, rng = np.repeat([0, 1], [99, 1]), np.random.default_rng(0)

@@ -19,6 +19,8 @@ from decentralized.utils.stored.score_files import read_scores
 from tests import command
 from tests.command import arguments, prune, refused, summary
 
+TOP = ("--selection", "top")  # which can be followed by hand; test_selection.py has the cover
+
 
 @pytest.fixture
 def copy(copy_run, pruned_run):
@@ -32,10 +34,10 @@ def copy(copy_run, pruned_run):
 @pytest.mark.slow
 def test_pruning_in_steps_is_scoring_what_is_left_again(copy):
     """By hand: half of the way by the first scores, then by those of a run on what is left."""
-    folder = prune(copy, "--pruning_algorithm", "delete", "--train_ratio", "0.49", "--prune_steps", "2")
-    kept = [int(line) for line in (folder / "stage2_delete_0.49_steps2/kept_samples.txt").read_text().split("\n")[1:-1]]
-    prune(copy, "--pruning_algorithm", "delete", "--train_ratio", "0.7")
-    first, second = folder / "stage2_delete_0.7", copy / "by_hand"
+    folder = prune(copy, "--pruning_algorithm", "delete", "--train_ratio", "0.49", "--prune_steps", "2", *TOP)
+    kept = np.loadtxt(folder / "stage2_delete_0.49_steps2_top/kept_samples.txt", int).tolist()
+    prune(copy, "--pruning_algorithm", "delete", "--train_ratio", "0.7", *TOP)
+    first, second = folder / "stage2_delete_0.7_top", copy / "by_hand"
     words = ("--config", str(first / "config.json"), "--results_dir", str(second), "--run_name", "run")
     assert main_pruned.main(arguments(second, "--stage", "1", *words)) == 0
     prune(second, *words, "--pruning_algorithm", "delete")
@@ -46,7 +48,7 @@ def test_pruning_in_steps_is_scoring_what_is_left_again(copy):
         best = np.argsort(-record["scores"][mine], kind="stable")[: round(0.49 * len(shard))]
         expected += record["sample_id"][mine][best].tolist()
     assert sorted(expected) == kept
-    comparison = command.load(folder / "comparison_delete_0.49_steps2.json")
+    comparison = command.load(folder / "comparison_delete_0.49_steps2_top.json")
     assert comparison["steps"] == 2 and comparison["runs"]["control"] == ["stage2_random_0.49"]
 
 
@@ -67,7 +69,7 @@ def test_steps_that_are_done_are_not_done_again(copy, monkeypatch):
 @pytest.fixture(scope="module")
 def by_folds(tmp_path_factory):
     """A pruning by three parts of the validation set."""
-    words = ("--pruning_algorithm", "delete", "--train_ratio", "0.8", "--val_folds", "3")
+    words = ("--pruning_algorithm", "delete", "--train_ratio", "0.8", "--val_folds", "3", *TOP)
     return prune(tmp_path_factory.mktemp("folds"), *words)
 
 
@@ -92,14 +94,14 @@ def test_folds_are_parts_of_the_validation_set(by_folds):
 def test_what_the_folds_agree_on_is_pruned(by_folds):
     by_fold = scores_by_fold(by_folds)
     t = by_fold.mean(0) / (by_fold.std(0, ddof=1) / 3**0.5)
-    stage2 = by_folds / "stage2_delete_0.8_folds3"
+    stage2 = by_folds / "stage2_delete_0.8_folds3_top"
     kept = {int(line) for line in (stage2 / "kept_samples.txt").read_text().split("\n")[1:-1]}
     record = read_scores(next((by_folds / "influence").glob("delete-*.zarr")))
     for worker in range(8):
         mine = record["worker"] == worker
         best = np.argsort(-t[mine], kind="stable")[: round(0.8 * mine.sum())]
         assert set(record["sample_id"][mine][best].tolist()) == kept & set(record["sample_id"][mine].tolist())
-    assert command.load(by_folds / "comparison_delete_0.8_folds3.json")["folds"] == 3
+    assert command.load(by_folds / "comparison_delete_0.8_folds3_top.json")["folds"] == 3
 
 
 def test_more_folds_than_pairs_of_validation_samples_are_refused(copy, capsys):
@@ -109,7 +111,7 @@ def test_more_folds_than_pairs_of_validation_samples_are_refused(copy, capsys):
 
 # ---- a share that held-out parts choose ---------------------------------------------------------------------------
 
-CHOOSE = ("--pruning_algorithm", "delete", "--choose_ratio", "0.9", "0.5", "--objective", "loss")
+CHOOSE = ("--pruning_algorithm", "delete", "--choose_ratio", "0.9", "0.5", "--objective", "loss", *TOP)
 
 
 @pytest.fixture(scope="module")
@@ -186,7 +188,7 @@ def test_seeds_may_choose_differently(tmp_path, monkeypatch, capsys):
     folder = prune(tmp_path, *CHOOSE, "--seeds", "2", "--plots")
     record = command.load(folder / "comparison.json")
     assert record["ratios"] == [0.5, 1] and record["ratio"] == 0.75
-    assert record == command.load(folder / "comparison_delete_chosen.json")
+    assert record == command.load(folder / "comparison_delete_chosen_top.json")
     assert record["runs"]["control"] == ["seed-0/stage2_random_0.5", "seed-1/stage1"]
     assert record["over_random"] is not None and (folder / "report.html").exists()
 
