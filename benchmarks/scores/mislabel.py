@@ -64,6 +64,7 @@ class Options(FurtherOptions):
 def main(options: Options) -> Report:
     """Run the study that was asked for."""
     config = parse_temporary(options, "--model", "mlp", *COMMON)
+    config = dataclasses.replace(config, selection=config.selection or "top")  # it tests the scores
     studies = {
         chosen_shares: options.choose, find_wrong_labels: options.everywhere, in_ways: options.steps or options.folds,
         bad_workers: options.bad_workers, lds_table: options.lds,

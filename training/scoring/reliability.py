@@ -82,7 +82,7 @@ def warn_of_unreliable_scores(stage1: Stage1) -> None:
     if pruning and removed >= MOST_REMOVED:
         lines.append(
             f"removing {100 * removed:.0f} % of the samples at once is beyond what scores can predict: add "
-            "--prune_steps"
+            "--prune_steps, or for labelled data --selection cover"
         )
     count = len(stage1.job.val_ids)
     if pruning and FEW_VALIDATION_SAMPLES <= count < FEW_TO_PRUNE_BY and not stage1.job.corruption.get("flipped"):
