@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import numpy as np
 from scipy.special import erfc
+from scipy.stats import rankdata
 
 from decentralized.training.labels.label_noise import Judgement
 from decentralized.training.labels.memorization import remove_memorization
@@ -15,6 +16,7 @@ FAR = 5.0  # robust deviations; errors of real data have heavier tails than a no
 NORMAL = 1.4826  # the deviation of a normal distribution, in medians of its absolute values
 MOST_BINS, SAMPLES_OF_BIN = 10, 100  # of predictions, each with its own deviation
 WEAK = 0.5  # deviation of the errors in that of the values, above which only gross errors stand out
+FEWEST_HELD_OUT, FORESEEN = 3, 0.85  # far values, and the mean rank of their outputs, from which inputs explain them
 SMALLEST_DEVIATION = 0.01  # in that of the values: where most are predicted exactly, a small error is no wrong label
 
 
@@ -31,6 +33,9 @@ def judge_values(outputs_SmC: np.ndarray, values_mC: np.ndarray, is_trained_m: n
         deviations_k = np.maximum(measure_deviations(predicted_k, values_k), SMALLEST_DEVIATION * spread)
         distance_mC[known, c] = np.abs(values_k - predicted_k) / deviations_k
         is_far_k = distance_mC[known, c] > FAR
+        errors_k = (values_k - predicted_k) * is_far_k
+        is_foreseen_k = find_foreseen(errors_k, outputs_SmC[-1, known, c], is_trained_m[known])
+        distance_mC[known[is_foreseen_k], c], is_far_k = FAR, is_far_k & ~is_foreseen_k
         usual = values_k[~is_far_k]
         suggested_mC[known[is_far_k], c] = predicted_k[is_far_k].clip(usual.min(), usual.max())
         unexplained.append(np.median(deviations_k) / spread)
@@ -38,6 +43,19 @@ def judge_values(outputs_SmC: np.ndarray, values_mC: np.ndarray, is_trained_m: n
     is_wrong_m, probability_m = distance_m > FAR, erfc(distance_m / np.sqrt(2))
     is_unsure = bool(np.mean(unexplained) > WEAK)
     return Judgement(distance_m, is_wrong_m, suggested_mC, probability_m, is_wrong_m.astype(float), is_unsure)
+
+
+def find_foreseen(errors_k: np.ndarray, outputs_k: np.ndarray, is_trained_k: np.ndarray) -> np.ndarray:
+    """Return which far values [k] are rare events that the model only falls short of; ``errors_k`` is 0 for the others.
+    Wrong values strike anywhere: where the held-out ones that are too high have high outputs, the inputs explain
+    them, and likewise for low ones."""
+    is_foreseen_k = np.zeros(len(errors_k), bool)
+    for sign in (1, -1):
+        is_beyond_k, rank_k = sign * errors_k > 0, rankdata(sign * outputs_k) / len(outputs_k)
+        held_out = rank_k[is_beyond_k & ~is_trained_k]
+        if len(held_out) >= FEWEST_HELD_OUT and held_out.mean() > FORESEEN:
+            is_foreseen_k |= is_beyond_k & (rank_k > 2 * FORESEEN - 1)
+    return is_foreseen_k
 
 
 def predict_values(outputs_Sk: np.ndarray, values_k: np.ndarray, is_trained_k: np.ndarray) -> np.ndarray:

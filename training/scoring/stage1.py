@@ -432,13 +432,19 @@ def resolve_command(config: PruningCommand, given: Given) -> PruningConfig:
 
 def find_run_of_main(own: PruningConfig, given: Given) -> PruningConfig | None:
     """Return the configuration of the finished run that ``main.py`` makes of the same flags, where a pruning has no
-    stage 1 of its ``own`` and takes that one; None elsewhere."""
-    if not own.only_prunes or own.config or own.stage1_dir or RunFolder(find_pruning_folder(own)).list_first_stages():
+    stage 1 of its ``own`` and takes that one, or is resumed where it was begun; None elsewhere."""
+    if not own.only_prunes or own.config or own.stage1_dir:
+        return None
+    own_folder = RunFolder(find_pruning_folder(own))
+    has_own = bool(own_folder.list_first_stages())
+    if has_own and (not own.resume or own_folder.has_stage2):
         return None
     flags = as_flags(type(own), given)
     plain = use_model_a(use_stored_defaults(make_config(PruningConfig, flags, varied=True), flags, find_pruning_folder))
     folder = RunFolder(find_pruning_folder(plain))
     if not all(run.stage1.is_finished for run in folder.locate_seeds(plain.seed, plain.seeds)):
+        return None
+    if has_own and not folder.has_stage2:
         return None
     say(f"stage 1 is the finished run of main.py with these flags: {folder}")
     return plain

@@ -23,7 +23,7 @@ REACH = 2.0  # how far a sample counts as lying before any is chosen, in root me
 LEAST_WEIGHT, POWER = 0.1, 0.75  # the power keeps a few huge scores from taking all weight
 FIRST_DELAY = 0.25  # of a sample that the model barely contradicts
 LARGE_ERROR, HUGE_ERROR = 3, 9  # of values, in median errors: the first delay, and the last
-SURE, UNSURE = 0.75, 0.5  # mean probabilities of the labels, between which classes get ever more their own parts
+SURE, UNSURE = 0.72, 0.45  # mean probabilities of the labels, from chance (0) to certainty (1): evenness 0 and 1
 RARE = 0.5  # of the mean size of a class
 QUOTA = 0.5  # of its proportional part, which a class keeps at least; a rare one keeps it all
 
@@ -60,8 +60,8 @@ def delay_outliers(errors_k: np.ndarray) -> np.ndarray:
 def choose_evenness(probabilities_kC: np.ndarray, labels_k: np.ndarray) -> float:
     """Return how strictly all classes keep their proportional parts, from 0 to 1. A model that is still unsure follows
     the sizes of the classes, so more samples of those that it misses would only make it miss the others."""
-    own = probabilities_kC[np.arange(len(labels_k)), labels_k].mean()
-    return float(np.clip((SURE - own) / (SURE - UNSURE), 0, 1))
+    own, chance = probabilities_kC[np.arange(len(labels_k)), labels_k].mean(), 1 / max(2, probabilities_kC.shape[1])
+    return float(np.clip((SURE - (own - chance) / (1 - chance)) / (SURE - UNSURE), 0, 1))
 
 
 def reserve_places(counts_NC: np.ndarray) -> tuple[np.ndarray, np.ndarray]:

@@ -16,6 +16,7 @@ from decentralized.data.tasks.multilabel import UNKNOWN
 from decentralized.data.tasks.task import Task
 from decentralized.training.core.new_labels import view_labels
 from decentralized.training.labels.label_check import TRAIN, check_labels
+from decentralized.training.labels.value_outliers import NORMAL
 from decentralized.training.scoring.stage1 import Stage1, load_pruning_scores
 from decentralized.training.stage2.cover import (
     Candidates,
@@ -32,6 +33,8 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import bar, say, within
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.tensor_files import read_tensors, write_tensors
+
+TAIL = 3.0  # robust deviations from the median, from which a value is extreme
 
 
 def select_kept_samples(stage1: Stage1, method: str, ratio: float) -> Tensor:
@@ -81,7 +84,7 @@ def suspect_labels(stage1: Stage1) -> np.ndarray:
     wrong = [i for i in check.order_m if check.judgement.is_wrong_m[i] and check.part_m[i] == TRAIN]
     suspicion_n[check.ids_m[wrong]] = np.linspace(1, 0, len(wrong), endpoint=False)
     if wrong:
-        say(f"{len(wrong):,} training labels seem wrong: their samples are the first to go")
+        say(f"the cover first removes the samples whose label seems wrong: {len(wrong):,}")
     return suspicion_n
 
 
@@ -94,9 +97,14 @@ def place_in_covers(stage1: Stage1, scores_n: np.ndarray, suspicion_n: np.ndarra
     shares_n[stage1.run.worker_of_n.numpy() < 0] = np.inf
     shards = [shard.numpy() for shard in job.shards]
     sound = [np.flatnonzero(shares_n[shard] == 1) for shard in shards]
-    C = classes_n.max() + 1
+    tails = [classes_n.max() + 1, classes_n.max() + 2]  # of values: classes that keep their parts
+    if task.kind == "regression":
+        side_n = find_tails(view_labels(targets_n, task.kind).numpy(), np.isfinite(shares_n))
+        classes_n = np.select([side_n < 0, side_n > 0], tails, classes_n)
+    C = tails[-1] + 1
     counts = [np.bincount(classes_n[ids[own]], minlength=C) for ids, own in zip(shards, sound, strict=True)]
     quota_C, offsets_NC = reserve_places(np.stack(counts))
+    quota_C[tails] = 1
     with bar(len(job.train_ids), "covering the data", "sample", stage1.config.quiet) as ticks:
         for k, (features_kF, outputs_kC) in enumerate(stage1.run.embed_shards()):
             if len(ids_k := shards[k][sound[k]]):
@@ -105,6 +113,14 @@ def place_in_covers(stage1: Stage1, scores_n: np.ndarray, suspicion_n: np.ndarra
                 shares_n[ids_k] = place_in_cover(samples, quota_C, offsets_NC[k])
             ticks.update(len(shards[k]))
     return shares_n
+
+
+def find_tails(values_nC: np.ndarray, is_trained_n: np.ndarray) -> np.ndarray:
+    """Return -1 or 1 for each sample [n] whose mean value lies far below or above those of training, or else 0."""
+    mean_n = np.nanmean(values_nC, 1)
+    distance_n = mean_n - np.median(mean_n[is_trained_n])
+    limit = TAIL * NORMAL * np.median(np.abs(distance_n[is_trained_n]))
+    return (distance_n > limit).astype(int) - (distance_n < -limit)
 
 
 def describe_samples(

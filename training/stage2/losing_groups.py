@@ -65,21 +65,31 @@ def read_workers(summary: Summary) -> Groups | None:
 
 
 def find_losers(
-    before: Summary, after: Summary, names: Sequence[str], predictions: tuple[np.ndarray, ...] | None
+    before: Summary, after: Summary, names: Sequence[str], targets_m: np.ndarray, predicted: Sequence[np.ndarray] = ()
 ) -> list[Loser]:
-    """List the classes and workers that lost from one summary to another. ``names``: of the outputs. ``predictions``:
-    the targets [m, ...] of the test samples and what both runs predict, without which no class is tested."""
+    """List the classes and workers that lost from one summary to another. ``names``: of the outputs. ``predicted``:
+    by both runs for the test samples; without that, classes are tested unpaired and findings not at all."""
     losers = []
-    if predictions and (classes := read_classes(before)) and (later := read_classes(after)):
-        compare = compare_recall if classes.metric.name == "recall" else compare_area
-        places = {name: c for c, name in enumerate(names)}
-        p_values_G = np.array([compare(places[name], *predictions) for name in classes.names])
-        losers += classes.list_losers(later, p_values_G)
+    if (classes := read_classes(before)) and (later := read_classes(after)):
+        has_recalls, place_of = classes.metric.is_share, {name: c for c, name in enumerate(names)}
+        places = [place_of[name] for name in classes.names]
+        if predicted:
+            compare = compare_recall if has_recalls else compare_area
+            losers += classes.list_losers(later, np.array([compare(c, targets_m, *predicted) for c in places]))
+        elif has_recalls:
+            counts_G = np.bincount(targets_m, minlength=len(names))[places]
+            errors = (estimate_share_errors(one.values_G, counts_G) for one in (classes, later))
+            losers += classes.list_losers(later, compare_unpaired(classes.measure_loss(later), *errors))
     if (workers := read_workers(before)) and (later := read_workers(after)):
-        error_G = np.hypot(estimate_errors(before, workers), estimate_errors(after, later))
-        with np.errstate(divide="ignore", invalid="ignore"):
-            losers += workers.list_losers(later, stats.norm.sf(workers.measure_loss(later) / error_G))
+        errors_2 = estimate_errors(before, workers), estimate_errors(after, later)
+        losers += workers.list_losers(later, compare_unpaired(workers.measure_loss(later), *errors_2))
     return losers
+
+
+def compare_unpaired(losses_G: np.ndarray, before_G: np.ndarray, after_G: np.ndarray) -> np.ndarray:
+    """Return the p-values [G] of losses from the standard errors of both results, which errs on the side of silence."""
+    with np.errstate(divide="ignore", invalid="ignore"):
+        return stats.norm.sf(losses_G / np.hypot(before_G, after_G))
 
 
 def compare_recall(c: int, targets_m: np.ndarray, before_m: np.ndarray, after_m: np.ndarray) -> float:
@@ -108,14 +118,18 @@ def compare_area(c: int, targets_mC: np.ndarray, before_mC: np.ndarray, after_mC
 
 
 def estimate_errors(summary: Summary, workers: Groups) -> np.ndarray:
-    """Return the standard error [G] of each worker's result over the test samples; NaN where it is not known. Runs keep
-    no predictions of single workers, so the test is not paired, and errs on the side of silence."""
+    """Return the standard error [G] of each worker's result over the test samples; NaN where it is not known."""
     count = summary.get("worker_test_samples") or np.nan
     if workers.metric.is_share:
-        share_G = (workers.values_G * count + 1) / (count + 2)  # never 0 or 1, which would have no error
-        return np.sqrt(share_G * (1 - share_G) / count)
+        return estimate_share_errors(workers.values_G, count)
     low, high = np.array(summary.get(f"test_{workers.metric.name}_interval") or [np.nan] * 2, float)
     return np.full(len(workers.names), (high - low) / (2 * 1.96) * np.sqrt(summary.get("test_samples", 0) / count))
+
+
+def estimate_share_errors(shares_G: np.ndarray, count: float | np.ndarray) -> np.ndarray:
+    """Return the standard errors [G] of shares of so many samples; those of 0 and 1 have one too."""
+    smoothed_G = (shares_G * count + 1) / (count + 2)
+    return np.sqrt(smoothed_G * (1 - smoothed_G) / np.maximum(count, 1))
 
 
 def find_losers_over_seeds(records: Sequence[Mapping[str, Any]]) -> list[Loser]:

@@ -58,7 +58,7 @@ def prune(
                 control, control_dir = run_stage2(stage1, "random", ratio, reuse=True)
         except UsageError as error:
             raise UsageError(f"{error} (This is the run with random pruning; --no-control omits it.)") from error
-    equal_steps = train_for_equal_steps(stage1) if method != "noprune" and ratio < 1 else None
+    equal_steps = None if method == "noprune" else train_for_equal_steps(stage1)
     with within("stage 2"):
         stage2 = run_stage2(stage1, method, ratio, reuse)
     return compare_stages(stage1, method, ratio, stage2, (control, control_dir), shares, equal_steps)

@@ -15,6 +15,7 @@ from torch import Tensor
 
 from decentralized.training.runner import prepare_run
 from decentralized.training.scoring.stage1 import FinishedRun, Stage1
+from decentralized.training.storage.run_folder import format_name
 from decentralized.training.storage.stored_run import (
     compare_settings,
     is_continued,
@@ -75,13 +76,16 @@ def train_for_equal_steps(stage1: Stage1 | FinishedRun) -> tuple[dict[str, Any],
     """Train on all samples for ``--stage2_epochs``, or take the run that was, and return its summary and its folder.
     Return None where stage 1 is that run, or no control is wanted."""
     config, epochs = stage1.config, stage1.config.stage2_epochs
-    if epochs is None or not config.control or (epochs == stage1.summary["epochs"] and not config.restarts):
+    network = "" if config.model_B in (None, config.model) else "_" + format_name(str(config.model_B))
+    is_stage1 = epochs == stage1.summary["epochs"] and not config.restarts and not network
+    if epochs is None or not config.control or is_stage1:
         return None
-    run_dir = RunFolder(stage1.folder).locate_stage2(f"noprune_epochs{epochs:g}").path
+    run_dir = RunFolder(stage1.folder).locate_stage2(f"noprune_epochs{epochs:g}{network}").path
+    files = {"keep_samples": list_kept_samples(stage1.job.train_ids, "stage 1")} if config.keep_samples else {}
     pruning = {"algorithm": "noprune", "ratio": 1.0, "stage1": stage1.final_state}
     try:
         with within("all samples for as many steps"):
-            return train_stage2(stage1, run_dir, pruning, {}, reuse=True)
+            return train_stage2(stage1, run_dir, pruning, files, reuse=True)
     except UsageError as error:
         raise UsageError(f"{error} (This is the run on all samples; --no-control omits it.)") from error
 

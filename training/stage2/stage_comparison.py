@@ -48,7 +48,8 @@ def compare_stages(
     over_stage1 = predictions and measure_lead(task, *reversed(predictions))
     over_random = None if control_dir is None else measure_difference(task, run_dir, control_dir)
     over_equal_steps = equal_steps and measure_difference(task, run_dir, equal_steps[1])
-    losers = find_losers(before, summary, task.names, predictions)
+    targets_m = stage1.job.dataset.test_targets_m.numpy()
+    losers = find_losers(before, summary, task.names, targets_m, predictions[1:] if predictions else ())
     verdict = describe_differences(
         method, Metric.of(before), over_stage1, over_random, "over the test samples", over_equal_steps, losers
     )

@@ -36,11 +36,11 @@ def name_run(config: Config) -> str:
     skewed = {kind: f"{kind}{config.alpha:g}" for kind in ("dirichlet", "dirichlet_equal")}
     partition = {**skewed, "shards": f"shards{config.shards_per_worker}"}.get(kind, kind)
     algorithm = [config.protocol] * (config.protocol != "gossip") + [config.mode] * asks_graph(config)
-    data = [_format_name(config.dataset_name), Path(config.dataset_path).resolve().name if config.dataset_path else ""]
+    data = [format_name(config.dataset_name), Path(config.dataset_path).resolve().name if config.dataset_path else ""]
     main = [
         "-".join(filter(None, dict.fromkeys(data))),
-        _format_name(config.model),
-        "-".join(map(_format_name, algorithm)) + str(config.num_workers),
+        format_name(config.model),
+        "-".join(map(format_name, algorithm)) + str(config.num_workers),
         partition,
     ]
     in_main = marked(Config, "named")
@@ -52,7 +52,7 @@ def name_run(config: Config) -> str:
     return "_".join([*main, *others, f"seed{config.seed}", *(["replay"] if config.config else [])])
 
 
-def _format_name(name: str) -> str:
+def format_name(name: str) -> str:
     """Return a name as a part of a file name: those of libraries and of own code have colons."""
     return _format_setting(short(name)) if ":" in name else name
 

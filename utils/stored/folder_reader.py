@@ -136,6 +136,11 @@ class RunFolder:
         """Return whether the stage says which label and which worker each sample has."""
         return self.labels_path.is_file() and self.partition_path.is_file()
 
+    @property
+    def has_stage2(self) -> bool:
+        """Return whether a training on pruned data was begun in this run or in one of its seeds."""
+        return any(stage.is_stage2 for run in (self, *self.list_seeds()) for stage in run.list_stages())
+
     def check_stage(self) -> None:
         """Raise UsageError unless it is a stage whose training has begun."""
         if not self.has_metrics and self.has_run:

@@ -176,7 +176,7 @@ def prunings(records: Sequence[Comparison]) -> list[Pruning]:
     rows = [_row("stage 1, all samples", records[0], "stage1", {"color": BLACK})]
     shorter = {record["runs"]["equal_steps"][0].name: record for record in records if record["runs"]["equal_steps"]}
     for name, record in shorter.items():
-        label = EQUAL_STEPS if len(shorter) == 1 else f"all samples, {name.rpartition('epochs')[2]} epochs"
+        label = EQUAL_STEPS if len(shorter) == 1 else f"all samples, {name.removeprefix('stage2_noprune_')}"
         rows.append(_row(label, record, "equal_steps", EQUAL_STEPS_LOOK))
     for ratio in dict.fromkeys(record["ratio"] for record in records):
         group = [record for record in records if record["ratio"] == ratio]

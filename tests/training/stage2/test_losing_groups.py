@@ -29,7 +29,7 @@ def predict(found):
 
 def test_a_rare_class_is_named_where_the_accuracy_hardly_moves():
     (targets, before), (_, after) = predict(7), predict(1)
-    losers = find_losers(summarize(targets, before), summarize(targets, after), NAMES, (targets, before, after))
+    losers = find_losers(summarize(targets, before), summarize(targets, after), NAMES, targets, (before, after))
     verdict = describe_differences("if", Metric(), (-0.02, -0.05, 0.01), None, "over the test samples", None, losers)
     assert verdict.startswith("pruning by if made no measurable difference on average")
     assert verdict.endswith("measurably worse than with all samples: class 'ill' (recall from 58.3 % to 8.3 %)")
@@ -38,13 +38,19 @@ def test_a_rare_class_is_named_where_the_accuracy_hardly_moves():
 @pytest.mark.parametrize("found", [5, 7, 12])
 def test_a_small_loss_and_a_gain_are_not_named(found):
     (targets, before), (_, after) = predict(7), predict(found)
-    assert find_losers(summarize(targets, before), summarize(targets, after), NAMES, (targets, before, after)) == []
+    assert find_losers(summarize(targets, before), summarize(targets, after), NAMES, targets, (before, after)) == []
+
+
+def test_a_class_is_named_without_predictions():
+    (targets, before), (_, after) = predict(9), predict(1)
+    (loser,) = find_losers(summarize(targets, before), summarize(targets, after), NAMES, targets)
+    assert (loser["name"], loser["before"]) == ("ill", 0.75)
 
 
 def test_a_worker_is_named_without_predictions_and_the_worst_come_first():
     targets, predicted = predict(7)
     before, after = (summarize(targets, predicted, each) for each in ([0.9] * 6, [0.9, 0.7, 0.88, 0.4, 0.95, 0.75]))
-    verdict = describe_differences("if", Metric(), None, None, "", None, find_losers(before, after, NAMES, None))
+    verdict = describe_differences("if", Metric(), None, None, "", None, find_losers(before, after, NAMES, targets))
     assert verdict.endswith(
         "worker 3 (accuracy from 90.0 % to 40.0 %), worker 1 (accuracy from 90.0 % to 70.0 %), 1 more worker"
     )
@@ -54,13 +60,13 @@ def test_a_worker_whose_error_has_risen_is_named():
     common = {"metric": vars(Metric("rmse", False)), "test_rmse": 5, "test_rmse_interval": [4.5, 5.5]}
     common |= {"test_samples": 200, "worker_test_samples": 200}
     before, after = (common | {"worker_test_rmse": each} for each in ([5, 5, 5], [3, 5.2, 8]))
-    assert [loser["name"] for loser in find_losers(before, after, ["price"], None)] == ["2"]
+    assert [loser["name"] for loser in find_losers(before, after, ["price"], np.zeros(200))] == ["2"]
 
 
 def test_equal_models_rarely_have_a_loser():
     rng, targets = np.random.default_rng(0), np.arange(300) % 2
     pairs = [[np.where(rng.random(300) < 0.8, targets, 1 - targets) for _ in range(2)] for _ in range(200)]
-    found = [find_losers(*(summarize(targets, one) for one in pair), NAMES, (targets, *pair)) for pair in pairs]
+    found = [find_losers(*(summarize(targets, one) for one in pair), NAMES, targets, pair) for pair in pairs]
     assert sum(map(bool, found)) <= stats.binom.ppf(0.99, 200, 0.05)
 
 
@@ -81,5 +87,5 @@ def test_over_seeds_a_loss_is_steady_or_large(found, named):
     records = []
     for _, after in map(predict, found):
         stages = {"stage1": summarize(targets, before), "stage2": summarize(targets, after)}
-        records.append(stages | {"losers": find_losers(*stages.values(), NAMES, (targets, before, after))})
+        records.append(stages | {"losers": find_losers(*stages.values(), NAMES, targets, (before, after))})
     assert [loser["name"] for loser in find_losers_over_seeds(records)] == named

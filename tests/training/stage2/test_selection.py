@@ -7,6 +7,7 @@ import dataclasses
 import numpy as np
 import pytest
 import torch
+from sklearn.datasets import load_digits
 from torch import nn
 
 import decentralized as dl
@@ -145,14 +146,33 @@ def test_a_rare_class_survives_a_cover_and_is_named_where_it_does_not(tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("kind", ["values", "findings"])
-def test_a_cover_of_values_and_findings_beats_the_highest_scores(tmp_path, kind):
+@pytest.mark.parametrize("is_explained", [True, False])
+def test_extreme_values_survive_where_the_inputs_explain_them_and_go_first_elsewhere(tmp_path, is_explained):
     rng = np.random.default_rng(0)
-    X = rng.normal(size=(1000, 4)).astype(np.float32)
-    values = np.stack([X[:, 0] * X[:, 1], np.abs(X[:, 2]) - 1.5, X[:, 3]], 1)
-    run = train((X, values[:, 0] if kind == "values" else (values > 0) * 1), tmp_path)
-    cover, top = (run.prune("if", keep=0.2, selection=name, control=False) for name in ("cover", "top"))
-    assert cover.summary["test_loss"] < 0.9 * top.summary["test_loss"]
+    X = rng.normal(size=(1000, 6))
+    is_extreme = (X[:, 0] if is_explained else rng.normal(size=1000)) > 1.5
+    run = train((X, is_extreme * rng.normal(20, 5, 1000) + 0.3 * X[:, 1]), tmp_path, epochs=10)
+    before, after = (
+        is_extreme[np.concatenate([worker.samples for worker in one.workers])].sum()
+        for one in (run, run.prune("if", keep=0.85, control=False))
+    )
+    assert after > 0.75 * before if is_explained else after < 0.15 * before
+
+
+@pytest.mark.slow
+def test_a_cover_of_values_beats_chance(tmp_path):
+    X = np.random.default_rng(0).normal(size=(1000, 4)).astype(np.float32)
+    run = train((X, X[:, 0] * X[:, 1]), tmp_path)
+    cover, chance = (run.prune(name, keep=0.1).summary["test_rmse"] for name in ("if", "random"))
+    assert cover < chance
+
+
+@pytest.mark.slow
+def test_a_cover_of_findings_beats_chance(tmp_path):
+    X, y = load_digits(return_X_y=True)
+    run = train((X, np.stack([y % 2 == 0, y > 4, np.isin(y, [0, 6, 8, 9]), y == 3], 1) * 1), tmp_path, seed=1)
+    cover, chance = (run.prune(name, keep=0.2).summary["test_macro_auroc"] for name in ("if", "random"))
+    assert cover > chance + 0.005
 
 
 @pytest.mark.slow
@@ -187,6 +207,15 @@ def test_a_shorter_stage_2_is_compared_with_all_samples_for_as_many_steps(tmp_pa
     assert load(above / "sweep.json")["equal_steps"]["test_accuracy"] == mean
 
 
+@pytest.mark.slow
+def test_all_samples_are_those_of_stage_1_on_the_network_of_stage_2(tmp_path):
+    folder = prune(tmp_path, *HALF[:4], "--stage2_epochs", "2", "--model_B", "mlp_smooth")
+    assert load(folder / "stage2_noprune_epochs2_mlp_smooth/config.json")["config"]["model"] == "mlp_smooth"
+    half = folder / "stage2_if_0.5"
+    assert main_pruned.main(["--stage1_dir", str(half), *HALF[:4], "--stage2_epochs", "1", "--no-plots"]) == 0
+    assert read_kept(half / "stage2_noprune_epochs1") == read_kept(half)
+
+
 def test_as_many_steps_save_no_time(copy_run, pruned_run, capsys):
     folder = prune(copy_run(pruned_run).parent, "--pruning_algorithm", "random", "--resume")
     removed = 300 - len(read_kept(folder / "stage2_random_0.95"))
@@ -212,6 +241,7 @@ def test_a_pruning_takes_the_run_of_main_and_an_explanation_does_not(tmp_path, c
     assert list(tmp_path.glob("*/stage1")) == [folder / "stage1"]
     assert main_pruned.main([*same, "--explain", "0"]) == 0
     (own,) = tmp_path.glob("*cnn_smooth_stem*")
+    assert main_pruned.main([*words, "--resume"]) == 0 and not list(own.glob("stage2*"))  # where it was begun
     assert main_pruned.main(words) == 0 and (own / "stage2_if_0.95").is_dir()
 
 
