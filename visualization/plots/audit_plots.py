@@ -102,7 +102,7 @@ def draw_sweep(sweep: Sweep) -> Figure:
         shift = 0.004 * (k - (len(sweep["methods"]) - 1) / 2)  # bars of several methods side by side
         axes.errorbar(
             ratio_R[order_R] + shift * (deviation_R is not None), mean_R[order_R], deviation_R,
-            label=plain(name_swept_method(name, sweep)), linewidth=2, markersize=6, capsize=2, elinewidth=1,
+            label=plain(name_swept_method(name, sweep), 24), linewidth=2, markersize=6, capsize=2, elinewidth=1,
             zorder=2 - (name == "random"), **look,
         )  # fmt: skip
     full, deviation = sweep["stage1"]["mean"], sweep["stage1"]["deviation"]

@@ -105,7 +105,7 @@ def draw_comparison(
     """
     shown = shown or Shown()
     several = max(len(stage.runs) for stage in stages) > 1
-    figure = Figure(figsize=(11.5, 4.4))
+    figure = Figure(figsize=(12.2, 4.4))
     final, metric, loss = figure.subplots(1, 3, width_ratios=(2.6, 3, 3))
     rows = zip(*((stage.final, stage.name, stage.look) for stage in stages), strict=True)
     draw_finals(final, *rows, measure=shown.metric)
