@@ -82,7 +82,8 @@ def test_a_module_gives_the_names_that_left_it():
         "training.memory": "free_on", "training.stored_run": "use_stored_defaults", "utils.effects": "TEXT AUDITED",
         "utils.args": "flag POSITIVE is_robust check_together", "utils.formats": "PLAIN_QUOTES JUDGED_BY_ERROR",
         "utils.recorded": "rules_begun", "utils.records": "Run", "visualization.class_plots": "count_classes",
-        "visualization.report.rooms": "report_of_walks",
+        "visualization.report.rooms": "report_of_walks", "training.comparison": "measure_difference",
+        "training.scoring.prune": "prune select_best choose_ratio find_stage2 write_comparison",
     }  # fmt: skip
     assert left.keys() == MOVED_APART.keys()
     for former, names in left.items():
