@@ -75,7 +75,7 @@ def _find_other_stage1(run: Path) -> StageGroup:
 
 
 def _is_control(stage: Path) -> bool:
-    """Return whether a stage 2 is a control that nobody has asked for as a pruning of its own."""
+    """Return whether a stage 2 was trained only for comparison with other prunings."""
     folder = RunFolder(stage)
     setup = folder.read_setup()
     method = (setup["pruning"] or {}).get("algorithm")

@@ -1,4 +1,4 @@
-"""What training samples did to the models of a run, with audits and explanations. The formulas of the methods are in
+"""Score the training samples of a run, audit the scores, and explain predictions. The formulas of the methods are in
 `attribution`, and pruning is in `training.stage2`.
 
     stage1.py        the run that is scored: it is trained or opened, and its samples get scores

@@ -121,8 +121,8 @@ def is_same_pruning(then: dict[str, Any] | None, now: dict[str, Any]) -> bool:
 
 
 def is_only_control(run_dir: Path) -> bool:
-    """Return whether a finished run was trained as the random control of other prunings, and nobody has asked for it.
-    (Who does names ``random`` in the settings, a sweep among its methods, and gets a comparison of it.)"""
+    """Return whether a finished run was trained only as the random control of other prunings. A requested one has
+    ``random`` as its method or among those of its sweep, or has a comparison of its own."""
     is_finished = all((run_dir / f"{name}.json").exists() for name in ("config", "summary"))
     if not is_finished or run_dir.with_name(f"{comparison_name(run_dir)}.json").exists():
         return False

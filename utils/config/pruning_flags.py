@@ -231,7 +231,7 @@ class LabelFlags:
 
 @flag_group("selection", when=SCORES, changes_results=False)
 class CoverFlags:
-    """How scores select the samples to keep."""
+    """Say how scores select the samples to keep."""
 
     selection: str | None = flag(
         None, help="keep samples that cover each worker's data, with the size of their scores as weights (cover), or "

@@ -43,7 +43,7 @@ from decentralized.visualization.drawing.style import (
     series,
     styled,
 )
-from decentralized.visualization.plots.several_runs import UNSCORED, Final, draw_finals, load_final, rows_of
+from decentralized.visualization.plots.several_runs import UNSCORED, Final, draw_finals, lay_out_rows, load_final
 from decentralized.visualization.reading.stage_groups import StageGroup, add_progress
 
 if TYPE_CHECKING:
@@ -226,7 +226,7 @@ def draw_all_comparisons(rows: Sequence[Pruning]) -> Figure:
         for place, row in enumerate(rows):
             if (value := getattr(row, over)) is not None:
                 _difference(axes, place, factor * value, row.look)
-        rows_of(axes, len(rows))
+        lay_out_rows(axes, len(rows))
         axes.margins(x=0.1)
         low, high = axes.get_xlim()
         axes.set_xlim(min(low, -least), max(high, least))

@@ -352,7 +352,7 @@ def draw_finals(
         known = np.isfinite(final.mean)
         text = measure.text(final.mean) if known else UNFINISHED if final.is_unfinished else "no value"
         axes.text(1.02, row, text, transform=axes.get_yaxis_transform(), va="center", size=9)
-    rows_of(axes, len(names))
+    lay_out_rows(axes, len(names))
     labels = [(plain(name, LONGEST_ROW_NAME), final.remark) for name, final in zip(names, finals, strict=True)]
     axes.set_yticklabels(["\n".join(filter(None, label)) for label in labels])
     axes.margins(x=0.08)
@@ -366,8 +366,8 @@ def draw_finals(
     axes.set_xlabel("\n".join(filter(None, said)))
 
 
-def rows_of(axes: Axes, count: int) -> None:
-    """So many rows without names, the first on top."""
+def lay_out_rows(axes: Axes, count: int) -> None:
+    """Give the axes so many rows without names, the first on top."""
     axes.set_ylim(count - 0.4, -0.6)
     axes.set_yticks(range(count), [""] * count)
     axes.tick_params(axis="y", left=False)
