@@ -28,6 +28,7 @@ from decentralized.utils.digest import digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.machine import memory
 from decentralized.utils.process.progress import bar
+from decentralized.utils.stored.formats import FORMAT
 from decentralized.utils.stored.tensor_files import read_tensors, write_tensors
 
 BATCH = 32  # samples whose features are computed at once
@@ -84,7 +85,14 @@ class FrozenNetwork:
 
 
 def freeze_network(
-    model: nn.Module, samples: Samples, test_samples: Samples, used_ids: Tensor, threads: int, quiet: bool
+    model: nn.Module,
+    samples: Samples,
+    test_samples: Samples,
+    used_ids: Tensor,
+    threads: int,
+    quiet: bool,
+    device: torch.device | None = None,
+    rules: int = FORMAT,
 ) -> tuple[FrozenNetwork, FeatureSamples, FeatureSamples]:
     """Return the frozen part of a network, and the features of the ``used_ids`` and of the test samples in the place of
     the samples. Raises UsageError where the last layer is not the end of the network, or where the features do not fit

@@ -101,8 +101,9 @@ def build(config: Config, execution: Execution | None = None, kept_ids: Tensor |
     if config.trainable == "head":
         threads, used_ids = config.threads or cores(), torch.cat([*split.shards, split.val_ids]).sort().values
         frozen, samples, test_samples = freeze_network(
-            models[0], samples, test_samples, used_ids, threads, config.quiet
-        )
+            models[0], samples, test_samples, used_ids, threads, config.quiet,
+            find_device(execution.device if execution else config.device), rules,
+        )  # fmt: skip
         models = [make_last_layer(model, frozen) for model in models]
         inputs_4 = samples.plain(used_ids[:4])[0].to(next(models[0].parameters()).dtype)
     if rules.has_shared_frozen and config.stages == 1 and len(models) == 1:
@@ -260,6 +261,8 @@ def start_of(seed: int, k: int = 0) -> int:
 def sizes_of(config: Config, vocabulary: int) -> dict[str, int]:
     """Return the sizes that a network is asked for beside the shape of its samples."""
     sizes = {"vocabulary": vocabulary, **select_group(config, SizeFlags)}
+    if config.model.startswith("timm:") and config.pretrained and config.rules_in_force.has_published_use:
+        sizes["is_frozen"] = config.trainable != "all"  # it then sees images at the size of its weights
     return {name: size for name, size in sizes.items() if size}
 
 

@@ -135,6 +135,10 @@ class Rules(int):
     has_curves_of_short_runs = Since(8)
     # pruning keeps a cover of each worker's data; before, the highest scores
     has_cover = Since(8)
+    # weights that a run starts from keep their scaling, columns, classes and LoRA matrices; before, their values alone
+    has_kept_meaning = Since(8)
+    # published networks pool, resize and end texts as they were trained, and a run is bound to their weights
+    has_published_use = Since(8)
 
 
 def resolve_network(name: str, rules: int) -> str:
