@@ -25,6 +25,7 @@ from decentralized.data.core.holdout import (
     subset as subset,
     validation_split as validation_split,
 )
+from decentralized.data.core.kinds import find_kind
 from decentralized.data.core.legacy import first_subset as first_subset
 from decentralized.data.core.transforms import resize
 from decentralized.data.core.user_arrays import given
@@ -176,10 +177,7 @@ def _name_test_owners(owners: Owners, m: int) -> tuple[str, ...]:
 
 
 def _dataset(name: str, arrays: Arrays, fingerprint: dict[str, Any]) -> Dataset:
-    if arrays.vocabulary:
-        mean_C = std_C = torch.ones(0)  # tokens are no quantities
-    else:
-        mean_C, std_C = (_channel_statistics if arrays.pictures else _feature_statistics)(arrays.inputs_n)
+    mean_C, std_C = find_kind(arrays.inputs_n.shape[1:]).measure_scaling(arrays.inputs_n)
     return Dataset(**vars(arrays), name=name, mean_C=mean_C, std_C=std_C, fingerprint=fingerprint)
 
 
@@ -234,29 +232,3 @@ def _misfit(arrays: Arrays) -> str | None:
     if len(arrays.sources) not in (0, n):
         return f"there are {n:,} training samples but {len(arrays.sources):,} sample names"
     return None
-
-
-def _feature_statistics(inputs_nTF: Tensor) -> tuple[Tensor, Tensor]:
-    """Mean and standard deviation of each feature over what is known, summed in float64."""
-    sums = []
-    known = inputs_nTF.isfinite().sum((0, 1)).clamp(min=1)
-    mean_F = inputs_nTF.double().nansum((0, 1)) / known
-    for part in inputs_nTF.split(4096):
-        sums.append((part.double() - mean_F).square().nansum((0, 1)))
-    std_F = (torch.stack(sums).sum(0) / known).sqrt()
-    return mean_F.float(), torch.where(std_F > 0, std_F, 1.0).float()
-
-
-def _channel_statistics(images_nCHW: Tensor) -> tuple[Tensor, Tensor]:
-    """Mean and standard deviation per channel in [0, 1] units, from integer histograms: exact, so that
-    they depend on no thread count or summation order."""
-    value = torch.arange(256, dtype=torch.float64)
-    mean_C, std_C = [], []
-    for channel in range(images_nCHW.shape[1]):
-        count = sum(part[:, channel].flatten().bincount(minlength=256) for part in images_nCHW.split(4096))
-        weight = count.double() / count.sum()
-        mean = float((weight * value).sum())
-        std = float((weight * (value - mean) ** 2).sum().sqrt())
-        mean_C.append(mean / 255)
-        std_C.append(std / 255 or 1.0)
-    return torch.tensor(mean_C, dtype=torch.float32), torch.tensor(std_C, dtype=torch.float32)

@@ -138,7 +138,7 @@ MOVED = {  # since version 0.1, inside the package; modules of a package that mo
     "ledger.trees": "ledger.payment.contract_trees",
     "ledger.verify": "ledger.checking.verify",
     "ledger.watch": "ledger.payment.watch",
-    "model": "api.model_object",
+    "model": "training.prediction.model_object",
     "networks.cnn": "networks.architectures.cnn",
     "networks.densenet": "networks.architectures.torchvision_models",
     "networks.hugging_face": "networks.architectures.hugging_face",

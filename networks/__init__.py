@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import difflib
 import inspect
-import json
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
 from pathlib import Path
@@ -23,13 +22,12 @@ from torch import Tensor, nn
 from torch.nn.parameter import is_lazy
 
 from decentralized.networks.frozen_parts import share_frozen_parts
-from decentralized.networks.legacy import initialize_as_pytorch as initialize_as_pytorch, read_description
+from decentralized.networks.legacy import initialize_as_pytorch as initialize_as_pytorch
+from decentralized.networks.model_files import read_model_file, write_model_file
 from decentralized.networks.pretrained import PRETRAINED, is_counter, load_pretrained
-from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError, in_short
 from decentralized.utils.registry import NETWORKS, load
-from decentralized.utils.stored.formats import FORMAT, check_format, resolve_network
-from decentralized.utils.stored.tensor_files import read_tensor_file, write_tensor_file
+from decentralized.utils.stored.formats import FORMAT, resolve_network
 from decentralized.utils.user_code import is_own
 
 SHOWN_LAYERS = 24  # of a network that lacks the one that was asked for
@@ -212,19 +210,7 @@ def save_model(model_state: Mapping[str, Tensor], path: str | Path, metadata: Ma
     missing = {"model", "num_outputs", "input_shape"} - set(metadata)
     if missing:
         raise ValueError(f"metadata lacks {sorted(missing)}: build it with model_metadata()")
-    tensors = {key: value.detach().cpu().contiguous() for key, value in model_state.items()}
-    metadata = {**metadata, "format": FORMAT}
-    metadata["digest"] = _digest(tensors, metadata)
-    try:
-        write_tensor_file(path, tensors, {"network": json.dumps(metadata, sort_keys=True)})
-    except OSError as error:
-        raise UsageError(f"cannot write {path}: {error}. Free some disk space or choose another folder.") from error
-
-
-def _digest(tensors: Mapping[str, Tensor], metadata: Mapping[str, Any]) -> str:
-    """Of everything that a file holds: safetensors keeps no checksum."""
-    notes = {key: value for key, value in metadata.items() if key != "digest"}
-    return digest_json({"tensors": digest_tensors(tensors), "notes": notes})
+    write_model_file(Path(path), model_state, metadata)
 
 
 def load_trained(path: str | Path) -> nn.Module:
@@ -293,37 +279,8 @@ def find_head(model: nn.Module) -> tuple[str, nn.Linear]:
 def read_trained(path: str | Path) -> tuple[nn.Module, dict[str, Any]]:
     """The network of a :func:`save_model` file in eval mode, and what the file says of it (``num_outputs``,
     ``input_shape`` and the notes that were given). Raises UsageError as :func:`load_trained` does."""
-    path = Path(path)
-    if not path.is_file():
-        raise UsageError(f"there is no model file {path}: give the path of the model.safetensors of a run.")
-    try:
-        state, said = read_tensor_file(path)
-    except (ValueError, OSError) as error:
-        raise UsageError(f"{path} is damaged or not a safetensors file: write it again or use another.") from error
-    try:
-        metadata = read_description(said)
-        check_format(path, metadata)
-        name, num_outputs = str(metadata["model"]), int(metadata["num_outputs"])
-        rules = int(metadata.get("rules", metadata.get("format", 1)))  # a resumed run keeps its older rules
-        input_shape = tuple(int(size) for size in metadata["input_shape"])
-    except UsageError:
-        raise
-    except (AttributeError, KeyError, TypeError, ValueError) as error:
-        raise UsageError(
-            f"{path} does not contain the name of its network: save it with networks.save_model."
-        ) from error
-
-    if "digest" in metadata and metadata["digest"] != _digest(state, metadata):  # older versions wrote none
-        raise UsageError(f"{path} is damaged (its checksum does not match): write it again or use another.")
-    start, sizes, smooth = metadata.get("start", 0), metadata.get("sizes"), bool(metadata.get("smooth_layers"))
-    model = load_model(name, num_outputs, input_shape, seed=start, sizes=sizes, smooth=smooth, rules=rules)
-    if "lora_rank" in metadata:
-        from decentralized.networks.lora import add_lora  # which imports this module
-
-        add_lora(model, metadata["lora_rank"])
-    in_precision(model, torch.float32)
-    if metadata.get("shares_frozen"):
-        share_frozen_parts(model)
+    state, metadata = read_model_file(Path(path))
+    name, model = metadata["model"], build_from_blueprint(metadata, metadata["num_outputs"], metadata["input_shape"])
     beside = {key: buffer for key, buffer in model.named_buffers() if key in state and key not in model.state_dict()}
     try:
         missing, unexpected = model.load_state_dict(state, strict=False)
@@ -335,7 +292,26 @@ def read_trained(path: str | Path) -> tuple[nn.Module, dict[str, Any]]:
     own = {name for name in (*dict(model.named_parameters()), *floats) if not is_counter(name)}
     if set(unexpected) - set(beside) or own & set(missing):  # tied weights are stored once
         raise UsageError(f"{path} does not match its network '{name}': write it again.")
-    return model.eval(), metadata | {"num_outputs": num_outputs, "input_shape": input_shape, "rules": rules}
+    return model.eval(), metadata
+
+
+def build_from_blueprint(blueprint: Mapping[str, Any], num_outputs: int, input_shape: Sequence[int]) -> nn.Module:
+    """Return the network that a model file describes (:mod:`networks.model_files`), without its trained weights."""
+    start, sizes, smooth = blueprint.get("start", 0), blueprint.get("sizes"), bool(blueprint.get("smooth_layers"))
+    shape, rules = tuple(blueprint.get("built_for", input_shape)), blueprint["rules"]
+    model = load_model(blueprint["model"], num_outputs, shape, seed=start, sizes=sizes, smooth=smooth, rules=rules)
+    if "lora_rank" in blueprint:
+        from decentralized.networks.lora import add_lora  # which imports this module
+
+        add_lora(model, blueprint["lora_rank"])
+    in_precision(model, torch.float32)
+    if "frozen" in blueprint:
+        frozen = set(blueprint["frozen"])
+        for name, parameter in model.named_parameters():
+            parameter.requires_grad_(name not in frozen)
+    if "head" in blueprint:
+        model.head_name = blueprint["head"]
+    return share_frozen_parts(model) if blueprint.get("shares_frozen") else model
 
 
 if __name__ == "networks":  # imported by its former name

@@ -56,6 +56,13 @@ PREDICTIONS = {  # (TrainedModel, arguments) -> exit code: python -m training.pr
     "table": "decentralized.training.prediction.table_rows:print_predictions",
 }
 
+DECODERS = {  # (files, SampleKind) -> where each sample lies, and the samples: by the 'kind' in Arrays.reading
+    "images": "decentralized.data.readers.image_files:decode_images",
+    "audio": "decentralized.data.readers.audio:decode_clips",
+    "text": "decentralized.data.readers.text_dataset:decode_texts",
+    "table": "decentralized.data.readers.feature_table:decode_rows",
+}
+
 TASKS = {  # a subclass of data.tasks.task.Task
     "classification": "decentralized.data.tasks.classification:Classification",
     "multilabel": "decentralized.data.tasks.multilabel:Multilabel",

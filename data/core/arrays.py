@@ -5,7 +5,7 @@ Legend: n train samples, m test samples, G owners.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
@@ -31,12 +31,14 @@ class ReadOptions(ReaderFlags, InOrder):
     choice to what the files say, and ``tokenizer`` is what :mod:`data.readers.tokens` takes, or 'bpe'.
 
     ``seconds``: the longest audio clip (--sound_seconds). ``rules``: those that the run follows. ``language``: of a
-    text, what comes next is asked for, not a class."""
+    text, what comes next is asked for, not a class. ``known_columns``: those of the table from which the model comes
+    that is trained further."""
 
     progress: bool = True
     seconds: float = 3.0
     rules: Rules = Rules(FORMAT)
     language: bool = False
+    known_columns: Sequence[Mapping[str, Any]] = ()
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "rules", Rules(self.rules))
@@ -79,6 +81,7 @@ class Arrays:
     # [m] who owns each test sample, spelled as in ``Owners.names`` ('': nobody knows); () where there are no owners.
     # Names and not numbers: an owner may have test samples only.
     test_owners: tuple[str, ...] = ()
+    raw_test_inputs: Tensor | None = None  # the first test samples as a program gave them, for the check of the model
 
     @property
     def pictures(self) -> bool:

@@ -15,7 +15,14 @@ from typing import ClassVar
 import torch
 from torch import Tensor
 
-from decentralized.data.core.transforms import augment, augment_sequences, normalization, scale_and_shift, standardize
+from decentralized.data.core.transforms import (
+    augment,
+    augment_sequences,
+    normalization,
+    scale_and_shift,
+    select_features,
+    standardize,
+)
 from decentralized.data.tasks.classification import Classification
 from decentralized.data.tasks.task import Task
 from decentralized.utils.random import hash64, integers, permutations
@@ -147,6 +154,7 @@ class Samples:
     dtype: torch.dtype = torch.float32
     channels_last: bool = False
     task: Task = Classification(())
+    places: list[int] | None = None  # of sequences: the feature at each input of a network that has other columns
 
     def __post_init__(self) -> None:
         self._affine = normalization(self.mean_C, self.std_C, self.dtype)
@@ -191,7 +199,7 @@ class SequenceSamples(Samples):
     augmentations: ClassVar = ("none", "noise", "mask")
 
     def __post_init__(self) -> None:
-        self._stored = standardize(self.inputs_n, self.mean_C, self.std_C).to(self.dtype)
+        self._stored = standardize(select_features(self.inputs_n, self.places), self.mean_C, self.std_C).to(self.dtype)
 
     @property
     def shape(self) -> tuple[int, ...]:

@@ -6,6 +6,8 @@ Legend: B batch, C channels, H height, W width, Q pixels (H * W).
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 import torch
 import torch.nn.functional as F
 from torch import Tensor
@@ -47,6 +49,14 @@ def standardize(sequences_nTF: Tensor, mean_F: Tensor, std_F: Tensor) -> Tensor:
     known_nTF = sequences_nTF.isfinite()
     scaled_nTF = ((sequences_nTF - mean_F) / std_F).where(known_nTF, 0.0)
     return torch.cat([scaled_nTF, known_nTF.any(-1, keepdim=True)], -1)
+
+
+def select_features(sequences_nTF: Tensor, places: Sequence[int] | None) -> Tensor:
+    """Return the features at these places, and NaN for the place -1; all of them without places."""
+    if places is None:
+        return sequences_nTF
+    padded_nTF = F.pad(sequences_nTF * 1.0, (1, 0), value=torch.nan)  # whole numbers have no NaN
+    return padded_nTF[..., [place + 1 for place in places]]
 
 
 def augment(images_BCHW: Tensor, keys_B: Tensor, pad: int = 4, flip: bool = True) -> Tensor:

@@ -24,6 +24,7 @@ import torch
 from decentralized.data.core.arrays import Arrays, ReadOptions
 from decentralized.data.core.decoded import Damaged, Decoded
 from decentralized.data.core.file_search import displayable
+from decentralized.data.core.kinds import Sequences
 from decentralized.data.labelling.labelled_folder import read_folder
 from decentralized.data.labelling.sample_list import Kind
 from decentralized.utils.errors import UsageError
@@ -206,3 +207,10 @@ AUDIO = Kind(
     "put them into train/<class>/ and test/<class>/, or list file, labels and split of each in a manifest.csv",
     "convert them, for example with 'ffmpeg -i clip.m4a clip.flac'",
 )  # fmt: skip
+
+
+def decode_clips(files: list[str], samples: Sequences) -> tuple[list[str], torch.Tensor]:
+    """Return the files, and their clips as a model's training read its own."""
+    reading = samples.reading
+    options = ReadOptions(progress=False, seconds=reading["seconds"], sample_rate=reading["sample_rate"])
+    return files, samples.fit_length(read_clips(files, options).whole().inputs)

@@ -16,6 +16,7 @@ Legend: n training rows, m test rows, R rows, F features.
 from __future__ import annotations
 
 import re
+import warnings
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -29,6 +30,7 @@ from torch import Tensor
 from decentralized.data.core.arrays import Arrays, Owners, ReadOptions
 from decentralized.data.core.file_search import displayable, find_files, is_about, listed, say_skipped
 from decentralized.data.core.holdout import split_validation
+from decentralized.data.core.kinds import SampleKind
 from decentralized.data.labelling.folder_layouts import say_alike
 from decentralized.data.labelling.label_columns import find_column, find_label_columns, normalize_labels, read_parts
 from decentralized.data.labelling.label_targets import encode_findings, read_findings
@@ -96,7 +98,9 @@ def table(path: Path, options: ReadOptions) -> Arrays:
     is_test_R = part_R == "test"
     partial = [name for name in rows.partial if name not in (*label_columns, owner)]
     features = rows.cells.drop(columns=[*label_columns, *([owner] if owner else []), *partial])
-    columns, left_out = describe_columns(features, ~is_test_R)
+    columns, left_out = match_columns(features, options.known_columns)
+    if not columns:
+        columns, left_out = describe_columns(features, ~is_test_R)
     if partial:
         left_out.append(f"columns that are not in all tables are left out: {listed(partial, most=5)}")
     if not columns:
@@ -252,6 +256,15 @@ def describe_columns(cells: pd.DataFrame, is_train_R: np.ndarray) -> tuple[list[
     return columns, notes
 
 
+def match_columns(cells: pd.DataFrame, known: Sequence[Mapping[str, Any]]) -> tuple[list[dict[str, Any]], list[str]]:
+    """Return how the columns that a model knows become its features, and what is left out, in words."""
+    names = {plain_name(str(name)): str(name) for name in cells}
+    columns = [{**one, "name": names.pop(plain_name(one["name"]))} for one in known if plain_name(one["name"]) in names]
+    notes = [note for one in columns for note in say_unknown_cells(cells[one["name"]], one)]
+    new = listed(list(names.values()), most=5) if names else ""
+    return columns, notes + [f"columns that the model does not know are left out: {new}"] * bool(new)
+
+
 def describe_column(name: str, known: pd.Series, has_missing: bool) -> tuple[dict[str, Any], list[str]]:
     """Return the kind of a column by its cells that are not missing, and the cells of another kind, of which a column
     of numbers or dates may have a few."""
@@ -327,6 +340,18 @@ def encode_table(file: Path, reading: Mapping[str, Any]) -> tuple[Table, Tensor,
     empty = 0 if has_breaks or not len(found.line_R) else int(np.ptp(found.line_R)) + 1 - len(found.line_R)
     notes += [f"empty rows left out: {empty:,}"] if empty else []
     return found, inputs_RF[:, None], notes
+
+
+def decode_rows(files: list[str], samples: SampleKind) -> tuple[list[str], Tensor]:
+    """Return where each row of new tables lies, and its inputs. Warn of cells that the model does not know."""
+    places, parts = [], []
+    for file in files:
+        found, inputs_RF, notes = encode_table(Path(file), samples.reading)
+        places += [f"{displayable(file)}, line {line}" for line in found.line_R]
+        parts.append(inputs_RF)
+        for note in notes:
+            warnings.warn(f"{displayable(file)}: {note}", stacklevel=2)
+    return places, torch.cat(parts)
 
 
 def say_unknown_cells(column: pd.Series, described: Mapping[str, Any]) -> list[str]:

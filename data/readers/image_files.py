@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     from torch import Tensor
 
     from decentralized.data.core.arrays import ReadOptions
+    from decentralized.data.core.kinds import SampleKind
 from decentralized.data.core.file_search import displayable, find_files, listed
 
 PICTURE_FORMATS = (
@@ -117,6 +118,15 @@ def decode_as(files: list[str], reading: Reading, progress: bool = False) -> Dec
     """The images as ``reading`` says. Raises UsageError where none can be read, or where they differ in size and no
     size is given."""
     return _decode_all(files, reading, progress, by_pixels=False)[0]
+
+
+def decode_images(files: list[str], samples: SampleKind) -> tuple[list[str], Tensor]:
+    """Return the files, and their images as a model's training read its own."""
+    channels, height, width = samples.shape
+    images = decode_as(files, Reading.of(samples.reading, height if height == width else None, channels)).whole().inputs
+    if tuple(images.shape[2:]) != (height, width):
+        raise UsageError(f"the model needs images of {width}x{height} pixels: resize {displayable(files[0])}.")
+    return files, images
 
 
 def _decode_all(

@@ -14,10 +14,12 @@ import torch
 from torch import Tensor
 
 from decentralized.data.core.arrays import Arrays, Owners, ReadOptions
-from decentralized.data.core.file_search import say_skipped
+from decentralized.data.core.file_search import displayable, say_skipped
+from decentralized.data.core.kinds import SampleKind
 from decentralized.data.labelling.label_targets import encode_labels
-from decentralized.data.readers.text_files import Text, read_texts
+from decentralized.data.readers.text_files import TABLES, Text, read_texts, rows_of_text
 from decentralized.data.readers.tokens import BYTES, LEARNED, Tokenizer
+from decentralized.data.tables.table_files import suffix_of, text_of
 from decentralized.data.tasks.language import NOTHING, Language
 from decentralized.data.tasks.task import Task
 from decentralized.utils.errors import UsageError
@@ -52,6 +54,7 @@ def text(path: Path, options: ReadOptions) -> Arrays:
         tokenizer = Tokenizer(rules)
     arrays = (_language if options.language else _classes)(texts, tokenizer, options)
     reading = {"kind": "text", "tokenizer": tokenizer.rules}
+    reading |= {"text_column": options.text_column} if options.text_column else {}
     return replace(
         arrays, skipped=tuple(skipped), notes=(*found.notes, *notes, *arrays.notes), vocabulary=tokenizer.size,
         reading=reading,
@@ -90,6 +93,24 @@ def beginnings(tokenizer: Tokenizer, texts: Sequence[str], T: int) -> tuple[np.n
     for sample_T, one in zip(inputs_kT, tokens, strict=True):
         sample_T[: len(one)] = one[:T]
     return inputs_kT, np.array([len(one) for one in tokens])
+
+
+def encode_texts(texts: Sequence[str], samples: SampleKind) -> Tensor:
+    """Return new texts as the tokens that a model takes."""
+    return torch.from_numpy(beginnings(Tokenizer(samples.reading["tokenizer"]), texts, samples.shape[0])[0])
+
+
+def decode_texts(files: list[str], samples: SampleKind) -> tuple[list[str], Tensor]:
+    """Return where each text of these files lies, and its tokens: a file is a text, or a table with one in each row."""
+    found = []
+    for file in files:
+        if suffix_of(Path(file)) in TABLES:
+            found += rows_of_text(Path(file), samples.reading.get("text_column"))
+        elif (whole := text_of(Path(file))[0]).strip():
+            found.append((file, whole))
+        else:
+            raise UsageError(f"{displayable(file)} is empty: give a file with text.")
+    return [place for place, _ in found], encode_texts([one for _, one in found], samples)
 
 
 def _language(texts: list[Text], tokenizer: Tokenizer, options: ReadOptions) -> Arrays:

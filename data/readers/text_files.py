@@ -227,11 +227,14 @@ def text_column_of(table: Table, asked: str | None) -> pd.Series | None:
     return None if column is None else named.cells[column]
 
 
-def rows_of_text(file: Path) -> list[tuple[str, str]]:
-    """The texts of a new table, each with its place. Raises UsageError where no column is called as theirs are."""
+def rows_of_text(file: Path, known: str | None = None) -> list[tuple[str, str]]:
+    """The texts of a new table, each with its place. ``known``: their column in the training. Raises UsageError where
+    no column is called so, or as theirs usually are."""
     with long_cells():
-        table = _named(read_table(file), None)
-    column = find_column(table.cells, None, TEXT_COLUMNS, "text_column")
+        whole = read_table(file)
+        has_known = known and plain_name(known) in map(plain_name, whole.cells.iloc[:SAMPLE].to_numpy().flat)
+        table = _named(whole, known if has_known else None)
+    column = find_column(table.cells, known if has_known else None, TEXT_COLUMNS, "text_column")
     if column is None:
         names = listed(list(table.cells), most=6)
         raise UsageError(

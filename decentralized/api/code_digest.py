@@ -19,13 +19,16 @@ import numpy as np
 import torch
 from torch import Tensor, nn
 
+from decentralized.training.core.meaning import IN_STATE
+from decentralized.training.prediction.model_object import Model
 from decentralized.utils.digest import digest_tensors
 
 CONSTANTS = (int, float, complex, str, bytes, type(None), torch.dtype)
 OWN_OF_MODULES = frozenset(vars(nn.Module()))  # what all modules have: parameters, hooks, whether they train
+OF_MEANING = frozenset(("reading", "blueprint", "layers"))  # of run.model; the names of stored runs are without them
 INSTALLED = tuple(sysconfig.get_path(name) for name in ("stdlib", "purelib", "platlib"))
 RELEASED_PLACES = {  # of this project's layers. Their order is part of the digests in the names of stored runs.
-    "decentralized.api.model_object.": "decentralized.model.",
+    "decentralized.training.prediction.model_object.": "decentralized.model.",
     "decentralized.api.user_network.": "decentralized.given_network.",
     "decentralized.networks.architectures.": "decentralized.networks.",
 }
@@ -53,11 +56,14 @@ def _walk(value: Any, seen: set[int]) -> Iterator[str]:
         yield from _walk([value.func, value.args, value.keywords], seen)
     elif isinstance(value, nn.Module) and id(value) not in seen:
         seen.add(id(value))
-        state = {key: tensor for key, tensor in value.state_dict().items() if not nn.parameter.is_lazy(tensor)}
+        models = [name for name, part in value.named_modules() if isinstance(part, Model)]
+        added = {f"{name}.{key}".removeprefix(".") for name in models for key in IN_STATE}
+        state = {key: one for key, one in value.state_dict().items() if not (key in added or nn.parameter.is_lazy(one))}
         yield repr(value) + digest_tensors(state)
         yield from _walk(sorted({type(part) for part in value.modules()}, key=_name_as_released), seen)
         for part in value.modules():
-            yield from _walk({name: one for name, one in vars(part).items() if name not in OWN_OF_MODULES}, seen)
+            skipped = OWN_OF_MODULES | OF_MEANING if isinstance(part, Model) else OWN_OF_MODULES
+            yield from _walk({name: one for name, one in vars(part).items() if name not in skipped}, seen)
     elif isinstance(value, Tensor):
         yield digest_tensors({"": value.detach().cpu()})
     elif isinstance(value, np.ndarray | np.generic):

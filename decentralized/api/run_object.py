@@ -21,12 +21,12 @@ from torch import Tensor
 
 from decentralized.api.keywords import make_arguments, name_keywords
 from decentralized.api.label_results import write_results
-from decentralized.api.model_object import Model
 from decentralized.api.user_data import GivenData, read_names, store_inputs
 from decentralized.networks import find_head
 from decentralized.training.core.frozen_features import take_raw_features
 from decentralized.training.labels.label_check import TEST, check_labels
 from decentralized.training.labels.label_listing import tabulate_labels
+from decentralized.training.prediction.model_object import Model
 from decentralized.training.prediction.trained_model import TrainedModel, open_model
 from decentralized.training.scoring.audit import audit
 from decentralized.training.scoring.explain import Queries, explain, find_queries
@@ -120,7 +120,10 @@ class Run:
 
     @cached_property
     def _trained(self) -> TrainedModel:
-        return open_model(RunFolder(self.stage).model_path)
+        trained = open_model(RunFolder(self.stage).model_path)
+        if size := self.config.get("image_size"):  # the model files of older versions do not say it
+            trained.reading = {"size": size, **trained.reading}
+        return trained
 
     @cached_property
     def model(self) -> Model:
@@ -146,8 +149,6 @@ class Run:
         """Return inputs as data sets hold them."""
         files = [inputs] if isinstance(inputs, str | Path) else inputs
         if isinstance(files, Sequence) and files and all(isinstance(file, str | Path) for file in files):
-            if not self._trained.kind:
-                raise UsageError("this run was trained on arrays: pass arrays, not files.")
             return self._trained.decode([str(file) for file in files])
         return store_inputs(inputs, self._trained.input_shape, self._trained.reading)
 

@@ -19,6 +19,7 @@ from torch.utils.data import Dataset as TorchDataset
 
 from decentralized.data.core.arrays import Arrays
 from decentralized.data.core.holdout import split_validation
+from decentralized.data.core.kinds import arrange_channels as arrange_channels, describe_samples, quantize_pixels
 from decentralized.data.core.user_arrays import given
 from decentralized.data.readers.image_files import Reading
 from decentralized.data.tasks.classification import Classification
@@ -31,6 +32,7 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import DATASETS
 
 TEST_SHARE = 0.2  # of the samples, where no test samples are given
+RAW_SAMPLES = 8  # test samples that are also kept as they were given
 MOST_WHOLE = 20  # distinct whole numbers, stored as floats, that are classes and not values
 LABELS = ("label", "labels", "target", "class", "y", "outcome")  # what the column of a table with the labels is called
 FORMS = "pass (X, y), (X, y, X_test, y_test), a DataFrame with a label column, or a PyTorch Dataset"
@@ -101,6 +103,7 @@ def _read(data: Any, label_column: str | None) -> tuple[Arrays, pd.Index, np.nda
             f"the samples of X have the shape {shapes[0]}, but those of X_test {shapes[-1]}: pass equal shapes."
         )
     index = data[0].index if isinstance(data[0], pd.DataFrame) else pd.RangeIndex(len(data[0]))
+    raw_inputs = inputs[-1]
     inputs, reading = _scale_images(inputs)
     targets, task, label_type = _read_labels(data[1::2])
     rows = np.arange(len(data[0]))
@@ -108,15 +111,16 @@ def _read(data: Any, label_column: str | None) -> tuple[Arrays, pd.Index, np.nda
         train_ids, test_ids = split_validation(task.strata(_as_stored(targets[0], task)), TEST_SHARE, seed=0)
         inputs, targets = [inputs[0][train_ids], inputs[0][test_ids]], [targets[0][train_ids], targets[0][test_ids]]
         rows, test_index = train_ids.numpy(), index[test_ids.numpy()]
-        test_sources = tuple(f"row {label}" for label in test_index)
+        test_sources, raw_inputs = tuple(f"row {label}" for label in test_index), raw_inputs[test_ids[:RAW_SAMPLES]]
     else:
         test_index = data[2].index if isinstance(data[2], pd.DataFrame) else pd.RangeIndex(len(data[2]))
         test_sources = tuple(f"test row {label}" for label in test_index)
     sources = tuple(f"row {label}" for label in index[rows])
     reading = {**reading, **columns, "labels": label_type}
     arrays = Arrays(
-        inputs[0], targets[0], inputs[1], targets[1], task, sources=sources, reading=reading, test_sources=test_sources
-    )
+        inputs[0], targets[0], inputs[1], targets[1], task, sources=sources, reading=reading, test_sources=test_sources,
+        raw_test_inputs=raw_inputs[:RAW_SAMPLES].clone(),
+    )  # fmt: skip
     return arrays, index, rows, test_index
 
 
@@ -199,46 +203,15 @@ def _scale_images(parts: Sequence[Tensor]) -> tuple[list[Tensor], dict[str, Any]
     elif low >= 0 and high <= 255 and bool((parts[0] == parts[0].round()).all()):
         low, high = 0.0, 255.0
     reading = Reading(fit="stretch", ground=255).record() | {"range": [low, high]}
-    return [part if part.dtype == torch.uint8 else _to_bytes(part, low, high) for part in parts], reading
-
-
-def _to_bytes(images: Tensor, low: float, high: float) -> Tensor:
-    """Return pixels from ``low`` to ``high`` as bytes."""
-    return ((images.double() - low) * 255 / (high - low)).round().clamp(0, 255).to(torch.uint8)
+    return [part if part.dtype == torch.uint8 else quantize_pixels(part, low, high) for part in parts], reading
 
 
 def store_inputs(values: Any, input_shape: tuple[int, ...], reading: Mapping[str, Any]) -> Tensor:
     """Return new inputs, one or several, as data sets hold them. ``input_shape`` and ``reading``: what the file of a
     model says of its samples. Raises UsageError for other inputs."""
-    inputs = _to_tensor(take_columns(values, reading))
-    if len(input_shape) == 1:
-        return (inputs[None] if inputs.dim() == 1 else inputs).to(torch.int32)
-    if len(input_shape) == 2:
-        steps, features = input_shape[0], input_shape[1] - 1
-        if inputs.shape[-1:] == (features,) and inputs.dim() < 3:
-            inputs = inputs.view(-1, steps, features) if steps == 1 else inputs[None]
-        return inputs.float()
-    C, H, W = input_shape
-    if tuple(inputs.shape) in ((C, H, W), (H, W, C), (H, W)):
-        inputs = inputs[None]
-    images = arrange_channels(inputs)
-    if images.dtype == torch.uint8:
-        return images
-    low, high = reading.get("range") or (0.0, 1.0)
-    brightest = float(images.max())
-    if low == 0 < brightest and not high / 255 < brightest <= 2 * high:
-        raise UsageError(
-            f"the largest pixel value is {brightest:.3g}, but the run was trained on values from 0 to {high:g}: scale "
-            "the images."
-        )
-    return _to_bytes(images, low, high)
-
-
-def arrange_channels(images: Tensor) -> Tensor:
-    """Return images [n, C, H, W] where the channels, fewer than pixels a side, come last, or where there are none."""
-    if images.dim() == 3:
-        return images[:, None]
-    return images.movedim(-1, 1) if images.shape[-1] < min(images.shape[1:3]) else images
+    if reading.get("kind") == "table" and isinstance(values, pd.DataFrame):
+        raise UsageError("this run was trained on a table file: save the new rows as a file, and pass its path.")
+    return describe_samples(input_shape, reading).store(_to_tensor(take_columns(values, reading)))
 
 
 def _read_labels(parts: Sequence[Any]) -> tuple[list[Tensor], Task, str | None]:

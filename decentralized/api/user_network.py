@@ -20,7 +20,7 @@ import torch
 from torch import Tensor, nn
 
 from decentralized.api.code_digest import digest_code
-from decentralized.api.model_object import Model
+from decentralized.training.prediction.model_object import Model
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import NETWORKS
 from decentralized.utils.stored.tensor_files import read_tensor_file, write_tensor_file

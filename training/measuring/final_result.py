@@ -148,7 +148,8 @@ def save_result(job: Job, fleet: Fleet, model_1D: Tensor, run_dir: Path, summary
     summary |= compare_with_simple_models(job, predicted_m if has_consensus else None)
     samples = job.samples if job.frozen is None else job.frozen.samples
     about = {"mean": samples.mean_C.tolist(), "std": samples.std_C.tolist(), "task": task.record()}
-    about |= {"reading": dict(data.reading)} if data.reading else {}
+    reading = {**data.reading, **({"size": job.config.image_size} if job.config.image_size else {})}
+    about |= {"reading": reading} if reading else {}
     if job.frozen is not None:  # to read the workers' own models from their rows
         about["features"] = {"mean": job.frozen.mean_F.tolist(), "std": job.frozen.std_F.tolist()}
     if list_shared_tensors(job.model):

@@ -208,10 +208,12 @@ def read_files(job: Job, model: TrainedModel, files: Sequence[str]) -> Queries:
         return read_texts(job, model, files)
     if not task.one_class:
         raise UsageError("--explain FILE needs data with one class per sample: give numbers of test samples.")
-    inputs = model.decode(list(files))
+    places, inputs = model.read_files(files)
+    if not 0 < len(places) <= max(MOST, len(files)):
+        raise UsageError(f"--explain: the files hold {len(places):,} samples, but must hold 1 to {MOST}.")
     targets = task.encoded(model.predicted(inputs))
     samples = job.take_samples(inputs, targets)
-    return Queries(samples, torch.arange(len(files)), list(files), labelled=False, inputs_Q=inputs)
+    return Queries(samples, torch.arange(len(places)), places, labelled=False, inputs_Q=inputs)
 
 
 def read_texts(job: Job, model: TrainedModel, files: Sequence[str]) -> Queries:

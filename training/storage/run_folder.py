@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+from decentralized.networks.model_files import complete_borrowers
 from decentralized.training.core.run_identity import list_changed_settings
 from decentralized.utils.config import Config
 from decentralized.utils.config.conditions import asks_graph
@@ -102,6 +103,8 @@ def delete_run(run_dir: Path) -> None:
     record. Other files stay, and so does a stage 2, which a stage 1 that it was not made from refuses."""
     if distributed.rank() == 0:
         if RunFolder(run_dir).has_run:
+            if RunFolder(run_dir).is_stage1:
+                complete_borrowers(run_dir)
             shutil.rmtree(run_dir)
             for path in [*list_derived_files(run_dir), *list_summaries(run_dir)]:
                 shutil.rmtree(path) if path.is_dir() else path.unlink()

@@ -1,0 +1,249 @@
+"""The kind of a sample: images, sequences or tokens, as a task is the kind of a target.
+
+A sample has three forms: raw, as people have it; stored, as data sets hold it; and normalized, as networks take it. A
+kind leads from each to the next, for training and for prediction alike.
+
+Legend: n samples, C channels, H height, W width, T steps, F features.
+"""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, ClassVar
+
+import torch
+from torch import Tensor
+
+from decentralized.data.core.batches import Samples, SequenceSamples, TokenSamples
+from decentralized.data.core.transforms import normalize, resize, select_features, standardize
+from decentralized.data.core.user_arrays import samples_of
+from decentralized.utils.errors import UsageError
+
+
+@dataclass(frozen=True)
+class SampleKind(ABC):
+    """The samples of a network. ``shape``: of one, as the network takes it; ``reading``: how the data were read
+    (``Arrays.reading``). ``name``: as messages have it; ``batches``: what gathers batches of them."""
+
+    name: ClassVar[str]
+    batches: ClassVar[type[Samples]]
+
+    shape: tuple[int, ...]
+    reading: Mapping[str, Any] = field(default_factory=dict)
+
+    @property
+    def raw_shape(self) -> tuple[int, ...]:
+        """Return the shape of a stored sample, which raw ones may have too."""
+        return self.shape
+
+    @property
+    @abstractmethod
+    def channels(self) -> int:
+        """Return how many means and deviations scale a sample."""
+
+    @staticmethod
+    @abstractmethod
+    def measure_scaling(inputs_n: Tensor) -> tuple[Tensor, Tensor]:
+        """Return the means and the deviations of stored samples, in float32; the deviation of a constant is 1."""
+
+    @abstractmethod
+    def store(self, inputs: Tensor) -> Tensor:
+        """Return raw samples, one or several, as data sets hold them."""
+
+    @abstractmethod
+    def check(self, inputs: Any) -> Tensor:
+        """Return stored samples as a tensor. Raise UsageError where they are of another kind or shape."""
+
+    @abstractmethod
+    def normalize(self, inputs: Tensor, mean_C: Tensor, std_C: Tensor) -> Tensor:
+        """Return raw or stored samples as the network takes them. Floats keep their gradients."""
+
+    def _check_form(self, inputs: Tensor, dtype: torch.dtype) -> Tensor:
+        if inputs.dtype != dtype or tuple(inputs.shape[1:]) != self.raw_shape:
+            raise UsageError(
+                f"the model needs {str(dtype).removeprefix('torch.')} samples of shape {self.raw_shape}, not "
+                f"{inputs.dtype} of shape {tuple(inputs.shape[1:])}."
+            )
+        return inputs
+
+
+class Images(SampleKind):
+    """Images, stored as uint8 [n, C, H, W]. ``reading`` may have the ``range`` of pixels that are not bytes, and the
+    ``size`` to which the run resized its images, as its ``fit`` says."""
+
+    name = "images"
+    batches = Samples
+
+    @property
+    def channels(self) -> int:
+        """Return the number of colours."""
+        return self.shape[0]
+
+    @property
+    def pixel_range(self) -> tuple[float, float]:
+        """Return the values of black and white in images that are not bytes."""
+        low, high = self.reading.get("range") or (0.0, 1.0)
+        return float(low), float(high)
+
+    @staticmethod
+    def measure_scaling(inputs_n: Tensor) -> tuple[Tensor, Tensor]:
+        """Return them by channel, of pixels from 0 to 1. Histograms make them independent of the order of sums."""
+        value = torch.arange(256, dtype=torch.float64)
+        mean_C, std_C = [], []
+        for channel in range(inputs_n.shape[1]):
+            counts = [part[:, channel].flatten().bincount(minlength=256) for part in inputs_n.split(4096)]
+            count = torch.stack(counts).sum(0)
+            weight = count.double() / count.sum()
+            mean = float((weight * value).sum())
+            std = float((weight * (value - mean) ** 2).sum().sqrt())
+            mean_C.append(mean / 255)
+            std_C.append(std / 255 or 1.0)
+        return torch.tensor(mean_C, dtype=torch.float32), torch.tensor(std_C, dtype=torch.float32)
+
+    def store(self, inputs: Tensor) -> Tensor:
+        """Return bytes. Raise UsageError where the pixels have another scale than those of the run."""
+        images = arrange_channels(inputs[None] if self._is_one_image(inputs) else inputs)
+        if images.dtype != torch.uint8:
+            (low, high), brightest = self.pixel_range, float(images.max())
+            if low == 0 < brightest and not high / 255 < brightest <= 2 * high:
+                raise UsageError(
+                    f"the largest pixel value is {brightest:.3g}, but the run was trained on values from 0 to "
+                    f"{high:g}: scale the images."
+                )
+            images = quantize_pixels(images, low, high)
+        return self._resize(images)
+
+    def check(self, inputs: Any) -> Tensor:
+        """Return them, resized where the run resized its own."""
+        [images], _ = samples_of([inputs])
+        return self._check_form(self._resize(images), torch.uint8)
+
+    def normalize(self, inputs: Tensor, mean_C: Tensor, std_C: Tensor) -> Tensor:
+        """Return images [n, C, H, W] with the mean 0 and the deviation 1 of the training."""
+        images = arrange_channels(inputs)
+        if images.dtype == torch.uint8:  # PyTorch resizes bytes on the CPU only
+            sized = self._resize(images.cpu()).to(images.device) if self._needs_resizing(images) else images
+            return normalize(sized, mean_C, std_C, mean_C.dtype)
+        low, high = self.pixel_range
+        return (self._resize((images - low) / (high - low)) - mean_C[:, None, None]) / std_C[:, None, None]
+
+    def _is_one_image(self, inputs: Tensor) -> bool:
+        C, H, W = self.shape
+        if "size" not in self.reading:
+            return tuple(inputs.shape) in ((C, H, W), (H, W, C), (H, W))
+        return inputs.dim() == 2 or inputs.dim() == 3 and C in (inputs.shape[0], inputs.shape[-1])
+
+    def _needs_resizing(self, images: Tensor) -> bool:
+        return "size" in self.reading and images.dim() == 4 and tuple(images.shape[2:]) != self.shape[1:]
+
+    def _resize(self, images: Tensor) -> Tensor:
+        if not self._needs_resizing(images):
+            return images
+        return resize(images, self.reading["size"], self.reading.get("fit", "crop"))
+
+
+class Sequences(SampleKind):
+    """Sequences, stored as float32 [n, T, F] with NaN where nothing is known; a row of numbers has one step. Where the
+    network comes from data with other columns, ``reading`` has the ``width`` F and, for each input of the network, its
+    name in ``inputs`` and its feature in ``places`` (-1: none)."""
+
+    name = "sequences"
+    batches = SequenceSamples
+
+    @property
+    def channels(self) -> int:
+        """Return the number of features that the network takes."""
+        return self.shape[1] - 1
+
+    @property
+    def raw_shape(self) -> tuple[int, ...]:
+        """Return (T, F)."""
+        return self.shape[0], self.reading.get("width", self.channels)
+
+    @staticmethod
+    def measure_scaling(inputs_n: Tensor) -> tuple[Tensor, Tensor]:
+        """Return them by feature, over what is known, summed in float64."""
+        known = inputs_n.isfinite().sum((0, 1)).clamp(min=1)
+        mean_F = inputs_n.double().nansum((0, 1)) / known
+        sums = [(part.double() - mean_F).square().nansum((0, 1)) for part in inputs_n.split(4096)]
+        std_F = (torch.stack(sums).sum(0) / known).sqrt()
+        return mean_F.float(), torch.where(std_F > 0, std_F, 1.0).float()
+
+    def store(self, inputs: Tensor) -> Tensor:
+        """Return floats with a dimension of steps."""
+        steps, features = self.raw_shape
+        if inputs.shape[-1:] == (features,) and inputs.dim() < 3:
+            inputs = inputs.reshape(-1, steps, features) if steps == 1 else inputs[None]
+        return inputs.float()
+
+    def check(self, inputs: Any) -> Tensor:
+        """Return them; audio clips may have any length."""
+        [sequences], _ = samples_of([inputs])
+        return self._check_form(self.fit_length(sequences), torch.float32)
+
+    def normalize(self, inputs: Tensor, mean_C: Tensor, std_C: Tensor) -> Tensor:
+        """Return sequences [n, T, F + 1], whose last column says which steps are there."""
+        sequences = self.fit_length(inputs[:, None] if inputs.dim() == 2 else inputs)
+        return standardize(select_features(sequences, self.reading.get("places")), mean_C, std_C)
+
+    def fit_length(self, sequences: Tensor) -> Tensor:
+        """Return audio clips with the steps that the network takes, cut or with NaN after their end; other sequences
+        stay as they are."""
+        if self.reading.get("kind") != "audio" or sequences.dim() != 3 or sequences.shape[1] == self.shape[0]:
+            return sequences
+        return torch.nn.functional.pad(sequences, (0, 0, 0, self.shape[0] - sequences.shape[1]), value=torch.nan)
+
+
+class Tokens(SampleKind):
+    """Texts, stored as int32 [n, T]. ``reading`` may have their ``tokenizer``."""
+
+    name = "texts"
+    batches = TokenSamples
+
+    @property
+    def channels(self) -> int:
+        """Return 0: tokens are no quantities."""
+        return 0
+
+    @staticmethod
+    def measure_scaling(inputs_n: Tensor) -> tuple[Tensor, Tensor]:
+        """Return empty tensors."""
+        return torch.ones(0), torch.ones(0)
+
+    def store(self, inputs: Tensor) -> Tensor:
+        """Return whole numbers."""
+        return (inputs[None] if inputs.dim() == 1 else inputs).to(torch.int32)
+
+    def check(self, inputs: Any) -> Tensor:
+        """Return them; they may have any length."""
+        if inputs.is_floating_point() or inputs.dim() != 2:
+            raise UsageError(f"the model needs tokens [k, T], not {inputs.dtype} of shape {tuple(inputs.shape)}.")
+        return inputs
+
+    def normalize(self, inputs: Tensor, mean_C: Tensor, std_C: Tensor) -> Tensor:
+        """Return int64."""
+        return inputs.long()
+
+
+def find_kind(shape: Sequence[int]) -> type[SampleKind]:
+    """Return the kind of samples of this shape, stored or normalized."""
+    return (Tokens, Sequences, Images)[len(shape) - 1]
+
+
+def describe_samples(shape: Sequence[int], reading: Mapping[str, Any]) -> SampleKind:
+    """Return the samples of a network that takes this shape."""
+    return find_kind(shape)(tuple(shape), reading)
+
+
+def arrange_channels(images: Tensor) -> Tensor:
+    """Return images [n, C, H, W] where the channels, fewer than pixels a side, come last, or where there are none."""
+    if images.dim() == 3:
+        return images[:, None]
+    return images.movedim(-1, 1) if images.shape[-1] < min(images.shape[1:3]) else images
+
+
+def quantize_pixels(images: Tensor, low: float, high: float) -> Tensor:
+    """Return pixels from ``low`` to ``high`` as bytes."""
+    return ((images.double() - low) * 255 / (high - low)).round().clamp(0, 255).to(torch.uint8)

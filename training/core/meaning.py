@@ -1,0 +1,72 @@
+"""What the weights of a network mean: how its inputs are read and scaled, and what its outputs are called.
+
+Model files hold it in their metadata, and the ``state_dict`` of ``run.model`` as a tensor.
+
+Legend: C channels or features.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any
+
+import torch
+from torch import Tensor
+
+from decentralized.data.core.kinds import SampleKind, describe_samples
+from decentralized.data.tasks.task import Task, task_of
+from decentralized.networks.model_files import select_blueprint
+from decentralized.utils.files import parse_json
+
+IN_STATE = ("mean", "std", "_extra_state")  # the keys of a state_dict that are not those of the network
+
+
+@dataclass(frozen=True)
+class Meaning:
+    """All of a trained model but its weights. ``blueprint``: how its network is built (networks/model_files.py)."""
+
+    input_shape: tuple[int, ...]
+    mean_C: Tensor
+    std_C: Tensor
+    task: Task
+    reading: Mapping[str, Any]
+    blueprint: Mapping[str, Any]
+
+    @property
+    def samples(self) -> SampleKind:
+        """Return the samples that the network takes."""
+        return describe_samples(self.input_shape, self.reading)
+
+    def record(self) -> dict[str, Any]:
+        """Return the metadata of a model file."""
+        record = {**self.blueprint, "num_outputs": self.task.num_outputs, "input_shape": list(self.input_shape)}
+        record |= {"mean": self.mean_C.tolist(), "std": self.std_C.tolist(), "task": self.task.record()}
+        return record | ({"reading": dict(self.reading)} if self.reading else {})
+
+    def encode(self) -> Tensor:
+        """Return the bytes of the record as floats, which stay the same where a program averages state dicts."""
+        return torch.frombuffer(bytearray(json.dumps(self.record()).encode()), dtype=torch.uint8).float()
+
+
+def read_meaning(record: Mapping[str, Any]) -> Meaning | None:
+    """Return what the metadata of a model file say; None where they do not say all of it."""
+    try:
+        mean_C, std_C = (torch.tensor([float(value) for value in record[name]]) for name in ("mean", "std"))
+        about = record.get("task") or {"kind": "classification", "names": record["class_names"]}  # of older versions
+        task = task_of({**about, "names": [str(name) for name in about["names"]]})
+        shape, reading = tuple(map(int, record["input_shape"])), dict(record.get("reading", {}))
+        meaning = Meaning(shape, mean_C, std_C, task, reading, select_blueprint(record))
+        is_whole = len(mean_C) == len(std_C) == meaning.samples.channels and task.num_outputs == record["num_outputs"]
+    except (AttributeError, IndexError, KeyError, TypeError, ValueError):
+        return None
+    return meaning if is_whole and bool((std_C > 0).all() & mean_C.isfinite().all()) else None
+
+
+def decode_meaning(encoded: Tensor) -> Meaning | None:
+    """Return what :meth:`Meaning.encode` made the tensor of; None where it is something else."""
+    try:
+        return read_meaning(parse_json(encoded.detach().cpu().float().round().byte().numpy().tobytes().decode()))
+    except (AttributeError, ValueError):
+        return None

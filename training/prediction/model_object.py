@@ -1,0 +1,91 @@
+"""A trained model as a module of PyTorch, which takes inputs as people have them.
+
+Legend: B samples, C outputs.
+"""
+
+from __future__ import annotations
+
+import warnings
+from collections.abc import Mapping
+from typing import Any
+
+import torch
+from torch import Tensor, nn
+
+from decentralized.data.core.kinds import Images, SampleKind, describe_samples
+from decentralized.training.core.meaning import IN_STATE, Meaning, decode_meaning
+from decentralized.training.prediction.trained_model import TrainedModel, avoid_fused_attention
+
+
+class Model(nn.Module):
+    """The network of a run for raw inputs: images, sequences or rows of numbers in the scale of the run's data, or
+    tokens. It is a module like others: it has gradients, can be trained further, and can be saved. Its ``state_dict``
+    also holds the scaling, the columns and the names of the outputs."""
+
+    mean: Tensor
+    std: Tensor
+    reading: Mapping[str, Any] = {}  # modules that older versions pickled have none of these three
+    blueprint: Mapping[str, Any] = {}
+    layers = ""  # of the network that the blueprint builds
+
+    def __init__(self, trained: TrainedModel):
+        super().__init__()
+        self.network = trained.network
+        self._take_meaning(trained.meaning)
+        self.blueprint, self.layers = trained.blueprint, repr(trained.network)
+
+    def _take_meaning(self, meaning: Meaning) -> None:
+        self.input_shape = meaning.input_shape
+        self.low, self.high = Images(meaning.input_shape, meaning.reading).pixel_range
+        for name, value in (("mean", meaning.mean_C), ("std", meaning.std_C)):
+            value = value.to(getattr(self, name, value), copy=True)
+            self.register_buffer(name, value[:, None, None] if isinstance(meaning.samples, Images) else value)
+        self.task, self.reading = meaning.task, meaning.reading
+
+    def forward(self, inputs: Tensor) -> Tensor:
+        """Return the outputs [B, C]: of classes and findings their logits, of a regression values in its unit."""
+        with avoid_fused_attention():
+            outputs = self.network(self.normalize(inputs))
+        return self.task.predicted(outputs) if self.task.kind == "regression" else outputs
+
+    def normalize(self, inputs: Tensor) -> Tensor:
+        """Return raw inputs as the network takes them."""
+        normalized = self.samples.normalize(inputs, self.mean.flatten(), self.std.flatten())
+        return normalized.to(self.dtype) if normalized.is_floating_point() else normalized
+
+    @property
+    def dtype(self) -> torch.dtype:
+        """The floating point type of the parameters."""
+        return next(self.network.parameters()).dtype
+
+    @property
+    def samples(self) -> SampleKind:
+        """Return the kind of its samples."""
+        pixels = {"range": [self.low, self.high]} if (self.low, self.high) != (0.0, 1.0) else {}
+        return describe_samples(self.input_shape, {**self.reading, **pixels})
+
+    @property
+    def meaning(self) -> Meaning:
+        """Return all of it but the weights; without a blueprint where a program has replaced layers."""
+        mean_C, std_C = (value.flatten().float().cpu() for value in (self.mean, self.std))
+        blueprint = self.blueprint if repr(self.network) == self.layers else {}
+        return Meaning(self.input_shape, mean_C, std_C, self.task, self.samples.reading, blueprint)
+
+    def get_extra_state(self) -> Tensor:
+        """Return the meaning of the weights, for ``state_dict``."""
+        return self.meaning.encode().to(self.mean.device)
+
+    def set_extra_state(self, state: Tensor) -> None:
+        """Take the meaning of weights that are loaded, but for the scaling of inputs, which are buffers."""
+        meaning = decode_meaning(state)
+        if meaning is None:
+            warnings.warn("the state_dict does not say its classes and columns: the model keeps its own", stacklevel=2)
+        elif (len(meaning.mean_C), meaning.task.num_outputs) == (self.mean.numel(), self.task.num_outputs):
+            self._take_meaning(Meaning(**vars(meaning) | {"mean_C": self.mean.flatten(), "std_C": self.std.flatten()}))
+
+    def _load_from_state_dict(self, state_dict: dict[str, Any], prefix: str, *others: Any) -> None:
+        """Also load the state dicts of older versions, which hold the network alone."""
+        for key in IN_STATE:
+            if prefix + key not in state_dict:
+                state_dict[prefix + key] = self.get_extra_state() if key == IN_STATE[-1] else getattr(self, key)
+        super()._load_from_state_dict(state_dict, prefix, *others)
