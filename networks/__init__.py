@@ -99,6 +99,8 @@ def load_model(
             f"there are no pretrained weights for '{name}': remove --pretrained, or choose from: "
             f"{', '.join(PRETRAINED)}, torchvision:NAME, timm:NAME, hf:NAME."
         )
+    if str(name).startswith(("hf:", "timm:")):
+        sizes |= {"rules": rules}
     with ExitStack() as stack:
         stack.enter_context(torch.device("cpu"))
         if seed is not None:
@@ -110,7 +112,7 @@ def load_model(
         if any(is_lazy(tensor) for tensor in model.parameters()):
             give_sizes(name, model, shape)
     if pretrained and published:
-        load_pretrained(model, published, find_head(model)[0])
+        load_pretrained(model, published, find_head(model)[0], rules)
     if smooth:
         from decentralized.networks.architectures.smooth import smooth_layers
 

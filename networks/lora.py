@@ -43,6 +43,13 @@ def add_lora(model: nn.Module, rank: int, seed: int | None = None) -> nn.Module:
         if seed is not None:
             torch.default_generator.manual_seed(seed)
         peft.inject_adapter_in_model(peft.LoraConfig(r=rank, lora_alpha=2 * rank, target_modules=targets), model)
+    for module in model.modules():
+        if isinstance(module, nn.TransformerEncoderLayer):
+            module.register_forward_pre_hook(prevent_fusion)
     if not is_tied:
         last.requires_grad_(True)
     return model
+
+
+def prevent_fusion(layer: nn.Module, inputs: tuple[Any, ...]) -> None:
+    """Do nothing. Without a hook, PyTorch evaluates an encoder layer by one kernel, which skips the added matrices."""

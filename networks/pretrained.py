@@ -14,7 +14,9 @@ from typing import Any
 import torch
 from torch import nn
 
+from decentralized.networks.architectures.hub_weights import digest_published
 from decentralized.utils.errors import UsageError
+from decentralized.utils.stored.formats import FORMAT, Rules
 
 # Networks that torchvision has ImageNet weights for, and what torchvision calls them.
 PRETRAINED = {
@@ -35,7 +37,7 @@ def is_counter(key: str) -> bool:
     return key.endswith("num_batches_tracked")
 
 
-def load_pretrained(model: Any, torchvision_name: str, head_name: str) -> None:
+def load_pretrained(model: Any, torchvision_name: str, head_name: str, rules: int = FORMAT) -> None:
     """Copy torchvision's default ImageNet weights into ``model``, all but the head and an unlike stem."""
     from decentralized.utils.torchvision_shim import torchvision
 
@@ -78,3 +80,5 @@ def load_pretrained(model: Any, torchvision_name: str, head_name: str) -> None:
     if f"{stem_name}.weight" in fitting:  # else nothing that was loaded sees pixels: the data's own mean
         expected = published.transforms()
         model.pixels = tuple(expected.mean), tuple(expected.std)
+    if Rules(rules).has_published_use:
+        model.published = {"revision": None, "digest": digest_published(fitting, getattr(model, "pixels", None))}

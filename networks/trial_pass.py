@@ -55,7 +55,9 @@ def check_network(name: str, model: nn.Module, inputs_B: Tensor, outputs: tuple[
         got = " x ".join(map(str, outputs_BC.shape[1:])) or "one number"
         raise UsageError(f"{name} returns {got} per sample, but the data need {' x '.join(map(str, outputs))} outputs.")
     last = next(((key, o) for key, o in reversed(of_layers) if o.numel() == outputs_BC.numel()), None)
-    if of_layers and (last is None or not _alike(last[1].reshape(outputs_BC.shape), outputs_BC)):
+    if getattr(model, "has_mapped_outputs", False):  # a published language model, whose tokens are renumbered
+        last = None
+    elif of_layers and (last is None or not _alike(last[1].reshape(outputs_BC.shape), outputs_BC)):
         raise UsageError(
             f"{name} {_ending(outputs_BC)}, but must return the outputs of its last linear layer: remove everything "
             "after it (the loss includes the softmax or sigmoid)."

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import importlib
+import json
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -11,6 +12,17 @@ from decentralized.utils.errors import UsageError, in_short
 from decentralized.utils.files import read_bytes
 
 PACKAGES = "pip install -r requirements/pretrained.txt"
+CONFIG, WEIGHTS = "config.json", "model.safetensors"  # the files of a network
+
+
+def import_library(library: str, user: str) -> Any:
+    """Return transformers or peft. Raises UsageError, which names the ``user``, where it is not installed."""
+    from decentralized.utils.torchvision_shim import torchvision  # noqa: F401, they import it
+
+    try:
+        return importlib.import_module(library)
+    except ImportError as error:
+        raise UsageError(f"{user} needs packages: {PACKAGES}.") from error
 
 
 def ask_hub(name: str, load: Callable[[], Any]) -> Any:
@@ -19,21 +31,63 @@ def ask_hub(name: str, load: Callable[[], Any]) -> Any:
         raise UsageError(f"hf:{name}: there is no such folder: give the name of a network on the hub, or its folder.")
     try:
         return load()
-    except OSError as error:
-        reason = in_short(error).rstrip(". ")
-        raise UsageError(f"cannot load hf:{name} from the Hugging Face hub: {reason}.") from error
-    except ValueError as error:  # a network for something else
-        reason = in_short(error).rstrip(". ")
-        raise UsageError(f"hf:{name} is neither a classifier nor a language model: {reason}.") from error
+    except (UsageError, MemoryError):
+        raise
+    except Exception as error:  # damaged files and unknown networks raise anything
+        where = " from the Hugging Face hub" if isinstance(error, OSError) and not Path(name).is_dir() else ""
+        kind = "" if isinstance(error, OSError | ValueError) else f"{type(error).__name__}: "
+        raise UsageError(f"cannot load hf:{name}{where}: {kind}{in_short(error).rstrip('. ')}.") from error
+
+
+def find_file(name: str, file: str, is_needed: bool = False) -> Path | None:
+    """Return where a file of a network is, after its download. Where there is none, return None, or raise UsageError if
+    it is needed."""
+    if Path(name).is_dir():
+        if is_needed and not Path(name, file).is_file():
+            raise UsageError(f"hf:{name} has no file {file}: save the network again, or choose another.")
+        return Path(name, file) if Path(name, file).is_file() else None
+    try:
+        hub: Any = importlib.import_module("huggingface_hub")
+    except ImportError as error:
+        raise UsageError(f"hf:{name} needs packages: {PACKAGES}.") from error
+    try:
+        return Path(ask_hub(name, lambda: hub.hf_hub_download(name, file)))
+    except UsageError as error:
+        if is_needed or not isinstance(error.__cause__, hub.errors.EntryNotFoundError):
+            raise
+        return None
+
+
+def read_settings(name: str, file: str, is_needed: bool = False) -> Any:
+    """Return what a JSON file of a network holds; None where it has no such file."""
+    path = find_file(name, file, is_needed)
+    try:
+        return path and json.loads(read_bytes(path))
+    except UsageError:
+        raise
+    except ValueError as error:
+        raise UsageError(f"cannot load hf:{name}: {file} is not JSON ({in_short(error)}).") from error
+
+
+def read_adapter(name: str) -> dict[str, Any] | None:
+    """Return the settings of an adapter of peft; None of a whole network."""
+    return read_settings(name, "adapter_config.json")
 
 
 def read_tokenizer(name: str) -> str:
-    """Return the tokenizer.json of a network."""
-    file = Path(name, "tokenizer.json")
-    if not file.is_file():
-        try:
-            hub: Any = importlib.import_module("huggingface_hub")
-        except ImportError as error:
-            raise UsageError(f"--tokenizer hf:{name} needs packages: {PACKAGES}.") from error
-        file = Path(ask_hub(name, lambda: hub.hf_hub_download(name, "tokenizer.json")))
-    return read_bytes(str(file), "--tokenizer", limit=10**8).decode()
+    """Return the tokenizer.json of a network, or what transformers makes of its older files, such as vocab.txt. An
+    adapter without a tokenizer has that of its base."""
+    if file := find_file(name, "tokenizer.json"):
+        return read_bytes(str(file), "--tokenizer", limit=10**8).decode()
+    base = (read_adapter(name) or {}).get("base_model_name_or_path")
+    if base and not find_file(name, "tokenizer_config.json") and not read_adapter(base):
+        return read_tokenizer(base)
+    transformers = import_library("transformers", f"--tokenizer hf:{name}")
+    transformers.utils.logging.set_verbosity_error()
+    found = ask_hub(name, lambda: transformers.AutoTokenizer.from_pretrained(name, trust_remote_code=False))
+    has_files = any(find_file(name, file) for file in found.vocab_files_names.values())  # else it knows no word
+    if not has_files or not hasattr(found, "backend_tokenizer"):
+        raise UsageError(
+            f"hf:{name} has no tokenizer.json, nor files of which transformers makes one: save its tokenizer there."
+        )
+    return str(found.backend_tokenizer.to_str())

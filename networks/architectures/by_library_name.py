@@ -6,14 +6,23 @@ last layer becomes a linear one, which is the same network with its pooling firs
 
 from __future__ import annotations
 
+import dataclasses
 import importlib
+import re
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
 from torch import nn
 
+from decentralized.networks.architectures.hub_settings import read_timm_processor
+from decentralized.networks.architectures.hub_weights import digest_published
+from decentralized.networks.architectures.hub_wrappers import Processor
 from decentralized.utils.errors import UsageError, unknown_name
+from decentralized.utils.hub import WEIGHTS
+from decentralized.utils.stored.formats import FORMAT, Rules
 
+POSITIONS = re.compile("pos_embed|rel_pos|relative_position|attention_biases")  # in the names of timm's tensors
 Build = Callable[[int, tuple[int, ...]], nn.Module]
 
 
@@ -45,7 +54,8 @@ def of_torchvision(name: str) -> Build:
 
 
 def of_timm(name: str) -> Build:
-    """A network of timm, where that is installed: ``NAME``, or ``NAME.TAG`` of certain weights."""
+    """A network of timm, where that is installed: ``NAME``, or ``NAME.TAG`` of certain weights. One that
+    ``is_frozen`` resizes and crops images as timm does for these weights."""
     from decentralized.utils.torchvision_shim import torchvision  # noqa: F401  timm imports it
 
     try:
@@ -59,14 +69,18 @@ def of_timm(name: str) -> Build:
     if tag and tag not in tags:
         raise unknown_name(f"set of weights for timm:{architecture}", tag, tags)
 
-    def build(num_outputs: int, shape: tuple[int, ...], pretrained: bool = False) -> nn.Module:
+    def build(
+        num_outputs: int, shape: tuple[int, ...], pretrained: bool = False, is_frozen: bool = False, rules: int = FORMAT
+    ) -> nn.Module:
         if pretrained and not tags:
             raise UsageError(
-                f"timm has no pretrained weights for {name}: remove --pretrained, or choose another network."
+                f"timm has no pretrained weights for {name}: use --no-pretrained, or choose another network."
             )
         options = {"num_classes": num_outputs, "in_chans": shape[0], "pretrained": pretrained}
 
         def create() -> nn.Module:
+            if is_frozen:  # as its weights were trained; grey images get their colours
+                return timm.create_model(name, **options | ({"in_chans": None} if shape[0] == 1 else {}))
             try:
                 return timm.create_model(name, img_size=shape[1:], **options)
             except TypeError:  # those that take images of any size do not know img_size
@@ -77,8 +91,11 @@ def of_timm(name: str) -> Build:
         except OSError as error:
             reason = str(error).partition("\n")[0]
             raise UsageError(
-                f"cannot download the weights of timm:{name} ({reason.rstrip('.')}): remove --pretrained."
+                f"cannot download the weights of timm:{name} ({reason.rstrip('.')}): use --no-pretrained."
             ) from error
+        processor = read_timm_processor(model.pretrained_cfg, shape) if is_frozen else None
+        if pretrained and Rules(rules).has_published_use:
+            model.published = identify_timm_weights(model, processor)
         if pretrained:  # timm fits the first layer to the channels, and keeps a head of as many classes
             model.reset_classifier(num_outputs)
             model.has_new_head = True
@@ -87,9 +104,26 @@ def of_timm(name: str) -> Build:
                 tuple(value_C) if shape[0] == len(value_C) else (sum(value_C) / len(value_C),) * shape[0]
                 for value_C in (mean_C, std_C)
             )
+        if processor:
+            model.register_forward_pre_hook(processor)  # a hook, so that the tensors keep timm's names
         return model
 
     return build
+
+
+def identify_timm_weights(model: Any, processor: Processor | None) -> dict[str, str | None]:
+    """Return the revision and the digest of what timm has loaded. Its head is not used. Its tables of positions are
+    left out too: they are interpolated for other sizes of images, which machines round differently."""
+    said = model.pretrained_cfg
+    heads = [said["classifier"]] if isinstance(said.get("classifier"), str) else said.get("classifier") or []
+    prefixes = tuple(f"{head}." for head in heads)
+    state = {key: value for key, value in model.state_dict().items() if not key.startswith(prefixes)}
+    loaded = {key: value for key, value in state.items() if not POSITIONS.search(key)}
+    digest = digest_published(loaded, [said["mean"], said["std"], processor and dataclasses.asdict(processor)])
+    hub, file = said.get("hf_hub_id"), None
+    if hub and not said.get("file"):
+        file = importlib.import_module("huggingface_hub").try_to_load_from_cache(hub, WEIGHTS)
+    return {"revision": Path(file).parent.name if isinstance(file, str) else None, "digest": digest}
 
 
 def _built(name: str, shape: tuple[int, ...], create: Callable[[], nn.Module]) -> nn.Module:

@@ -1,178 +1,227 @@
 """Networks of the Hugging Face hub, or of a folder: ``--model hf:NAME``.
 
-Image classifiers such as ``facebook/dinov2-small`` enlarge images of any size to the pixels that their weights expect,
-a batch at a time. Text encoders such as ``distilbert/distilbert-base-uncased`` classify texts, and decoders such as
+Image classifiers such as ``facebook/dinov2-small`` resize and crop images as their processor does, a batch at a time.
+Text encoders such as ``distilbert/distilbert-base-uncased`` classify texts, and decoders such as
 ``distilbert/distilgpt2`` model language, both with their own tokenizer.
 
-Legend: B batch, T tokens, C channels, V vocabulary.
+A pretrained network has ``published``, its revision and digest. A tuned classifier also has ``published_head``: the
+``names`` of its classes, and the ``weight`` and the ``bias`` of their rows.
 """
 
 from __future__ import annotations
 
+import dataclasses
 import importlib
-from collections.abc import Callable
+import json
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from typing import Any
 
 import torch
 from torch import Tensor, nn
 
-from decentralized.utils.errors import UsageError
-from decentralized.utils.hub import PACKAGES, ask_hub, read_tokenizer
+from decentralized.networks.architectures.hub_settings import (
+    check_length,
+    check_tokens as check_tokens,
+    list_tokens,
+    read_image_size as read_image_size,
+    read_pooling,
+    read_processor,
+    read_text_ends as read_text_ends,
+)
+from decentralized.networks.architectures.hub_weights import Source, clean_config
+from decentralized.networks.architectures.hub_wrappers import (
+    DecoderClassifier,
+    EndingLanguageModel,
+    ImageClassifier as ImageClassifier,
+    LanguageModel as LanguageModel,
+    PooledClassifier,
+    ProcessedImageClassifier,
+    TextClassifier as TextClassifier,
+    freeze_unused as freeze_unused,
+    make_head,
+)
+from decentralized.networks.architectures.legacy import list_former_builders
+from decentralized.utils.errors import UsageError, in_short
+from decentralized.utils.hub import ask_hub, import_library
+from decentralized.utils.stored.formats import FORMAT, Rules
 
 DECODERS = ("LMHeadModel", "ForCausalLM")  # how the names of language models end
-
-
-class ImageClassifier(nn.Module):
-    """A classifier of transformers that takes images [B, C, H, W] of any size and returns logits. ``pixels``: the mean
-    and the deviation of each channel that its weights expect."""
-
-    def __init__(self, network: nn.Module, size: tuple[int, int], pixels: tuple[tuple[float, ...], tuple[float, ...]]):
-        super().__init__()
-        self.network, self.size, self.pixels = network, size, pixels
-
-    def forward(self, images: Tensor) -> Tensor:
-        """Return the logits [B, outputs]."""
-        if images.shape[-2:] != self.size:
-            images = nn.functional.interpolate(images, self.size, mode="bicubic", antialias=True)
-        return self.network(pixel_values=images.expand(-1, 3, -1, -1)).logits
-
-
-class TextClassifier(nn.Module):
-    """A classifier of transformers that takes tokens [B, T], filled up with the last one of the vocabulary, and returns
-    logits. ``before`` and ``after``: the tokens that the network expects around a text."""
-
-    def __init__(self, network: nn.Module, vocabulary: int, before: list[int], after: list[int]):
-        super().__init__()
-        self.network, self.filling, self.before, self.after = network, vocabulary - 1, before, after
-
-    def forward(self, tokens_BT: Tensor) -> Tensor:
-        """Return the logits [B, outputs]."""
-        is_there_BT = tokens_BT != self.filling
-        padding = getattr(self.network.config, "pad_token_id", None) or 0
-        around = (len(self.before), len(self.after))
-        tokens_BT = nn.functional.pad(torch.where(is_there_BT, tokens_BT, padding), around, value=padding)
-        place_T = torch.arange(tokens_BT.shape[1], device=tokens_BT.device)
-        end_B1 = is_there_BT.sum(1, keepdim=True) + len(self.before)
-        for k, token in enumerate(self.before):
-            tokens_BT = torch.where(place_T == k, token, tokens_BT)
-        for k, token in enumerate(self.after):
-            tokens_BT = torch.where(place_T == end_B1 + k, token, tokens_BT)
-        is_read_BT = place_T < (end_B1 + len(self.after)).clamp(min=1)  # an empty text has one place all the same
-        return self.network(input_ids=tokens_BT, attention_mask=is_read_BT.long()).logits
-
-
-class LanguageModel(nn.Module):
-    """A decoder of transformers that takes tokens [B, T] and returns the logits [B, T, V] of what comes next."""
-
-    def __init__(self, network: nn.Module):
-        super().__init__()
-        self.network = network
-
-    def forward(self, tokens_BT: Tensor) -> Tensor:
-        """Return the logits [B, T, V]."""
-        return self.network(tokens_BT, use_cache=False).logits
+TEXT_SETTINGS = ("vocabulary", "before", "after")
+# Of each wrapper: the class of transformers that makes its network, and the further arguments that a description keeps.
+WRAPPERS: dict[type[nn.Module], tuple[str, tuple[str, ...]]] = {
+    ImageClassifier: ("AutoModelForImageClassification", ("size", "pixels")),
+    ProcessedImageClassifier: ("AutoModelForImageClassification", ()),
+    TextClassifier: ("AutoModelForSequenceClassification", TEXT_SETTINGS),
+    DecoderClassifier: ("AutoModelForSequenceClassification", TEXT_SETTINGS),
+    PooledClassifier: ("AutoModel", (*TEXT_SETTINGS, "pooling", "steps")),
+    LanguageModel: ("AutoModelForCausalLM", ()),
+    EndingLanguageModel: ("AutoModelForCausalLM", ("vocabulary", "begin", "ends")),
+}
 
 
 def load_network(name: str) -> Callable[..., nn.Module]:
     """Return the function that makes a network of the hub, or of a folder."""
-    from decentralized.utils.torchvision_shim import torchvision  # noqa: F401, transformers imports it
+    source = Source.open(name)
+    config = source.config
+    if hasattr(config, "image_size") or hasattr(config, "num_channels") or config.model_type == "timm_wrapper":
+        kind = "images"
+    else:
+        kind = "language" if source.architecture.endswith(DECODERS) else "texts"
 
-    try:
-        transformers: Any = importlib.import_module("transformers")
-    except ImportError as error:
-        raise UsageError(f"--model hf:{name} needs packages: {PACKAGES}.") from error
-    transformers.utils.logging.set_verbosity_error()  # about the new last layer
-    transformers.utils.logging.disable_progress_bar()
-    config = ask_hub(name, lambda: transformers.AutoConfig.from_pretrained(name))
-
-    def create(kind: Any, pretrained: bool, **options: Any) -> Any:
+    def build(
+        num_outputs: int, shape: tuple[int, ...], vocabulary: int = 0, pretrained: bool = False, rules: int = FORMAT
+    ) -> nn.Module:
+        sizes = (num_outputs, shape) if kind == "images" else (num_outputs, shape, vocabulary)
+        if kind != "images" and not vocabulary:
+            raise UsageError(f"hf:{name} needs the number of tokens: give sizes={{'vocabulary': N}}.")
+        if not Rules(rules).has_published_use:
+            return list_former_builders(importlib.import_module("transformers"), name, config)[kind](*sizes, pretrained)
+        own = dataclasses.replace(source, loaded={}, missing=set())
+        model = BUILDERS[kind](own, *sizes, pretrained)
         if pretrained:
-            options |= {"ignore_mismatched_sizes": True, "output_loading_info": True}
-            network, found = ask_hub(name, lambda: kind.from_pretrained(name, **options))
-            network.has_new_head = bool(found["missing_keys"] or found["mismatched_keys"])
-        else:
-            settings = ask_hub(name, lambda: transformers.AutoConfig.from_pretrained(name, **options))
-            network = ask_hub(name, lambda: kind.from_config(settings))
-        return network.float()
+            settings = {key: value for key, value in list_settings(model).items() if key != "vocabulary"}
+            model.published = own.identify(settings)
+        return finish_network(model, shape)
 
-    def build_image_classifier(num_outputs: int, shape: tuple[int, ...], pretrained: bool = False) -> nn.Module:
-        if shape[0] not in (1, 3):
-            raise UsageError(f"hf:{name} takes images with 1 or 3 channels, not {shape[0]}.")
-        network = create(transformers.AutoModelForImageClassification, pretrained, num_labels=num_outputs)
-        size, pixels = read_image_size(ask_hub(name, lambda: transformers.AutoImageProcessor.from_pretrained(name)))
-        if shape[0] == 1:
-            pixels = ((sum(pixels[0]) / len(pixels[0]),), (sum(pixels[1]) / len(pixels[1]),))
-        classifier = ImageClassifier(network, size, pixels)
-        classifier.has_new_head = getattr(network, "has_new_head", False)  # type: ignore[assignment]
-        return freeze_unused(classifier, torch.zeros(1, *shape))
-
-    def build_text_classifier(
-        num_outputs: int, shape: tuple[int], vocabulary: int, pretrained: bool = False
-    ) -> nn.Module:
-        before, after = read_text_ends(name)
-        check_tokens(name, config, vocabulary - 1, shape[0] + len(before) + len(after))
-        network = create(transformers.AutoModelForSequenceClassification, pretrained, num_labels=num_outputs)
-        classifier = TextClassifier(network, vocabulary, before, after)
-        classifier.has_new_head = getattr(network, "has_new_head", False)  # type: ignore[assignment]
-        return freeze_unused(classifier, torch.zeros(1, *shape, dtype=torch.int64))
-
-    def build_language_model(
-        num_outputs: int, shape: tuple[int], vocabulary: int, pretrained: bool = False
-    ) -> nn.Module:
-        check_tokens(name, config, vocabulary - 1, shape[0])
-        network = create(transformers.AutoModelForCausalLM, pretrained)
-        network.resize_token_embeddings(vocabulary, mean_resizing=False)
-        if (end := getattr(config, "eos_token_id", None)) is not None and end < vocabulary - 1:
-            with torch.no_grad():  # the token around texts begins as the network's own
-                for embedding in (network.get_input_embeddings(), network.get_output_embeddings()):
-                    embedding.weight[-1] = embedding.weight[end]
-        return LanguageModel(network)
-
-    if hasattr(config, "image_size") or hasattr(config, "num_channels"):
-        return build_image_classifier
-    is_decoder = (config.architectures or [""])[0].endswith(DECODERS)
-    build: Any = build_language_model if is_decoder else build_text_classifier
-    build.takes = "texts"
-    if is_decoder:
-        build.learns = "language"
+    if kind != "images":
+        build.takes = "texts"  # type: ignore[attr-defined]
+    if kind == "language":
+        build.learns = "language"  # type: ignore[attr-defined]
     return build
 
 
-def read_image_size(processor: Any) -> tuple[tuple[int, int], tuple[tuple[float, ...], tuple[float, ...]]]:
-    """Return the height and the width of the images that a network expects, and the mean and the deviation of each
-    channel."""
-    crop, whole = getattr(processor, "crop_size", None), processor.size
-    size = dict(crop if crop and getattr(processor, "do_center_crop", True) else whole)
-    side = size.get("shortest_edge") or 224
-    height, width = (int(size.get(name) or side) for name in ("height", "width"))
-    mean, std = (tuple(float(value) for value in values) for values in (processor.image_mean, processor.image_std))
-    return (height, width), (mean, std)
+def get_maker(wrapper: type[nn.Module]) -> Any:
+    """Return the class of transformers that makes the network of a wrapper."""
+    return getattr(importlib.import_module("transformers"), WRAPPERS[wrapper][0])
 
 
-def read_text_ends(name: str) -> tuple[list[int], list[int]]:
-    """Return the tokens that a network expects before and after a text."""
-    rules: Any = importlib.import_module("tokenizers").Tokenizer.from_str(read_tokenizer(name))
-    rules.no_padding()
-    found = rules.encode("a")
-    own = [k for k, is_special in enumerate(found.special_tokens_mask) if not is_special]
-    return found.ids[: own[0]], found.ids[own[-1] + 1 :]
+def build_image_classifier(source: Source, num_outputs: int, shape: tuple[int, ...], is_pretrained: bool) -> nn.Module:
+    """Return an image classifier behind its processor."""
+    if shape[0] not in (1, 3):
+        raise UsageError(f"hf:{source.name} takes images with 1 or 3 channels, not {shape[0]}.")
+    owner, reader = source.find_owner("preprocessor_config.json"), importlib.import_module("transformers")
+    processor = ask_hub(owner, lambda: reader.AutoImageProcessor.from_pretrained(owner, trust_remote_code=False))
+    network = source.create_network(get_maker(ProcessedImageClassifier), is_pretrained)
+    model = ProcessedImageClassifier(network, **dataclasses.asdict(read_processor(processor, shape)))
+    return fit_head(model, source, num_outputs)
 
 
-def check_tokens(name: str, config: Any, vocabulary: int, steps: int) -> None:
-    """Raise UsageError where texts have more tokens than a network knows, or are longer than it reads."""
-    if vocabulary > config.vocab_size:
+def build_text_classifier(
+    source: Source, num_outputs: int, shape: tuple[int, ...], vocabulary: int, is_pretrained: bool
+) -> nn.Module:
+    """Return a tuned classifier with its own head, or else a new linear layer on the embedding of a text: that of a
+    sentence encoder, or the mean of the tokens. So no hidden layer is random."""
+    before, after = read_text_ends(source.name)
+    check_tokens(source.name, source.config, vocabulary - 1)
+    is_tuned = source.architecture.endswith("ForSequenceClassification")
+    network = source.create_network(get_maker(TextClassifier if is_tuned else PooledClassifier), is_pretrained)
+    check_length(source.name, network, shape[0], len(before) + len(after))
+    if is_tuned:
+        wrapper = DecoderClassifier if hasattr(network, "score") else TextClassifier
+        return fit_head(wrapper(network, vocabulary, before, after), source, num_outputs)
+    owner = source.find_owner("modules.json")
+    pooling, steps, folders = read_pooling(owner) or (["mean"], [], [])
+    model: Any = PooledClassifier(network, vocabulary, before, after, pooling, steps, num_outputs)
+    for step, folder, layer in zip(steps, folders, model.layers, strict=True):
+        if is_pretrained and step["type"] == "Dense":
+            found = source.read_weights(f"{folder}/model", f"{folder}/pytorch_model", owner)
+            state = {key.removeprefix("linear."): tensor for key, tensor in found.items()}
+            ask_hub(owner, partial(layer[0].load_state_dict, state))
+            source.loaded |= {f"{folder}.{key}": tensor for key, tensor in state.items()}
+    model.has_new_head = is_pretrained
+    return model
+
+
+def build_language_model(
+    source: Source, num_outputs: int, shape: tuple[int, ...], vocabulary: int, is_pretrained: bool
+) -> nn.Module:
+    """Return a decoder that begins and ends texts with its own tokens; one that has none gets a new one."""
+    check_tokens(source.name, source.config, vocabulary - 1)
+    network = source.create_network(get_maker(LanguageModel), is_pretrained)
+    check_length(source.name, network, shape[0])
+    if ends := list_tokens(source.config, "eos_token_id"):
+        return EndingLanguageModel(network, vocabulary, [*list_tokens(source.config, "bos_token_id"), *ends][0], ends)
+    network.resize_token_embeddings(vocabulary, mean_resizing=False)
+    return LanguageModel(network)
+
+
+BUILDERS: dict[str, Callable[..., Any]] = {
+    "images": build_image_classifier, "texts": build_text_classifier, "language": build_language_model,
+}  # fmt: skip
+
+
+def fit_head(model: Any, source: Source, num_outputs: int) -> nn.Module:
+    """Give a classifier a last layer for so many outputs, and note the one that was published; return it."""
+    network, config = model.network, model.network.config
+    linear = [(name, layer) for name, layer in network.named_modules() if isinstance(layer, nn.Linear)]
+    place, last = linear[-1] if linear else ("", None)
+    if source.loaded and last and last.out_features == config.num_labels and f"{place}.weight" not in source.missing:
+        bias_C: Tensor | None = None if last.bias is None else last.bias.detach().clone()
+        names = [str(config.id2label[k]) for k in range(config.num_labels)]
+        model.published_head = {"names": names, "weight": last.weight.detach().clone(), "bias": bias_C}
+    model.has_new_head = bool(source.loaded and (source.missing or config.num_labels != num_outputs))
+    if config.num_labels != num_outputs:
+        config.num_labels = network.num_labels = num_outputs
+        if hasattr(network, "timm_model"):
+            network.timm_model.reset_classifier(num_outputs)
+        elif last:
+            parent, _, leaf = place.rpartition(".")
+            head = make_head(last.in_features, num_outputs, last.bias is not None)
+            setattr(network.get_submodule(parent), leaf, head)
+    return model
+
+
+def finish_network(model: nn.Module, shape: Sequence[int]) -> nn.Module:
+    """Freeze what a classifier does not use; return the network, for training."""
+    if isinstance(model, LanguageModel):
+        return model.train()
+    return freeze_unused(model, torch.zeros(1, *shape, dtype=torch.int64 if len(shape) == 1 else torch.float32))
+
+
+def list_settings(model: Any) -> dict[str, Any]:
+    """Return the arguments of a wrapper beside its network and its number of outputs."""
+    if isinstance(model, ProcessedImageClassifier):
+        return dataclasses.asdict(model.processor)
+    return {key: model.filling + 1 if key == "vocabulary" else getattr(model, key) for key in WRAPPERS[type(model)][1]}
+
+
+def describe_network(model: Any) -> dict[str, Any] | None:
+    """Return what :func:`rebuild_network` needs, as JSON and without paths: the ``wrapper``, its ``settings`` and the
+    ``config`` of transformers. None where the module is no ``hf:`` network."""
+    if type(model) not in WRAPPERS:
+        return None
+    config = clean_config(json.loads(model.network.config.to_json_string(use_diff=False)))
+    settings = json.loads(json.dumps(list_settings(model)))
+    return {"wrapper": type(model).__name__, "settings": settings, "config": config}
+
+
+def rebuild_network(description: Mapping[str, Any], num_outputs: int, input_shape: Sequence[int]) -> nn.Module:
+    """Return the network of a description, whose weights are yet to be loaded: they are zeros. Neither the hub nor a
+    folder is read, and no code is run but that of transformers and timm. Raises UsageError where these do not know the
+    network."""
+    transformers = import_library("transformers", "a network of the Hugging Face hub")
+    transformers.utils.logging.set_verbosity_error()
+    try:
+        wrapper = {kind.__name__: kind for kind in WRAPPERS}[description["wrapper"]]
+        said, settings = clean_config(description["config"]), dict(description["settings"])
+        if ":" in said.get("architecture", ""):  # timm would read the hub or a folder
+            raise ValueError(f"{said['architecture']} is no architecture of timm")
+        config = transformers.CONFIG_MAPPING[said["model_type"]].from_dict(said)
+        with torch.device("cpu"), torch.random.fork_rng(devices=[]):
+            with importlib.import_module("transformers.initialization").no_init_weights():
+                network = get_maker(wrapper).from_config(config, trust_remote_code=False).float()
+            network.tie_weights()
+            for parameter in network.parameters():
+                parameter.detach().zero_()
+            if wrapper is ImageClassifier:
+                settings = {"size": tuple(settings["size"]), "pixels": tuple(map(tuple, settings["pixels"]))}
+            model: Any = wrapper(network, **settings, **{"num_outputs": num_outputs} if "pooling" in settings else {})
+            if not isinstance(model, LanguageModel):
+                model.has_new_head = False
+            return finish_network(model, input_shape)
+    except (AttributeError, ImportError, KeyError, RuntimeError, TypeError, ValueError) as error:
         raise UsageError(
-            f"hf:{name} knows {config.vocab_size:,} tokens, not {vocabulary:,}: use --tokenizer hf:{name}."
-        )
-    most = getattr(config, "max_position_embeddings", None)
-    if most is not None and steps > most:
-        raise UsageError(f"hf:{name} reads at most {most} tokens, not {steps}: use a smaller --context.")
-
-
-def freeze_unused(model: nn.Module, blank: Tensor) -> nn.Module:
-    """Freeze parameters that samples do not reach, such as the token of masked patches; return the network."""
-    parameters = list(model.parameters())
-    found = torch.autograd.grad(model.eval()(blank).sum(), parameters, allow_unused=True)
-    for parameter, gradient in zip(parameters, found, strict=True):
-        parameter.requires_grad_(gradient is not None)
-    return model.train()
+            f"transformers {transformers.__version__} cannot build the stored network ({type(error).__name__}: "
+            f"{in_short(error)}): update transformers, or write the model again."
+        ) from error

@@ -71,7 +71,7 @@ def reviews(tmp_path):
 def test_a_classifier_gives_what_transformers_gives(encoder):
     """However many tokens fill up a text."""
     assert read_text_ends(str(encoder)) == ([2], [3])
-    network = load_model(f"hf:{encoder}", 2, (6,), pretrained=True, seed=0, sizes={"vocabulary": 16}).eval()
+    network = load_model(f"hf:{encoder}", 2, (6,), pretrained=True, seed=0, sizes={"vocabulary": 16}, rules=7).eval()
     texts = [[4, 5, 6], [4, 8, 6, 7, 9, 5], []]
     tokens_BT = torch.full((3, 6), 15)
     for row_T, text in zip(tokens_BT, texts, strict=True):
@@ -86,7 +86,7 @@ def test_a_classifier_gives_what_transformers_gives(encoder):
 def test_texts_are_classified_with_the_tokenizer_of_the_network(encoder, reviews, tmp_path):
     words = ["--model", f"hf:{encoder}", "--dataset_path", str(reviews), "--num_workers", "2", "--partition", "iid"]
     words += ["--context", "8", "--results_dir", str(tmp_path), "--run_name", "a", "--quiet", "--no-plots"]
-    assert main.main([*words, "--epochs", "15", "--lr", "0.02"]) == 0
+    assert main.main([*words, "--epochs", "15", "--lr", "0.005"]) == 0
     run = dl.open(tmp_path / "a")
     assert run.config["trainable"] == "lora" and run.config["tokenizer"] == f"hf:{encoder}"
     assert run.summary["test_accuracy"] > 0.9
@@ -108,7 +108,7 @@ def test_a_language_model_begins_as_published_and_learns(decoder, tmp_path):
     tokens_BT = torch.arange(16).view(2, 8)
     with torch.no_grad():
         found_BTV, expected_BTV = network(tokens_BT), published(tokens_BT).logits
-    torch.testing.assert_close(found_BTV[..., :257], expected_BTV)
+    torch.testing.assert_close(found_BTV[..., 1:257], expected_BTV[..., 1:])
     torch.testing.assert_close(found_BTV[..., 257], expected_BTV[..., 0])  # the text ends
 
 
@@ -134,6 +134,7 @@ def test_what_lora_cannot_do_is_one_line(tmp_path, capsys, encoder, reviews):
     assert "--tokenizer hf:" in refused(capsys, main.main([*texts, "--context", "8", "--tokenizer", "bytes"]))
 
 
+@pytest.mark.slow
 def test_scores_go_through_lora(encoder, reviews, tmp_path):
     flags = dict(model=f"hf:{encoder}", context=8, workers=2, epochs=2, partition="iid", results_dir=tmp_path)
     run = dl.train(str(reviews), run_name="a", quiet=True, **flags)
@@ -141,6 +142,7 @@ def test_scores_go_through_lora(encoder, reviews, tmp_path):
     assert scores_n.notna().sum() == sum(len(worker.samples) for worker in run.workers) and scores_n.abs().max() > 0
 
 
+@pytest.mark.slow
 def test_trained_matrices_are_trained_further(encoder, reviews, tmp_path):
     flags = dict(context=8, workers=2, partition="iid", results_dir=tmp_path, quiet=True, plots=False)
     run = dl.train(str(reviews), model=f"hf:{encoder}", epochs=10, lr=0.02, run_name="a", **flags)

@@ -277,7 +277,7 @@ def test_one_file_knows_the_names_of_a_runs_files():
     """But for the table of figures, whose entries name the files that they need."""
     names = {entry.name.name for entry in vars(RunFolder).values() if isinstance(getattr(entry, "name", None), Path)}
     names = {name for name in names if "." in name}
-    allowed = ("utils/stored/folder_reader.py", "visualization/plots/figures.py", "benchmarks/")
+    allowed = ("utils/stored/folder_reader.py", "utils/hub.py", "visualization/plots/figures.py", "benchmarks/")
     wrong = [
         f"{path.relative_to(ROOT)}:{node.lineno}"
         for path in FILES if not path.relative_to(ROOT).as_posix().startswith(allowed)

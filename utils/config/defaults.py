@@ -64,6 +64,9 @@ def find_defaults(given: Mapping[str, Any]) -> tuple[dict[str, Any], dict[str, A
         suitable |= {"pretrained": True, "trainable": "head"}
         if name == "text":
             suitable |= {"trainable": "lora", "tokenizer": model}
+    is_frozen = {**needed, **given}.get("trainable", "all") != "all"
+    if model.startswith("timm:") and is_frozen and not given.get("weights") and rules.has_published_use:
+        suitable["pretrained"] = True
     suitable |= OF_NETWORKS.get(resolve_network(scored or model, rules), {})
     if (scored or model) == "squeezenet" and rules.has_adam_for_squeezenet and may_use_adam({**needed, **given}):
         suitable |= SQUEEZENET

@@ -1,0 +1,142 @@
+"""Load the configuration and the weights of a network of the hub, or of a folder, also below an adapter of peft."""
+
+from __future__ import annotations
+
+import copy
+import re
+import warnings
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+import safetensors.torch
+import torch
+from torch import Tensor
+
+from decentralized.utils.digest import digest_json, digest_tensors
+from decentralized.utils.errors import UsageError
+from decentralized.utils.hub import CONFIG, ask_hub, find_file, import_library, read_adapter, read_settings
+
+# Of a configuration: where it was and who wrote it, and what would have transformers fetch or run code.
+LEFT_OUT = re.compile(
+    r"_?name_or_path|_commit_hash|transformers_version|(torch_)?dtype|use_cache|auto_map|custom_pipelines|file"
+    r"|checkpoint_path|quantization_config|_?(attn|experts)_implementation\w*|use_pretrained_backbone"
+)
+ADAPTER_SETTINGS = "peft_type r lora_alpha use_rslora use_dora rank_pattern alpha_pattern".split()  # change outputs
+ADAPTER_TASKS = {"SEQ_CLS": "ForSequenceClassification", "CAUSAL_LM": "ForCausalLM"}
+ADAPTER_HEAD = re.compile(r"\.(classifier|score|out_proj)\.weight$")
+
+
+def clean_config(value: Any) -> Any:
+    """Return a configuration, as JSON has it, without what is ``LEFT_OUT``."""
+    if not isinstance(value, Mapping):
+        return value
+    return {key: clean_config(inner) for key, inner in value.items() if not LEFT_OUT.fullmatch(str(key))}
+
+
+def digest_published(tensors: Mapping[str, Tensor], settings: Any = None) -> str:
+    """Return the digest of published tensors and settings. Names do not count: versions of a library differ in them."""
+    distinct = {(tensor.data_ptr(), tensor.shape): tensor for tensor in tensors.values() if tensor.is_floating_point()}
+    digests = {digest_tensors({"": tensor.detach()}) for tensor in distinct.values()}
+    return digest_json({"tensors": sorted(digests), "settings": settings})
+
+
+@dataclass
+class Source:
+    """What ``hf:NAME`` names.
+
+    base: the network that has the weights: ``name``, or the one below an adapter
+    adapter: its adapter_config.json, if it is one
+    loaded, missing: the tensors that were read so far, and the names of those that no file had
+    """
+
+    name: str
+    base: str
+    config: Any
+    adapter: dict[str, Any] | None
+    loaded: dict[str, Tensor] = field(default_factory=dict)
+    missing: set[str] = field(default_factory=set)
+
+    @classmethod
+    def open(cls, name: str) -> Source:
+        """Read the configuration. Raises UsageError with the reason why there is none."""
+        transformers = import_library("transformers", f"--model hf:{name}")
+        transformers.utils.logging.set_verbosity_error()  # about the new last layer
+        transformers.utils.logging.disable_progress_bar()
+
+        def read_config(where: str) -> Any:
+            return ask_hub(where, lambda: transformers.AutoConfig.from_pretrained(where, trust_remote_code=False))
+
+        if not Path(name, "adapter_config.json").is_file():
+            try:
+                return cls(name, name, read_config(name), None)
+            except UsageError as error:
+                if not isinstance(error.__cause__, ValueError) or read_adapter(name) is None:  # it has no model_type
+                    raise
+        adapter = read_adapter(name) or {}
+        base = str(adapter.get("base_model_name_or_path") or "")
+        try:
+            config = read_config(base)
+        except UsageError as error:
+            raise UsageError(
+                f"hf:{name} is an adapter, whose network (base_model_name_or_path in adapter_config.json) is missing: "
+                f"{error}"
+            ) from error
+        return cls(name, base, read_config(name) if find_file(name, CONFIG) else config, adapter)
+
+    @property
+    def architecture(self) -> str:
+        """Return the name of the class that the weights were trained in, or its end."""
+        adapter = self.adapter or {}
+        named = (adapter.get("auto_mapping") or {}).get("base_model_class")
+        return ADAPTER_TASKS.get(adapter.get("task_type", "")) or named or (self.config.architectures or [""])[0]
+
+    def find_owner(self, file: str) -> str:
+        """Return the network that a file of settings is read from: an adapter may leave it to its base."""
+        return self.name if self.adapter is None or find_file(self.name, file) else self.base
+
+    def create_network(self, kind: Any, is_pretrained: bool) -> Any:
+        """Return the network of an automatic class of transformers in float32, with the published number of labels."""
+        config = copy.deepcopy(self.config)
+        config.num_labels = config.num_labels or 1  # timm's networks without a head
+        (getattr(config, "model_args", None) or {}).pop("num_classes", None)  # timm writes it, transformers adds it
+        if not is_pretrained:
+            return ask_hub(self.name, lambda: kind.from_config(config, trust_remote_code=False)).float()
+        of_adapter = self.read_weights("adapter_model") if self.adapter else {}
+        if heads := [tensor for key, tensor in of_adapter.items() if ADAPTER_HEAD.search(key)]:
+            config.num_labels = len(heads[-1])
+        options = {"ignore_mismatched_sizes": True, "output_loading_info": True, "trust_remote_code": False}
+        network, found = ask_hub(self.base, lambda: kind.from_pretrained(self.base, config=config, **options))
+        self.missing = {key if isinstance(key, str) else key[0] for key in found["mismatched_keys"]}
+        self.missing |= set(found["missing_keys"])
+        self.loaded = {key: tensor for key, tensor in network.float().state_dict().items() if key not in self.missing}
+        if not self.loaded.keys() & dict(network.named_parameters()).keys():
+            raise UsageError(f"hf:{self.base} has no weights for a {type(network).__name__}: choose another network.")
+        if not self.adapter:
+            return network
+        self.loaded = {key: tensor.clone() for key, tensor in self.loaded.items()} | of_adapter  # a merge rounds
+        self.missing -= {key.removeprefix("base_model.model.") for key in of_adapter}
+        peft = import_library("peft", f"--model hf:{self.name}")
+        with warnings.catch_warnings():
+            warnings.simplefilter("ignore")
+            warnings.filterwarnings("error", ".*missing adapter keys")
+            merged = ask_hub(self.name, lambda: peft.PeftModel.from_pretrained(network, self.name).merge_and_unload())
+        return merged.requires_grad_(True)
+
+    def read_weights(self, stem: str, former_stem: str | None = None, owner: str | None = None) -> dict[str, Tensor]:
+        """Return the tensors of STEM.safetensors, or else of a file of ``torch.save``, which may hold nothing else."""
+        name = owner or self.name
+        if file := find_file(name, f"{stem}.safetensors"):
+            return dict(ask_hub(name, lambda: safetensors.torch.load_file(file)))
+        if not (former := find_file(name, f"{former_stem or stem}.bin")):
+            raise UsageError(f"hf:{name} has no file {stem}.safetensors: choose another network.")
+        return dict(ask_hub(name, lambda: torch.load(former, map_location="cpu", weights_only=True)))
+
+    def identify(self, settings: Mapping[str, Any]) -> dict[str, str | None]:
+        """Return the revision, and the digest of what was loaded and of the ``settings`` with which it is used."""
+        config = clean_config(read_settings(self.find_owner(CONFIG), CONFIG))
+        adapter = self.adapter and {key: self.adapter.get(key) or None for key in ADAPTER_SETTINGS}
+        file = find_file(self.name, "adapter_config.json" if self.adapter else CONFIG)
+        revision = file.parent.name if file and not Path(self.name).is_dir() else None
+        return {"revision": revision, "digest": digest_published(self.loaded, [config, adapter, settings])}
