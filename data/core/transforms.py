@@ -118,8 +118,8 @@ def resize(images_BCHW: Tensor, size: int, fit: str = "crop") -> Tensor:
     height, width = images_BCHW.shape[-2:]
     if height == width == size:
         return images_BCHW
-    scale = size / (max if fit == "pad" else min)(height, width)
-    shape = (size, size) if fit == "stretch" else (max(1, round(height * scale)), max(1, round(width * scale)))
+    scale = size / (torch.sym_max if fit == "pad" else torch.sym_min)(height, width)  # an export keeps both sides free
+    shape = (size, size) if fit == "stretch" else [torch.sym_max(1, round(side * scale)) for side in (height, width)]
     resized_BCHW = F.interpolate(images_BCHW, shape, mode="bilinear", antialias=True)
     if fit == "pad":
         above, left = (size - shape[0]) // 2, (size - shape[1]) // 2
