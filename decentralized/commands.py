@@ -16,6 +16,7 @@ COMMANDS = {  # the module whose ``main`` it is, and what it does
     "check_labels": ("check_labels", "find the wrong labels in the data of a finished run"),
     "prune": ("main_pruned", "score the training samples, prune, retrain and audit (python main_pruned.py)"),
     "predict": ("training.predict", "apply a trained model to new images, audio, texts, tables or time series"),
+    "export": ("training.export", "write a trained model as ONNX, or as a folder for transformers"),
     "grid": ("training.grid", "train all combinations of several values of flags"),
     "runs": ("visualization.runs", "list the runs in a folder as a table"),
     "samples": ("visualization.samples", "list the training samples that helped or harmed most"),

@@ -20,8 +20,8 @@ FOLDERS = """
     utils utils/process utils/stored utils/config
     data/tasks data/core data/tables data/labelling data/readers data/readers/time_series data/preparation data
     communication attribution networks/architectures networks workers/engines workers workers/parallel
-    training/core training/prediction training/protocols training/setup training/storage training/measuring
-    training/remote training training/scoring training/labels training/stage2
+    training/core training/prediction training/exporting training/protocols training/setup training/storage
+    training/measuring training/remote training training/scoring training/labels training/stage2
     visualization/drawing visualization/reading visualization/plots visualization/report
     visualization valuation homogeneous/report homogeneous ledger/signing ledger/checking ledger/payment ledger
     federated federated/app

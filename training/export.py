@@ -1,0 +1,54 @@
+"""Write the model of a run in a form that needs nothing of this project.
+
+    python -m training.export results/NAME model.onnx          ONNX, with the scaling of its inputs inside
+    python -m training.export results/NAME FOLDER              of --model hf:NAME, a folder that transformers loads
+    python -m training.export results/NAME FOLDER --adapter    of --trainable lora, an adapter that peft loads
+
+The export is compared with the model before it takes its place (docs/manual/export.md).
+"""
+
+from __future__ import annotations
+
+import argparse
+from pathlib import Path
+
+from decentralized.training.exporting.onnx_file import export_onnx
+from decentralized.training.prediction.trained_model import TrainedModel, open_model
+from decentralized.utils.config.parser import Parser
+from decentralized.utils.errors import UsageError
+from decentralized.utils.process.command import command, leave
+from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.user_code import CODE, allow_all
+
+
+def export_model(trained: TrainedModel, path: str | Path, is_adapter: bool = False) -> Path:
+    """Write a model as ONNX where the path ends in .onnx, else as a folder for transformers; return the path. Raises
+    UsageError where it cannot be exported, and leaves no file then."""
+    path = Path(path).expanduser()
+    if path.suffix.lower() != ".onnx":
+        raise UsageError(f"cannot export to {path}: give a file that ends in .onnx.")
+    if is_adapter:
+        raise UsageError(f"an adapter is a folder, not an ONNX file: give a folder instead of {path}.")
+    export_onnx(trained, path)
+    return path
+
+
+@command
+def main(argv: list[str]) -> None:
+    """Export the model that the command line names."""
+    parser = Parser(
+        prog="python -m training.export", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("run", help="folder of a run, or its model.safetensors")
+    parser.add_argument("path", help="file that ends in .onnx, or a folder for transformers")
+    parser.add_argument("--adapter", action="store_true", help="keep the matrices of LoRA apart, as an adapter of peft")
+    parser.add_argument("--code", nargs="+", default=[], metavar="FILE.py:FUNCTION", help=CODE)
+    arguments = parser.parse_args(argv)
+    allow_all(arguments.code)
+    if seeds := RunFolder(arguments.run).list_seeds():
+        raise UsageError(f"{arguments.run} has a model for each seed: choose one, such as {Path(seeds[0])}.")
+    print(f"exported: {export_model(open_model(arguments.run), arguments.path, arguments.adapter)}")
+
+
+if __name__ == "__main__":
+    leave(main())

@@ -1,0 +1,58 @@
+"""What somebody who has only an export must know: what its inputs and its outputs mean."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from decentralized.data.readers.tokens import Tokenizer
+from decentralized.training.prediction.trained_model import TrainedModel
+
+CALENDAR = ("sine of year", "cosine of year", "sine of day", "cosine of day")
+
+
+def describe_outputs(trained: TrainedModel) -> dict[str, Any]:
+    """Return the task and the names of the outputs: classes and findings, or values with their unit."""
+    record = trained.task.record()
+    names = {"outputs" if record["kind"] == "regression" else "classes": record["names"]}
+    notes = {"task": record["kind"], **names, "target": record.get("target"), "unit": record.get("unit")}
+    return {key: value for key, value in notes.items() if value}
+
+
+def describe_inputs(trained: TrainedModel) -> dict[str, Any]:
+    """Return how images, texts, sounds and tables become inputs, as far as the model's file says it."""
+    reading, shape = trained.reading, trained.samples.raw_shape
+    if len(shape) == 3:
+        notes = {"pixel_range": list(read_pixel_range(trained)), "image_size": shape[1:]}
+        return notes | ({"image_fit": reading.get("fit", "crop")} if "size" in reading else {})
+    if len(shape) == 1:
+        if "tokenizer" not in reading:
+            return {"context": shape[0]}
+        rules = reading["tokenizer"]
+        return {"context": shape[0], "fill_token": Tokenizer(rules).size - 1, "tokenizer": rules}
+    if "columns" in reading:
+        return {"features": name_features(reading, shape[1])}
+    return {key: reading[key] for key in ("sample_rate", "seconds") if key in reading}
+
+
+def read_pixel_range(trained: TrainedModel) -> tuple[float, float]:
+    """Return the values of black and white in the images that the run was given."""
+    low, high = trained.reading.get("range") or (0, 255)
+    return float(low), float(high)
+
+
+def name_features(reading: Mapping[str, Any], count: int) -> list[str]:
+    """Return a name for each number of a row, or of a step of a time series."""
+    columns = reading["columns"]
+    if reading.get("kind") == "series":
+        return [*columns, f"{columns[0]} is known", *CALENDAR][:count]
+    return [name for column in columns for name in ([column] if isinstance(column, str) else name_parts(column))]
+
+
+def name_parts(column: Mapping[str, Any]) -> list[str]:
+    """Return the names of the features that ``feature_table.encode_columns`` makes of a column."""
+    name = column["name"]
+    if column["kind"] == "category":
+        return [f"{name} = {value}" for value in column["values"]]
+    parts = [name] if column["kind"] == "number" else [f"{name}: {part}" for part in ("days", "month", "weekday")]
+    return [*parts, f"{name} is missing"] if column["missing"] else parts
