@@ -10,7 +10,7 @@ import torch
 import decentralized as dl
 from decentralized import main, main_pruned
 from decentralized.networks import find_head, load_model, load_trained
-from decentralized.training.core.frozen_features import FrozenNetwork
+from decentralized.training.core.frozen_features import BATCH, FrozenNetwork
 from decentralized.training.prediction.trained_model import open_model
 from decentralized.training.setup.build import build
 from decentralized.utils.config import Config
@@ -58,7 +58,7 @@ def test_features_are_computed_once_and_only_for_samples_that_are_used(monkeypat
     counts, compute = [], FrozenNetwork.compute_features
 
     def count(self, samples, ids_m, *more):
-        counts.extend([len(ids_m)] * (len(ids_m) > 1))  # not the first sample, by which the network is recognized
+        counts.extend([len(ids_m)] * (len(ids_m) != BATCH))  # not the probes, by which the network is recognized
         return compute(self, samples, ids_m, *more)
 
     monkeypatch.setattr(FrozenNetwork, "compute_features", count)
@@ -102,7 +102,7 @@ def test_an_interrupt_keeps_what_was_computed(monkeypatch):
         lambda self, samples, ids_m, *more: counts.append(len(ids_m)) or compute(self, samples, ids_m, *more),
     )  # fmt: skip
     build(config)
-    assert counts == [1, 243 - 3 * 32, 359]
+    assert counts == [BATCH, 243 - 3 * 32, 359]
 
 
 def test_other_inputs_have_other_features(tmp_path):
@@ -143,7 +143,7 @@ def test_rounding_does_not_matter_to_the_cache(monkeypatch):
 
     monkeypatch.setattr(FrozenNetwork, "compute_features", round_differently)
     again = build(config)
-    assert counts == [1] and torch.equal(first.samples.inputs_n, again.samples.inputs_n)
+    assert counts == [BATCH] and torch.equal(first.samples.inputs_n, again.samples.inputs_n)
 
 
 def test_a_run_starts_from_the_function_of_the_network():

@@ -4,13 +4,14 @@ The features of all samples are computed once and take the place of the data, so
 retrainings and scores hold the last layer alone. They are standardized for the training; the model file has one
 ordinary network again, whose last layer takes them as they are.
 
-Legend: n samples, F features, C outputs, D floats a row.
+Legend: n samples, B a whole batch, p probes, F features, C outputs, D floats a row.
 """
 
 from __future__ import annotations
 
 import copy
 import dataclasses
+import os
 import time
 import warnings
 from collections.abc import Iterator, Mapping
@@ -20,20 +21,21 @@ from dataclasses import dataclass
 import torch
 from torch import Tensor, nn
 
-from decentralized.data.cache import default_cache_dir, warn_damaged
+from decentralized.data.cache_space import read_limit
 from decentralized.data.core.batches import FeatureSamples, Samples
 from decentralized.networks import find_head
 from decentralized.networks.pretrained import is_counter
-from decentralized.utils.digest import digest_tensors
-from decentralized.utils.errors import UsageError
-from decentralized.utils.process.machine import memory
+from decentralized.training.core.feature_cache import name_features, read_features, write_features
+from decentralized.utils.errors import UsageError, in_short
+from decentralized.utils.process.machine import cores, memory
 from decentralized.utils.process.progress import bar
-from decentralized.utils.stored.formats import FORMAT
-from decentralized.utils.stored.tensor_files import read_tensors, write_tensors
+from decentralized.utils.stored.formats import FORMAT, Rules
+from decentralized.workers.parallel import distributed
 
 BATCH = 32  # samples whose features are computed at once
 SECONDS_BETWEEN_WRITES = 60  # of features, while others are computed
 SHARE_OF_MEMORY = 0.6  # that features may take
+CPU = torch.device("cpu")
 
 
 @dataclass
@@ -42,6 +44,7 @@ class FrozenNetwork:
 
     place: name of the last layer in the network
     mean_F, std_F: of the features of the training data, which standardize them
+    device: where features are computed. The network and the samples stay on the CPU.
     """
 
     body: nn.Module
@@ -49,18 +52,24 @@ class FrozenNetwork:
     samples: Samples
     mean_F: Tensor
     std_F: Tensor
+    device: torch.device = CPU
 
     def compute_features(self, samples: Samples, ids_m: Tensor, threads: int = 1) -> Iterator[Tensor]:
         """Yield the features [b, F] of these samples, a batch after the other, in float32 on the CPU.
 
         Each thread computes whole batches, all of one size, so that the bits of a sample's features depend neither on
-        the number of threads nor on the other samples that are asked for."""
+        the number of threads nor on the other samples that are asked for. A GPU holds a copy of the network until
+        the last batch."""
+        body = self.body if self.device == CPU else copy.deepcopy(self.body).to(self.device)
 
         def compute_batch(ids_b: Tensor) -> Tensor:
             whole = ids_b[torch.arange(BATCH) % len(ids_b)]
             with torch.no_grad():
-                return self.body(samples.plain(whole)[0])[: len(ids_b)].float().cpu()
+                return body(samples.plain(whole)[0].to(self.device))[: len(ids_b)].float().cpu()
 
+        if self.device != CPU:  # one thread feeds it
+            yield from map(compute_batch, ids_m.split(BATCH))
+            return
         with ThreadPoolExecutor(threads) as pool:
             waiting = [pool.submit(compute_batch, ids_b) for ids_b in ids_m.split(BATCH)]
             try:
@@ -69,11 +78,14 @@ class FrozenNetwork:
             finally:
                 pool.shutdown(wait=False, cancel_futures=True)
 
+    def compute_inputs(self, inputs_k: Tensor) -> Tensor:
+        """Return the features [k, F] of inputs as data sets hold them."""
+        samples = dataclasses.replace(self.samples, inputs_n=inputs_k, targets_n=torch.zeros(len(inputs_k)))
+        return torch.cat(list(self.compute_features(samples, torch.arange(len(inputs_k)))))
+
     def transform(self, inputs_k: Tensor) -> Tensor:
         """Return the standardized features [k, F] of inputs as data sets hold them."""
-        samples = dataclasses.replace(self.samples, inputs_n=inputs_k, targets_n=torch.zeros(len(inputs_k)))
-        features_kF = torch.cat(list(self.compute_features(samples, torch.arange(len(inputs_k)))))
-        return (features_kF - self.mean_F) / self.std_F
+        return (self.compute_inputs(inputs_k) - self.mean_F) / self.std_F
 
     def join(self, state: Mapping[str, Tensor]) -> dict[str, Tensor]:
         """Return the state of the whole network from that of the last layer, which was trained on standardized
@@ -95,12 +107,16 @@ def freeze_network(
     rules: int = FORMAT,
 ) -> tuple[FrozenNetwork, FeatureSamples, FeatureSamples]:
     """Return the frozen part of a network, and the features of the ``used_ids`` and of the test samples in the place of
-    the samples. Raises UsageError where the last layer is not the end of the network, or where the features do not fit
-    into the memory."""
+    the samples. ``device``: that of the run. Raises UsageError where the last layer is not the end of the network, or
+    where the features do not fit into the memory."""
     if samples.augmentation != "none":
         warnings.warn("--trainable head computes features once, so it does not augment samples", stacklevel=2)
         samples = dataclasses.replace(samples, augmentation="none")
     frozen, parts = cut_network(model, samples), {"train": samples, "test": test_samples}
+    if device is not None and device.type == "cuda" and Rules(rules).has_published_use:
+        frozen.device = device
+    if distributed.started():  # the processes of a machine share its cores
+        threads = min(threads, max(1, cores() // int(os.environ.get("LOCAL_WORLD_SIZE", "1"))))
     wanted = {"train": used_ids, "test": torch.arange(len(test_samples.targets_n))}
     features = collect_features(frozen, parts, wanted, threads, quiet)
     used_mF = features["train"][used_ids]
@@ -138,34 +154,72 @@ def collect_features(
     frozen: FrozenNetwork, parts: Mapping[str, Samples], wanted: Mapping[str, Tensor], threads: int, quiet: bool
 ) -> dict[str, Tensor]:
     """Return the features [n, F] of each part of the data, with NaN for samples that are not ``wanted``. They are read
-    from the cache as far as they were computed before, for the same network and the same inputs."""
-    first = next(frozen.compute_features(parts["test"], torch.arange(1)))
-    count, F = sum(len(part.targets_n) for part in parts.values()), first.shape[1]
+    from the cache as far as they were computed before, for the same network and the same inputs. Of several processes
+    the first one keeps the cache, and all share the work."""
+    read_limit()  # a bad one is refused before the work
+    probes_pF = compute_probes(frozen, parts)
+    count, F = sum(len(part.targets_n) for part in parts.values()), probes_pF.shape[1]
     if 4 * count * F > SHARE_OF_MEMORY * memory():
         raise UsageError(f"{F:,} features of {count:,} samples do not fit into the memory: use a smaller network.")
-    tensors = {f"network {name}": tensor for name, tensor in frozen.body.state_dict().items()}
-    for name, part in parts.items():
-        tensors |= {f"{name} {key}": getattr(part, key) for key in ("inputs_n", "mean_C", "std_C")}
-    key = digest_tensors(tensors)
-    empty = {name: torch.full((len(part.targets_n), F), torch.nan) for name, part in parts.items()}
-    features = read_features(key, first) or {**empty, "first": first}
+    key = name_features(frozen.body, parts, frozen.device)
+    distributed.check_same_on_all_ranks({"frozen": key}, "frozen parts of the network")
+    is_kept = distributed.rank() == 0
+    features = read_features(key, probes_pF) if is_kept else None
+    if features is None:
+        features = {name: torch.full((len(part.targets_n), F), torch.nan) for name, part in parts.items()}
+        features["probes"] = probes_pF
+    for name in parts:
+        distributed.share_tensor(features[name])
     missing = {name: ids[features[name][ids, 0].isnan()] for name, ids in wanted.items()}
     if not sum(map(len, missing.values())):
         return features
     written = time.monotonic()
     try:
-        with bar(sum(map(len, missing.values())), "features", "sample", quiet) as ticks:
+        with bar(sum(map(len, missing.values())), "features", "sample", quiet or not is_kept) as ticks:
             for name, ids in missing.items():
-                batches = frozen.compute_features(parts[name], ids, threads) if len(ids) else ()
-                for ids_b, features_bF in zip(ids.split(BATCH), batches, strict=False):
+                for ids_b, features_bF in compute_together(frozen, parts[name], ids, F, threads):
                     features[name][ids_b] = features_bF
                     ticks.update(len(ids_b))
-                    if time.monotonic() - written > SECONDS_BETWEEN_WRITES:
-                        write_features(key, features)
-                        written = time.monotonic()
+                    if is_kept and time.monotonic() - written > SECONDS_BETWEEN_WRITES:
+                        is_kept, written = write_features(key, features), time.monotonic()
     finally:  # an interrupt loses nothing
-        write_features(key, features)
+        if is_kept:
+            write_features(key, features)
     return features
+
+
+def compute_probes(frozen: FrozenNetwork, parts: Mapping[str, Samples]) -> Tensor:
+    """Return the features [p, F] of one batch of samples that are spread over all parts, whatever the seed. A network
+    that fails on the GPU stays on the CPU from here on."""
+    places_p = torch.arange(BATCH // len(parts))
+    inputs_p = torch.cat([part.inputs_n[places_p * len(part.inputs_n) // len(places_p)] for part in parts.values()])
+    try:
+        return frozen.compute_inputs(inputs_p)
+    except RuntimeError as error:  # it is too large, or holds tensors that are neither parameters nor buffers
+        if frozen.device == CPU:
+            raise
+        warnings.warn(f"features are computed on the CPU: the GPU failed ({in_short(error)})", stacklevel=2)
+    frozen.device = CPU
+    return frozen.compute_inputs(inputs_p)
+
+
+def compute_together(
+    frozen: FrozenNetwork, samples: Samples, ids_m: Tensor, F: int, threads: int
+) -> Iterator[tuple[Tensor, Tensor]]:
+    """Yield the ids [b] and the features [b, F] of these samples, a batch after the other. Processes take a batch each
+    and then exchange them, so that none waits for longer than a batch takes."""
+    rank, world = distributed.rank(), distributed.world()
+    batches = ids_m.split(BATCH) if len(ids_m) else ()
+    own = batches[rank::world]
+    computed = frozen.compute_features(samples, torch.cat(own), threads) if own else iter(())
+    for first in range(0, len(batches), world):
+        turn, own_BF = batches[first : first + world], torch.zeros(BATCH, F)
+        if rank < len(turn):
+            own_BF[: len(turn[rank])] = next(computed)
+        with distributed.report_lost_peer("a process that computes features"):
+            gathered = distributed.gather_tensors(own_BF)
+        for ids_b, features_BF in zip(turn, gathered, strict=False):
+            yield ids_b, features_BF[: len(ids_b)]
 
 
 def take_raw_features(state: Mapping[str, Tensor], mean_F: Tensor, std_F: Tensor) -> dict[str, Tensor]:
@@ -189,27 +243,3 @@ def make_last_layer(model: nn.Module, frozen: FrozenNetwork) -> nn.Module:
         layer.weight.copy_(last.weight * frozen.std_F)
         layer.bias.copy_((0.0 if last.bias is None else last.bias) + last.weight @ frozen.mean_F.to(last.weight.dtype))
     return layer
-
-
-def read_features(key: str, first: Tensor) -> dict[str, Tensor] | None:
-    """Return the cached features, NaN where a sample has none yet; None where there is no cache, or a damaged one, or
-    where the code of the network has changed, so that the ``first`` test sample has other features."""
-    file = default_cache_dir() / "features" / f"{key}.safetensors"
-    if not file.is_file():
-        return None
-    try:
-        found = read_tensors(file)
-    except (OSError, ValueError) as error:
-        warn_damaged(file, error)
-        return None
-    is_same = found["first"].shape == first.shape and torch.allclose(found["first"], first, rtol=1e-3, atol=1e-3)
-    return found if is_same else None  # to rounding, which depends on the number of threads
-
-
-def write_features(key: str, features: Mapping[str, Tensor]) -> None:
-    """Keep features in the cache. Where nothing can be written, warn."""
-    file = default_cache_dir() / "features" / f"{key}.safetensors"
-    try:
-        write_tensors(file, features)
-    except OSError as error:
-        warnings.warn(f"features are not cached ({error}); they are computed again next time", stacklevel=2)

@@ -97,6 +97,21 @@ def share_json(value: Any) -> Any:
     return json.loads(bytes(data.tolist()))
 
 
+def share_tensor(tensor: Tensor) -> None:
+    """Give a tensor the values that it has on rank 0, in place."""
+    if started():
+        dist.broadcast(tensor, 0)
+
+
+def gather_tensors(own: Tensor) -> list[Tensor]:
+    """Return the tensors of all ranks, which have one shape."""
+    if not started():
+        return [own]
+    everyone = [torch.empty_like(own) for _ in range(world())]
+    dist.all_gather(everyone, own)
+    return everyone
+
+
 def run_on_rank_0(compute: Callable[[], Any]) -> Any:
     """Call ``compute`` on rank 0 alone, and return its JSON-able value on all ranks. A :class:`UsageError` there is
     raised on all of them, so that none waits for one that has given up."""
