@@ -24,6 +24,7 @@ COMMANDS = {  # the module whose ``main`` it is, and what it does
     "report": ("visualization.report.__main__", "write the report of a run again"),
     "index": ("data.index", "write the table of labels and parts for a folder of images"),
     "resize": ("data.resize", "make a smaller copy of a folder of images"),
+    "cache": ("data.cache_command", "show the size of the cache of data and features, or empty it"),
     "job": ("training.job", "compute job files on another machine"),
     "valuation": ("valuation.__main__", "estimate what the data of each institution are worth"),
     "homogeneous": ("homogeneous.__main__", "learn which node should train a model next"),
