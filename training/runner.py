@@ -6,7 +6,7 @@ from __future__ import annotations
 import dataclasses
 import math
 import statistics
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
@@ -35,13 +35,16 @@ from decentralized.utils.stored.run_result import BESIDE, Metric
 from decentralized.workers.parallel import distributed
 
 C = TypeVar("C", bound=Config)
+MakeNotes = Callable[[Job, Path], dict[str, Any]]  # more entries for the record of a job that is trained in a folder
 
 
-def train_run(config: Config, run_dir: Path) -> dict[str, Any]:
+def train_run(config: Config, run_dir: Path, make_notes: MakeNotes | None = None) -> dict[str, Any]:
     """Train in ``run_dir`` as the configuration says, and return the summary. A finished run is not trained again.
     Raises :class:`UsageError` as :func:`prepare_run` does."""
     job = prepare_run(config, run_dir)
-    return distributed.run_on_rank_0(lambda: read_result(run_dir)) if job is None else train(job, run_dir)
+    if job is None:
+        return distributed.run_on_rank_0(lambda: read_result(run_dir))
+    return train(job, run_dir) if make_notes is None else train(job, run_dir, notes=make_notes(job, run_dir))
 
 
 def prepare_run(config: Config, run_dir: Path, execution: Execution | None = None) -> Job | None:
@@ -115,13 +118,13 @@ def each_seed(config: C) -> Iterator[C]:
             yield one
 
 
-def train_seeds(config: Config) -> tuple[dict[str, Any], list[Path]]:
+def train_seeds(config: Config, make_notes: MakeNotes | None = None) -> tuple[dict[str, Any], list[Path]]:
     """Train a run for each of ``--seeds``. Return the summary (means and standard deviations for several) and the
     folders of the runs."""
     config, summaries, run_dirs = resolve_workers(config), [], []
     for one in each_seed(config):
         run_dirs.append(RunFolder(find_run_folder(one)).stage1.path)
-        summaries.append(train_run(one, run_dirs[-1]))
+        summaries.append(train_run(one, run_dirs[-1], make_notes))
     if len(summaries) == 1:
         return summaries[0], run_dirs
     summary = summarize_seeds(summaries)

@@ -7,11 +7,15 @@ import os
 from pathlib import Path
 from typing import Any
 
+from decentralized.api.behaviour import record_behaviour
+from decentralized.api.changed_code import choose_run, has_own_code, is_own_code
 from decentralized.api.keywords import make_arguments, name_keywords
 from decentralized.api.run_object import Run
+from decentralized.api.stored_answers import write_answers
 from decentralized.api.user_data import GivenData, register_data
 from decentralized.api.user_graph import register_graph, reopen_graph
 from decentralized.api.user_network import register_network, reopen_network, write_start
+from decentralized.training.core.prepared_job import Job
 from decentralized.training.runner import train_seeds
 from decentralized.training.storage.resolve import resolve_config
 from decentralized.training.storage.run_folder import find_run_folder, lock_run_folder
@@ -20,6 +24,7 @@ from decentralized.utils.config.parser import make_config, read_flags
 from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.utils.process.command import restore_settings
 from decentralized.utils.registry import DATASETS, knows, spell_dataset
+from decentralized.utils.stored.folder_reader import RunFolder
 
 
 def train(
@@ -33,7 +38,8 @@ def train(
     ``alpha``, ``protocol``, ``seed``, ``run_name`` and ``results_dir``.
 
     A run that is there already, with the same data and settings, is continued, or returned if it has ended;
-    ``overwrite=True`` trains it again. Raises UsageError for what cannot be trained.
+    ``overwrite=True`` trains it again. Where the program's own code behaves otherwise than it did in that run, the new
+    one gets a folder beside it. Raises UsageError for what cannot be trained, and for other code under ``run_name``.
     """
     settings: dict[str, Any] = {"plots": False, **flags}
     if "results_dir" in settings:
@@ -49,16 +55,34 @@ def train(
             model = given.usual_model
         if model is not None:
             settings["model"] = model if isinstance(model, str) else register_network(model)
-        asked = read_flags(Config, make_arguments(settings, Config), "")
-        config = resolve_config(make_config(Config, asked), asked)
+        config = choose_run(configure_run(settings), lambda name: configure_run(settings | {"run_name": name}))
         folder = find_run_folder(config)
         with lock_run_folder(folder):
             if not isinstance(model, str | None):
                 write_start(config.model, folder)
-            train_seeds(config)
+            train_with_records(config)
             if config.plots:
                 Run(folder, given).report()
     return Run(folder, given)
+
+
+def configure_run(settings: dict[str, Any]) -> Config:
+    """Return the configuration of these keywords."""
+    asked = read_flags(Config, make_arguments(settings, Config), "")
+    return resolve_config(make_config(Config, asked), asked)
+
+
+def train_with_records(config: Config) -> None:
+    """Train the runs of a configuration. Those with the program's own code record how it behaves."""
+    trained: list[Path] = []
+
+    def make_notes(job: Job, stage: Path) -> dict[str, Any]:
+        trained.append(stage)
+        return {} if RunFolder(stage).has_run else record_behaviour(job)
+
+    train_seeds(config, make_notes if has_own_code(config) else None)
+    for stage in trained if is_own_code(config, "model") else ():
+        write_answers(stage)
 
 
 def open_run(

@@ -58,6 +58,7 @@ class RunFolder:
     kept_samples_path = _Entry("kept_samples.txt")
     new_labels_path = _Entry("new_labels.txt")
     model_path = _Entry("model.safetensors")
+    answers_path = _Entry("answers.json")
     checkpoints_path = _Entry("checkpoints")
     trajectory_path = _Entry("trajectory")
     models_path = _Entry("models")

@@ -1,0 +1,196 @@
+"""Notice that a program's own code behaves otherwise than when a stored run was trained, and find the folder of the run
+that it would train. Names of runs follow from code as far as it can be read; this compares what it does."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import glob
+import itertools
+import re
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+
+from decentralized.api import usual_records
+from decentralized.api.behaviour import RECORD, WEIGHTS, leave_no_trace, measure_behaviour, sketch_weights
+from decentralized.api.sketches import Figure, parse_values
+from decentralized.api.stored_answers import has_other_answers, read_answers
+from decentralized.communication.topology import Topology
+from decentralized.training.core.prepared_job import Job
+from decentralized.training.protocols import check_algorithm
+from decentralized.training.setup.build import build, change_length
+from decentralized.training.setup.memory_check import check_memory
+from decentralized.training.storage.run_folder import find_run_folder
+from decentralized.training.storage.stored_run import read_stored_run
+from decentralized.utils import registry
+from decentralized.utils.config import Config
+from decentralized.utils.errors import UsageError, in_short
+from decentralized.utils.process.progress import say
+from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.run_files import read_json
+from decentralized.utils.user_code import is_own
+
+REGISTRIES: dict[str, dict[str, Any]] = {  # by the setting that names an entry
+    "model": registry.NETWORKS,
+    "dataset_name": registry.DATASETS,
+    "protocol": registry.PROTOCOLS,
+    "mode": registry.TOPOLOGIES,
+    "partition_kind": registry.PARTITIONS,
+    "optimizer": registry.OPTIMIZERS,
+    "scheduler": registry.SCHEDULERS,
+    "aggregation": registry.AGGREGATIONS,
+    "chain_order": registry.CHAIN_ORDERS,
+}
+OF_CONTENT = re.compile("data-[0-9a-f]{6}|[0-9a-f]{6}-graph")  # names of arrays, which change with them
+SUFFIX = "_code"  # of the folders of other code, before their number
+BEYOND_ROUNDING = 10  # times what a nudge of the weights changes
+WHATEVER_THE_START = ("the graph", "the inputs", "the targets", "the learning rates", "the plans of the algorithm")
+
+Figures = dict[str, Figure]
+
+
+class TrialFailed(Exception):
+    """The code fails where it worked."""
+
+
+def is_own_code(config: Config, setting: str) -> bool:
+    """Return whether a setting names code of the program."""
+    name = getattr(config, setting)
+    entry = REGISTRIES[setting].get(name, "decentralized.")
+    is_built_in = isinstance(entry, str) and entry.startswith("decentralized.")
+    return is_own(name) or not (is_built_in or OF_CONTENT.fullmatch(name))
+
+
+def has_own_code(config: Config) -> bool:
+    """Return whether a run uses code of the program, which may change under the same name."""
+    return any(is_own_code(config, setting) for setting in REGISTRIES)
+
+
+def choose_run(config: Config, rename: Callable[[str], Config]) -> Config:
+    """Return the configuration with the folder whose run today's code would train: the usual one, one beside it with a
+    number, or a new one. ``rename`` returns it with another name. Raises UsageError where ``run_name`` says the folder,
+    and other code trained its run."""
+    folder, measured = find_run_folder(config), dict[str, Figures]()
+    if config.run_name:
+        if not config.overwrite and (change := find_change_in_folder(config, measured)):
+            raise UsageError(
+                f"the run {folder} was trained by other code ({change}): restore the code, choose another --run_name, "
+                "or replace the run with --overwrite."
+            )
+        return config
+    stem = folder.name + SUFFIX
+    ends = [path.name.removeprefix(stem) for path in folder.parent.glob(f"{glob.escape(stem)}*")]
+    numbers = sorted(int(end) for end in ends if re.fullmatch("[1-9][0-9]*", end))
+    changes = {}
+    for one in itertools.chain([config], (rename(f"{stem}{number}") for number in numbers)):
+        if RunFolder(find_run_folder(one)).list_first_stages():
+            if not (change := find_change_in_folder(one, measured)):
+                return one
+            changes[find_run_folder(one)] = change
+    if folder not in changes:
+        return config
+    name = next(f"{stem}{number}" for number in itertools.count(2) if number not in numbers)
+    say(f"{folder} was trained by other code ({changes[folder]}): this run gets the folder {name}")
+    return rename(name)
+
+
+def find_change_in_folder(config: Config, measured: dict[str, Figures]) -> str | None:
+    """Return what differs for the first seed in the folder of a run for which anything does."""
+    stages = RunFolder(find_run_folder(config)).list_first_stages()
+    return next(filter(None, (find_change(config, stage.path, measured) for stage in stages)), None)
+
+
+def check_same_code(config: Config, stage: Path) -> None:
+    """Raise UsageError where today's code would not train the run in a stage, so that it cannot replay it."""
+    if change := find_change(config, stage, {}):
+        raise UsageError(
+            f"the run {stage} was trained by other code ({change}): restore the code and open the run with dl.open, or "
+            "train again."
+        )
+
+
+def find_change(config: Config, stage: Path, measured: dict[str, Figures]) -> str | None:
+    """Return in a few words how today's code differs from that of the run in a stage, or None. ``measured`` keeps what
+    was found of today's code, for further runs of the same settings."""
+    try:
+        record = read_json(RunFolder(stage).config_path)
+        if RECORD not in record and not has_own_code(config):
+            return None
+        with leave_no_trace():
+            return compare_run(config, stage, record, measured)
+    except TrialFailed as error:
+        return f"it fails now: {error}"
+    except UsageError:  # other settings or damaged files: whoever continues the run says so
+        return None
+
+
+def compare_run(config: Config, stage: Path, record: dict[str, Any], measured: dict[str, Figures]) -> str | None:
+    """Return what :func:`find_change` does. Today's job is executed as the stored one was."""
+    config = dataclasses.replace(config, resume=True, overwrite=False, quiet=True)
+    with contextlib.suppress(KeyError, TypeError):  # of a damaged record, which is refused next
+        config = dataclasses.replace(config, seed=record["config"]["seed"], seeds=1)
+    if (stored := read_stored_run(config, stage)) is None:
+        return None
+    then = read_figures(stage, record)
+    if is_own_code(config, "model") and read_answers(stage) is None:
+        then |= usual_records.read_last_loss(stage)
+    has_end = usual_records.END in then
+
+    def measure(is_nudged: bool) -> Figures:
+        length = [record[RECORD][name] for name in ("epochs", "restarts")] if RECORD in record else None
+        key = repr((config.seed, stored.execution, length, is_nudged, stage if has_end or not length else None))
+        if key not in measured:
+            job = build(stored.config, stored.execution)
+            check_algorithm(job)
+            check_memory(job)
+            measured[key] = measure_figures(job, stage, record, has_end, is_nudged)
+        return measured[key]
+
+    now = measure(False)
+    for name in (name for name in now if name in then and not now[name].is_near(then[name])):
+        if name == usual_records.DATA and not is_own_code(config, "dataset_name"):
+            return None  # other files are refused, as in every run
+        if now[name].is_exact or is_beyond_chance(name, then[name], now, measure(True)):
+            return f"a difference in {name}"
+    return "a difference in the answers of the stored model" if has_other_answers(stage) else None
+
+
+def is_beyond_chance(name: str, then: np.ndarray, now: Figures, again: Figures) -> bool:
+    """Return whether a figure is further from the stored one than the same code comes by itself: a training may enlarge
+    rounding, and a network may draw initial weights that no seed decides. ``again``: of a second, nudged job."""
+    if not now[WEIGHTS].is_near(again[WEIGHTS].values) and name not in (*WHATEVER_THE_START, usual_records.END):
+        return False
+    by_itself = now[name].measure_distance(again[name].values) if name in again else np.inf
+    return now[name].measure_distance(then) > BEYOND_ROUNDING * by_itself
+
+
+def read_figures(stage: Path, record: dict[str, Any]) -> dict[str, np.ndarray]:
+    """Return the figures of the beginning of a stored run. Raises UsageError where its files are damaged."""
+    try:
+        topology = Topology.from_json(read_json(RunFolder(stage).topology_path))
+        setup = usual_records.sketch_setup(record.get("identity") or {}, topology)
+        found = {name: figure.values for name, figure in setup.items()}
+        if RECORD not in record:
+            return found | usual_records.read_first_losses(stage)
+        if not all(length > 0 for length in (record[RECORD]["epochs"], *record[RECORD]["restarts"])):
+            raise ValueError
+        return found | {name: parse_values(line) for name, line in record[RECORD]["figures"].items()}
+    except (KeyError, TypeError, ValueError, AttributeError) as error:
+        raise UsageError(f"the records of {stage} are damaged.") from error
+
+
+def measure_figures(job: Job, stage: Path, record: dict[str, Any], has_end: bool, is_nudged: bool) -> Figures:
+    """Return those figures of today's job that a stored run has. ``has_end``: also of its last weights."""
+    figures = usual_records.sketch_setup(job.identity, job.topology)
+    try:
+        if RECORD in record:
+            as_begun = change_length(job, record[RECORD]["epochs"], tuple(record[RECORD]["restarts"]))
+            figures |= measure_behaviour(as_begun, is_nudged)
+        else:
+            figures |= {WEIGHTS: sketch_weights(job), **usual_records.measure_first_losses(job, stage, is_nudged)}
+        return figures | (usual_records.measure_last_loss(job, stage) if has_end else {})
+    except Exception as error:  # other code need not work with the engine that was chosen for the run
+        raise TrialFailed(in_short(error, 100)) from error

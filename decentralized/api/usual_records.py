@@ -1,0 +1,82 @@
+"""What every run records of its behaviour, also one that an older version or a command began: its identity, its graph
+and its losses. Each function for a stored run has a twin for the job of today, with the same keys."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import torch
+
+from decentralized.api.behaviour import COMPUTED, MADE, TRAINED, copy_job, list_numbers, make_whole_fleet, widen_share
+from decentralized.api.sketches import Figure, digest_exactly, sketch_numbers
+from decentralized.communication.topology import Topology
+from decentralized.training.core.prepared_job import Job
+from decentralized.training.measuring.evaluation_plan import evenly_spread
+from decentralized.training.protocols import load_protocol
+from decentralized.training.storage import checkpoint
+from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.run_files import read_json, read_metrics, read_result
+from decentralized.workers.evaluation import evaluate_rows
+
+DATA = "the data"
+START, FIRST, END = "the loss at the start", "the first evaluation", "the test loss of the stored weights"
+IDENTITY = {"data": DATA, "shards": "the shards", "frozen": "the frozen weights"}
+FEW_STEPS, SMALL_SHARE = 32, 0.1  # a run is trained again up to its first evaluation where that takes one of these
+TINY_LOSS = 1e-6  # which is rounding, however sure a network is
+
+
+def sketch_setup(identity: Mapping[str, Any], topology: Topology) -> dict[str, Figure]:
+    """Return the figures of what a run, stored or not, is made of."""
+    figures = {name: digest_exactly(identity.get(part)) for part, name in IDENTITY.items() if identity}
+    return figures | {"the graph": Figure(sketch_numbers(map(list_numbers, topology.matrices)), MADE)}
+
+
+def read_first_losses(stage: Path) -> dict[str, np.ndarray]:
+    """Return the figures of the first two evaluations of a stored run, as far as it has them."""
+    lines = read_metrics(stage)[:2] if RunFolder(stage).has_metrics else []
+    keys = {START: ["consensus_val_loss"], FIRST: ["consensus_val_loss", "consensus_distance"]}
+    found = {name: [line.get(key) for key in keys[name]] for name, line in zip(keys, lines, strict=False)}
+    return {name: np.log(np.array(values) + TINY_LOSS) for name, values in found.items() if None not in values}
+
+
+def measure_first_losses(job: Job, stage: Path, is_nudged: bool) -> dict[str, Figure]:
+    """Return the same of a job: the second evaluation only where it is soon reached, and is not the end of the run."""
+    job, protocol = copy_job(job, is_nudged), load_protocol(job.config.protocol)
+    fleet, lines = make_whole_fleet(job), read_metrics(stage)[:2] if RunFolder(stage).has_metrics else []
+
+    def make_figure(share: float, *further: float) -> Figure:
+        loss = fleet.evaluate(job.samples, job.val_ids, protocol.model(fleet))["loss"].item()
+        return Figure(np.log(np.array([loss, *further]) + TINY_LOSS), MADE, widen_share(job, share))
+
+    figures = {START: make_figure(COMPUTED)}
+    rounds, done = protocol.rounds(job), lines[1]["round"] if len(lines) > 1 else 0
+    if 0 < done < rounds and done / rounds <= max(SMALL_SHARE, FEW_STEPS / job.total_steps):
+        for _ in itertools.islice(protocol.run(fleet, job), done):
+            pass
+        figures[FIRST] = make_figure(TRAINED, fleet.consensus_distance().item())
+    return figures
+
+
+def read_last_loss(stage: Path) -> dict[str, np.ndarray]:
+    """Return the test loss of the first worker of a finished run."""
+    losses = read_result(stage).get("worker_test_loss") if RunFolder(stage).is_finished else None
+    return {END: np.array(losses[:1])} if losses and losses[0] is not None else {}
+
+
+def measure_last_loss(job: Job, stage: Path) -> dict[str, Figure]:
+    """Return the test loss that the stored weights of the first worker have in a job, where they are still stored."""
+    try:
+        summary = read_json(RunFolder(stage).summary_path)
+        row_1D = checkpoint.read_round(RunFolder(stage).checkpoints_path, summary["rounds"]).tensors["rows"][:1]
+        ids_m = evenly_spread(torch.arange(len(job.test_samples.targets_n)), summary["worker_test_samples"])
+    except (ValueError, KeyError):
+        return {}
+    if row_1D.shape[1] != job.engine.layout.num_floats:
+        return {END: Figure(np.array([np.inf]))}
+    row_1D = job.engine.layout.from_canonical(row_1D).to(job.initial_ND.device)
+    loss_1 = evaluate_rows(job.engine, row_1D, job.test_samples, ids_m)["loss"]
+    return {END: Figure(loss_1.cpu().numpy(), widen_share(job, COMPUTED), TINY_LOSS)}
