@@ -8,7 +8,8 @@ import dataclasses
 import glob
 import itertools
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -17,7 +18,7 @@ import numpy as np
 from decentralized.api import usual_records
 from decentralized.api.behaviour import RECORD, WEIGHTS, leave_no_trace, measure_behaviour, sketch_weights
 from decentralized.api.sketches import Figure, parse_values
-from decentralized.api.stored_answers import has_other_answers, read_answers
+from decentralized.api.stored_answers import has_other_answers
 from decentralized.communication.topology import Topology
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import check_algorithm
@@ -135,18 +136,19 @@ def compare_run(config: Config, stage: Path, record: dict[str, Any], measured: d
     if (stored := read_stored_run(config, stage)) is None:
         return None
     then = read_figures(stage, record)
-    if is_own_code(config, "model") and read_answers(stage) is None:
-        then |= usual_records.read_last_loss(stage)
-    has_end = usual_records.END in then
+    length = [record[RECORD][name] for name in ("epochs", "restarts")] if RECORD in record else None
 
-    def measure(is_nudged: bool) -> Figures:
-        length = [record[RECORD][name] for name in ("epochs", "restarts")] if RECORD in record else None
-        key = repr((config.seed, stored.execution, length, is_nudged, stage if has_end or not length else None))
+    @cache
+    def build_job(is_second: bool) -> Job:
+        job = build(stored.config, stored.execution)
+        check_algorithm(job)
+        check_memory(job)
+        return job
+
+    def measure(is_second: bool) -> Figures:
+        key = repr((config.seed, stored.execution, length or stage, is_second))
         if key not in measured:
-            job = build(stored.config, stored.execution)
-            check_algorithm(job)
-            check_memory(job)
-            measured[key] = measure_figures(job, stage, record, has_end, is_nudged)
+            measured[key] = measure_figures(build_job(is_second), stage, length, is_second)
         return measured[key]
 
     now = measure(False)
@@ -155,13 +157,18 @@ def compare_run(config: Config, stage: Path, record: dict[str, Any], measured: d
             return None  # other files are refused, as in every run
         if now[name].is_exact or is_beyond_chance(name, then[name], now, measure(True)):
             return f"a difference in {name}"
-    return "a difference in the answers of the stored model" if has_other_answers(stage) else None
+    if not is_own_code(config, "model") or not RunFolder(stage).is_finished:
+        return None
+    job = build_job(False)
+    with try_code():
+        is_other = usual_records.has_other_test_loss(job, stage)
+    return "a difference in the answers of the stored model" if is_other or has_other_answers(stage) else None
 
 
 def is_beyond_chance(name: str, then: np.ndarray, now: Figures, again: Figures) -> bool:
     """Return whether a figure is further from the stored one than the same code comes by itself: a training may enlarge
     rounding, and a network may draw initial weights that no seed decides. ``again``: of a second, nudged job."""
-    if not now[WEIGHTS].is_near(again[WEIGHTS].values) and name not in (*WHATEVER_THE_START, usual_records.END):
+    if not now[WEIGHTS].is_near(again[WEIGHTS].values) and name not in WHATEVER_THE_START:
         return False
     by_itself = now[name].measure_distance(again[name].values) if name in again else np.inf
     return now[name].measure_distance(then) > BEYOND_ROUNDING * by_itself
@@ -182,15 +189,20 @@ def read_figures(stage: Path, record: dict[str, Any]) -> dict[str, np.ndarray]:
         raise UsageError(f"the records of {stage} are damaged.") from error
 
 
-def measure_figures(job: Job, stage: Path, record: dict[str, Any], has_end: bool, is_nudged: bool) -> Figures:
-    """Return those figures of today's job that a stored run has. ``has_end``: also of its last weights."""
+def measure_figures(job: Job, stage: Path, length: list[Any] | None, is_nudged: bool) -> Figures:
+    """Return those figures of today's job that a stored run has. ``length``: the epochs and restarts with which it
+    recorded its behaviour, if it did."""
     figures = usual_records.sketch_setup(job.identity, job.topology)
+    with try_code():
+        if length:
+            return figures | measure_behaviour(change_length(job, length[0], tuple(length[1])), is_nudged)
+        return figures | {WEIGHTS: sketch_weights(job)} | usual_records.measure_first_losses(job, stage, is_nudged)
+
+
+@contextlib.contextmanager
+def try_code() -> Iterator[None]:
+    """Take a failure for a change: other code need not work with the engine that was chosen for a run."""
     try:
-        if RECORD in record:
-            as_begun = change_length(job, record[RECORD]["epochs"], tuple(record[RECORD]["restarts"]))
-            figures |= measure_behaviour(as_begun, is_nudged)
-        else:
-            figures |= {WEIGHTS: sketch_weights(job), **usual_records.measure_first_losses(job, stage, is_nudged)}
-        return figures | (usual_records.measure_last_loss(job, stage) if has_end else {})
-    except Exception as error:  # other code need not work with the engine that was chosen for the run
+        yield
+    except Exception as error:
         raise TrialFailed(in_short(error, 100)) from error

@@ -28,7 +28,8 @@ def compute_answers(trained: TrainedModel) -> Figure:
     if len(shape) == 1:
         inputs = torch.from_numpy(draws.randint(2, size=(TEXTS, *shape))).long()  # tokens of every vocabulary
     else:
-        inputs = torch.from_numpy(draws.standard_normal((SAMPLES, *shape))).float()
+        sizes = np.geomspace(0.5, 4, SAMPLES).reshape(-1, *(1,) * len(shape))  # beside 1, that of scaled samples
+        inputs = torch.from_numpy(sizes * draws.standard_normal((SAMPLES, *shape))).float()
     if len(shape) == 2:
         inputs[..., -1] = 1.0  # no step is padding
     with leave_no_trace(), torch.no_grad():

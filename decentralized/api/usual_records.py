@@ -1,9 +1,10 @@
 """What every run records of its behaviour, also one that an older version or a command began: its identity, its graph
-and its losses. Each function for a stored run has a twin for the job of today, with the same keys."""
+and its losses."""
 
 from __future__ import annotations
 
 import itertools
+import math
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
@@ -19,11 +20,11 @@ from decentralized.training.measuring.evaluation_plan import evenly_spread
 from decentralized.training.protocols import load_protocol
 from decentralized.training.storage import checkpoint
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import read_json, read_metrics, read_result
+from decentralized.utils.stored.run_files import read_metrics, read_result
 from decentralized.workers.evaluation import evaluate_rows
 
 DATA = "the data"
-START, FIRST, END = "the loss at the start", "the first evaluation", "the test loss of the stored weights"
+START, FIRST = "the loss at the start", "the first evaluation"
 IDENTITY = {"data": DATA, "shards": "the shards", "frozen": "the frozen weights"}
 FEW_STEPS, SMALL_SHARE = 32, 0.1  # a run is trained again up to its first evaluation where that takes one of these
 TINY_LOSS = 1e-6  # which is rounding, however sure a network is
@@ -40,7 +41,12 @@ def read_first_losses(stage: Path) -> dict[str, np.ndarray]:
     lines = read_metrics(stage)[:2] if RunFolder(stage).has_metrics else []
     keys = {START: ["consensus_val_loss"], FIRST: ["consensus_val_loss", "consensus_distance"]}
     found = {name: [line.get(key) for key in keys[name]] for name, line in zip(keys, lines, strict=False)}
-    return {name: np.log(np.array(values) + TINY_LOSS) for name, values in found.items() if None not in values}
+    return {name: take_logarithms(values) for name, values in found.items() if None not in values}
+
+
+def take_logarithms(values: list[Any]) -> np.ndarray:
+    """Return numbers whose differences are shares of these values, however unlike they are in size."""
+    return np.log(np.abs(values) + TINY_LOSS)
 
 
 def measure_first_losses(job: Job, stage: Path, is_nudged: bool) -> dict[str, Figure]:
@@ -50,7 +56,7 @@ def measure_first_losses(job: Job, stage: Path, is_nudged: bool) -> dict[str, Fi
 
     def make_figure(share: float, *further: float) -> Figure:
         loss = fleet.evaluate(job.samples, job.val_ids, protocol.model(fleet))["loss"].item()
-        return Figure(np.log(np.array([loss, *further]) + TINY_LOSS), MADE, widen_share(job, share))
+        return Figure(take_logarithms([loss, *further]), MADE, widen_share(job, share))
 
     figures = {START: make_figure(COMPUTED)}
     rounds, done = protocol.rounds(job), lines[1]["round"] if len(lines) > 1 else 0
@@ -61,22 +67,18 @@ def measure_first_losses(job: Job, stage: Path, is_nudged: bool) -> dict[str, Fi
     return figures
 
 
-def read_last_loss(stage: Path) -> dict[str, np.ndarray]:
-    """Return the test loss of the first worker of a finished run."""
-    losses = read_result(stage).get("worker_test_loss") if RunFolder(stage).is_finished else None
-    return {END: np.array(losses[:1])} if losses and losses[0] is not None else {}
-
-
-def measure_last_loss(job: Job, stage: Path) -> dict[str, Figure]:
-    """Return the test loss that the stored weights of the first worker have in a job, where they are still stored."""
+def has_other_test_loss(job: Job, stage: Path) -> bool:
+    """Return whether the last weights of the first worker of a finished run have another test loss in a job than they
+    had. False where they, or their loss, are not stored."""
     try:
-        summary = read_json(RunFolder(stage).summary_path)
+        summary = read_result(stage)
         row_1D = checkpoint.read_round(RunFolder(stage).checkpoints_path, summary["rounds"]).tensors["rows"][:1]
         ids_m = evenly_spread(torch.arange(len(job.test_samples.targets_n)), summary["worker_test_samples"])
-    except (ValueError, KeyError):
-        return {}
+        then = float(summary["worker_test_loss"][0])
+    except (ValueError, LookupError, TypeError):
+        return False
     if row_1D.shape[1] != job.engine.layout.num_floats:
-        return {END: Figure(np.array([np.inf]))}
+        return True
     row_1D = job.engine.layout.from_canonical(row_1D).to(job.initial_ND.device)
-    loss_1 = evaluate_rows(job.engine, row_1D, job.test_samples, ids_m)["loss"]
-    return {END: Figure(loss_1.cpu().numpy(), widen_share(job, COMPUTED), TINY_LOSS)}
+    now = evaluate_rows(job.engine, row_1D, job.test_samples, ids_m)["loss"].item()
+    return not math.isclose(now, then, rel_tol=widen_share(job, COMPUTED), abs_tol=TINY_LOSS)

@@ -56,7 +56,7 @@ class Net(nn.Module):
         self.register_buffer("scale", torch.tensor(now.scale), persistent=False)
         self.first.requires_grad_(now.is_trained)
         self.first.register_forward_hook(lambda _, __, outputs, factor=now.hook: outputs * factor)
-        nn.init.normal_(self.first.weight, std=0.1, generator=torch.Generator().manual_seed(now.start))  # a file
+        nn.init.normal_(self.first.weight, std=0.1, generator=torch.Generator().manual_seed(now.start))
 
     def forward(self, inputs):
         hidden = self.first(inputs) * self.config.gain * self.scale * self.factors[-1] * (0.5 if self.muted else 1)
@@ -111,10 +111,6 @@ def check_change(results, change: dict, **flags) -> None:
     assert train(results, **flags).folder == first and read_files(first) == before
 
 
-def slow(*values, **options):
-    return pytest.param(*values, marks=pytest.mark.slow, **options)
-
-
 CHANGES = [
     ({"width": 24}, {}, "the layers"),
     ({"slope": 0.02}, {}, "the outputs at the start"),
@@ -133,15 +129,16 @@ CHANGES = [
     ({"own": 0.6}, {"graph": "own"}, "the graph"),
     ({"shift": 1}, {"data": "own"}, "the data"),
     ({"limit": 2.5}, {"epochs": 6}, "the answers of the stored model"),
-    slow({"dropout": 0.2}, {}, "the weights after round 1"),
+    ({"dropout": 0.2}, {}, "the weights after round 1"),
     ({"slope": 0.2}, {"init": "per_worker"}, "the outputs at the start"),
     ({"slope": 0.2}, {"trainable": "head"}, "the initial weights"),
     ({"slope": 0.2}, {"protocol": "ridge"}, "the initial weights"),
-    slow({"slope": 0.2}, {"trainable": "lora", "lora_rank": 2}, "the outputs at the start"),
+    ({"slope": 0.2}, {"trainable": "lora", "lora_rank": 2}, "the outputs at the start"),
     ({"slope": 0.2}, {"seeds": 2}, "the outputs at the start"),
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("change", "flags", "what"), CHANGES)
 def test_changed_code_gets_a_folder_of_its_own(change, flags, what, tmp_path, capsys):
     train(tmp_path / "runs", **flags)
@@ -150,6 +147,7 @@ def test_changed_code_gets_a_folder_of_its_own(change, flags, what, tmp_path, ca
     assert f"(a difference in {what}" in line and line.endswith("_code2")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("change", [{"width": 24}, {"slope": 0.2}, {"start": 1}, {"share": 0.9}, {"limit": 2.5}])
 def test_older_runs_are_compared_by_what_they_have(change, tmp_path):
     make_older(train(tmp_path / "runs", protocol="halfway", epochs=6))
