@@ -8,10 +8,10 @@ from pathlib import Path
 from typing import Any
 
 from decentralized.api.behaviour import record_behaviour
-from decentralized.api.changed_code import choose_run, has_own_code, is_own_code
+from decentralized.api.changed_code import check_same_code, choose_run, has_own_code, is_own_code
 from decentralized.api.keywords import make_arguments, name_keywords
 from decentralized.api.run_object import Run
-from decentralized.api.stored_answers import write_answers
+from decentralized.api.stored_answers import check_answers, find_first_stage, read_answers, write_answers
 from decentralized.api.user_data import GivenData, register_data
 from decentralized.api.user_graph import register_graph, reopen_graph
 from decentralized.api.user_network import register_network, reopen_network, write_start
@@ -23,7 +23,7 @@ from decentralized.utils.config import Config
 from decentralized.utils.config.parser import make_config, read_flags
 from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.utils.process.command import restore_settings
-from decentralized.utils.registry import DATASETS, knows, spell_dataset
+from decentralized.utils.registry import DATASETS, NETWORKS, knows, spell_dataset
 from decentralized.utils.stored.folder_reader import RunFolder
 
 
@@ -90,7 +90,7 @@ def open_run(
 ) -> Run:
     """Open a run that was trained before. ``data``, with its ``label_column``, and ``model``: the objects that it was
     made from, if it was."""
-    with name_keywords():
+    with restore_settings(), name_keywords():
         run = Run(folder := Path(folder).expanduser())
         for stage in [seed.stage for seed in run.seeds] or [run.stage]:
             reopen_graph(run.config["mode"], stage)
@@ -101,8 +101,22 @@ def open_run(
             if found.get("dataset_name", name) != name:
                 raise UsageError(f"{folder} was trained on different data ({name} instead of {found['dataset_name']}).")
         if model is not None and not isinstance(model, str):
-            reopen_network(run.config["model"], model, run.folder, run.record.get("versions", {}))
+            reopen_same_network(run, model)
     return Run(folder, given)
+
+
+def reopen_same_network(run: Run, model: Any) -> None:
+    """Register the network of a run again. Raises UsageError where it behaves otherwise than it did, and then leaves
+    what was registered. A run without recorded answers can be compared only where its data are here."""
+    name, before = run.config["model"], NETWORKS.get(run.config["model"])
+    reopen_network(name, model, run.folder, run.record.get("versions", {}))
+    stage = (run.seeds or [run])[0].stage
+    try:
+        check_same_code(stage) if read_answers(find_first_stage(stage)) is None else check_answers(stage)
+    except UsageError:
+        del NETWORKS[name]
+        NETWORKS.update({} if before is None else {name: before})
+        raise
 
 
 def name_data(data: Any, settings: dict[str, Any]) -> tuple[GivenData | None, dict[str, Any]]:

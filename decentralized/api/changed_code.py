@@ -18,7 +18,7 @@ import numpy as np
 from decentralized.api import usual_records
 from decentralized.api.behaviour import RECORD, WEIGHTS, leave_no_trace, measure_behaviour, sketch_weights
 from decentralized.api.sketches import Figure, parse_values
-from decentralized.api.stored_answers import has_other_answers
+from decentralized.api.stored_answers import find_first_stage, has_other_answers
 from decentralized.communication.topology import Topology
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import check_algorithm
@@ -28,6 +28,8 @@ from decentralized.training.storage.run_folder import find_run_folder
 from decentralized.training.storage.stored_run import read_stored_run
 from decentralized.utils import registry
 from decentralized.utils.config import Config
+from decentralized.utils.config.parser import parse
+from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError, in_short
 from decentralized.utils.process.progress import say
 from decentralized.utils.stored.folder_reader import RunFolder
@@ -104,9 +106,15 @@ def find_change_in_folder(config: Config, measured: dict[str, Figures]) -> str |
     return next(filter(None, (find_change(config, stage.path, measured) for stage in stages)), None)
 
 
-def check_same_code(config: Config, stage: Path) -> None:
-    """Raise UsageError where today's code would not train the run in a stage, so that it cannot replay it."""
-    if change := find_change(config, stage, {}):
+def check_same_code(stage: Path) -> None:
+    """Raise UsageError where today's code would not train the run in a stage, or the one that it was pruned from."""
+    first = find_first_stage(stage)
+    try:
+        with leave_no_trace():
+            config = parse(PruningConfig, [f"--stage1_dir={first}"], "")
+    except UsageError:  # its data are not here
+        return
+    if change := find_change(config, first, {}):
         raise UsageError(
             f"the run {stage} was trained by other code ({change}): restore the code and open the run with dl.open, or "
             "train again."

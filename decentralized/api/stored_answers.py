@@ -11,7 +11,7 @@ import torch
 
 from decentralized.api.behaviour import leave_no_trace
 from decentralized.api.sketches import Figure, parse_values, sketch_numbers
-from decentralized.training.prediction.trained_model import TrainedModel, open_model
+from decentralized.training.prediction.trained_model import TrainedModel, avoid_fused_attention, open_model
 from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.folder_reader import RunFolder
@@ -32,7 +32,7 @@ def compute_answers(trained: TrainedModel) -> Figure:
         inputs = torch.from_numpy(sizes * draws.standard_normal((SAMPLES, *shape))).float()
     if len(shape) == 2:
         inputs[..., -1] = 1.0  # no step is padding
-    with leave_no_trace(), torch.no_grad():
+    with leave_no_trace(), avoid_fused_attention(), torch.no_grad():
         torch.default_generator.manual_seed(0)
         return Figure(sketch_numbers([trained.network(inputs)]), ROUNDING)
 

@@ -261,3 +261,14 @@ def test_built_in_names_cost_nothing_and_own_code_six_steps(tmp_path, monkeypatc
     usual = len(steps)
     train(tmp_path, **flags), train(tmp_path, **flags)
     assert len(steps) == 2 * usual + 2 * 6
+
+
+@pytest.mark.parametrize("is_older", [False, True])
+def test_a_run_is_not_opened_with_a_changed_network(is_older, tmp_path):
+    run = train(tmp_path, make_module)
+    if is_older:
+        make_older(run)
+    expected, now.gain = dl.open(run.folder, model=make_module()).predict_proba(X), 0.5
+    with pytest.raises(UsageError, match="restore (its|the) code"):
+        dl.open(run.folder, data=(X, y), model=make_module())
+    assert np.array_equal(dl.open(run.folder).predict_proba(X), expected)

@@ -142,7 +142,8 @@ def test_another_network_of_the_same_layers_is_refused(tmp_path, monkeypatch, ca
     with pytest.raises(UsageError, match="has changed since the run was trained"):
         dl.open(run.folder, model=build(nn.ReLU()))
     monkeypatch.setattr("platform.python_version", lambda: "3.99.0")  # which may describe the same code differently
-    dl.open(run.folder, model=build(nn.ReLU()))
+    with pytest.raises(UsageError, match="other answers"):
+        dl.open(run.folder, model=build(nn.ReLU()))
     assert "cannot be compared" in capsys.readouterr().err
 
 
