@@ -15,10 +15,16 @@ from typing import Any
 
 import numpy as np
 
-from decentralized.api import usual_records
 from decentralized.api.behaviour import RECORD, WEIGHTS, leave_no_trace, measure_behaviour, sketch_weights
 from decentralized.api.sketches import Figure, parse_values
 from decentralized.api.stored_answers import find_first_stage, has_other_answers
+from decentralized.api.usual_records import (
+    DATA,
+    has_other_test_loss,
+    measure_first_losses,
+    read_first_losses,
+    sketch_setup,
+)
 from decentralized.communication.topology import Topology
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import check_algorithm
@@ -161,7 +167,7 @@ def compare_run(config: Config, stage: Path, record: dict[str, Any], measured: d
 
     now = measure(False)
     for name in (name for name in now if name in then and not now[name].is_near(then[name])):
-        if name == usual_records.DATA and not is_own_code(config, "dataset_name"):
+        if name == DATA and not is_own_code(config, "dataset_name"):
             return None  # other files are refused, as in every run
         if now[name].is_exact or is_beyond_chance(name, then[name], now, measure(True)):
             return f"a difference in {name}"
@@ -169,7 +175,7 @@ def compare_run(config: Config, stage: Path, record: dict[str, Any], measured: d
         return None
     job = build_job(False)
     with try_code():
-        is_other = usual_records.has_other_test_loss(job, stage)
+        is_other = has_other_test_loss(job, stage)
     return "a difference in the answers of the stored model" if is_other or has_other_answers(stage) else None
 
 
@@ -186,10 +192,10 @@ def read_figures(stage: Path, record: dict[str, Any]) -> dict[str, np.ndarray]:
     """Return the figures of the beginning of a stored run. Raises UsageError where its files are damaged."""
     try:
         topology = Topology.from_json(read_json(RunFolder(stage).topology_path))
-        setup = usual_records.sketch_setup(record.get("identity") or {}, topology)
+        setup = sketch_setup(record.get("identity") or {}, topology)
         found = {name: figure.values for name, figure in setup.items()}
         if RECORD not in record:
-            return found | usual_records.read_first_losses(stage)
+            return found | read_first_losses(stage)
         if not all(length > 0 for length in (record[RECORD]["epochs"], *record[RECORD]["restarts"])):
             raise ValueError
         return found | {name: parse_values(line) for name, line in record[RECORD]["figures"].items()}
@@ -200,11 +206,11 @@ def read_figures(stage: Path, record: dict[str, Any]) -> dict[str, np.ndarray]:
 def measure_figures(job: Job, stage: Path, length: list[Any] | None, is_nudged: bool) -> Figures:
     """Return those figures of today's job that a stored run has. ``length``: the epochs and restarts with which it
     recorded its behaviour, if it did."""
-    figures = usual_records.sketch_setup(job.identity, job.topology)
+    figures = sketch_setup(job.identity, job.topology)
     with try_code():
         if length:
             return figures | measure_behaviour(change_length(job, length[0], tuple(length[1])), is_nudged)
-        return figures | {WEIGHTS: sketch_weights(job)} | usual_records.measure_first_losses(job, stage, is_nudged)
+        return figures | {WEIGHTS: sketch_weights(job)} | measure_first_losses(job, stage, is_nudged)
 
 
 @contextlib.contextmanager
