@@ -302,6 +302,8 @@ def build_from_blueprint(blueprint: Mapping[str, Any], num_outputs: int, input_s
     start, sizes, smooth = blueprint.get("start", 0), blueprint.get("sizes"), bool(blueprint.get("smooth_layers"))
     shape, rules = tuple(blueprint.get("built_for", input_shape)), blueprint["rules"]
     model = load_model(blueprint["model"], num_outputs, shape, seed=start, sizes=sizes, smooth=smooth, rules=rules)
+    if "head" in blueprint:
+        model.head_name = blueprint["head"]
     if "lora_rank" in blueprint:
         from decentralized.networks.lora import add_lora  # which imports this module
 
@@ -311,8 +313,6 @@ def build_from_blueprint(blueprint: Mapping[str, Any], num_outputs: int, input_s
         frozen = set(blueprint["frozen"])
         for name, parameter in model.named_parameters():
             parameter.requires_grad_(name not in frozen)
-    if "head" in blueprint:
-        model.head_name = blueprint["head"]
     return share_frozen_parts(model) if blueprint.get("shares_frozen") else model
 
 

@@ -6,6 +6,7 @@ Legend: B samples, C outputs.
 
 from __future__ import annotations
 
+import contextlib
 import copy
 import warnings
 
@@ -96,6 +97,20 @@ def check_network(name: str, model: nn.Module, inputs_B: Tensor, outputs: tuple[
             f"{name}: {without[0]}{more} has no gradient, because the outputs do not depend on it: remove it, or "
             "freeze it with requires_grad_(False)."
         )
+
+
+def mark_head(model: nn.Module, inputs_B: Tensor) -> None:
+    """Note which linear layer runs last, where that is not the last one of the list of modules. What fails here is said
+    by :func:`check_network`."""
+    ran: list[str] = []
+    with contextlib.suppress(Exception), torch.no_grad(), torch.random.fork_rng(devices=[]):
+        trial = copy.deepcopy(model).eval()
+        linear = [(key, module) for key, module in trial.named_modules() if isinstance(module, nn.Linear)]
+        for key, module in linear:
+            module.register_forward_hook(lambda *_, key=key: ran.append(key))
+        trial(inputs_B)
+        if ran[-1] != linear[-1][0] and "lora_" not in ran[-1]:
+            model.head_name = ran[-1]  # type: ignore[assignment]
 
 
 def _alike(a: Tensor, b: Tensor) -> bool:

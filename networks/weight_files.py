@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import warnings
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
@@ -11,21 +12,38 @@ import safetensors.torch
 import torch
 from torch import Tensor, nn
 
+from decentralized.networks.model_files import read_metadata, read_model_file
+from decentralized.networks.pretrained import is_counter
 from decentralized.utils.errors import UsageError
 
 WITHIN = ("state_dict", "model_state_dict", "model", "module")  # where training scripts put it in a checkpoint
+WRAPPER = "network."  # what a module of this project calls the one within it
+BASE_LAYER, LORA_A, LORA_B = ".base_layer.", ".lora_A.default.weight", ".lora_B.default.weight"  # as peft has them
+LORA_SCALE = 2  # lora_alpha / rank: networks/lora.py
 
 
 def start_from(model: nn.Module, path: str | Path) -> list[str]:
     """Give the network what a file holds in the shapes that it has; returns the names of the tensors that stay as they
     were. Raises :class:`UsageError` where the file is no ``state_dict``, or has nothing of this network."""
-    found, own = read_state(Path(path)), model.state_dict()
+    return copy_weights(model, read_state(Path(path)), f"--weights {path}")[0]
+
+
+def copy_weights(
+    model: nn.Module, found: Mapping[str, Tensor], source: str, steps: int | None = None
+) -> tuple[list[str], list[str]]:
+    """Give a network the tensors that have its names and shapes. Return the parameters that stay as they were, and the
+    tensors of which it has no name. ``steps``: the places of a text that the tensors were trained for; a table of these
+    may be cut or lengthened."""
+    own = model.state_dict()
     fitting = {name: tensor for name, tensor in found.items() if name in own and own[name].shape == tensor.shape}
+    for name, layer in model.named_modules() if steps else ():
+        table = found.get(key := f"{name}.weight")
+        if isinstance(layer, nn.Embedding) and table is not None and table.shape == (steps, layer.embedding_dim):
+            fitting[key] = torch.cat([table.to(own[key]), own[key][steps:]])[: len(own[key])]
     if not any(name in fitting for name, _ in model.named_parameters()):
         theirs, mine = next(iter(found), "nothing"), next(iter(own))
         raise UsageError(
-            f"--weights {path} matches no layer of this network: the file has names like {theirs}, the network like "
-            f"{mine}."
+            f"{source} matches no layer of this network: the file has names like {theirs}, the network like {mine}."
         )
     first_names: dict[nn.Parameter, str] = {}
     for name, parameter in model.named_parameters(remove_duplicate=False):
@@ -36,13 +54,56 @@ def start_from(model: nn.Module, path: str | Path) -> list[str]:
                 stacklevel=2,
             )
     model.load_state_dict(fitting, strict=False)
-    return [name for name, _ in model.named_parameters() if name not in fitting]
+    known = own.keys() | dict(model.named_buffers()).keys()
+    unused = [name for name in found if name not in known and not is_counter(name)]
+    return [name for name, _ in model.named_parameters() if name not in fitting], unused
+
+
+def align_names(found: Mapping[str, Tensor], model: nn.Module) -> dict[str, Tensor]:
+    """Return tensors under the names that a network has, where either lies in wrappers, as in ``run.model``."""
+    own = {name.replace(BASE_LAYER, ".") for name in model.state_dict()}
+
+    def rename(name: str, depth: int) -> str:
+        return WRAPPER * depth + name if depth >= 0 else name.removeprefix(WRAPPER * -depth)
+
+    def count_known(depth: int) -> int:
+        return sum(rename(name, depth).replace(BASE_LAYER, ".") in own for name in found)
+
+    depth = max((0, -1, 1, -2, 2), key=count_known)
+    return {rename(name, depth): tensor for name, tensor in found.items()}
+
+
+def find_lora_rank(state: Mapping[str, Tensor]) -> int:
+    """Return the rank of the LoRA matrices among tensors; 0 without any."""
+    return next((len(tensor) for name, tensor in state.items() if name.endswith(LORA_A)), 0)
+
+
+def merge_lora(state: Mapping[str, Tensor], model: nn.Module) -> dict[str, Tensor]:
+    """Return tensors with their LoRA matrices added to the layers of a network that has none."""
+    merged = {name.replace(BASE_LAYER, "."): tensor for name, tensor in state.items()}
+    for name, layer in model.named_modules():
+        if {f"{name}.weight", name + LORA_A, name + LORA_B} <= merged.keys():
+            change = LORA_SCALE * merged.pop(name + LORA_B) @ merged.pop(name + LORA_A)
+            change = change if isinstance(layer, nn.Linear) else change.T  # GPT-2 holds its weights transposed
+            if change.shape == merged[f"{name}.weight"].shape:
+                merged[f"{name}.weight"] = merged[f"{name}.weight"] + change
+    return merged
+
+
+def resize_head(model: nn.Module, place: str, outputs: int) -> None:
+    """Give the last layer of a network another number of outputs, with random weights."""
+    layer: Any = model.get_submodule(place)
+    if layer.out_features != outputs:
+        fresh = nn.Linear(layer.in_features, outputs, layer.bias is not None, dtype=layer.weight.dtype)
+        layer.weight, layer.bias, layer.out_features = fresh.weight, fresh.bias, outputs
 
 
 def read_state(path: Path) -> dict[str, Tensor]:
     """The tensors of a file by their names. Nothing but tensors and plain containers is unpickled."""
     if not path.is_file():
         raise UsageError(f"--weights {path}: this file does not exist.")
+    if "borrowed" in (read_metadata(path) or {}):
+        return read_model_file(path)[0]
     try:
         if path.suffix == ".safetensors":
             return safetensors.torch.load_file(path)

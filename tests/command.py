@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import contextlib
+import io
 import json
+import re
+import warnings
 from pathlib import Path
 
 import pytest
@@ -104,3 +108,11 @@ def same_tensors(a: Path, b: Path) -> bool:
     """Whether two safetensors files hold the same, to the bit (the order of their metadata is random)."""
     one, other = safetensors.torch.load_file(a), safetensors.torch.load_file(b)
     return one.keys() == other.keys() and all(torch.equal(one[name], other[name]) for name in one)
+
+
+@contextlib.contextmanager
+def says(*patterns: str):
+    """Check that commands and ``dl.train`` print a warning for each of these patterns within the block."""
+    with contextlib.redirect_stderr(io.StringIO()) as said, warnings.catch_warnings(action="always"):
+        yield
+    assert all(re.search(f"warning: .*{pattern}", said.getvalue()) for pattern in patterns), said.getvalue()

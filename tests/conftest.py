@@ -10,6 +10,7 @@ import sys
 from pathlib import Path
 
 os.environ["OMP_NUM_THREADS"] = "1"
+os.environ["PYTHONWARNINGS"] = "error:the stored model is not the one that was tested"
 
 import pytest  # noqa: E402
 import torch  # noqa: E402

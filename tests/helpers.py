@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 import torch
 from torch import nn
 
@@ -76,3 +77,10 @@ def run_steps(fleet: Fleet, steps: int, lr=0.05, mixing=None, first=0) -> Fleet:
         if mixing is not None:
             fleet.mix(mixing)
     return fleet
+
+
+def require_peft():
+    """Skip a test where LoRA cannot be had."""
+    from decentralized.utils.torchvision_shim import torchvision  # noqa: F401, peft imports it
+
+    pytest.importorskip("peft")

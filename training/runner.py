@@ -152,8 +152,9 @@ def summarize_seeds(summaries: list[dict[str, Any]]) -> dict[str, Any]:
     if all("leads" in one for one in summaries):  # seeds share the test samples, so their intervals hardly shrink
         leads = {name: np.array([one["leads"][name] for one in summaries], dtype=float) for name in first["leads"]}
         summary["leads"] = {name: leads_S3.mean(0).tolist() for name, leads_S3 in leads.items()}
-    if answers := [one["constant_answer"] for one in summaries if "constant_answer" in one]:
-        summary["constant_answer"] = answers[0]
+    for key in ("constant_answer", "model_difference"):
+        if found := [one[key] for one in summaries if key in one]:
+            summary[key] = found[0]
     if private := [one["privacy"] for one in summaries if "privacy" in one]:
         summary["privacy"] = max(private, key=lambda found: found["epsilon"] or 0)
     return summary

@@ -20,6 +20,8 @@ import torch
 from torch import Tensor, nn
 
 from decentralized.api.code_digest import digest_code
+from decentralized.networks import find_head
+from decentralized.networks.weight_files import resize_head
 from decentralized.training.prediction.model_object import Model
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import NETWORKS
@@ -71,12 +73,15 @@ def _is_lazy(network: nn.Module) -> bool:
 
 def _register_module(name: str, network: nn.Module) -> None:
     start = copy.deepcopy(network).cpu()  # training changes neither the program's network nor this one
-    if isinstance(start, Model):  # of another run, and runs normalize samples themselves
+    if isinstance(start, Model):  # of another run: runs normalize samples themselves, as its meaning says
 
         def continue_training(outputs: int, shape: tuple[int, ...]) -> nn.Module:
-            return copy.deepcopy(start.network)
+            network = copy.deepcopy(start.network)
+            if outputs != start.task.num_outputs and start.task.kind != "language":
+                resize_head(network, find_head(network)[0], outputs)
+            return network
 
-        continue_training.takes = "anything"  # type: ignore[attr-defined]
+        vars(continue_training).update(takes="anything", learns=start.task.kind, meaning=start.meaning)
         NETWORKS[name] = continue_training
     else:
         _register_function(name, partial(copy.deepcopy, start))

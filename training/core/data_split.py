@@ -22,6 +22,7 @@ from decentralized.data.dataset_loader import Dataset, load_dataset
 from decentralized.data.partition import owners_by_size, partition
 from decentralized.data.readers.tokens import rules_of
 from decentralized.training.core.new_labels import read_new_labels, replace_labels
+from decentralized.training.core.start_model import choose_read_options, find_start
 from decentralized.utils.config import Config
 from decentralized.utils.config.data_flags import ReaderFlags, ShardFlags
 from decentralized.utils.config.defaults import models_language
@@ -55,6 +56,8 @@ def load_data(config: Config) -> Dataset:
         options["label_column"] = None
     if name == "text":
         options |= {"language": models_language(config.model), "tokenizer": rules_of(config.tokenizer)}
+    if (start := find_start(config)) is not None:
+        options |= choose_read_options(config, start)
     read = partial(load_dataset, name, config.dataset_path, progress=not config.quiet, **options)
     return compute_once("data set", (name, config.dataset_path, options), read)
 

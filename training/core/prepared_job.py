@@ -74,6 +74,7 @@ class Job:
     the length of a run and of its local epochs follows from these, so pruning does not shorten the training.
     ``objective``: by which validation samples judge models where samples are scored.
     ``frozen``: with ``--trainable head`` the network that computed the features which ``samples`` hold.
+    ``blueprint``: how the whole network is built again; ``published``: the revision and the digest of its weights.
     ``restarts``: rounds at which the schedule of the learning rate begins anew.
     ``decisions``: what was decided as the run went and does not follow from the configuration; checkpoints keep it, and
     whoever replays the run reads it."""
@@ -103,6 +104,8 @@ class Job:
     restarts: list[int] = field(default_factory=list)
     decisions: dict[str, list] = field(default_factory=dict)
     _kept: dict[str, Any] = field(default_factory=dict, repr=False)
+    blueprint: dict[str, Any] = field(default_factory=dict, repr=False)
+    published: dict[str, Any] | None = None
 
     def once(self, name: str, compute: Callable[[], T]) -> T:
         """``compute()``, kept under a name: what a protocol derives from the configuration once."""

@@ -31,10 +31,15 @@ BY_IDS = ("drop_samples", "keep_samples", "new_labels")  # files that name sampl
 
 
 def identify_run(
-    config: Config, data: Mapping[str, Any], shards: Sequence[Tensor], frozen: str | None = None
+    config: Config,
+    data: Mapping[str, Any],
+    shards: Sequence[Tensor],
+    frozen: str | None = None,
+    published: str | None = None,
 ) -> Identity:
     """Return the parts, JSON-able, and their ``digest``. ``data``: the fingerprint of the decoded data set; ``frozen``:
-    the digest of the parts of the network that are not trained, which checkpoints leave out."""
+    the digest of the parts of the network that are not trained, which checkpoints leave out; ``published``: that of the
+    published weights that it starts from."""
     parts = {
         "settings": digest_json(list_changed_settings(config)),
         "files": file_digests(config),
@@ -43,6 +48,8 @@ def identify_run(
     }
     if frozen is not None:
         parts["frozen"] = frozen
+    if published is not None:
+        parts["published"] = published
     return {**parts, "digest": digest_json(parts)}
 
 

@@ -14,19 +14,19 @@ import torch
 from torch import Tensor
 
 from decentralized.data.tasks.task import Task
-from decentralized.networks import model_metadata, save_model
 from decentralized.networks.frozen_parts import list_shared_tensors
+from decentralized.networks.model_files import write_model_file
+from decentralized.training.core.meaning import Meaning
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.measuring.finetune import finetune
+from decentralized.training.measuring.model_check import check_model_file
 from decentralized.training.measuring.simple_models import predict_by_simple_forecasts, predict_by_simple_models
-from decentralized.training.setup.build import sizes_of, start_of
 from decentralized.training.setup.privacy import spent, steps_made
 from decentralized.utils.statistics import paired_interval
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import write_confusion, write_json, write_predictions
 from decentralized.utils.stored.run_result import Interval
-from decentralized.utils.stored.sentences import describe_constant_answer
-from decentralized.utils.user_code import is_own, short
+from decentralized.utils.stored.sentences import describe_constant_answer, describe_model_difference
 from decentralized.workers.engines.row_layout import constants_of
 from decentralized.workers.evaluation import predictions
 from decentralized.workers.fleet import Fleet
@@ -146,28 +146,28 @@ def save_result(job: Job, fleet: Fleet, model_1D: Tensor, run_dir: Path, summary
     if (commonest := task.commonest(targets_m)) is not None:
         summary["commonest"] = commonest
     summary |= compare_with_simple_models(job, predicted_m if has_consensus else None)
-    samples = job.samples if job.frozen is None else job.frozen.samples
-    about = {"mean": samples.mean_C.tolist(), "std": samples.std_C.tolist(), "task": task.record()}
-    reading = {**data.reading, **({"size": job.config.image_size} if job.config.image_size else {})}
-    about |= {"reading": reading} if reading else {}
-    if job.frozen is not None:  # to read the workers' own models from their rows
-        about["features"] = {"mean": job.frozen.mean_F.tolist(), "std": job.frozen.std_F.tolist()}
-    if list_shared_tensors(job.model):
-        about["shares_frozen"] = True
-    if job.config.smooth_layers:
-        about["smooth_layers"] = True
-    if job.config.trainable == "lora":
-        about["lora_rank"] = job.config.lora_rank
-    about |= {"sizes": sizes} if (sizes := sizes_of(job.config, data.vocabulary)) else {}
-    if is_own(job.config.model):  # it may have drawn what is no parameter
-        about["start"] = start_of(job.config.seed)
-    name = short(job.config.model) if is_own(job.config.model) else job.config.model
-    metadata = model_metadata(name, task.num_outputs, samples.shape, rules=job.execution.rules, **about)
-    state = fleet.layout.state_dict(model_1D[0]) | constants_of(job.model, duplicates=False)
-    if job.frozen is not None:
-        state = job.frozen.join(state)
-    save_model(state, RunFolder(run_dir).model_path, metadata)
+    write_model(job, fleet, model_1D, RunFolder(run_dir).model_path)
+    if (difference := check_model_file(job, model_1D, RunFolder(run_dir).model_path)) is not None:
+        summary["model_difference"] = difference
     write_json(RunFolder(run_dir).summary_path, summary)
     if answer is not None:
         warnings.warn(describe_constant_answer(summary, job.config.to_json()), stacklevel=2)
+    if difference is not None:
+        warnings.warn(describe_model_difference(summary), stacklevel=2)
     return summary
+
+
+def write_model(job: Job, fleet: Fleet, model_1D: Tensor, path: Path) -> None:
+    """Write the model of a run, with all that turns raw inputs into its answers."""
+    data, samples = job.dataset, job.samples if job.frozen is None else job.frozen.samples
+    reading = {**data.reading, **({"size": job.config.image_size} if job.config.image_size else {})}
+    metadata = Meaning(samples.shape, samples.mean_C, samples.std_C, data.task, reading, job.blueprint).record()
+    state = fleet.layout.state_dict(model_1D[0]) | constants_of(job.model, duplicates=False)
+    frozen = set(list_shared_tensors(job.model, duplicates=False))
+    if frozen:
+        metadata["shares_frozen"] = True
+    if job.frozen is not None:  # to read the workers' own models from their rows
+        metadata["features"] = {"mean": job.frozen.mean_F.tolist(), "std": job.frozen.std_F.tolist()}
+        state = job.frozen.join(state)
+        frozen = state.keys() & job.frozen.body.state_dict().keys()
+    write_model_file(path, state, metadata, frozen)

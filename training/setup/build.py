@@ -7,13 +7,15 @@ from __future__ import annotations
 
 import dataclasses
 import warnings
+from collections.abc import Sequence
 from typing import Any
 
 import torch
 from torch import Tensor, nn
 
 from decentralized.communication.topology import Topology, build_topology
-from decentralized.data.core.batches import Batches, Samples, SequenceSamples, TokenSamples
+from decentralized.data.core.batches import Batches, Samples
+from decentralized.data.core.kinds import find_kind
 from decentralized.data.dataset_loader import Dataset
 from decentralized.data.tasks.task import Task
 from decentralized.networks import blank, find_head, in_precision, load_model
@@ -22,14 +24,16 @@ from decentralized.networks.frozen_parts import list_shared_tensors, share_froze
 from decentralized.networks.legacy import initialize_as_pytorch
 from decentralized.networks.lora import add_lora
 from decentralized.networks.randomness import hashed, is_random
-from decentralized.networks.trial_pass import check_network
+from decentralized.networks.trial_pass import check_network, mark_head
 from decentralized.networks.weight_files import start_from
 from decentralized.training.core.data_split import DataSplit, prune_shards, resolve_workers, split_data
 from decentralized.training.core.free_memory import check_room
 from decentralized.training.core.frozen_features import freeze_network, make_last_layer
 from decentralized.training.core.prepared_job import Execution, Job
 from decentralized.training.core.run_identity import check_replay, identify_run
+from decentralized.training.core.start_model import adapt_data, find_start
 from decentralized.training.protocols import find_derivative_obstacle, load_protocol
+from decentralized.training.setup.blueprint import describe_blueprint, find_continued_blueprint, plan_network
 from decentralized.training.setup.execution import (
     choose_new_execution,
     configure_torch,
@@ -39,6 +43,7 @@ from decentralized.training.setup.execution import (
 )
 from decentralized.training.setup.privacy import by_chance, make_private, privacy_of
 from decentralized.training.setup.stage_plan import record_of, stages_of
+from decentralized.training.setup.start_weights import keep_outputs, lengthen_texts, load_weights
 from decentralized.utils.config import Config
 from decentralized.utils.config.algorithm_flags import ShapeFlags
 from decentralized.utils.config.defaults import OF_NETWORKS
@@ -68,7 +73,10 @@ def build(config: Config, execution: Execution | None = None, kept_ids: Tensor |
     rules = execution.rules if execution else config.rules_in_force
     config = resolve_workers(dataclasses.replace(config, rules=int(rules)))
 
-    split = split_data(config)
+    split, scaling = split_data(config), None
+    if (start := find_start(config)) is not None:
+        adapted, *scaling = adapt_data(config, split.dataset, start)
+        split = dataclasses.replace(split, dataset=adapted)
     dataset, task = split.dataset, split.dataset.task
     check_replay(config, dataset.fingerprint)
     shards = prune_shards(config, split, kept_ids)
@@ -79,14 +87,14 @@ def build(config: Config, execution: Execution | None = None, kept_ids: Tensor |
     identity = identify_run(config, dataset.fingerprint, shards)
     distributed.check_same_on_all_ranks(identity, "data or settings")
     configure_torch(config)
-    samples, test_samples = make_samples(config, split)
+    samples, test_samples = make_samples(config, split, scaling)
     batches = Batches(shards, config.batch_size, derive_seed(config.seed, "batches"), by_chance(config))
 
     models = make_networks(config, task, samples.shape, dataset.vocabulary)
     for model in models:
         in_precision(model, samples.dtype)
     pixels: Any = getattr(models[0], "pixels", None)  # by which the data were normalized that its weights come from
-    if config.pretrained and rules.has_imagenet_colours and pixels is not None:
+    if config.pretrained and rules.has_imagenet_colours and pixels is not None and start is None:
         mean_C, std_C = map(torch.tensor, pixels)
         samples, test_samples = (
             dataclasses.replace(part, mean_C=mean_C, std_C=std_C) for part in (samples, test_samples)
@@ -97,7 +105,10 @@ def build(config: Config, execution: Execution | None = None, kept_ids: Tensor |
     if config.trainable == "head":  # the rest of a network may be frozen by its own code
         find_head(models[0])[1].requires_grad_(True)
     check_network(config.model, models[0], inputs_4[:2], task.output_shape(samples.shape))
-    frozen = None
+    keep_outputs(config, models, task)
+    plan = find_continued_blueprint(config) or plan_network(config, sizes_of(config, dataset.vocabulary))
+    blueprint = describe_blueprint(config, models[0], plan, start_of(config.seed), samples.shape)
+    frozen, shared_digest, published = None, None, getattr(models[0], "published", None)
     if config.trainable == "head":
         threads, used_ids = config.threads or cores(), torch.cat([*split.shards, split.val_ids]).sort().values
         frozen, samples, test_samples = freeze_network(
@@ -109,8 +120,10 @@ def build(config: Config, execution: Execution | None = None, kept_ids: Tensor |
     if rules.has_shared_frozen and config.stages == 1 and len(models) == 1:
         share_frozen_parts(models[0])
         if shared := frozen.body.state_dict() if frozen else list_shared_tensors(models[0]):
-            identity = identify_run(config, dataset.fingerprint, shards, digest_tensors(shared))
-            distributed.check_same_on_all_ranks(identity, "frozen parts of the network")
+            shared_digest = digest_tensors(shared)
+    if shared_digest or published:
+        identity = identify_run(config, dataset.fingerprint, shards, shared_digest, published and published["digest"])
+        distributed.check_same_on_all_ranks(identity, "frozen parts or published weights of the network")
     seed_dropout(config, models[0], inputs_4)
     warn_of_large_rate(config)
     make_private(config, models[0])
@@ -143,6 +156,8 @@ def build(config: Config, execution: Execution | None = None, kept_ids: Tensor |
         stages=stages_of(config, models[0], engine.layout, samples.shape, execution, batches.ragged),
         corruption=split.corruption,
         frozen=frozen,
+        blueprint=blueprint,
+        published=published,
     )
     return schedule_restarts(job)
 
@@ -158,27 +173,31 @@ def schedule_restarts(job: Job) -> Job:
 def change_length(job: Job, epochs: float, restarts: tuple[float, ...]) -> Job:
     """Return the same job with another number of epochs and other ``--restarts``."""
     config = dataclasses.replace(job.config, epochs=epochs, restarts=restarts)
-    identity = identify_run(config, job.dataset.fingerprint, job.shards, job.identity.get("frozen"))
+    weights = (job.identity.get(name) for name in ("frozen", "published"))
+    identity = identify_run(config, job.dataset.fingerprint, job.shards, *weights)
     return schedule_restarts(dataclasses.replace(job, config=config, identity=identity, _kept={}))
 
 
 # ---- parts ------------------------------------------------------------------------------------------------
 
 
-def make_samples(config: Config, split: DataSplit) -> tuple[Samples, Samples]:
-    """Return the training (and validation) samples, and the test samples, which are never augmented."""
+def make_samples(config: Config, split: DataSplit, scaling: Sequence[Tensor] | None = None) -> tuple[Samples, Samples]:
+    """Return the training (and validation) samples, and the test samples, which are never augmented. ``scaling``: the
+    means and the deviations of their inputs (default: those of the data)."""
     dataset, task = split.dataset, split.dataset.task
     if config.class_weights:
         task = task.balanced(dataset.targets_n[torch.cat(split.shards)])
-    kind = TokenSamples if dataset.vocabulary else Samples if dataset.pictures else SequenceSamples
+    sample_kind = find_kind(dataset.inputs_n.shape[1:])
+    kind, what = sample_kind.batches, sample_kind.name
     augmentation = config.augment
     if augmentation == "auto":
         natural = dataset.pictures and dataset.channels == 3 and config.dataset_name in NATURAL_IMAGES
         augmentation = "crop_flip" if natural and config.trainable != "head" else "none"
     if augmentation not in kind.augmentations:
-        what = "texts" if dataset.vocabulary else "images" if dataset.pictures else "sequences"
         raise UsageError(f"--augment {augmentation} does not fit {what}. Choose from: {', '.join(kind.augmentations)}.")
-    common = {"mean_C": dataset.mean_C, "std_C": dataset.std_C, "dtype": getattr(torch, config.dtype), "task": task}
+    mean_C, std_C = scaling or (dataset.mean_C, dataset.std_C)
+    common = {"mean_C": mean_C, "std_C": std_C, "dtype": getattr(torch, config.dtype), "task": task}
+    common["places"] = dataset.reading.get("places")
     return (
         kind(dataset.inputs_n, task.encoded(dataset.targets_n), augmentation=augmentation, **common),
         kind(dataset.test_inputs_m, task.encoded(dataset.test_targets_m), **common),
@@ -207,9 +226,16 @@ def make_networks(config: Config, task: Task, shape: tuple[int, ...], vocabulary
         check_room(config, size, size, torch.device("cpu"))
         others = range(1, config.num_workers)
         models += [make_network(config, task, shape, config.seed, k, vocabulary) for k in others]
-    fresh = [start_from(model, config.weights) for model in models] if config.weights else [[]]
+    if config.trainable == "lora" and (is_own(config.model) or callable(NETWORKS.get(config.model))):
+        for model in models:  # LoRA leaves out the last layer, which a user may have listed anywhere
+            mark_head(model, blank(model, shape))
+    fresh: list[list[str]] = [[]]
+    if config.weights and config.rules_in_force.has_kept_meaning:
+        fresh = [load_weights(config, model, start_of(config.seed, k)) for k, model in enumerate(models)]
+    elif config.weights:
+        fresh = [start_from(model, config.weights) for model in models]
     if config.trainable == "lora":
-        if config.model in NETWORKS and not config.pretrained and not config.weights:
+        if config.model in NETWORKS and not (config.pretrained or config.weights or find_start(config)):
             warnings.warn("--trainable lora keeps random weights: add --pretrained or --weights", stacklevel=2)
         for k, model in enumerate(models):
             add_lora(model, config.lora_rank, start_of(config.seed, k))
@@ -228,10 +254,11 @@ def make_network(
 ) -> nn.Module:
     """Return the network that worker k of a run of this seed starts from."""
     start = start_of(seed, k)
-    sizes, rules = sizes_of(config, vocabulary), config.rules_in_force
-    model = load_model(
-        config.model, task.num_outputs, shape, config.pretrained, start, sizes, config.smooth_layers, rules
-    )
+    plan, rules = plan_network(config, sizes_of(config, vocabulary)), config.rules_in_force
+    sizes, is_smooth = plan["sizes"], config.smooth_layers
+    model = load_model(config.model, task.num_outputs, shape, config.pretrained, start, sizes, is_smooth, plan["rules"])
+    if find_start(config) is not None:
+        return lengthen_texts(find_continued_blueprint(config), model, task.num_outputs, shape)
     if not rules.has_own_smooth_weights and config.model == "cnn_smooth":
         initialize_as_pytorch(model, start)
     if config.smooth_layers and not config.pretrained and rules.has_enlarged_weights:
@@ -303,6 +330,8 @@ def describe(job: Job) -> dict[str, Any]:
     record = {"format": FORMAT, "config": job.config.to_json(), "execution": job.execution.to_json(), **provenance()}
     record["no_derivative"] = find_derivative_obstacle(job.config)
     record["task"] = {**task.record(), "metrics": [vars(metric) for metric in task.metrics]}
+    if job.published:
+        record["published"] = job.published
     if job.stages:
         record["stages"] = record_of(job.stages)
     if job.owners is not None and job.dataset.owners is not None:

@@ -168,10 +168,12 @@ def check_same_data(run_dir: Path, now: Identity) -> None:
             f"{path} is damaged (it does not identify the data of the run): replace the run with --overwrite, or start "
             "another with --run_name NAME."
         ) from error
-    if not what and then.get("frozen") != now.get("frozen"):
+    if not what and any(then.get(name) != now.get(name) for name in ("frozen", "published")):
+        revision = dict(read_record(path).get("published") or {}).get("revision")
+        known = f" (revision {revision})" if revision else ""
         raise UsageError(
-            f"the pretrained weights differ from those of the run {run_dir}: restore the old ones, start another run "
-            "with --run_name NAME, or replace this one with --overwrite."
+            f"the pretrained weights differ from those of the run {run_dir}{known}: restore the old ones, start "
+            "another run with --run_name NAME, or replace this one with --overwrite."
         )
     if not what:
         raise UsageError(f"{path} is damaged (its checksum does not match): replace it with --overwrite.")

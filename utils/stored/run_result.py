@@ -115,6 +115,7 @@ class Result:
     leads: the model's metric minus each of these, with a paired interval, where that was recorded
     is_constant: the model, or that of a seed, gives one answer for all test samples
     areas: under the ROC curve, by label
+    model_difference: in what the model file, or that of a seed, differs from the model that was tested
     """
 
     metric: Metric
@@ -137,6 +138,7 @@ class Result:
     areas: Annotated[dict[str, Number] | None, Key("test_auroc_by_class")] = None
     commonest: Commonest | None = None
     finetune: Finetuning | None = None
+    model_difference: str | None = None
 
     @classmethod
     def of(cls, summary: Mapping[str, Any], path: PathLike = "the summary") -> Result:

@@ -38,7 +38,8 @@ def describe_result(result: Result) -> str:
     others = [f"{spell_metric(name)} {Metric(name).format(other)}" for name, other in result.others.items()]
     seeds = f"mean and standard deviation of {result.seeds} seeds" if result.deviation is not None else ""
     constant = f"one answer for all samples{' in some seeds' * (result.seeds > 1)}" if result.is_constant else ""
-    details = "; ".join(filter(None, (whose, ", ".join(others), seeds, constant)))
+    differs = "the stored model answers differently" if result.model_difference else ""
+    details = "; ".join(filter(None, (whose, ", ".join(others), seeds, constant, differs)))
     return f"test {result.metric.words} {format_value(result.metric, result.value, result.deviation)} ({details})"
 
 
@@ -77,6 +78,14 @@ def describe_constant_answer(summary: Mapping[str, Any], config: Mapping[str, An
     if commonest.get("name") == summary["constant_answer"] and commonest["share"] > COMMON:
         tries = ["--class_weights balanced"] * (not config.get("class_weights")) + tries
     return f"the model always gives the same answer ({summary['constant_answer']}): try {', or '.join(tries)}"
+
+
+def describe_model_difference(summary: Mapping[str, Any]) -> str:
+    """Return that the model file of a run does not give the answers that the run has measured."""
+    return (
+        f"the stored model is not the one that was tested: {summary['model_difference']}; do not rely on its "
+        "predictions, and check that a network of your own keeps all that it computes with in parameters and buffers"
+    )
 
 
 def describe_length(result: Result) -> str:

@@ -21,6 +21,7 @@ from decentralized.utils.stored.sentences import (
     describe_constant_answer,
     describe_edge_scores,
     describe_metasmoothness,
+    describe_model_difference,
     describe_pruning_method,
     judge_correlation,
     name_method,
@@ -98,10 +99,10 @@ def describe_unfinished_prunings(folder: Path) -> list[Text]:
 
 
 def describe_answers(run: Records) -> list[Text]:
-    """Return a line where the model gives one answer for all samples."""
-    if not run.result.is_constant:
-        return []
-    return [Text(f"T{describe_constant_answer(run.summary, run.config)[1:]}.", "bad")]
+    """Return a line where the model gives one answer for all samples, and one where its file gives other answers."""
+    lines = [describe_constant_answer(run.summary, run.config)] if run.result.is_constant else []
+    lines += [describe_model_difference(run.summary)] if run.result.model_difference else []
+    return [Text(f"T{line[1:]}.", "bad") for line in lines]
 
 
 def describe_other_metrics(

@@ -1,0 +1,234 @@
+"""Read and scale new data as a trained model expects them, where a run starts from one: from ``run.model``, or from
+``--weights`` with the file of a run.
+
+Legend: C channels or features, F features of the new data, K outputs, T tokens.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import re
+import warnings
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+import torch
+from torch import Tensor
+
+from decentralized.data.core.file_search import listed
+from decentralized.data.core.kinds import Images, Sequences, Tokens, find_kind
+from decentralized.data.dataset_loader import Dataset
+from decentralized.data.tables.table_files import plain_name
+from decentralized.data.tasks.regression import Regression
+from decentralized.networks.model_files import read_metadata
+from decentralized.networks.weight_files import read_state
+from decentralized.training.core.meaning import IN_STATE, Meaning, decode_meaning, read_meaning
+from decentralized.utils.config import Config
+from decentralized.utils.process.command import compute_once
+from decentralized.utils.registry import NETWORKS
+
+FAR = 30.0  # deviations between two means, or the ratio of two deviations: such values are hardly the same quantity
+WITHOUT_IMAGES = ("text", "table", "timeseries", "air", "audiofolder")
+USUAL_RANGES = ((0.0, 1.0), (0.0, 255.0))  # of pixels: two ways to write the same image
+SETTINGS = {"sample_rate": "--sample_rate", "seconds": "--sound_seconds", "fit": "--image_fit", "history": "--history"}
+NUMBERED = re.compile(r"(?:LABEL_)?(\d+)")  # how classes are called that have no names
+
+
+def find_start(config: Config) -> Meaning | None:
+    """Return the meaning of the weights that a run starts from; None where they have none."""
+    if not config.rules_in_force.has_kept_meaning:
+        return None
+    return find_meaning_of_weights(config) or getattr(NETWORKS.get(config.model), "meaning", None)
+
+
+def find_meaning_of_weights(config: Config) -> Meaning | None:
+    """Return the meaning of ``--weights``: of the model file of a run, or the ``state_dict`` of ``run.model``."""
+    if not config.weights or not config.rules_in_force.has_kept_meaning:
+        return None
+    path = Path(config.weights)
+
+    def read() -> Meaning | None:
+        if (metadata := read_metadata(path)) is not None:
+            return read_meaning(metadata)
+        encoded = read_state(path).get(IN_STATE[-1])
+        return None if encoded is None else decode_meaning(encoded)
+
+    return compute_once("meaning of weights", path, read)
+
+
+def choose_read_options(config: Config, start: Meaning) -> dict[str, Any]:
+    """Return the options by which a reader gives samples as the model knows them."""
+    reading, name = start.reading, config.dataset_name
+    if name == "text" and "tokenizer" in reading:
+        return {"tokenizer": reading["tokenizer"]}
+    if name == "table" and reading.get("kind") == "table":
+        return {"known_columns": reading["columns"]}
+    if name not in WITHOUT_IMAGES and "size" in reading:
+        return {"image_size": config.image_size or reading["size"], "image_fit": config.image_fit or reading.get("fit")}
+    return {}
+
+
+def adapt_data(config: Config, dataset: Dataset, start: Meaning) -> tuple[Dataset, Tensor, Tensor]:
+    """Return the data with the columns and the units of a model, and the means and deviations [C] that scale their
+    inputs. Warn of what cannot be matched."""
+    kind, own = find_kind(dataset.inputs_n.shape[1:]), (dataset.mean_C, dataset.std_C)
+    if not isinstance(start.samples, kind):
+        warn_unmatched(f"it was trained on {start.samples.name}, and these data are {kind.name}")
+        return dataset, *own
+    for key, flag in SETTINGS.items():
+        then, now = start.reading.get(key), dataset.reading.get(key)
+        if then is not None and now is not None and then != now:
+            warn_unmatched(f"it was trained with {flag} {then}, not {now}")
+    dataset = keep_units(dataset, start)
+    if kind is Tokens:
+        return keep_length(config, dataset, start), *own
+    return keep_pixels(dataset, start) if kind is Images else keep_columns(dataset, start)
+
+
+def warn_unmatched(what: str) -> None:
+    """Say in what the data do not fit the model that a run starts from."""
+    warnings.warn(f"the model that is trained further does not fit in full: {what}", stacklevel=2)
+
+
+def keep_pixels(dataset: Dataset, start: Meaning) -> tuple[Dataset, Tensor, Tensor]:
+    """Return the data, and the scaling under which a pixel reaches the network as it did before."""
+    if len(start.mean_C) != dataset.channels:
+        warn_unmatched(f"its images had {len(start.mean_C)} channels and these have {dataset.channels}")
+        return dataset, dataset.mean_C, dataset.std_C
+    (height, width), (new_height, new_width) = start.input_shape[1:], dataset.inputs_n.shape[2:]
+    if (height, width) != (new_height, new_width):
+        warn_unmatched(f"its images had {width}x{height} pixels and these have {new_width}x{new_height}")
+    elif "size" in start.reading:
+        dataset = dataclasses.replace(dataset, reading={**dataset.reading, "size": height})
+    ranges = [Images(start.input_shape, reading).pixel_range for reading in (start.reading, dataset.reading)]
+    if ranges[0] == ranges[1] or all(one in USUAL_RANGES for one in ranges):
+        return dataset, start.mean_C, start.std_C
+    (low, high), (new_low, new_high) = ranges
+    factor = (high - low) / (new_high - new_low)
+    return dataset, start.mean_C * factor + (low - new_low) / (new_high - new_low), start.std_C * factor
+
+
+def keep_columns(dataset: Dataset, start: Meaning) -> tuple[Dataset, Tensor, Tensor]:
+    """Return the data with the feature that each input of the network gets, and the scaling of the model."""
+    F, known = dataset.channels, start.reading.get("inputs") or name_features(start.reading, len(start.mean_C))
+    names = name_features(dataset.reading, F)
+    places = match_names(known, names) if known and names else []
+    has_names = any(place >= 0 and not name.startswith("#") for name, place in zip(known, places, strict=False))
+    if has_names:
+        if missing := [name for name, place in zip(known, places, strict=True) if place < 0]:
+            warn_unmatched(f"these data lack {listed(missing, most=5)}, which it takes for missing values")
+        if unknown := [name for place, name in enumerate(names) if place not in set(places)]:
+            warn_unmatched(f"it has no input for {listed(unknown, most=5)}, so this is left out")
+    elif F == Sequences(start.input_shape, start.reading).raw_shape[1]:
+        places = start.reading.get("places") or list(range(F))
+    else:
+        warn_unmatched(f"it takes {len(start.mean_C)} features and these data have {F} others, which are scaled anew")
+        return dataset, dataset.mean_C, dataset.std_C
+    there_C = torch.tensor(places) >= 0
+    own = (dataset.mean_C[places][there_C], dataset.std_C[places][there_C])
+    is_far = are_far(start.mean_C[there_C], start.std_C[there_C], *own)
+    if known and names and not has_names:
+        how = "scaled anew" if is_far else "scaled as before"
+        warn_unmatched(f"it knows none of these columns by name, so they are taken in their order and {how}")
+        if is_far:
+            return dataset, dataset.mean_C[places], dataset.std_C[places]
+        known = []
+    elif is_far:
+        warn_unmatched("these inputs are far from those that it was trained on, and keep its scaling: check the units")
+    reading = {**dataset.reading, **({"inputs": known} if known and known != names else {})}
+    if places != list(range(F)):
+        reading |= {"places": places, "width": F}
+    return dataclasses.replace(dataset, reading=reading), start.mean_C, start.std_C
+
+
+def keep_units(dataset: Dataset, start: Meaning) -> Dataset:
+    """Return the data with values that are standardized as those were that the model has learned."""
+    old, new = start.task, dataset.task
+    if not isinstance(old, Regression) or not isinstance(new, Regression):
+        return dataset
+    mean_K, std_K = list(new.mean_C), list(new.std_C)
+    for k, place in enumerate(match_outputs(old.names, new.names, is_any_order=True)):
+        if place < 0:
+            continue
+        scales = (old.mean_C[place], old.std_C[place], mean_K[k], std_K[k])
+        then, now = old.target or old.names[place], new.target or new.names[k]
+        if are_far(*(torch.tensor([value]) for value in scales)):
+            is_other = plain_name(then) != plain_name(now)
+            how = "are scaled anew" if is_other else "keep its scaling: check the units"
+            warn_unmatched(f"the values of {now} are far from those of {then} that it has learned, and {how}")
+            if is_other:
+                continue
+        mean_K[k], std_K[k] = scales[:2]
+    return dataclasses.replace(dataset, task=Regression(new.names, mean_K, std_K, new.unit, new.target))
+
+
+def keep_length(config: Config, dataset: Dataset, start: Meaning) -> Dataset:
+    """Return the data with texts that are filled up to the length that the model reads, within ``--context``."""
+    if "tokenizer" not in dataset.reading or dataset.task.kind == "language":
+        return dataset
+    T, then = dataset.inputs_n.shape[1], start.input_shape[0]
+    if T > then:
+        warn_unmatched(f"it has read the first {then} tokens of a text, and now reads {T} (--context)")
+    more = (0, max(0, min(then, config.context) - T))
+    inputs_n, test_inputs_m = (
+        torch.nn.functional.pad(part, more, value=dataset.vocabulary - 1)
+        for part in (dataset.inputs_n, dataset.test_inputs_m)
+    )
+    return dataclasses.replace(dataset, inputs_n=inputs_n, test_inputs_m=test_inputs_m)
+
+
+def are_far(mean_C: Tensor, std_C: Tensor, new_mean_C: Tensor, new_std_C: Tensor) -> bool:
+    """Return whether any new values lie far from the old ones, or vary far more. Constants have the deviation 1."""
+    is_far_C = ((new_mean_C - mean_C).abs() > FAR * std_C) | ((new_std_C > FAR * std_C) & (new_std_C != 1))
+    return bool(is_far_C.any())
+
+
+def name_features(reading: Mapping[str, Any], count: int) -> list[str]:
+    """Return the names of the features of sequences; none where their columns have no names. What the reader of series
+    adds to the columns is numbered."""
+    names: list[str] = []
+    for column in reading.get("columns") or ():
+        if not isinstance(column, Mapping):
+            names.append(str(column))
+        elif column["kind"] == "category":
+            names += [f"{column['name']} = {value}" for value in column["values"]]
+        else:
+            parts = [""] + [" (month)", " (weekday)"] * (column["kind"] == "date") + [" (missing)"] * column["missing"]
+            names += [f"{column['name']}{part}" for part in parts]
+    return [*names, *(f"#{k + 1}" for k in range(count - len(names)))] if names else []
+
+
+def match_names(wanted: Sequence[str], given: Sequence[str]) -> list[int]:
+    """Return the place of each wanted name among the given ones, or -1. Equal spellings are matched first, then those
+    that differ in case, blanks or underscores."""
+    places = [-1] * len(wanted)
+    for spell in (str, plain_name):
+        free, taken = defaultdict(list), set(places)
+        for place, name in reversed(list(enumerate(given))):
+            if place not in taken:
+                free[spell(name)].append(place)
+        for k, name in enumerate(wanted):
+            if places[k] < 0 and free[spell(name)]:
+                places[k] = free[spell(name)].pop()
+    return places
+
+
+def match_outputs(old: Sequence[str], new: Sequence[str], is_any_order: bool = False) -> list[int]:
+    """Return the old output that each new one is, or -1. Where no name is in common, numbers are places, and as many
+    outputs keep their order if one side has no names (or ``is_any_order``)."""
+    places = match_names(new, old)
+    if max(places, default=0) >= 0:
+        return places
+    old_numbers, new_numbers = (read_numbers(names) for names in (old, new))
+    if new_numbers and max(new_numbers) < len(old) and (len(old) == len(new) or old_numbers == list(range(len(old)))):
+        return new_numbers if old_numbers in ([], list(range(len(old)))) else places
+    is_in_order = is_any_order or old_numbers == list(range(len(old)))
+    return list(range(len(new))) if is_in_order and len(old) == len(new) else places
+
+
+def read_numbers(names: Sequence[str]) -> list[int]:
+    """Return the numbers that stand for the names of classes; none unless all are such."""
+    found = [NUMBERED.fullmatch(name) for name in names]
+    return [int(one[1]) for one in found if one] if all(found) else []

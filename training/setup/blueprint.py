@@ -1,0 +1,71 @@
+"""Say how the network of a run is built, for the run itself and for its model file (networks/model_files.py)."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from torch import nn
+
+from decentralized.networks import find_head
+from decentralized.training.core.start_model import find_meaning_of_weights, find_start, warn_unmatched
+from decentralized.utils.config import Config
+from decentralized.utils.registry import NETWORKS, knows
+from decentralized.utils.user_code import is_own, short
+
+
+def plan_network(config: Config, sizes: Mapping[str, int]) -> dict[str, Any]:
+    """Return the name, the rules and the sizes by which a run builds its network. With ``--weights`` of a run of the
+    same network these are that run's, unless flags say otherwise."""
+    name = short(config.model) if is_own(config.model) else config.model
+    plan = {"model": name, "rules": int(config.rules_in_force), "sizes": dict(sizes)}
+    start = find_meaning_of_weights(config)
+    if start is None or not (then := start.blueprint):
+        return plan
+    if then["model"] != name and not all(one.startswith("hf:") for one in (name, then["model"])):
+        warn_unmatched(f"its network is {then['model']}, not {name}")
+        return plan
+    if bool(then.get("smooth_layers")) != config.smooth_layers:
+        warn_unmatched(f"it was trained {'without' if config.smooth_layers else 'with'} --smooth_layers")
+    old = then.get("sizes", {})
+    if sizes.get("heads", 0) != old.get("heads", 0) and "heads" in sizes:
+        warn_unmatched(f"it was trained with --heads {old.get('heads', 'at its default')}")
+    return plan | {"rules": then["rules"], "sizes": old | {k: v for k, v in sizes.items() if k != "is_frozen"}}
+
+
+def find_continued_blueprint(config: Config) -> dict[str, Any]:
+    """Return the blueprint of the ``run.model`` that a run trains further; none of other networks, and none where only
+    the program that passed it can build it."""
+    meaning = getattr(NETWORKS.get(config.model), "meaning", None)
+    if meaning is None or find_start(config) is None or not (name := meaning.blueprint.get("model")):
+        return {}
+    if not knows(NETWORKS, name) or not isinstance(NETWORKS.get(name, ""), str):
+        return {}
+    return {"built_for": list(meaning.input_shape), **meaning.blueprint}
+
+
+def describe_blueprint(
+    config: Config, model: nn.Module, plan: Mapping[str, Any], seed: int, shape: tuple[int, ...]
+) -> dict[str, Any]:
+    """Return all that builds this network again. ``plan``: what it was built by; ``seed``: with which; ``shape``: of
+    the samples that it is trained on."""
+    blueprint = {key: value for key, value in plan.items() if value and key not in ("shares_frozen", "head", "frozen")}
+    if tuple(plan.get("built_for", ())) == shape or has_longer_texts(plan, shape):
+        del blueprint["built_for"]
+    if config.smooth_layers:
+        blueprint["smooth_layers"] = True
+    if config.trainable == "lora":
+        blueprint.setdefault("lora_rank", config.lora_rank)
+    if is_own(config.model):  # it may have drawn what is no parameter
+        blueprint["start"] = seed
+    if hasattr(NETWORKS.get(config.model), "meaning"):  # a program may have frozen layers of it
+        blueprint["frozen"] = [name for name, parameter in model.named_parameters() if not parameter.requires_grad]
+    linear = [name for name, module in model.named_modules() if isinstance(module, nn.Linear)]
+    if linear and find_head(model)[0] != linear[-1]:
+        blueprint["head"] = find_head(model)[0]
+    return blueprint
+
+
+def has_longer_texts(blueprint: Mapping[str, Any], shape: tuple[int, ...]) -> bool:
+    """Return whether texts have more tokens than the network was built for that is trained further."""
+    return len(shape) == len(blueprint.get("built_for", ())) == 1 and shape[0] > blueprint["built_for"][0]

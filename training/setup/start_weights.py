@@ -1,0 +1,144 @@
+"""Give the networks of a run the weights that it starts from, with their LoRA matrices and their classes by name.
+
+Legend: K outputs, F inputs of the last layer.
+"""
+
+from __future__ import annotations
+
+import warnings
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+import torch
+from torch import Tensor, nn
+
+from decentralized.data.core.file_search import listed
+from decentralized.data.tasks.task import Task
+from decentralized.networks import build_from_blueprint, find_head
+from decentralized.networks.lora import add_lora
+from decentralized.networks.weight_files import align_names, copy_weights, find_lora_rank, merge_lora, read_state
+from decentralized.training.core.meaning import IN_STATE, Meaning
+from decentralized.training.core.start_model import (
+    find_meaning_of_weights,
+    find_start,
+    match_names,
+    match_outputs,
+    read_numbers,
+    warn_unmatched,
+)
+from decentralized.training.setup.blueprint import has_longer_texts
+from decentralized.utils.config import Config
+from decentralized.utils.registry import NETWORKS
+
+
+def load_weights(config: Config, model: nn.Module, seed: int) -> list[str]:
+    """Give a network ``--weights``, and return the parameters that the file lacks. LoRA matrices in the file are
+    trained further under ``--trainable lora`` of their rank, and else added to their layers. ``seed``: of new ones."""
+    path, start = Path(str(config.weights)), find_meaning_of_weights(config)
+    state = read_weights(path, model, has_meaning=start is not None)
+    if rank := find_lora_rank(state):
+        if start is None:
+            warnings.warn(f"--weights: LoRA matrices are read with lora_alpha {2 * rank}, twice the rank", stacklevel=2)
+        if find_lora_rank(model.state_dict()) or (config.trainable, config.lora_rank) == ("lora", rank):
+            add_lora(model, rank, seed)
+        else:
+            state = merge_lora(state, model)
+    steps = start.input_shape[0] if start is not None and start.samples.name == "texts" else None
+    fresh, unused = copy_weights(model, state, f"--weights {path}", steps)
+    head = find_head(model)[0] if any(isinstance(module, nn.Linear) for module in model.modules()) else None
+    if f"{head}.weight" not in fresh and hasattr(model, "has_new_head"):
+        model.has_new_head = False  # type: ignore[assignment]
+    if start is not None and start.task.kind != "language":  # keep_outputs fills the last layer, and says how
+        fresh = [name for name in fresh if name.rpartition(".")[0] != head]
+    if unused:
+        warnings.warn(f"--weights: the network has no place for {listed(unused, most=3)}", stacklevel=2)
+    return fresh
+
+
+def lengthen_texts(blueprint: Mapping[str, Any], model: nn.Module, outputs: int, shape: tuple[int, ...]) -> nn.Module:
+    """Return the network of a ``run.model`` with a place for each token of longer texts; other networks as they are."""
+    if not has_longer_texts(blueprint, shape) or blueprint["model"].startswith("hf:"):
+        return model
+    longer = build_from_blueprint({**blueprint, "built_for": shape}, outputs, shape)
+    copy_weights(longer, model.state_dict(), "the model", blueprint["built_for"][0])
+    for new, old in zip(longer.parameters(), model.parameters(), strict=True):
+        new.requires_grad_(old.requires_grad)
+    return longer
+
+
+def read_weights(path: Path, model: nn.Module, has_meaning: bool) -> dict[str, Tensor]:
+    """Return the weights in a file, under the names that they have in a network."""
+    state = read_state(path)
+    return align_names({key: one for key, one in state.items() if not has_meaning or key not in IN_STATE}, model)
+
+
+def keep_outputs(config: Config, models: Sequence[nn.Module], task: Task) -> None:
+    """Put the rows of a trained last layer at the places of their names in the task. Warn of outputs that are new or
+    gone."""
+    published = [vars(model).pop("published_head", None) for model in models][0]
+    start = find_start(config)
+    if task.kind == "language" or not any(isinstance(module, nn.Linear) for module in models[0].modules()):
+        return
+    place = find_head(models[0])[0]
+    if start is not None:
+        head = read_start_head(config, start, models[0], place)
+    else:
+        head = None if config.weights else published
+    if head is None or head["weight"].shape != (len(head["names"]), models[0].get_submodule(place).in_features):
+        return
+    is_same_kind = start is None or (start.task.kind == "regression") == (task.kind == "regression")
+    places = [-1] * task.num_outputs
+    if is_same_kind:
+        places = match_outputs(head["names"], task.names, is_any_order=task.kind == "regression")
+    if start is None and len(head["names"]) != len(places) and sum(one >= 0 for one in places) < 2:
+        return  # a network that was published for other classes: its last layer is new already
+    warn_of_outputs(head["names"], task, places)
+    for model in models:
+        fill_head(model.get_submodule(place), head, places, task)
+        if hasattr(model, "has_new_head"):
+            model.has_new_head = False  # type: ignore[assignment]
+
+
+def read_start_head(config: Config, start: Meaning, model: nn.Module, place: str) -> dict[str, Any] | None:
+    """Return the names, the weight and the bias of the last layer of the model that a run starts from."""
+    if config.weights:
+        if find_meaning_of_weights(config) is None:
+            return None
+        state: Mapping[str, Tensor] = read_weights(Path(config.weights), model, has_meaning=True)
+    else:
+        state = NETWORKS[config.model].start.network.state_dict()
+    weight_KF, bias_K = (state.get(f"{place}.{name}".removeprefix(".")) for name in ("weight", "bias"))
+    return None if weight_KF is None else {"names": start.task.names, "weight": weight_KF, "bias": bias_K}
+
+
+@torch.no_grad()
+def fill_head(layer: Any, head: Mapping[str, Any], places: Sequence[int], task: Task) -> None:
+    """Give each output the row at its place. A new class gets the mean of the others, less a little, so that it is
+    never the answer at first; other new outputs begin at zero."""
+    place_K = torch.tensor(places)
+    is_known_K = place_K >= 0
+    for name in ("weight", "bias"):
+        if (tensor := getattr(layer, name)) is None:
+            continue
+        tensor.zero_()
+        if head[name] is not None:
+            tensor[is_known_K] = head[name][place_K[is_known_K]].to(tensor)
+        if task.one_class and is_known_K.any():
+            tensor[~is_known_K] = tensor[is_known_K].mean(0) - float(name == "bias")
+
+
+def warn_of_outputs(old: Sequence[str], task: Task, places: Sequence[int]) -> None:
+    """Name the outputs that were not matched by their names."""
+    one, many = ("class", "classes") if task.one_class else ("output", "outputs")
+    if max(places) < 0:
+        warn_unmatched(f"its {many} are {listed(list(old), most=5)}, so its last layer is new")
+        return
+    if max(match_names(task.names, old)) < 0 and not (read_numbers(old) and read_numbers(task.names)):
+        pairs = [f"{old[place]} for {name}" for name, place in zip(task.names, places, strict=True)]
+        if len(pairs) > 1:
+            warn_unmatched(f"no {one} has its name, so its last layer is taken in order: {listed(pairs, most=5)}")
+    if new := [name for name, place in zip(task.names, places, strict=True) if place < 0]:
+        warn_unmatched(f"its last layer gets a new {one} for {listed(new, most=5)}")
+    if gone := [name for place, name in enumerate(old) if place not in set(places)]:
+        warn_unmatched(f"these data have no {one} {listed(gone, most=5)}, so its last layer loses it")
