@@ -301,7 +301,15 @@ def build_from_blueprint(blueprint: Mapping[str, Any], num_outputs: int, input_s
     """Return the network that a model file describes (:mod:`networks.model_files`), without its trained weights."""
     start, sizes, smooth = blueprint.get("start", 0), blueprint.get("sizes"), bool(blueprint.get("smooth_layers"))
     shape, rules = tuple(blueprint.get("built_for", input_shape)), blueprint["rules"]
-    model = load_model(blueprint["model"], num_outputs, shape, seed=start, sizes=sizes, smooth=smooth, rules=rules)
+    if "hub" in blueprint:
+        from decentralized.networks.architectures.hugging_face import rebuild_network
+        from decentralized.networks.architectures.smooth import smooth_layers
+
+        model = rebuild_network(blueprint["hub"], num_outputs, shape)
+        if smooth:
+            smooth_layers(model, rules)
+    else:
+        model = load_model(blueprint["model"], num_outputs, shape, seed=start, sizes=sizes, smooth=smooth, rules=rules)
     if "head" in blueprint:
         model.head_name = blueprint["head"]
     if "lora_rank" in blueprint:

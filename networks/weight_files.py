@@ -96,6 +96,9 @@ def resize_head(model: nn.Module, place: str, outputs: int) -> None:
     if layer.out_features != outputs:
         fresh = nn.Linear(layer.in_features, outputs, layer.bias is not None, dtype=layer.weight.dtype)
         layer.weight, layer.bias, layer.out_features = fresh.weight, fresh.bias, outputs
+        for module in model.modules():
+            if hasattr(getattr(module, "config", None), "num_labels"):  # of transformers
+                module.config.num_labels = outputs  # type: ignore[assignment, union-attr]
 
 
 def read_state(path: Path) -> dict[str, Tensor]:

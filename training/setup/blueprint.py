@@ -8,6 +8,7 @@ from typing import Any
 from torch import nn
 
 from decentralized.networks import find_head
+from decentralized.networks.architectures.hugging_face import describe_network
 from decentralized.training.core.start_model import find_meaning_of_weights, find_start, warn_unmatched
 from decentralized.utils.config import Config
 from decentralized.utils.registry import NETWORKS, knows
@@ -52,6 +53,8 @@ def describe_blueprint(
     blueprint = {key: value for key, value in plan.items() if value and key not in ("shares_frozen", "head", "frozen")}
     if tuple(plan.get("built_for", ())) == shape or has_longer_texts(plan, shape):
         del blueprint["built_for"]
+    if plan["model"].startswith("hf:") and (description := describe_network(model)) is not None:
+        blueprint["hub"] = description
     if config.smooth_layers:
         blueprint["smooth_layers"] = True
     if config.trainable == "lora":

@@ -56,6 +56,7 @@ from decentralized.utils.random import derive_seed
 from decentralized.utils.registry import NETWORKS
 from decentralized.utils.stored.formats import FORMAT, resolve_network
 from decentralized.utils.stored.provenance import provenance
+from decentralized.utils.user_code import is_own
 from decentralized.workers.engines.row_layout import shell
 from decentralized.workers.parallel import distributed
 from decentralized.workers.tuning import splits
