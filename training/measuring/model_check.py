@@ -69,7 +69,7 @@ def read_sources(model: TrainedModel, dataset_path: str | None, sources: tuple[s
     """Return the samples that lie in these files, or lines of tables; None where they cannot be had quickly."""
     if dataset_path is None or model.kind not in DECODERS or model.task.kind == "language":
         return None
-    root, places, files = Path(dataset_path).expanduser(), [], {}
+    root, places, files = Path(dataset_path).expanduser(), [], set()
     for source in sources:
         name, line = SOURCE.fullmatch(source).groups("")  # type: ignore[union-attr]
         file = root if root.is_file() else root / name
@@ -77,9 +77,9 @@ def read_sources(model: TrainedModel, dataset_path: str | None, sources: tuple[s
         if not file.is_file() or (file == root or line) and not (is_in_table and file.stat().st_size <= LARGEST_TABLE):
             return None
         places.append(displayable(str(file)) + line)
-        files[str(file)] = None
+        files.add(str(file))
     try:
-        found, inputs = model.read_files(list(files))
+        found, inputs = model.read_files(sorted(files))
     except UsageError:  # such as a table of texts without a header, which only a training reads
         return None
     row_of = {displayable(place): row for row, place in enumerate(found)}
