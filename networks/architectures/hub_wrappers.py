@@ -157,12 +157,13 @@ POOLINGS: dict[str, Callable[[Tensor, Tensor], Tensor]] = {
 }
 
 
-class UnitLength(nn.Module):
-    """The module Normalize of sentence-transformers."""
+class FixedLength(nn.Module):
+    """The module Normalize of sentence-transformers, times a constant: on features of length 1 a new last layer would
+    learn far more slowly."""
 
     def forward(self, features_BF: Tensor) -> Tensor:
-        """Return the features with a length of 1."""
-        return nn.functional.normalize(features_BF, dim=-1)
+        """Return the features with a mean square of 1."""
+        return nn.functional.normalize(features_BF, dim=-1) * features_BF.shape[-1] ** 0.5
 
 
 class PooledClassifier(TextClassifier):
@@ -190,7 +191,7 @@ class PooledClassifier(TextClassifier):
                 dense, F = nn.Linear(step["in_features"], step["out_features"], step["bias"]), step["out_features"]
                 self.layers.append(nn.Sequential(dense, ACTIVATIONS[step["activation"]]()))
             else:
-                self.layers.append(UnitLength())
+                self.layers.append(FixedLength())
         self.head = make_head(F, num_outputs)
 
     def forward(self, tokens_BT: Tensor) -> Tensor:
