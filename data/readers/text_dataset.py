@@ -81,6 +81,7 @@ def _classes(texts: list[Text], tokenizer: Tokenizer, options: ReadOptions) -> A
         notes = [
             f"{cut:,} of {len(texts):,} texts are cut after {options.context:,} tokens, which removes {100 * lost:.0f} "
             f"% of the tokens; --context {lengths_k.max()} keeps all of them"
+            + ("" if options.tokenizer in (BYTES, LEARNED) else ", if the network reads so many")
         ]
     task, targets_k, of_labels = encode_labels(texts, {name: name for name in names})
     return _arrays(inputs_kT, targets_k, texts, [one.file for one in texts], task, [*of_labels, *notes])

@@ -15,7 +15,8 @@ import numpy as np
 
 from decentralized.utils.errors import UsageError, in_short
 from decentralized.utils.files import read_bytes
-from decentralized.utils.hub import read_tokenizer
+from decentralized.utils.hub import read_settings, read_tokenizer
+from decentralized.utils.stored.formats import FORMAT, Rules
 
 BYTES, LEARNED = "bytes", "bpe"
 
@@ -86,19 +87,29 @@ class Tokenizer:
         return str(self._rules.decode(kept, skip_special_tokens=False))
 
 
-def rules_of(asked: str) -> str:
+def rules_of(asked: str, rules: int = FORMAT) -> str:
     """Return what ``--tokenizer`` names: 'bytes', 'bpe', or the text of a tokenizer.json. Raises UsageError where
     there is none."""
     if asked in (BYTES, LEARNED):
         return asked
     if asked.startswith("hf:"):
-        return read_tokenizer(asked.removeprefix("hf:"))
+        name = asked.removeprefix("hf:")
+        found = read_tokenizer(name)
+        of_sentences = Rules(rules).has_published_use and read_settings(name, "sentence_bert_config.json")
+        return add_lower_case(found) if of_sentences and of_sentences.get("do_lower_case") else found
     if not Path(asked).is_file():
         raise UsageError(f"--tokenizer {asked}: use {BYTES}, {LEARNED}, hf:NAME, or the path of a tokenizer.json")
     try:
         return read_bytes(asked, "--tokenizer", limit=10**8).decode()
     except UnicodeDecodeError as error:
         raise UsageError(f"--tokenizer {asked} is not a tokenizer.json: it is not UTF-8 text") from error
+
+
+def add_lower_case(text: str) -> str:
+    """Return the text of a tokenizer.json that first turns capitals into small letters."""
+    rules, normalizers = Tokenizer(text)._rules, _library().normalizers
+    rules.normalizer = normalizers.Sequence([normalizers.Lowercase(), *filter(None, [rules.normalizer])])
+    return str(rules.to_str())
 
 
 def _library() -> Any:

@@ -83,6 +83,7 @@ def test_a_classifier_gives_what_transformers_gives(encoder):
             torch.testing.assert_close(found_C, expected_1C[0], rtol=1e-4, atol=1e-6)
 
 
+@pytest.mark.slow
 def test_texts_are_classified_with_the_tokenizer_of_the_network(encoder, reviews, tmp_path):
     words = ["--model", f"hf:{encoder}", "--dataset_path", str(reviews), "--num_workers", "2", "--partition", "iid"]
     words += ["--context", "8", "--results_dir", str(tmp_path), "--run_name", "a", "--quiet", "--no-plots"]

@@ -6,6 +6,7 @@ The networks are tiny ones in folders; transformers, timm, peft and the processo
 import copy
 import json
 import shutil
+import types
 
 import numpy as np
 import pytest
@@ -19,6 +20,7 @@ from decentralized.networks import features, head, load_model
 from decentralized.networks.architectures.hugging_face import describe_network, rebuild_network
 from decentralized.networks.lora import add_lora
 from decentralized.networks.trial_pass import check_network
+from decentralized.training.prediction.text_output import written
 from decentralized.utils.config.defaults import find_defaults
 from decentralized.utils.errors import UsageError
 from decentralized.utils.torchvision_shim import torchvision  # noqa: F401, transformers and peft import it
@@ -208,8 +210,15 @@ def test_a_sentence_encoder_has_its_further_modules(tmp_path):
         load(tmp_path)
     dense = add_modules(tmp_path, {"pooling_mode": "mean"}, "Dense", "Normalize")
     model = load(tmp_path)
-    torch.testing.assert_close(features(model, TOKENS_BT), nn.functional.normalize(dense(means_BF).tanh()))
+    torch.testing.assert_close(features(model, TOKENS_BT), 5**0.5 * nn.functional.normalize(dense(means_BF).tanh()))
     check_rebuilt(model, 3, TOKENS_BT, tmp_path)
+
+
+def test_a_sentence_encoder_may_ask_for_small_letters(tmp_path):
+    publish(tmp_path, "mpnet")
+    write_json(tmp_path / "sentence_bert_config.json", {"do_lower_case": True})
+    found = [Tokenizer(rules_of(f"hf:{tmp_path}", rules)).encoded(["The film"])[0].tolist() for rules in (8, 7)]
+    assert found == [[4, 5], [3, 5]]
 
 
 def test_a_decoder_classifies_without_a_token_for_padding(tmp_path):
@@ -225,6 +234,18 @@ def test_a_language_model_begins_and_ends_texts_with_its_own_tokens(tmp_path, na
     expected_TV = torch.cat([expected_TV, expected_TV[:, ends].sum(1, keepdim=True)], 1)
     expected_TV[:, ends] = 0
     torch.testing.assert_close(found_TV, expected_TV, rtol=0, atol=1e-4)
+
+
+@pytest.mark.parametrize("rules", [7, 8])
+def test_the_likeliest_text_ends(tmp_path, rules):
+    network = publish(tmp_path, "gpt2").requires_grad_(False)
+    network.transformer.ln_f.weight.zero_()
+    network.transformer.ln_f.bias.fill_(1.0)
+    network.lm_head.weight[2] = 1.0  # whatever came before, the text ends
+    network.save_pretrained(tmp_path)
+    reading = {"tokenizer": rules_of(f"hf:{tmp_path}")}
+    model = types.SimpleNamespace(network=load(tmp_path, V, rules=rules), reading=reading, input_shape=(6,))
+    assert written(model, "the film", 3, temperature=0) == "the film"
 
 
 @pytest.mark.parametrize("rules", [7, 8])

@@ -55,7 +55,7 @@ def load_data(config: Config) -> Dataset:
     if name in ("imagefolder", "audiofolder") and not rules.has_labels_as_values:
         options["label_column"] = None
     if name == "text":
-        options |= {"language": models_language(config.model), "tokenizer": rules_of(config.tokenizer)}
+        options |= {"language": models_language(config.model), "tokenizer": rules_of(config.tokenizer, rules)}
     if (start := find_start(config)) is not None:
         options |= choose_read_options(config, start)
     read = partial(load_dataset, name, config.dataset_path, progress=not config.quiet, **options)

@@ -84,7 +84,7 @@ def written(model: TrainedModel, prompt: str, length: int, temperature: float, s
     for _ in range(length):
         logits_V = model.network(torch.tensor([tokens[-T:]]))[0, -1].double()
         if temperature == 0:
-            token = int(logits_V.argmax())
+            token = around if logits_V[around] == logits_V.max() else int(logits_V.argmax())  # the end wins a tie
         else:
             token = int((logits_V / temperature).softmax(0).multinomial(1, generator=generator))
         if token == around:
