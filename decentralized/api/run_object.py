@@ -24,6 +24,7 @@ from decentralized.api.label_results import write_results
 from decentralized.api.user_data import GivenData, read_names, store_inputs
 from decentralized.networks import find_head
 from decentralized.training.core.frozen_features import take_raw_features
+from decentralized.training.export import export_model
 from decentralized.training.labels.label_check import TEST, check_labels
 from decentralized.training.labels.label_listing import tabulate_labels
 from decentralized.training.prediction.model_object import Model
@@ -144,6 +145,12 @@ class Run:
         if found is None:
             raise UsageError("this run has no classes, so there are no probabilities: use predict.")
         return found.numpy()
+
+    def export(self, path: str | Path, adapter: bool = False) -> Path:
+        """Write the model so that it stands alone, and return the path: as ONNX where that ends in .onnx, else as a
+        folder for transformers, with LoRA merged or as an ``adapter`` of peft."""
+        with restore_settings(), name_keywords():
+            return export_model(copy.deepcopy(self._trained), path, adapter)
 
     def _store(self, inputs: Any) -> Tensor:
         """Return inputs as data sets hold them."""
