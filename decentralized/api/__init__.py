@@ -7,6 +7,8 @@ import os
 from pathlib import Path
 from typing import Any
 
+from torch import nn
+
 from decentralized.api.behaviour import record_behaviour
 from decentralized.api.changed_code import check_same_code, choose_run, has_own_code, is_own_code
 from decentralized.api.keywords import make_arguments, name_keywords
@@ -14,7 +16,7 @@ from decentralized.api.run_object import Run
 from decentralized.api.stored_answers import check_answers, find_first_stage, read_answers, write_answers
 from decentralized.api.user_data import GivenData, register_data
 from decentralized.api.user_graph import register_graph, reopen_graph
-from decentralized.api.user_network import register_network, reopen_network, write_start
+from decentralized.api.user_network import register_network, reopen_network, trim_start, write_start
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.runner import train_seeds
 from decentralized.training.storage.resolve import resolve_config
@@ -61,6 +63,8 @@ def train(
             if not isinstance(model, str | None):
                 write_start(config.model, folder)
             train_with_records(config)
+            if isinstance(model, nn.Module):
+                trim_start(config.model, folder)
             if config.plots:
                 Run(folder, given).report()
     return Run(folder, given)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import copy
 import inspect
+import json
 import platform
 import warnings
 from collections.abc import Callable
@@ -21,10 +22,14 @@ from torch import Tensor, nn
 
 from decentralized.api.code_digest import digest_code
 from decentralized.networks import find_head
+from decentralized.networks.model_files import read_metadata
 from decentralized.networks.weight_files import resize_head
 from decentralized.training.prediction.model_object import Model
+from decentralized.utils.digest import digest_tensors
 from decentralized.utils.errors import UsageError
+from decentralized.utils.files import parse_json
 from decentralized.utils.registry import NETWORKS
+from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.tensor_files import read_tensor_file, write_tensor_file
 
 
@@ -123,6 +128,34 @@ def write_start(name: str, folder: Path) -> None:
     write_tensor_file(path, start.state_dict())
 
 
+def trim_start(name: str, folder: Path) -> None:
+    """Take the frozen weights out of the file of :func:`write_start`, once the model of the run has them."""
+    path, lender = _start_file(name, folder), _find_first_model(folder)
+    metadata = (read_metadata(lender) or {}) if lender and path.is_file() else {}
+    if lender is None or not metadata.keys() & {"shares_frozen", "features"}:
+        return
+    state, said = read_tensor_file(path)
+    if "borrowed" not in said:
+        there = {digest_tensors({"": tensor}): key for key, tensor in read_tensor_file(lender)[0].items()}
+        found = {key: there.get(digest_tensors({"": tensor})) for key, tensor in state.items()}
+        own = {key: tensor.clone() for key, tensor in state.items() if found[key] is None}
+        del state  # it lies in the file, and Windows replaces none that is in use
+        write_tensor_file(path, own, {"borrowed": json.dumps({key: one for key, one in found.items() if one})})
+
+
+def _read_start(path: Path, network: nn.Module) -> dict[str, Tensor]:
+    """Return the weights that a module started from. While its run has no model, the frozen ones are its own."""
+    state, said = read_tensor_file(path)
+    borrowed, lender = parse_json(said.get("borrowed", "{}")), _find_first_model(path.parent)
+    there, own = read_tensor_file(lender)[0] if borrowed and lender else {}, network.state_dict()
+    return state | {key: there.get(name, own[key]) for key, name in borrowed.items() if key in own}
+
+
+def _find_first_model(folder: Path) -> Path | None:
+    """Return the model file of a run, or of its first seed that has one."""
+    return next((stage.model_path for stage in RunFolder(folder).list_first_stages() if stage.is_finished), None)
+
+
 def reopen_network(name: str, network: Any, folder: Path, versions: dict[str, str]) -> None:
     """Register a network again, for a run that was made with it: a module gets the weights that it started from.
     ``versions``: of Python and PyTorch when it was trained. Raises UsageError where it is another network."""
@@ -137,7 +170,7 @@ def reopen_network(name: str, network: Any, folder: Path, versions: dict[str, st
         raise UsageError(f"{folder} was not trained from an nn.Module: pass the model that was used for training.")
     network = copy.deepcopy(network)
     try:
-        network.load_state_dict(read_tensor_file(path)[0])
+        network.load_state_dict(_read_start(path, network))
     except (RuntimeError, ValueError) as error:
         raise UsageError(
             f"{path} does not match this {type(network).__name__}: pass the network of the run."

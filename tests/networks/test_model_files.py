@@ -6,7 +6,10 @@ import shutil
 import pytest
 import safetensors.torch
 import torch
+from sklearn.datasets import load_digits
+from torch import nn
 
+import decentralized as dl
 from decentralized.networks import load_trained
 from decentralized.utils.errors import UsageError
 from tests.command import prune, train
@@ -67,3 +70,19 @@ def test_a_run_starts_from_a_pruned_model(pruned, tmp_path):
 @pytest.mark.skipif(os.name != "posix", reason="needs the permissions of POSIX")
 def test_whoever_may_read_the_summary_may_read_the_model(pruned):
     assert locate_models(pruned)[0].stat().st_mode == (pruned / "stage1" / "summary.json").stat().st_mode
+
+
+@pytest.mark.parametrize("trainable", ["head", "all"])
+def test_a_module_of_a_program_is_stored_once_and_opens_again(tmp_path, monkeypatch, trainable):
+    def make_network():
+        return nn.Sequential(nn.Linear(64, 2000).requires_grad_(False), nn.Tanh(), nn.Linear(2000, 2))
+
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
+    data = load_digits(n_class=2, return_X_y=True)
+    flags = {"workers": 2, "epochs": 1, "trainable": trainable, "results_dir": tmp_path, "quiet": True}
+    run = dl.train(data, make_network(), **flags)
+    pruned = run.prune("random", keep=0.5, selection="top")
+    files = [safetensors.torch.load_file(file) for file in run.folder.rglob("*.safetensors")]
+    assert sum(tensor.shape == (2000, 64) for tensors in files for tensor in tensors.values()) == 1
+    again = dl.open(pruned.folder, data=data, model=make_network())  # with other random weights
+    assert (again.predict_proba(data[0]) == pruned.predict_proba(data[0])).all()
