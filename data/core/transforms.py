@@ -125,4 +125,5 @@ def resize(images_BCHW: Tensor, size: int, fit: str = "crop") -> Tensor:
         above, left = (size - shape[0]) // 2, (size - shape[1]) // 2
         return F.pad(resized_BCHW, (left, size - shape[1] - left, above, size - shape[0] - above))
     top, left = (shape[0] - size) // 2, (shape[1] - size) // 2
-    return resized_BCHW[..., top : top + size, left : left + size].contiguous()
+    cuts = (-left, size + left - shape[1], -top, size + top - shape[0])  # an export does not know the size of a slice
+    return F.pad(resized_BCHW, cuts).contiguous()
