@@ -13,6 +13,7 @@ import argparse
 from pathlib import Path
 
 from decentralized.training.exporting.onnx_file import export_onnx
+from decentralized.training.exporting.transformers_folder import export_folder
 from decentralized.training.prediction.trained_model import TrainedModel, open_model
 from decentralized.utils.config.parser import Parser
 from decentralized.utils.errors import UsageError
@@ -26,10 +27,11 @@ def export_model(trained: TrainedModel, path: str | Path, is_adapter: bool = Fal
     UsageError where it cannot be exported, and leaves no file then."""
     path = Path(path).expanduser()
     if path.suffix.lower() != ".onnx":
-        raise UsageError(f"cannot export to {path}: give a file that ends in .onnx.")
-    if is_adapter:
+        export_folder(trained, path, is_adapter)
+    elif is_adapter:
         raise UsageError(f"an adapter is a folder, not an ONNX file: give a folder instead of {path}.")
-    export_onnx(trained, path)
+    else:
+        export_onnx(trained, path)
     return path
 
 

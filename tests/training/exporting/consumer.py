@@ -29,7 +29,7 @@ def run_consumer(folder: Path, code: str) -> dict:
     """Run a program without the hub, and return its variable ``found``. It may import ``torchvision_shim``."""
     shutil.copy(ROOT / "utils" / "torchvision_shim.py", folder)
     program = f"{BEGINNING}{code}\njson.dump(found, open('found.json', 'w'))"
-    environment = {**os.environ, "HF_HUB_OFFLINE": "1", "HF_HOME": str(folder / "cache")}
+    environment = {**os.environ, "HF_HUB_OFFLINE": "1", "HF_HOME": str(folder / "cache"), "TQDM_DISABLE": "1"}
     words = [sys.executable, "-I", "-c", program]
     done = subprocess.run(words, cwd=folder, env=environment, stdin=subprocess.DEVNULL, capture_output=True, text=True)
     assert done.returncode == 0, done.stderr
