@@ -16,7 +16,7 @@ from decentralized.api.run_object import Run
 from decentralized.api.stored_answers import check_answers, find_first_stage, read_answers, write_answers
 from decentralized.api.user_data import GivenData, register_data
 from decentralized.api.user_graph import register_graph, reopen_graph
-from decentralized.api.user_network import register_network, reopen_network, trim_start, write_start
+from decentralized.api.user_network import keep_network, register_network, reopen_network, trim_start, write_start
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.runner import train_seeds
 from decentralized.training.storage.resolve import resolve_config
@@ -65,6 +65,8 @@ def train(
             train_with_records(config)
             if isinstance(model, nn.Module):
                 trim_start(config.model, folder)
+            if not isinstance(model, str | None):
+                keep_network(config.model, folder)
             if config.plots:
                 Run(folder, given).report()
     return Run(folder, given)
@@ -121,6 +123,7 @@ def reopen_same_network(run: Run, model: Any) -> None:
         del NETWORKS[name]
         NETWORKS.update({} if before is None else {name: before})
         raise
+    keep_network(name, run.folder)
 
 
 def name_data(data: Any, settings: dict[str, Any]) -> tuple[GivenData | None, dict[str, Any]]:

@@ -19,9 +19,12 @@ import pandas as pd
 import torch
 from torch import Tensor
 
+from decentralized.api.changed_code import check_same_code, has_own_code
 from decentralized.api.keywords import make_arguments, name_keywords
 from decentralized.api.label_results import write_results
+from decentralized.api.stored_answers import check_answers
 from decentralized.api.user_data import GivenData, read_names, store_inputs
+from decentralized.api.user_network import restore_network
 from decentralized.networks import find_head
 from decentralized.training.core.frozen_features import take_raw_features
 from decentralized.training.export import export_model
@@ -121,7 +124,9 @@ class Run:
 
     @cached_property
     def _trained(self) -> TrainedModel:
+        restore_network(self.config["model"], self.stage)
         trained = open_model(RunFolder(self.stage).model_path)
+        check_answers(self.stage, trained)
         if size := self.config.get("image_size"):  # the model files of older versions do not say it
             trained.reading = {"size": size, **trained.reading}
         return trained
@@ -153,7 +158,9 @@ class Run:
             return export_model(copy.deepcopy(self._trained), path, adapter)
 
     def _store(self, inputs: Any) -> Tensor:
-        """Return inputs as data sets hold them."""
+        """Return inputs as data sets hold them. Raises UsageError where the open network reads what has changed."""
+        restore_network(self.config["model"], self.stage)
+        check_answers(self.stage, self._trained)
         files = [inputs] if isinstance(inputs, str | Path) else inputs
         if isinstance(files, Sequence) and files and all(isinstance(file, str | Path) for file in files):
             return self._trained.decode([str(file) for file in files])
@@ -244,6 +251,9 @@ class Run:
         with restore_settings(), name_keywords():
             config = parse(PruningConfig, words, "")
             with lock_run_folder(find_pruning_folder(config)):
+                if has_own_code(config):
+                    restore_network(self.config["model"], self.stage)
+                    check_same_code(self.stage)
                 yield config
 
     def _find_queries(self, stage1: Stage1, inputs: Any) -> Queries:

@@ -32,7 +32,7 @@ def compute_answers(trained: TrainedModel) -> Figure:
         inputs = torch.from_numpy(sizes * draws.standard_normal((SAMPLES, *shape))).float()
     if len(shape) == 2:
         inputs[..., -1] = 1.0  # no step is padding
-    with leave_no_trace(), avoid_fused_attention(), torch.no_grad():
+    with leave_no_trace(), avoid_fused_attention(), torch.no_grad(), torch.autocast("cpu", enabled=False):
         torch.default_generator.manual_seed(0)
         return Figure(sketch_numbers([trained.network(inputs)]), ROUNDING)
 

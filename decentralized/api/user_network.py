@@ -32,6 +32,8 @@ from decentralized.utils.registry import NETWORKS
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.tensor_files import read_tensor_file, write_tensor_file
 
+_of_runs: dict[tuple[str, Path], Any] = {}  # networks by their name and the folder of their run
+
 
 class WithoutPadding(nn.Module):
     """A network for samples in the shape that the program gave them: runs add a column to sequences that says which
@@ -117,6 +119,18 @@ def _register_function(name: str, function: Callable[..., Any]) -> None:
     if not is_complete:
         build.__signature__ = signature  # type: ignore[attr-defined]  # it may have options, such as pretrained
     NETWORKS[name] = build
+
+
+def keep_network(name: str, folder: Path) -> None:
+    """Remember what a name means for the run in a folder: a network that behaves otherwise may get the same one."""
+    _of_runs[name, folder.resolve()] = NETWORKS[name]
+
+
+def restore_network(name: str, stage: Path) -> None:
+    """Let a name mean again what it meant for the run of a stage, if that was trained or opened in this process."""
+    home = next((home for home in stage.resolve().parents if (name, home) in _of_runs), None)
+    if home is not None and name in NETWORKS:
+        NETWORKS[name] = _of_runs[name, home]
 
 
 def write_start(name: str, folder: Path) -> None:

@@ -171,6 +171,7 @@ def test_an_interrupted_run_is_continued_by_its_own_code_alone(tmp_path, monkeyp
     assert run.folder == first and run.summary["test_loss"] == train(tmp_path / "empty").summary["test_loss"]
 
 
+@pytest.mark.slow
 def test_a_named_run_is_refused_or_gets_more_epochs(tmp_path):
     flags = {"run_name": "mine", "scheduler": "cosine"}
     train(tmp_path, **flags)
@@ -272,3 +273,50 @@ def test_a_run_is_not_opened_with_a_changed_network(is_older, tmp_path):
     with pytest.raises(UsageError, match="restore (its|the) code"):
         dl.open(run.folder, data=(X, y), model=make_module())
     assert np.array_equal(dl.open(run.folder).predict_proba(X), expected)
+
+
+def test_an_older_run_object_does_not_apply_changed_code(tmp_path):
+    run, unused = (train(tmp_path, protocol="halfway") for _ in range(2))
+    expected, now.slope = run.predict_proba(X), 0.5
+    assert np.array_equal(run.predict_proba(X), expected)  # its network was made before
+    for use in (lambda: unused.predict(X), lambda: unused.model, lambda: run.scores("if")):
+        with pytest.raises(UsageError, match="restore (its|the) code"):
+            use()
+    now.slope, now.limit = USUAL["slope"], 0.1  # which the open network reads
+    with pytest.raises(UsageError, match="other answers"):
+        run.predict(X)
+    now.limit, now.share = USUAL["limit"], 0.9
+    with pytest.raises(UsageError, match="plans of the algorithm"):
+        run.scores("cascade")
+    assert np.array_equal(unused.predict_proba(X), expected) and not (run.folder / "influence").exists()
+
+
+@pytest.mark.slow
+def test_a_pruned_run_does_not_apply_changed_code(tmp_path):
+    pruned = train(tmp_path).prune("random", keep=0.8, quiet=True)
+    now.slope = 0.5
+    for use in (lambda: pruned.predict(X), lambda: pruned.scores("if")):
+        with pytest.raises(UsageError, match="restore (its|the) code"):
+            use()
+
+
+@pytest.mark.slow
+def test_modules_of_one_name_each_keep_their_run(tmp_path):
+    alone = train(tmp_path / "empty", make_module)
+    expected = alone.predict_proba(X), alone.scores("cascade")
+    first, now.gain = train(tmp_path, make_module), 0.5
+    second = train(tmp_path, make_module)
+    assert first.config["model"] == second.config["model"] and len(list(second.folder.glob("start-*"))) == 1
+    assert np.array_equal(first.predict_proba(X), expected[0]) and first.scores("cascade").equals(expected[1])
+    test = second.test_samples
+    assert np.mean(second.predict(X[test]) == y[test]) == pytest.approx(second.summary["test_accuracy"])
+
+
+@pytest.mark.slow
+def test_trained_models_of_equal_weights_and_other_scaling_are_told_apart(tmp_path):
+    runs = [train(tmp_path / "starts", "mlp", (X * factor, y)) for factor in (1, 2)]
+    assert torch.equal(*(next(run.model.parameters()) for run in runs))
+    first, second = (train(tmp_path, run.model, lr=1e-12) for run in runs)
+    assert first.folder != second.folder and train(tmp_path, runs[0].model, lr=1e-12).folder == first.folder
+    for run, start in zip((first, second), runs, strict=True):
+        np.testing.assert_allclose(run.predict_proba(X), start.predict_proba(X), atol=1e-5)
