@@ -46,10 +46,20 @@ class Processor:
         )
         return mean, std
 
+    def find_bounds(self, images: Tensor) -> tuple[Tensor, Tensor]:
+        """Return black and white [B, C, 1, 1], beyond which an interpolation must not swing. They are further out for
+        an image that was normalized otherwise and exceeds them."""
+        channels = list(zip(images.split(1, -3), *self.pixels, strict=True))
+        lowest = [one.amin((-2, -1), keepdim=True).clamp(max=-mean / std) for one, mean, std in channels]
+        highest = [one.amax((-2, -1), keepdim=True).clamp(min=(1 - mean) / std) for one, mean, std in channels]
+        return torch.cat(lowest, -3), torch.cat(highest, -3)
+
     def prepare_images(self, images: Tensor) -> Tensor:
         """Return images [B, C, H, W] as the network takes them."""
         if tuple(images.shape[-2:]) != tuple(self.size):
-            images = nn.functional.interpolate(images, tuple(self.size), mode=self.mode, antialias=True)
+            lowest, highest = self.find_bounds(images)
+            for size in ((images.shape[-2], self.size[1]), tuple(self.size)):  # rows first, as Pillow does
+                images = nn.functional.interpolate(images, size, mode=self.mode, antialias=True).clamp(lowest, highest)
         top, left, height, width = self.crop
         images = images[..., top : top + height, left : left + width]
         if self.channels != 1 or len(self.mean) == 1:

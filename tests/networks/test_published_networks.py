@@ -308,7 +308,7 @@ def test_lora_counts_where_pytorch_would_fuse_a_layer():
 
 def draw_image(model, channels):
     """Return an image for Pillow, and the same as the network is given it."""
-    pixels_HWC = np.random.default_rng(0).integers(60, 200, (12, 10, channels), dtype=np.uint8)
+    pixels_HWC = np.random.default_rng(0).choice(np.uint8([0, 90, 255]), (12, 10, channels))  # sharp edges
     mean_C, std_C = map(torch.tensor, model.pixels)
     given_1CHW = ((torch.from_numpy(pixels_HWC) / 255 - mean_C) / std_C).permute(2, 0, 1)[None]
     return Image.fromarray(pixels_HWC.squeeze()).convert("RGB"), given_1CHW
@@ -323,6 +323,12 @@ def test_images_are_prepared_as_by_their_processor(tmp_path, name, channels):
     expected = transformers.AutoImageProcessor.from_pretrained(tmp_path)(image, return_tensors="pt").pixel_values
     torch.testing.assert_close(model.processor.prepare_images(given_1CHW), expected, rtol=0, atol=0.025)  # of 8 bits
     assert hasattr(model, "published_head") == (name != "dinov2") == (not model.has_new_head)
+
+
+def test_images_that_are_normalized_otherwise_are_not_cut_off(tmp_path):
+    publish(tmp_path, "dinov2")
+    prepared = load(tmp_path, shape=(3, 12, 10)).processor.prepare_images(torch.full((1, 3, 12, 10), 9.0))
+    torch.testing.assert_close(prepared, torch.full((1, 3, 16, 16), 9.0))
 
 
 @pytest.fixture
