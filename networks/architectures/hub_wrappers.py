@@ -28,6 +28,7 @@ class Processor:
     crop: top, left, height and width of the part that is kept
     mean, std: of each channel that the network takes
     channels: of the images that are given; a grey one is repeated
+    is_bounded: whether resized pixels stay between black and white
     """
 
     size: Sequence[int]
@@ -36,6 +37,7 @@ class Processor:
     mean: Sequence[float]
     std: Sequence[float]
     channels: int
+    is_bounded: bool = True
 
     @property
     def pixels(self) -> Pixels:
@@ -57,9 +59,10 @@ class Processor:
     def prepare_images(self, images: Tensor) -> Tensor:
         """Return images [B, C, H, W] as the network takes them."""
         if tuple(images.shape[-2:]) != tuple(self.size):
-            lowest, highest = self.find_bounds(images)
+            lowest, highest = self.find_bounds(images) if self.is_bounded else (None, None)
             for size in ((images.shape[-2], self.size[1]), tuple(self.size)):  # rows first, as Pillow does
-                images = nn.functional.interpolate(images, size, mode=self.mode, antialias=True).clamp(lowest, highest)
+                images = nn.functional.interpolate(images, size, mode=self.mode, antialias=True)
+                images = images.clamp(lowest, highest) if self.is_bounded else images
         top, left, height, width = self.crop
         images = images[..., top : top + height, left : left + width]
         if self.channels != 1 or len(self.mean) == 1:
