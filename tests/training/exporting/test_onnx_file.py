@@ -1,5 +1,6 @@
 """Models as ONNX files: another program gets the answers of the run from raw inputs, or there is no file."""
 
+import dataclasses
 import json
 import logging
 import os
@@ -61,10 +62,12 @@ def exported(tmp_path_factory):
     def add(name, data, batches, **flags):
         flags = dict(workers=2, epochs=2, partition="iid", quiet=True, plots=False, run_name=name) | flags
         run = dl.train(data, results_dir=top, **flags)
-        trained, model = open_model(run.folder), run.model
+        model, file = run.model, folder / f"{name}.onnx"
         if name in ("crop", "pad"):  # as of image files: arrays are stretched
-            trained.reading = model.reading = {**trained.reading, "fit": name}
-        export_model(trained, folder / f"{name}.onnx")
+            model.reading = {**model.reading, "fit": name}
+            export_model(dataclasses.replace(open_model(run.folder), reading=model.reading), file)
+        else:
+            assert run.export(file) == file
         np.savez(folder / f"{name}.npz", *batches)
         with torch.no_grad():
             expected[name] = [model(torch.tensor(inputs)).numpy() for inputs in batches]

@@ -1,6 +1,6 @@
 """Networks of the hub as folders: transformers gives the answers of the run for raw texts and images, or fails loudly.
 
-The networks are tiny ones whose sources are deleted before the export.
+The networks are tiny ones whose sources are deleted before the export, but for that of a released run.
 """
 
 import json
@@ -125,13 +125,14 @@ def write_images(folder):
 
 
 def train_run(top):
-    """Train LoRA on a published encoder, and return the folder of the run."""
+    """Train LoRA on a published encoder, delete that, and return the folder of the run."""
     publish(top / "source", "bert")
     (top / "data").mkdir()
     rows = [f"{'a ' * (k // 8)}film was {['good', 'fine', 'bad', 'dull'][k % 4]},{'yyxx'[k % 4]}" for k in range(80)]
     (top / "data" / "reviews.csv").write_text("\n".join(["text,label", *rows]))
     flags = dict(context=6, workers=2, epochs=2, lr=0.02, partition="iid", quiet=True, plots=False, results_dir=top)
     run = dl.train(str(top / "data"), f"hf:{top / 'source'}", **flags)
+    shutil.rmtree(top / "source")
     return run.folder
 
 
