@@ -90,4 +90,7 @@ def read_tokenizer(name: str) -> str:
         raise UsageError(
             f"hf:{name} has no tokenizer.json, nor files of which transformers makes one: save its tokenizer there."
         )
-    return str(found.backend_tokenizer.to_str())
+    rules, known = json.loads(found.backend_tokenizer.to_str()), (read_settings(name, CONFIG) or {}).get("vocab_size")
+    if known:  # transformers adds special tokens that neither the files nor the network have
+        rules["added_tokens"] = [one for one in rules["added_tokens"] if not one["special"] or one["id"] < known]
+    return json.dumps(rules, ensure_ascii=False)

@@ -278,7 +278,7 @@ def test_a_tokenizer_is_made_of_older_files(tmp_path):
     (tmp_path / "tokenizer.json").unlink()
     with pytest.raises(UsageError, match="has no tokenizer.json"):
         rules_of(f"hf:{tmp_path}")
-    (tmp_path / "vocab.txt").write_text("\n".join(["[CLS]", "[PAD]", "[SEP]", "[UNK]", *WORDS[4:-1], "[MASK]"]))
+    (tmp_path / "vocab.txt").write_text("\n".join(["[CLS]", "[PAD]", "[SEP]", "[UNK]", *WORDS[4:]]))  # without [MASK]
     assert Tokenizer(rules_of(f"hf:{tmp_path}")).encoded(["The film was long"])[0].tolist() == [4, 5, 6, 3]
     model = load(tmp_path)
     assert (model.before, model.after) == ([0], [2])
