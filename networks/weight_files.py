@@ -12,6 +12,7 @@ import safetensors.torch
 import torch
 from torch import Tensor, nn
 
+from decentralized.networks import find_head
 from decentralized.networks.model_files import read_metadata, read_model_file
 from decentralized.networks.pretrained import is_counter
 from decentralized.utils.errors import UsageError
@@ -90,10 +91,19 @@ def merge_lora(state: Mapping[str, Tensor], model: nn.Module) -> dict[str, Tenso
     return merged
 
 
-def resize_head(model: nn.Module, place: str, outputs: int) -> None:
-    """Give the last layer of a network another number of outputs, with random weights."""
-    layer: Any = model.get_submodule(place)
-    if layer.out_features != outputs:
+def find_plain_head(model: nn.Module) -> str | None:
+    """Return the name of the last layer of a network where that is linear and its weight is a parameter."""
+    if not any(isinstance(module, nn.Linear) for module in model.modules()):
+        return None
+    place, layer = find_head(model)
+    return place if isinstance(layer.weight, nn.Parameter) else None
+
+
+def resize_head(model: nn.Module, outputs: int) -> None:
+    """Give the last layer of a network, if that is a plain one, another number of outputs with random weights."""
+    place = find_plain_head(model)
+    layer: Any = None if place is None else model.get_submodule(place)
+    if layer is not None and layer.out_features != outputs:
         fresh = nn.Linear(layer.in_features, outputs, layer.bias is not None, dtype=layer.weight.dtype)
         layer.weight, layer.bias, layer.out_features = fresh.weight, fresh.bias, outputs
         for module in model.modules():

@@ -21,7 +21,6 @@ import torch
 from torch import Tensor, nn
 
 from decentralized.api.code_digest import digest_code
-from decentralized.networks import find_head
 from decentralized.networks.model_files import read_metadata
 from decentralized.networks.weight_files import resize_head
 from decentralized.training.prediction.model_object import Model
@@ -85,7 +84,7 @@ def _register_module(name: str, network: nn.Module) -> None:
         def continue_training(outputs: int, shape: tuple[int, ...]) -> nn.Module:
             network = copy.deepcopy(start.network)
             if outputs != start.task.num_outputs and start.task.kind != "language":
-                resize_head(network, find_head(network)[0], outputs)
+                resize_head(network, outputs)
             return network
 
         vars(continue_training).update(takes="anything", learns=start.task.kind, meaning=start.meaning)

@@ -78,6 +78,7 @@ def test_a_changed_processor_changes_no_stored_model_and_ends_the_run(tmp_path):
         train(tmp_path, data, model, epochs=1)
 
 
+@pytest.mark.slow
 def test_a_run_is_bound_to_its_published_weights(tmp_path):
     model, data, _, _ = prepare(tmp_path, "tuned")
     first = train(tmp_path, data, model, trainable="all", epochs=1)
@@ -97,12 +98,15 @@ def test_a_tuned_classifier_keeps_its_classes(tmp_path, trainable):
     torch.testing.assert_close(run.model(TOKENS_BT), expected_BC[:, [2, 1, 0]], atol=1e-6, rtol=1e-4)
 
 
+@pytest.mark.slow
 def test_a_tuned_classifier_names_the_classes_that_differ(tmp_path):
     expected_BC = torch.stack(run_alone(publish(tmp_path / "net", "tuned")))
     data = write_texts(tmp_path / "a.csv", ["NEG", "POS"] * 30)
     with says("no class mixed"):
         run = train(tmp_path, data, f"hf:{tmp_path / 'net'}", **STILL)
     torch.testing.assert_close(run.model(TOKENS_BT), expected_BC[:, [1, 0]], atol=1e-6, rtol=1e-4)
+    with says("its outputs are pos, neg, mixed, so its last layer is new"):
+        train(tmp_path, write_texts(tmp_path / "b.csv", ["cat", "dog"] * 30), run.config["model"], "pets", epochs=1)
     with says("new class for other"):
         more = continue_run("module", run, write_texts(data, ["NEG", "POS", "other"] * 20), dataset_name="text")
     torch.testing.assert_close(more.model(TOKENS_BT)[:, :2], run.model(TOKENS_BT))

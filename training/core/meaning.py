@@ -8,6 +8,7 @@ Legend: C channels or features.
 from __future__ import annotations
 
 import json
+import zlib
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
@@ -21,6 +22,7 @@ from decentralized.networks.model_files import select_blueprint
 from decentralized.utils.files import parse_json
 
 IN_STATE = ("mean", "std", "_extra_state")  # the keys of a state_dict that are not those of the network
+BLOCK = 4096  # bytes
 
 
 @dataclass(frozen=True)
@@ -46,8 +48,11 @@ class Meaning:
         return record | ({"reading": dict(self.reading)} if self.reading else {})
 
     def encode(self) -> Tensor:
-        """Return the bytes of the record as floats, which stay the same where a program averages state dicts."""
-        return torch.frombuffer(bytearray(json.dumps(self.record()).encode()), dtype=torch.uint8).float()
+        """Return the record without the scaling of inputs, as bytes with a checksum. They are floats, in whole blocks,
+        since programs average state dicts."""
+        text = json.dumps({key: value for key, value in self.record().items() if key not in IN_STATE}).encode()
+        text += b" " * (-(len(text) + 4) % BLOCK)
+        return torch.frombuffer(bytearray(text + zlib.crc32(text).to_bytes(4)), dtype=torch.uint8).float()
 
 
 def read_meaning(record: Mapping[str, Any]) -> Meaning | None:
@@ -64,9 +69,13 @@ def read_meaning(record: Mapping[str, Any]) -> Meaning | None:
     return meaning if is_whole and bool((std_C > 0).all() & mean_C.isfinite().all()) else None
 
 
-def decode_meaning(encoded: Tensor) -> Meaning | None:
-    """Return what :meth:`Meaning.encode` made the tensor of; None where it is something else."""
+def decode_meaning(mean: Tensor, std: Tensor, encoded: Tensor) -> Meaning | None:
+    """Return what these entries of a ``state_dict`` say; None where :meth:`Meaning.encode` has not made the last."""
+    found = encoded.detach().cpu().float().round().byte().numpy().tobytes()
+    if zlib.crc32(found[:-4]).to_bytes(4) != found[-4:]:
+        return None
     try:
-        return read_meaning(parse_json(encoded.detach().cpu().float().round().byte().numpy().tobytes().decode()))
-    except (AttributeError, ValueError):
+        scaling = {"mean": mean.flatten().tolist(), "std": std.flatten().tolist()}
+        return read_meaning(parse_json(found[:-4].decode()) | scaling)
+    except (TypeError, ValueError):
         return None

@@ -30,6 +30,7 @@ from decentralized.utils.process.command import compute_once
 from decentralized.utils.registry import NETWORKS
 
 FAR = 30.0  # deviations between two means, or the ratio of two deviations: such values are hardly the same quantity
+OTHER_UNITS = 10.0  # the ratio of deviations that suffices where most of three or more features have it
 WITHOUT_IMAGES = ("text", "table", "timeseries", "air", "audiofolder")
 USUAL_RANGES = ((0.0, 1.0), (0.0, 255.0))  # of pixels: two ways to write the same image
 SETTINGS = {"sample_rate": "--sample_rate", "seconds": "--sound_seconds", "fit": "--image_fit", "history": "--history"}
@@ -52,8 +53,8 @@ def find_meaning_of_weights(config: Config) -> Meaning | None:
     def read() -> Meaning | None:
         if (metadata := read_metadata(path)) is not None:
             return read_meaning(metadata)
-        encoded = read_state(path).get(IN_STATE[-1])
-        return None if encoded is None else decode_meaning(encoded)
+        state = read_state(path)
+        return decode_meaning(*(state[key] for key in IN_STATE)) if state.keys() >= set(IN_STATE) else None
 
     return compute_once("meaning of weights", path, read)
 
@@ -64,7 +65,7 @@ def choose_read_options(config: Config, start: Meaning) -> dict[str, Any]:
     if name == "text" and "tokenizer" in reading:
         return {"tokenizer": reading["tokenizer"]}
     if name == "table" and reading.get("kind") == "table":
-        return {"known_columns": reading["columns"]}
+        return {"known_columns": reading.get("known_columns") or reading["columns"]}
     if name not in WITHOUT_IMAGES and "size" in reading:
         return {"image_size": config.image_size or reading["size"], "image_fit": config.image_fit or reading.get("fit")}
     return {}
@@ -126,21 +127,26 @@ def keep_columns(dataset: Dataset, start: Meaning) -> tuple[Dataset, Tensor, Ten
     else:
         warn_unmatched(f"it takes {len(start.mean_C)} features and these data have {F} others, which are scaled anew")
         return dataset, dataset.mean_C, dataset.std_C
-    there_C = torch.tensor(places) >= 0
-    own = (dataset.mean_C[places][there_C], dataset.std_C[places][there_C])
-    is_far = are_far(start.mean_C[there_C], start.std_C[there_C], *own)
-    if known and names and not has_names:
-        how = "scaled anew" if is_far else "scaled as before"
-        warn_unmatched(f"it knows none of these columns by name, so they are taken in their order and {how}")
+    there_C, reading = torch.tensor(places) >= 0, dict(dataset.reading)
+    mean_C = dataset.mean_C[places].where(there_C, start.mean_C)
+    std_C = dataset.std_C[places].where(there_C, start.std_C)
+    scales = [value_C[there_C] for value_C in (start.mean_C, start.std_C, mean_C, std_C)]
+    is_renamed, is_far = bool(known and names and not has_names), are_far(*scales)
+    if is_renamed:
+        warn_unmatched("it knows none of these columns by name, so they are taken in their order")
+    if have_other_units(*scales[1::2]) or (is_far and is_renamed):
+        warn_unmatched("these inputs seem to have other units, so they are scaled anew")
+    else:
+        mean_C, std_C = start.mean_C, start.std_C
         if is_far:
-            return dataset, dataset.mean_C[places], dataset.std_C[places]
-        known = []
-    elif is_far:
-        warn_unmatched("these inputs are far from those that it was trained on, and keep its scaling: check the units")
-    reading = {**dataset.reading, **({"inputs": known} if known and known != names else {})}
+            warn_unmatched("some inputs are far from those that it knows, and keep its scaling: check their units")
+    if known and known != names and not is_renamed:
+        reading["inputs"] = known
+        if start.reading.get("kind") == reading.get("kind") == "table":  # a later table may have all of them again
+            reading["known_columns"] = start.reading.get("known_columns") or start.reading["columns"]
     if places != list(range(F)):
         reading |= {"places": places, "width": F}
-    return dataclasses.replace(dataset, reading=reading), start.mean_C, start.std_C
+    return dataclasses.replace(dataset, reading=reading), mean_C, std_C
 
 
 def keep_units(dataset: Dataset, start: Meaning) -> Dataset:
@@ -152,15 +158,14 @@ def keep_units(dataset: Dataset, start: Meaning) -> Dataset:
     for k, place in enumerate(match_outputs(old.names, new.names, is_any_order=True)):
         if place < 0:
             continue
-        scales = (old.mean_C[place], old.std_C[place], mean_K[k], std_K[k])
+        scales = torch.tensor([[old.mean_C[place]], [old.std_C[place]], [mean_K[k]], [std_K[k]]])
         then, now = old.target or old.names[place], new.target or new.names[k]
-        if are_far(*(torch.tensor([value]) for value in scales)):
-            is_other = plain_name(then) != plain_name(now)
-            how = "are scaled anew" if is_other else "keep its scaling: check the units"
-            warn_unmatched(f"the values of {now} are far from those of {then} that it has learned, and {how}")
-            if is_other:
-                continue
-        mean_K[k], std_K[k] = scales[:2]
+        if are_far(*scales) or have_other_units(*scales[1::2]):
+            warn_unmatched(f"the values of {now} are far from those of {then} that it has learned, and are scaled anew")
+            continue
+        if plain_name(then) != plain_name(now) and "value" not in (then, now):  # as values without a name are called
+            warn_unmatched(f"it has learned {then}, whose scaling is kept for {now}")
+        mean_K[k], std_K[k] = old.mean_C[place], old.std_C[place]
     return dataclasses.replace(dataset, task=Regression(new.names, mean_K, std_K, new.unit, new.target))
 
 
@@ -183,6 +188,13 @@ def are_far(mean_C: Tensor, std_C: Tensor, new_mean_C: Tensor, new_std_C: Tensor
     """Return whether any new values lie far from the old ones, or vary far more. Constants have the deviation 1."""
     is_far_C = ((new_mean_C - mean_C).abs() > FAR * std_C) | ((new_std_C > FAR * std_C) & (new_std_C != 1))
     return bool(is_far_C.any())
+
+
+def have_other_units(std_C: Tensor, new_std_C: Tensor) -> bool:
+    """Return whether most values that are not constant vary far more than the old ones, or far less."""
+    ratio_C = (new_std_C / std_C)[(std_C != 1) & (new_std_C != 1)]
+    factor = OTHER_UNITS if len(ratio_C) > 2 else FAR
+    return 2 * max(int((ratio_C > factor).sum()), int((ratio_C < 1 / factor).sum())) > len(ratio_C)
 
 
 def name_features(reading: Mapping[str, Any], count: int) -> list[str]:

@@ -5,6 +5,7 @@ Legend: m checked samples, K outputs, D floats a row.
 
 from __future__ import annotations
 
+import contextlib
 import re
 import warnings
 from pathlib import Path
@@ -60,7 +61,8 @@ def read_test_inputs(job: Job, model: TrainedModel, count: int) -> Tensor:
     data = job.dataset
     raw = data.raw_test_inputs
     if raw is not None and len(raw) >= count:
-        return model.samples.store(raw[:count])
+        with contextlib.suppress(UsageError):  # a few dark images look like those of another scale
+            return model.samples.store(raw[:count])
     found = read_sources(model, job.config.dataset_path, data.test_sources[:count])
     return data.test_inputs_m[:count] if found is None else found
 

@@ -5,6 +5,7 @@ Legend: B samples, C outputs.
 
 from __future__ import annotations
 
+import dataclasses
 import warnings
 from collections.abc import Mapping
 from typing import Any
@@ -13,6 +14,7 @@ import torch
 from torch import Tensor, nn
 
 from decentralized.data.core.kinds import Images, SampleKind, describe_samples
+from decentralized.networks import find_head
 from decentralized.training.core.meaning import IN_STATE, Meaning, decode_meaning
 from decentralized.training.prediction.trained_model import TrainedModel, avoid_fused_attention
 
@@ -31,15 +33,15 @@ class Model(nn.Module):
     def __init__(self, trained: TrainedModel):
         super().__init__()
         self.network = trained.network
+        samples = trained.samples
+        for name, value in (("mean", trained.mean_C), ("std", trained.std_C)):
+            self.register_buffer(name, (value[:, None, None] if isinstance(samples, Images) else value).clone())
         self._take_meaning(trained.meaning)
         self.blueprint, self.layers = trained.blueprint, repr(trained.network)
 
     def _take_meaning(self, meaning: Meaning) -> None:
         self.input_shape = meaning.input_shape
         self.low, self.high = Images(meaning.input_shape, meaning.reading).pixel_range
-        for name, value in (("mean", meaning.mean_C), ("std", meaning.std_C)):
-            value = value.to(getattr(self, name, value), copy=True)
-            self.register_buffer(name, value[:, None, None] if isinstance(meaning.samples, Images) else value)
         self.task, self.reading = meaning.task, meaning.reading
 
     def forward(self, inputs: Tensor) -> Tensor:
@@ -76,16 +78,23 @@ class Model(nn.Module):
         return self.meaning.encode().to(self.mean.device)
 
     def set_extra_state(self, state: Tensor) -> None:
-        """Take the meaning of weights that are loaded, but for the scaling of inputs, which are buffers."""
-        meaning = decode_meaning(state)
+        """Take the meaning of weights that are loaded. The scaling of inputs is in buffers."""
+        meaning = decode_meaning(self.mean, self.std, state)
         if meaning is None:
-            warnings.warn("the state_dict does not say its classes and columns: the model keeps its own", stacklevel=2)
-        elif (len(meaning.mean_C), meaning.task.num_outputs) == (self.mean.numel(), self.task.num_outputs):
-            self._take_meaning(Meaning(**vars(meaning) | {"mean_C": self.mean.flatten(), "std_C": self.std.flatten()}))
+            warnings.warn("the classes and columns of the state_dict do not fit: the model keeps its own", stacklevel=2)
+        elif meaning.task.num_outputs == self.task.num_outputs:
+            self._take_meaning(meaning)
 
     def _load_from_state_dict(self, state_dict: dict[str, Any], prefix: str, *others: Any) -> None:
-        """Also load the state dicts of older versions, which hold the network alone."""
+        """Also load the state dicts of older versions, which hold the network alone. Without a last layer, the outputs
+        keep their meaning."""
         for key in IN_STATE:
             if prefix + key not in state_dict:
                 state_dict[prefix + key] = self.get_extra_state() if key == IN_STATE[-1] else getattr(self, key)
+        has_linear = any(isinstance(module, nn.Linear) for module in self.network.modules())
+        head = f"{prefix}network.{find_head(self.network)[0] if has_linear else ''}".removesuffix(".")
+        if not any(key.startswith(f"{head}.") for key in state_dict):
+            meaning = decode_meaning(self.mean, self.std, state_dict[prefix + IN_STATE[-1]]) or self.meaning
+            reading = {**meaning.reading, "labels": self.reading.get("labels")}
+            state_dict[prefix + IN_STATE[-1]] = dataclasses.replace(meaning, task=self.task, reading=reading).encode()
         super()._load_from_state_dict(state_dict, prefix, *others)

@@ -20,14 +20,20 @@ def plan_network(config: Config, sizes: Mapping[str, int]) -> dict[str, Any]:
     same network these are that run's, unless flags say otherwise."""
     name = short(config.model) if is_own(config.model) else config.model
     plan = {"model": name, "rules": int(config.rules_in_force), "sizes": dict(sizes)}
-    start = find_meaning_of_weights(config)
+    start = find_start(config)
     if start is None or not (then := start.blueprint):
         return plan
-    if then["model"] != name and not all(one.startswith("hf:") for one in (name, then["model"])):
-        warn_unmatched(f"its network is {then['model']}, not {name}")
+    is_smooth = bool(then.get("smooth_layers"))
+    if is_smooth != config.smooth_layers and (config.weights or not is_smooth):
+        warn_unmatched(f"it was trained {'with' if is_smooth else 'without'} --smooth_layers")
+    if find_meaning_of_weights(config) is None:  # run.model is its own network
+        if config.trainable == "lora" and then.get("lora_rank", config.lora_rank) != config.lora_rank:
+            warn_unmatched(f"its LoRA matrices keep their rank {then['lora_rank']}")
         return plan
-    if bool(then.get("smooth_layers")) != config.smooth_layers:
-        warn_unmatched(f"it was trained {'without' if config.smooth_layers else 'with'} --smooth_layers")
+    if then["model"] != name and not all(one.startswith("hf:") for one in (name, then["model"])):
+        if has_lasting_name(name) and has_lasting_name(then["model"]):  # the name of an object says nothing
+            warn_unmatched(f"its network is {then['model']}, not {name}")
+        return plan
     old = then.get("sizes", {})
     if sizes.get("heads", 0) != old.get("heads", 0) and "heads" in sizes:
         warn_unmatched(f"it was trained with --heads {old.get('heads', 'at its default')}")
@@ -40,9 +46,12 @@ def find_continued_blueprint(config: Config) -> dict[str, Any]:
     meaning = getattr(NETWORKS.get(config.model), "meaning", None)
     if meaning is None or find_start(config) is None or not (name := meaning.blueprint.get("model")):
         return {}
-    if not knows(NETWORKS, name) or not isinstance(NETWORKS.get(name, ""), str):
-        return {}
-    return {"built_for": list(meaning.input_shape), **meaning.blueprint}
+    return {"built_for": list(meaning.input_shape), **meaning.blueprint} if has_lasting_name(name) else {}
+
+
+def has_lasting_name(name: str) -> bool:
+    """Return whether every program knows a network by this name: it is built in, of a library, or in a file."""
+    return knows(NETWORKS, name) and isinstance(NETWORKS.get(name, ""), str)
 
 
 def describe_blueprint(

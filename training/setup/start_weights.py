@@ -15,10 +15,17 @@ from torch import Tensor, nn
 
 from decentralized.data.core.file_search import listed
 from decentralized.data.tasks.task import Task
-from decentralized.networks import build_from_blueprint, find_head
+from decentralized.networks import build_from_blueprint
 from decentralized.networks.lora import add_lora
-from decentralized.networks.weight_files import align_names, copy_weights, find_lora_rank, merge_lora, read_state
-from decentralized.training.core.meaning import IN_STATE, Meaning
+from decentralized.networks.weight_files import (
+    align_names,
+    copy_weights,
+    find_lora_rank,
+    find_plain_head,
+    merge_lora,
+    read_state,
+)
+from decentralized.training.core.meaning import IN_STATE
 from decentralized.training.core.start_model import (
     find_meaning_of_weights,
     find_start,
@@ -30,6 +37,8 @@ from decentralized.training.core.start_model import (
 from decentralized.training.setup.blueprint import has_longer_texts
 from decentralized.utils.config import Config
 from decentralized.utils.registry import NETWORKS
+
+MANY_CLASSES = 100  # a network that was published with more, such as ImageNet's, is expected to get a new last layer
 
 
 def load_weights(config: Config, model: nn.Module, seed: int) -> list[str]:
@@ -45,12 +54,16 @@ def load_weights(config: Config, model: nn.Module, seed: int) -> list[str]:
         else:
             state = merge_lora(state, model)
     steps = start.input_shape[0] if start is not None and start.samples.name == "texts" else None
-    fresh, unused = copy_weights(model, state, f"--weights {path}", steps)
-    head = find_head(model)[0] if any(isinstance(module, nn.Linear) for module in model.modules()) else None
+    head, fresh, unused = find_plain_head(model), list[str](), list[str]()
+    is_filled = False  # by keep_outputs, for any number of classes
+    if start is not None and head is not None and start.task.kind != "language":
+        weight_KF = state.get(f"{head}.weight".removeprefix("."), torch.zeros(0))
+        is_filled = weight_KF.shape[1:] == (model.get_submodule(head).in_features,)
+    if not is_filled or any(name.rpartition(".")[0] != head for name, _ in model.named_parameters()):
+        fresh, unused = copy_weights(model, state, f"--weights {path}", steps)
     if f"{head}.weight" not in fresh and hasattr(model, "has_new_head"):
         model.has_new_head = False  # type: ignore[assignment]
-    if start is not None and start.task.kind != "language":  # keep_outputs fills the last layer, and says how
-        fresh = [name for name in fresh if name.rpartition(".")[0] != head]
+    fresh = [name for name in fresh if not is_filled or name.rpartition(".")[0] != head]
     if unused:
         warnings.warn(f"--weights: the network has no place for {listed(unused, most=3)}", stacklevel=2)
     return fresh
@@ -78,38 +91,42 @@ def keep_outputs(config: Config, models: Sequence[nn.Module], task: Task) -> Non
     gone."""
     published = [vars(model).pop("published_head", None) for model in models][0]
     start = find_start(config)
-    if task.kind == "language" or not any(isinstance(module, nn.Linear) for module in models[0].modules()):
+    if task.kind == "language" or (start is None and (config.weights or published is None)):
         return
-    place = find_head(models[0])[0]
-    if start is not None:
-        head = read_start_head(config, start, models[0], place)
-    else:
-        head = None if config.weights else published
-    if head is None or head["weight"].shape != (len(head["names"]), models[0].get_submodule(place).in_features):
+    if config.weights and find_meaning_of_weights(config) is None:
         return
-    is_same_kind = start is None or (start.task.kind == "regression") == (task.kind == "regression")
+    old = published["names"] if start is None else start.task.names
     places = [-1] * task.num_outputs
-    if is_same_kind:
-        places = match_outputs(head["names"], task.names, is_any_order=task.kind == "regression")
-    if start is None and len(head["names"]) != len(places) and sum(one >= 0 for one in places) < 2:
-        return  # a network that was published for other classes: its last layer is new already
-    warn_of_outputs(head["names"], task, places)
+    if start is None or (start.task.kind == "regression") == (task.kind == "regression"):
+        places = match_outputs(old, task.names, is_any_order=task.kind == "regression")
+    if start is None and len(old) > MANY_CLASSES and sum(one >= 0 for one in places) < 2:
+        return
+    place = find_plain_head(models[0])
+    head = published if start is None or place is None else read_start_head(config, models[0], place)
+    if place is None or head is None or head["weight"].shape != (len(old), models[0].get_submodule(place).in_features):
+        if places != list(range(len(old))):
+            warn_unmatched(
+                f"its outputs are {listed(list(old), most=5)}, and these are {listed(list(task.names), most=5)}, but "
+                "only a plain nn.Linear of the same width is matched by names"
+            )
+        return
+    warn_of_outputs(old, task, places)
+    if max(places) < 0 and len(old) != len(places):  # it is new already
+        return
     for model in models:
         fill_head(model.get_submodule(place), head, places, task)
         if hasattr(model, "has_new_head"):
             model.has_new_head = False  # type: ignore[assignment]
 
 
-def read_start_head(config: Config, start: Meaning, model: nn.Module, place: str) -> dict[str, Any] | None:
-    """Return the names, the weight and the bias of the last layer of the model that a run starts from."""
+def read_start_head(config: Config, model: nn.Module, place: str) -> dict[str, Any] | None:
+    """Return the weight and the bias of the last layer of the model that a run starts from."""
     if config.weights:
-        if find_meaning_of_weights(config) is None:
-            return None
         state: Mapping[str, Tensor] = read_weights(Path(config.weights), model, has_meaning=True)
     else:
         state = NETWORKS[config.model].start.network.state_dict()
     weight_KF, bias_K = (state.get(f"{place}.{name}".removeprefix(".")) for name in ("weight", "bias"))
-    return None if weight_KF is None else {"names": start.task.names, "weight": weight_KF, "bias": bias_K}
+    return None if weight_KF is None else {"weight": weight_KF, "bias": bias_K}
 
 
 @torch.no_grad()
@@ -130,9 +147,9 @@ def fill_head(layer: Any, head: Mapping[str, Any], places: Sequence[int], task: 
 
 def warn_of_outputs(old: Sequence[str], task: Task, places: Sequence[int]) -> None:
     """Name the outputs that were not matched by their names."""
-    one, many = ("class", "classes") if task.one_class else ("output", "outputs")
+    one = "class" if task.one_class else "output"
     if max(places) < 0:
-        warn_unmatched(f"its {many} are {listed(list(old), most=5)}, so its last layer is new")
+        warn_unmatched(f"its outputs are {listed(list(old), most=5)}, so its last layer is new")
         return
     if max(match_names(task.names, old)) < 0 and not (read_numbers(old) and read_numbers(task.names)):
         pairs = [f"{old[place]} for {name}" for name, place in zip(task.names, places, strict=True)]

@@ -87,14 +87,44 @@ def test_columns_that_do_not_match_are_named(tmp_path, wine, way):
     np.testing.assert_allclose(second.predict_proba(other), expected, atol=2e-5)
 
 
-def test_other_quantities_are_scaled_anew_and_other_units_are_said(tmp_path, wine):
+def test_inputs_in_other_units_are_scaled_anew_and_far_ones_are_said(tmp_path, wine):
     X, y = wine
     first = train(tmp_path, (X, y))
-    with says("none of these columns by name.*scaled anew"):
-        second = continue_run("module", first, ((1000 * X).add_prefix("raw "), y))
-    np.testing.assert_allclose(second.model.mean, 1000 * first.model.mean, rtol=1e-4)
-    with says("check the units"):
-        assert_same(continue_run("module", first, (1000 * X, y), name="third"), first, X)
+    for name, other in (("large", (1000 * X).add_prefix("raw ")), ("small", X / 16)):
+        with says("other units, so they are scaled anew"):
+            second = continue_run("module", first, (other, y), name=name)
+        np.testing.assert_allclose(second.predict_proba(other), first.predict_proba(X), atol=1e-4)
+    with says("keep its scaling: check their units"):
+        assert_same(continue_run("module", first, (X.assign(ash=1000 * X.ash), y)), first, X)
+
+
+def test_another_target_is_named_and_scaled_anew_where_it_is_far(tmp_path, wine):
+    X, price = wine[0], pd.Series(1000.5 * wine[0].proline, name="price")
+    first = train(tmp_path, (X, price))
+    with says("values of log are far from those of price"):
+        second = continue_run("module", first, (X, np.log(price).rename("log")))
+    assert second.summary["test_rmse"] < np.log(price).std()
+    with says("has learned price, whose scaling is kept for cost"):
+        third = continue_run("module", first, (X, (2 * price).rename("cost")), name="third")
+    np.testing.assert_allclose(third.predict(X), first.predict(X), rtol=1e-5)
+
+
+def test_a_last_layer_that_cannot_be_rearranged_is_named(tmp_path, wine):
+    X, y = wine
+    first = train(tmp_path, (X, y), nn.utils.parametrizations.weight_norm(nn.Linear(13, 3)))
+    assert_same(continue_run("module", first, (X + 0.1, y)), first, X)
+    with says("its outputs are barbera, barolo, grignolino, and these are barolo, grignolino, nebbiolo"):
+        continue_run("module", first, (X, np.where(y == "barbera", "nebbiolo", y)), name="third")
+
+
+def test_a_new_module_of_one_layer_takes_the_weights_of_fewer_classes(tmp_path, wine):
+    X, y = wine
+    first = train(tmp_path, (X, y), nn.Linear(13, 3))
+    flags = {"weights": first.stage / "model.safetensors", **STILL}
+    assert_same(train(tmp_path, (X, y), nn.Linear(13, 3), "second", **flags), first, X)
+    with says("new class for arneis"):
+        third = train(tmp_path, (X, np.where(X.ash > 2.7, "arneis", y)), nn.Linear(13, 4), "third", **flags)
+    assert (third.predict(X) == first.predict(X)).all()
 
 
 @WAYS
@@ -140,6 +170,10 @@ def test_a_table_is_read_by_the_columns_of_the_model(tmp_path, way):
     site = rows[(rows.sex == "f") & rows.age.notna()].iloc[:, ::-1].assign(ward=["a", "b"] * 15)  # one sex, and no gap
     site.to_csv(tmp_path / "site.csv", index=False)
     assert_same(continue_run(way, first, tmp_path / "site.csv"), first, file)
+    site.drop(columns="age").to_csv(tmp_path / "without.csv", index=False)
+    with says("lack age"):
+        without = continue_run(way, first, tmp_path / "without.csv", name="without")
+    assert_same(continue_run(way, without, file, name="again"), first, file)
 
 
 def test_series_keep_their_columns_and_their_unit(tmp_path):
@@ -242,6 +276,17 @@ def test_a_state_dict_holds_the_meaning_and_older_ones_load(tmp_path, wine):
     with warnings.catch_warnings(action="error"):
         other.load_state_dict({key: sum(state[key] / 2 for state in states) for key in states[0]})
     torch.testing.assert_close(other(inputs), first.model(inputs), atol=1e-4, rtol=1e-4)
+
+
+def test_parts_and_means_of_state_dicts_keep_the_outputs_of_the_model(tmp_path, wine):
+    X = wine[0]
+    large, small = (train(tmp_path, (X, X[name] + 0.5), name=name).model for name in ("proline", "hue"))
+    task, head = small.task.record(), [key for key in large.state_dict() if key.startswith("network.")][-2:]
+    small.load_state_dict({key: one for key, one in large.state_dict().items() if key not in head}, strict=False)
+    assert small.task.record() == task
+    with pytest.warns(UserWarning, match="keeps its own"):
+        small.load_state_dict({key: (one + large.state_dict()[key]) / 2 for key, one in small.state_dict().items()})
+    assert small.task.record() == task
 
 
 def test_a_plain_state_dict_is_scaled_by_the_data(tmp_path, wine):
