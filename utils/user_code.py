@@ -59,7 +59,7 @@ def load_own(name: str, kind: str) -> Any:
     if short(name) not in _named:
         raise UsageError(
             f"the {kind} {short(name)} is your own code, which runs only if you allow it: repeat its flag (main.py, "
-            "main_pruned.py), or add --code FILE.py:FUNCTION (predict, job, check_labels)."
+            "main_pruned.py), or add --code FILE.py:FUNCTION (predict, export, job, check_labels)."
         )
     path, function = file_of(name).resolve(), name.rpartition(":")[2]
     if not path.is_file():

@@ -127,8 +127,6 @@ class Run:
         restore_network(self.config["model"], self.stage)
         trained = open_model(RunFolder(self.stage).model_path)
         check_answers(self.stage, trained)
-        if size := self.config.get("image_size"):  # the model files of older versions do not say it
-            trained.reading = {"size": size, **trained.reading}
         return trained
 
     @cached_property

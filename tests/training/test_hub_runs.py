@@ -11,7 +11,15 @@ import decentralized as dl
 from decentralized.training import predict
 from decentralized.utils.errors import UsageError
 from tests.command import says
-from tests.networks.test_published_networks import LABELS, PROCESSORS, TOKENS_BT, publish, run_alone, transformers
+from tests.networks.test_published_networks import (
+    LABELS,
+    PROCESSORS,
+    TOKENS_BT,
+    of_timm,  # noqa: F401, a fixture
+    publish,
+    run_alone,
+    transformers,
+)
 from tests.training.setup.test_start_weights import STILL, UNMATCHED, continue_run, train
 
 pytestmark = [
@@ -111,3 +119,14 @@ def test_a_tuned_classifier_names_the_classes_that_differ(tmp_path):
         more = continue_run("module", run, write_texts(data, ["NEG", "POS", "other"] * 20), dataset_name="text")
     torch.testing.assert_close(more.model(TOKENS_BT)[:, :2], run.model(TOKENS_BT))
     assert len(predict.open_model(more.folder).blueprint["hub"]["config"]["id2label"]) == 3
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("size", [None, 32])
+def test_a_frozen_network_of_timm_trains_on_at_its_size(tmp_path, of_timm, size):  # noqa: F811
+    flags = {"image_size": size} if size else {}
+    first = train(tmp_path, (IMAGES, CLASSES), "timm:test_vit.r160_in1k", protocol="ridge", epochs=1, **flags)
+    assert first.record["published"]["digest"] and ("sizes" in first.model.blueprint) == (size is None)
+    for way in ("file", "module"):
+        second = continue_run(way, first, (IMAGES, CLASSES), name=way)
+        torch.testing.assert_close(second.model(IMAGES[:3]), first.model(IMAGES[:3]), atol=1e-3, rtol=1e-3)

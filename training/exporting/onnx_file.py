@@ -21,7 +21,7 @@ from decentralized.training.exporting.draft import open_draft
 from decentralized.training.exporting.model_notes import describe_inputs, describe_outputs
 from decentralized.training.exporting.trial import TOLERANCE, check_answers, make_inputs
 from decentralized.training.prediction.model_object import Model
-from decentralized.training.prediction.trained_model import TrainedModel
+from decentralized.training.prediction.trained_model import TrainedModel, avoid_fused_attention
 from decentralized.utils.errors import UsageError, check_installed, in_short
 
 PACKAGES = ("onnx", "onnxscript", "onnxruntime")
@@ -62,7 +62,7 @@ def export_onnx(trained: TrainedModel, path: Path) -> None:
     check_installed(PACKAGES, "requirements/export.txt", "the export to ONNX")
     if path.is_dir():
         raise UsageError(f"{path} is a folder: choose another name for the file.")
-    with open_draft(path, explain_failure) as draft:
+    with open_draft(path, explain_failure) as draft, avoid_fused_attention():
         write_onnx(trained, draft)
         path.parent.mkdir(parents=True, exist_ok=True)
         for file in sorted(draft.parent.iterdir(), reverse=True):  # weights before the file that names them

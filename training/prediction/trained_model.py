@@ -18,7 +18,7 @@ from decentralized.data.core.kinds import SampleKind, describe_samples
 from decentralized.data.tasks.task import Task
 from decentralized.networks import read_trained
 from decentralized.training.core.meaning import Meaning, read_meaning
-from decentralized.training.prediction.legacy import notes_of_run
+from decentralized.training.prediction.legacy import add_image_size, notes_of_run
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import DECODERS, load
 from decentralized.utils.stored.folder_reader import RunFolder
@@ -102,6 +102,9 @@ class TrainedModel:
 def avoid_fused_attention() -> Iterator[None]:
     """Compute attention layer by layer, as a training does. The fused kernel reads the weights of PyTorch's own layers,
     and so skips LoRA matrices and replaced activations."""
+    if torch.compiler.is_dynamo_compiling():  # which cannot trace the switch
+        yield
+        return
     was_enabled = torch.backends.mha.get_fastpath_enabled()
     torch.backends.mha.set_fastpath_enabled(False)
     try:
@@ -123,7 +126,7 @@ def open_model(path: str | Path) -> TrainedModel:
     network, said = read_trained(path)
     if "format" not in said and "mean" not in said:
         said = notes_of_run(Path(path).parent) | said
-    meaning = read_meaning(said)
+    meaning = read_meaning(add_image_size(said, Path(path).parent))
     if meaning is None:
         raise UsageError(
             f"{path} does not contain the normalization of its samples and the names of its outputs: save it with the "

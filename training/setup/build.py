@@ -290,7 +290,8 @@ def sizes_of(config: Config, vocabulary: int) -> dict[str, int]:
     """Return the sizes that a network is asked for beside the shape of its samples."""
     sizes = {"vocabulary": vocabulary, **select_group(config, SizeFlags)}
     if config.model.startswith("timm:") and config.pretrained and config.rules_in_force.has_published_use:
-        sizes["is_frozen"] = config.trainable != "all"  # it then sees images at the size of its weights
+        # It then sees images at the size of its weights, unless a flag says another.
+        sizes["is_frozen"] = config.trainable != "all" and config.image_size is None
     return {name: size for name, size in sizes.items() if size}
 
 

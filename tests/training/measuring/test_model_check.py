@@ -12,6 +12,7 @@ from torch import nn
 import decentralized as dl
 from decentralized import main
 from decentralized.data.readers import feature_table, image_files, text_dataset
+from decentralized.networks.model_files import read_model_file, write_model_file
 from decentralized.training.measuring import model_check
 from decentralized.training.predict import open_model
 from decentralized.training.prediction.model_object import Model
@@ -169,3 +170,19 @@ def test_arrays_are_resized_as_in_the_run(tmp_path, fit, scale):
     assert losses == pytest.approx([run.summary["test_loss"]] * 3, rel=1e-4 if scale == 255 else 1e-2)
     assert run.predict(X[0]).tolist() == run.predict(X[:1]).tolist()
     assert len(run.explain(X[0])) == 10
+
+
+def test_an_older_model_file_takes_the_image_size_from_its_run(tmp_path):
+    path = train(tmp_path, "--image_size", 12) / "model.safetensors"
+    images = torch.arange(128, dtype=torch.uint8).view(2, 1, 8, 8)
+    expected = open_model(path).outputs(images)
+    state, metadata = read_model_file(path)
+    del metadata["reading"]["size"]
+    write_model_file(path, state, metadata)
+    assert torch.equal(open_model(path).outputs(images), expected)
+
+
+@slow
+def test_the_model_is_compiled_in_one_piece(finished_run):
+    model, images = dl.open(finished_run).model, torch.linspace(0, 1, 128).view(2, 1, 8, 8)
+    assert torch.equal(torch.compile(model, backend="eager", fullgraph=True)(images), model(images))
