@@ -219,7 +219,7 @@ WAYS = [
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("flags", WAYS, ids=str)
+@pytest.mark.parametrize("flags", WAYS, ids=lambda way: str([getattr(one, "__name__", one) for one in way.values()]))
 def test_unchanged_code_is_the_same_whatever_the_rounding_and_trains_as_without_records(flags, tmp_path, monkeypatch):
     run = train(tmp_path / "runs", **flags)
     with monkeypatch.context() as patch:
