@@ -25,9 +25,10 @@ from decentralized.networks.frozen_parts import share_frozen_parts
 from decentralized.networks.legacy import initialize_as_pytorch as initialize_as_pytorch
 from decentralized.networks.model_files import read_model_file, write_model_file
 from decentralized.networks.pretrained import PRETRAINED, is_counter, load_pretrained
+from decentralized.networks.randomness import seed_global_generators
 from decentralized.utils.errors import UsageError, in_short
 from decentralized.utils.registry import NETWORKS, load
-from decentralized.utils.stored.formats import FORMAT, resolve_network
+from decentralized.utils.stored.formats import FORMAT, Rules, resolve_network
 from decentralized.utils.user_code import is_own
 
 SHOWN_LAYERS = 24  # of a network that lacks the one that was asked for
@@ -106,6 +107,8 @@ def load_model(
         if seed is not None:
             stack.enter_context(torch.random.fork_rng(devices=[]))
             torch.default_generator.manual_seed(seed)  # torch.manual_seed would reseed the GPUs as well
+            if Rules(rules).has_seeded_builders:
+                stack.enter_context(seed_global_generators(seed))
         model = build(num_outputs, shape, **sizes, **by_itself)
         if not isinstance(model, nn.Module):
             raise UsageError(f"{name} returns a {type(model).__name__}: it must return the network, an nn.Module.")

@@ -169,3 +169,16 @@ def _generators() -> Iterator[Callable[[], tuple]]:
         finally:
             random.setstate(python)
             np.random.set_state(numpy)
+
+
+@contextmanager
+def seed_global_generators(seed: int) -> Iterator[None]:
+    """Seed the global generators of NumPy and Python within the block, for code of a user that draws from them."""
+    of_python, of_numpy = random.getstate(), np.random.get_state()
+    random.seed(seed)
+    np.random.seed(seed % 2**32)
+    try:
+        yield
+    finally:
+        random.setstate(of_python)
+        np.random.set_state(of_numpy)

@@ -71,14 +71,20 @@ def read_settings(name: str, file: str, is_needed: bool = False) -> Any:
 
 def read_adapter(name: str) -> dict[str, Any] | None:
     """Return the settings of an adapter of peft; None of a whole network."""
-    return read_settings(name, "adapter_config.json")
+    adapter = read_settings(name, "adapter_config.json")
+    if adapter is not None and not isinstance(adapter, dict):
+        raise UsageError(f"cannot load hf:{name}: adapter_config.json does not hold the settings of an adapter.")
+    base = str((adapter or {}).get("base_model_name_or_path"))
+    if base.startswith("./") and Path(name, base).is_dir():  # as an export has it
+        return {**(adapter or {}), "base_model_name_or_path": str(Path(name, base))}
+    return adapter
 
 
 def read_tokenizer(name: str) -> str:
     """Return the tokenizer.json of a network, or what transformers makes of its older files, such as vocab.txt. An
     adapter without a tokenizer has that of its base."""
     if file := find_file(name, "tokenizer.json"):
-        return read_bytes(str(file), "--tokenizer", limit=10**8).decode()
+        return ask_hub(name, read_bytes(str(file), "--tokenizer", limit=10**8).decode)
     base = (read_adapter(name) or {}).get("base_model_name_or_path")
     if base and not find_file(name, "tokenizer_config.json") and not read_adapter(base):
         return read_tokenizer(base)

@@ -2,9 +2,15 @@
 
 from __future__ import annotations
 
+import dataclasses
 import importlib
+import warnings
 from collections.abc import Mapping, Sequence
 from typing import Any
+
+import torch
+from PIL import Image
+from torch import Tensor
 
 from decentralized.networks.architectures.hub_wrappers import ACTIVATIONS, POOLINGS, Processor
 from decentralized.utils.errors import UsageError
@@ -12,6 +18,7 @@ from decentralized.utils.hub import CONFIG, read_settings, read_tokenizer
 
 BILINEAR = 2  # as Pillow numbers interpolations
 WARPED_FROM = 384  # pixels, from which on the processor of ConvNeXt and ResNet does not crop
+OTHER_CROP = 0.015  # of white: the mean difference in a ramp that no interpolation explains
 POOLING_FLAGS = {"cls": "cls_token", "max": "max_tokens", "mean": "mean_tokens", "weightedmean": "weightedmean_tokens"}
 
 
@@ -31,6 +38,8 @@ def read_processor(processor: Any, shape: Sequence[int]) -> Processor:
     if hasattr(processor, "data_config"):
         return read_timm_processor(processor.data_config, shape)
     asked, share = dict(processor.size), getattr(processor, "crop_pct", None)
+    if type(processor).__name__.startswith("Levit"):
+        share = 224 / 256
     side, crop = asked.get("shortest_edge"), getattr(processor, "crop_size", None)
     whole = (side, side) if side else (asked.get("height") or 224, asked.get("width") or 224)
     is_cropped = crop and getattr(processor, "do_center_crop", True)
@@ -46,6 +55,38 @@ def read_processor(processor: Any, shape: Sequence[int]) -> Processor:
     corner = [(length - part) // 2 for length, part in zip(size, kept, strict=True)]
     mode = "bilinear" if getattr(processor, "resample", None) == BILINEAR else "bicubic"
     return Processor(list(size), [*corner, *kept], mode, list(mean), list(std), shape[0])
+
+
+def follow_processor(name: str, processor: Any, read: Processor, shape: Sequence[int]) -> Processor:
+    """Return what was read of a processor, with the colours that it really gives. Warn where it still makes something
+    else of an image: its class may have steps of its own."""
+    if len(read.mean) != 3:
+        return read
+
+    def process(image_3HW: Tensor) -> Tensor:
+        picture = Image.fromarray((255 * image_3HW).round().byte().permute(1, 2, 0).numpy())
+        return processor(picture, return_tensors="pt").pixel_values[0].float()
+
+    def process_colour(*colour: float) -> Tensor:
+        found_3HW = process(torch.tensor(colour)[:, None, None].expand(3, *shape[1:]))
+        return found_3HW[:, found_3HW.shape[1] // 2, found_3HW.shape[2] // 2]
+
+    black_3, white_3, red_3 = process_colour(0, 0, 0), process_colour(1, 1, 1), process_colour(1, 0, 0)
+    is_flipped = bool(((red_3 - black_3) / (white_3 - black_3))[2] > 0.5)
+    std_3 = 1 / (white_3 - black_3)
+    mean_3, std_3 = (value_3.flip(0) if is_flipped else value_3 for value_3 in (-black_3 * std_3, std_3))
+    if not torch.allclose(torch.stack([mean_3, std_3]), torch.tensor([read.mean, read.std]).float(), atol=1e-4):
+        mean, std = ([float(f"{value:.5g}") for value in values.tolist()] for values in (mean_3, std_3))
+        read = dataclasses.replace(read, mean=mean, std=std)
+    read = dataclasses.replace(read, is_flipped=is_flipped)
+    down_HW, across_HW = torch.meshgrid(*(torch.linspace(0, 1, side) for side in shape[1:]), indexing="ij")
+    image_3HW = torch.stack([down_HW, across_HW, 1 - down_HW])
+    scaled_3HW = (image_3HW - mean_3[:, None, None]) / std_3[:, None, None]
+    own_3HW, theirs_3HW = dataclasses.replace(read, channels=3).prepare_images(scaled_3HW[None])[0], process(image_3HW)
+    if own_3HW.shape != theirs_3HW.shape or (own_3HW - theirs_3HW).abs().mean() * std_3.mean() > OTHER_CROP:
+        kind = type(processor).__name__
+        warnings.warn(f"hf:{name}: images are not resized and cropped exactly as its {kind} does", stacklevel=2)
+    return read
 
 
 def read_timm_processor(settings: Mapping[str, Any], shape: Sequence[int]) -> Processor:

@@ -29,6 +29,7 @@ class Processor:
     mean, std: of each channel that the network takes
     channels: of the images that are given; a grey one is repeated
     is_bounded: whether resized pixels stay between black and white
+    is_flipped: whether the network takes blue, green, red
     """
 
     size: Sequence[int]
@@ -38,6 +39,7 @@ class Processor:
     std: Sequence[float]
     channels: int
     is_bounded: bool = True
+    is_flipped: bool = False
 
     @property
     def pixels(self) -> Pixels:
@@ -65,11 +67,11 @@ class Processor:
                 images = images.clamp(lowest, highest) if self.is_bounded else images
         top, left, height, width = self.crop
         images = images[..., top : top + height, left : left + width]
-        if self.channels != 1 or len(self.mean) == 1:
-            return images
-        [grey_mean], [grey_std] = self.pixels
-        colours = zip(self.mean, self.std, strict=True)
-        return torch.cat([images * (grey_std / std) + (grey_mean - mean) / std for mean, std in colours], -3)
+        if self.channels == 1 and len(self.mean) > 1:
+            [grey_mean], [grey_std] = self.pixels
+            colours = zip(self.mean, self.std, strict=True)
+            images = torch.cat([images * (grey_std / std) + (grey_mean - mean) / std for mean, std in colours], -3)
+        return images.flip(-3) if self.is_flipped else images
 
     def __call__(self, _: nn.Module, inputs: tuple[Tensor]) -> tuple[Tensor]:
         """Prepare the images as a hook before a network's forward pass."""

@@ -13,6 +13,7 @@ from __future__ import annotations
 import dataclasses
 import importlib
 import json
+import warnings
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any
@@ -23,6 +24,7 @@ from torch import Tensor, nn
 from decentralized.networks.architectures.hub_settings import (
     check_length,
     check_tokens as check_tokens,
+    follow_processor,
     list_tokens,
     read_image_size as read_image_size,
     read_pooling,
@@ -82,7 +84,9 @@ def load_network(name: str) -> Callable[..., nn.Module]:
         if pretrained:
             settings = {key: value for key, value in list_settings(model).items() if key != "vocabulary"}
             model.published = own.identify(settings)
-        return finish_network(model, shape)
+        model = finish_network(model, shape)
+        warn_of_random_layers(model, own)
+        return model
 
     if kind != "images":
         build.takes = "texts"  # type: ignore[attr-defined]
@@ -103,7 +107,8 @@ def build_image_classifier(source: Source, num_outputs: int, shape: tuple[int, .
     owner, reader = source.find_owner("preprocessor_config.json"), importlib.import_module("transformers")
     processor = ask_hub(owner, lambda: reader.AutoImageProcessor.from_pretrained(owner, trust_remote_code=False))
     network = source.create_network(get_maker(ProcessedImageClassifier), is_pretrained)
-    model = ProcessedImageClassifier(network, **dataclasses.asdict(read_processor(processor, shape)))
+    followed = ask_hub(owner, lambda: follow_processor(owner, processor, read_processor(processor, shape), shape))
+    model = ProcessedImageClassifier(network, **dataclasses.asdict(followed))
     return fit_head(model, source, num_outputs)
 
 
@@ -121,7 +126,7 @@ def build_text_classifier(
         wrapper = DecoderClassifier if hasattr(network, "score") else TextClassifier
         return fit_head(wrapper(network, vocabulary, before, after), source, num_outputs)
     owner = source.find_owner("modules.json")
-    pooling, steps, folders = read_pooling(owner) or (["mean"], [], [])
+    pooling, steps, folders = ask_hub(owner, partial(read_pooling, owner)) or (["mean"], [], [])
     model: Any = PooledClassifier(network, vocabulary, before, after, pooling, steps, num_outputs)
     for step, folder, layer in zip(steps, folders, model.layers, strict=True):
         if is_pretrained and step["type"] == "Dense":
@@ -162,6 +167,9 @@ def fit_head(model: Any, source: Source, num_outputs: int) -> nn.Module:
         model.published_head = {"names": names, "weight": last.weight.detach().clone(), "bias": bias_C}
     model.has_new_head = bool(source.loaded and (source.missing or config.num_labels != num_outputs))
     if config.num_labels != num_outputs:
+        second = getattr(network, "cls_classifier", None)  # a distilled DeiT has two
+        if isinstance(second, nn.Linear):
+            network.cls_classifier = make_head(second.in_features, num_outputs)
         config.num_labels = network.num_labels = num_outputs
         if hasattr(network, "timm_model"):
             network.timm_model.reset_classifier(num_outputs)
@@ -177,6 +185,22 @@ def finish_network(model: nn.Module, shape: Sequence[int]) -> nn.Module:
     if isinstance(model, LanguageModel):
         return model.train()
     return freeze_unused(model, torch.zeros(1, *shape, dtype=torch.int64 if len(shape) == 1 else torch.float32))
+
+
+def warn_of_random_layers(model: Any, source: Source) -> None:
+    """Name the layers below the head that a network uses although its files have no weights of their shape."""
+    network = model.network
+    body = {id(tensor) for tensor in network.base_model.parameters()}
+    if hasattr(network, "timm_model"):  # which holds its head
+        body -= {id(tensor) for tensor in network.timm_model.get_classifier().parameters()}
+    named = network.named_parameters()
+    drawn = [name for name, tensor in named if name in source.missing and tensor.requires_grad and id(tensor) in body]
+    if drawn:
+        more = f" and {len(drawn) - 1} more" if len(drawn) > 1 else ""
+        warnings.warn(
+            f"hf:{source.name} has no weights that fit {drawn[0]}{more}, which begin at random: check its files",
+            stacklevel=2,
+        )
 
 
 def list_settings(model: Any) -> dict[str, Any]:

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import json
+import os
 import shutil
 from types import SimpleNamespace
 
 import numpy as np
 import pytest
 import torch
-from sklearn.datasets import load_digits
+from sklearn.datasets import load_digits, load_iris
 from torch import nn
 
 import decentralized as dl
@@ -320,3 +321,16 @@ def test_trained_models_of_equal_weights_and_other_scaling_are_told_apart(tmp_pa
     assert first.folder != second.folder and train(tmp_path, runs[0].model, lr=1e-12).folder == first.folder
     for run, start in zip((first, second), runs, strict=True):
         np.testing.assert_allclose(run.predict_proba(X), start.predict_proba(X), atol=1e-5)
+
+
+def test_weights_that_numpy_draws_are_compared(tmp_path, monkeypatch):
+    def build():
+        layer = nn.Linear(4, 3)
+        layer.weight.data = torch.tensor(np.random.randn(3, 4) * float(os.environ["SCALE"])).float()
+        return layer
+
+    def train_with(scale):
+        monkeypatch.setenv("SCALE", scale)
+        return dl.train(load_iris(return_X_y=True), build, workers=2, epochs=1, results_dir=tmp_path, quiet=True).folder
+
+    assert train_with("0.1") == train_with("0.1") != train_with("10")

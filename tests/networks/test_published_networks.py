@@ -28,6 +28,7 @@ from decentralized.utils.torchvision_shim import torchvision  # noqa: F401, tran
 transformers = pytest.importorskip("transformers")
 tokenizers = pytest.importorskip("tokenizers")
 peft = pytest.importorskip("peft")
+pytestmark = pytest.mark.filterwarnings("error:hf.*(no weights that fit|not resized)")
 
 WORDS = "<s> <pad> </s> <unk> the film was good bad fine dull a".split()
 V = len(WORDS) + 1  # with the token around texts
@@ -370,3 +371,46 @@ def test_networks_of_timm_load_by_their_names_on_the_hub(of_timm, tmp_path):
 ])  # fmt: skip
 def test_a_frozen_network_of_timm_is_pretrained(flags, is_pretrained):
     assert find_defaults({"model": "timm:resnet18", **flags})[1].get("pretrained", False) == is_pretrained
+
+
+# ---- unusual and broken folders -------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    "kind, settings",
+    [
+        ("MobileViTImageProcessor", {"size": {"shortest_edge": 36}, "crop_size": {"height": 32, "width": 32}}),
+        ("EfficientNetImageProcessor", {"size": {"height": 16, "width": 16}, "resample": 3}),
+        ("LevitImageProcessor", {"size": {"shortest_edge": 28}, "crop_size": {"height": 28, "width": 28}}),
+        ("ViTImageProcessor", {"size": {"height": 16, "width": 16}, "do_rescale": False}),
+    ],
+)
+def test_processors_with_steps_of_their_own_are_followed(tmp_path, kind, settings):
+    publish(tmp_path, "resnet")
+    (processor := getattr(transformers, kind)(**settings)).save_pretrained(tmp_path)
+    model = load(tmp_path, shape=(3, 12, 12))
+    ramp_HW = torch.arange(144).view(12, 12)
+    image_CHW = torch.stack([ramp_HW, 255 - ramp_HW.T, ramp_HW // 2]).byte()
+    mean_C11, std_C11 = (torch.tensor(values)[:, None, None] for values in model.pixels)
+    found = model.processor.prepare_images(((image_CHW / 255 - mean_C11) / std_C11)[None])
+    expected = processor(Image.fromarray(image_CHW.permute(1, 2, 0).numpy()), return_tensors="pt").pixel_values
+    assert (found - expected).abs().max() * std_C11.max() < 2 / 255
+
+
+def test_weights_that_a_folder_lacks_are_named(tmp_path):
+    publish(tmp_path, "bert")
+    state = safetensors.torch.load_file(tmp_path / "model.safetensors")
+    kept = {name: tensor.clone() for name, tensor in state.items() if "intermediate" not in name}
+    safetensors.torch.save_file(kept, tmp_path / "model.safetensors", {"format": "pt"})
+    with pytest.warns(UserWarning, match="no weights that fit encoder.layer.0.intermediate.dense.weight and 1 more"):
+        load(tmp_path)
+
+
+@pytest.mark.parametrize(
+    "file, content", [("tokenizer.json", b"\xff"), ("modules.json", b'{"a": 1}'), ("adapter_config.json", b"[1]")]
+)
+def test_a_broken_file_is_one_line(tmp_path, file, content):
+    publish(tmp_path, "bert")
+    (tmp_path / file).write_bytes(content)
+    with pytest.raises(UsageError, match="cannot load hf:"):
+        load(tmp_path)

@@ -130,3 +130,11 @@ def test_a_frozen_network_of_timm_trains_on_at_its_size(tmp_path, of_timm, size)
     for way in ("file", "module"):
         second = continue_run(way, first, (IMAGES, CLASSES), name=way)
         torch.testing.assert_close(second.model(IMAGES[:3]), first.model(IMAGES[:3]), atol=1e-3, rtol=1e-3)
+
+
+@pytest.mark.slow
+def test_an_exported_adapter_is_a_network_to_start_from(tmp_path):
+    model, data, _, inputs = prepare(tmp_path, "tuned")
+    first = train(tmp_path, data, model, epochs=2)
+    second = train(tmp_path, data, f"hf:{first.export(tmp_path / 'adapter', adapter=True)}", "second", **STILL)
+    torch.testing.assert_close(second.model(inputs), first.model(inputs), atol=1e-5, rtol=1e-4)

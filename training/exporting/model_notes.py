@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from decentralized.data.readers.tokens import Tokenizer
+from decentralized.data.tables.cell_values import MISSING
 from decentralized.training.prediction.trained_model import TrainedModel
 
 CALENDAR = ("sine of year", "cosine of year", "sine of day", "cosine of day")
@@ -23,7 +24,7 @@ def describe_inputs(trained: TrainedModel) -> dict[str, Any]:
     """Return how images, texts, sounds and tables become inputs, as far as the model's file says it."""
     reading, shape = trained.reading, trained.samples.raw_shape
     if len(shape) == 3:
-        notes = {"pixel_range": list(read_pixel_range(trained)), "image_size": shape[1:]}
+        notes = {"pixel_range": list(read_pixel_range(trained)), "channels": shape[0], "image_size": shape[1:]}
         return notes | ({"image_fit": reading.get("fit", "crop")} if "size" in reading else {})
     if len(shape) == 1:
         if "tokenizer" not in reading:
@@ -31,7 +32,8 @@ def describe_inputs(trained: TrainedModel) -> dict[str, Any]:
         rules = reading["tokenizer"]
         return {"context": shape[0], "fill_token": Tokenizer(rules).size - 1, "tokenizer": rules}
     if "columns" in reading:
-        return {"features": name_features(reading, shape[1])}
+        cells = {"categories": "lower case", "missing": sorted(MISSING)} if reading.get("kind") == "table" else {}
+        return {"features": name_features(reading, shape[1]), **cells}
     return {key: reading[key] for key in ("sample_rate", "seconds") if key in reading}
 
 

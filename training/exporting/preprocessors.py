@@ -63,6 +63,7 @@ def make_image_processor(trained: TrainedModel) -> Any:
     else:  # of older formats: it resizes, and repeats a grey channel
         second = Processor(wrapper.size, [0, 0, *wrapper.size], "bicubic", [0.0] * 3, [1.0] * 3, C, is_bounded=False)
     is_one_step = [*second.size, *second.crop] == [H, W, 0, 0, H, W] and fit in (None, "stretch")
+    is_one_step = is_one_step and not second.is_flipped
     if is_one_step and C == 3 and not reading.get("levels") and not hasattr(wrapper.network, "timm_model"):
         return importlib.import_module("transformers").ViTImageProcessor(
             size={"height": H, "width": W}, resample=BILINEAR, image_mean=mean, image_std=std, do_convert_rgb=True

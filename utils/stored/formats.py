@@ -139,6 +139,8 @@ class Rules(int):
     has_kept_meaning = Since(8)
     # published networks pool, resize and end texts as they were trained, and a run is bound to their weights
     has_published_use = Since(8)
+    # a function that builds a network draws by the seed of the run from NumPy and Python too; before, from PyTorch
+    has_seeded_builders = Since(8)
 
 
 def resolve_network(name: str, rules: int) -> str:
