@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import difflib
 import inspect
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
@@ -206,16 +206,19 @@ def model_metadata(name: str, num_outputs: int, input_shape: Sequence[int], **no
     return notes | {"model": name, "num_outputs": num_outputs, "input_shape": list(input_shape)}
 
 
-def save_model(model_state: Mapping[str, Tensor], path: str | Path, metadata: Mapping[str, Any]) -> None:
+def save_model(
+    model_state: Mapping[str, Tensor], path: str | Path, metadata: Mapping[str, Any], frozen: Collection[str] = ()
+) -> None:
     """Write a ``state_dict`` as one safetensors file, atomically, in canonical layout.
 
     ``metadata`` comes from :func:`model_metadata` and is kept as JSON under one key: safetensors writes several
     keys in random order, and equal models should be equal files. Integer counters may be left out of the state.
+    ``frozen``: tensors that are left to stage 1 of the run, where that has the same.
     """
     missing = {"model", "num_outputs", "input_shape"} - set(metadata)
     if missing:
         raise ValueError(f"metadata lacks {sorted(missing)}: build it with model_metadata()")
-    write_model_file(Path(path), model_state, metadata)
+    write_model_file(Path(path), model_state, metadata, frozen)
 
 
 def load_trained(path: str | Path) -> nn.Module:

@@ -14,8 +14,8 @@ import torch
 from torch import Tensor
 
 from decentralized.data.tasks.task import Task
+from decentralized.networks import save_model
 from decentralized.networks.frozen_parts import list_shared_tensors
-from decentralized.networks.model_files import write_model_file
 from decentralized.training.core.meaning import Meaning
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.measuring.finetune import finetune
@@ -170,4 +170,4 @@ def write_model(job: Job, fleet: Fleet, model_1D: Tensor, path: Path) -> None:
         metadata["features"] = {"mean": job.frozen.mean_F.tolist(), "std": job.frozen.std_F.tolist()}
         state = job.frozen.join(state)
         frozen = state.keys() & job.frozen.body.state_dict().keys()
-    write_model_file(path, state, metadata, frozen)
+    save_model(state, path, metadata, frozen)

@@ -390,13 +390,13 @@ def test_file_size_limit(tmp_path, capsys, limit):
 
 def test_full_disk_while_the_model_is_written(tmp_path, capsys, monkeypatch):
     """Training is done: nothing of it may be lost."""
-    from decentralized import networks
+    from decentralized.networks import model_files
 
     def full(*_, **__):
         raise OSError(28, "No space left on device")
 
     with monkeypatch.context() as patch:
-        patch.setattr(networks, "write_tensor_file", full)
+        patch.setattr(model_files, "write_tensor_file", full)
         assert "No space left" in refused(capsys, main.main(arguments(tmp_path, *LONGER)))
     assert checkpoint.latest(tmp_path / "run" / "stage1" / "checkpoints").round == ROUNDS
 
