@@ -189,6 +189,7 @@ def test_a_named_run_is_refused_or_gets_more_epochs(tmp_path):
     assert replaced == train(tmp_path, **flags).summary["test_loss"]
 
 
+@pytest.mark.slow
 def test_folders_are_found_after_others_were_deleted_and_overwrite_spares_other_code(tmp_path):
     runs = []
     for now.slope in (0.1, 0.2, 0.3):

@@ -28,7 +28,7 @@ from decentralized.utils.torchvision_shim import torchvision  # noqa: F401, tran
 transformers = pytest.importorskip("transformers")
 tokenizers = pytest.importorskip("tokenizers")
 peft = pytest.importorskip("peft")
-pytestmark = pytest.mark.filterwarnings("error:hf.*(no weights that fit|not resized)")
+pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("error:hf.*(no weights that fit|not resized)")]
 
 WORDS = "<s> <pad> </s> <unk> the film was good bad fine dull a".split()
 V = len(WORDS) + 1  # with the token around texts

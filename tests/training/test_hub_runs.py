@@ -23,6 +23,7 @@ from tests.networks.test_published_networks import (
 from tests.training.setup.test_start_weights import STILL, UNMATCHED, continue_run, train
 
 pytestmark = [
+    pytest.mark.slow,
     pytest.mark.filterwarnings(f"error:{UNMATCHED}"),
     pytest.mark.filterwarnings("error:--weights"),
     pytest.mark.filterwarnings("ignore:the model always gives"),
@@ -51,7 +52,6 @@ def prepare(tmp_path, name):
     return f"hf:{tmp_path / 'net'}", write_texts(tmp_path / "texts.csv"), {"dataset_name": "text"}, TOKENS_BT
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "name, trainable",
     [
@@ -86,7 +86,6 @@ def test_a_changed_processor_changes_no_stored_model_and_ends_the_run(tmp_path):
         train(tmp_path, data, model, epochs=1)
 
 
-@pytest.mark.slow
 def test_a_run_is_bound_to_its_published_weights(tmp_path):
     model, data, _, _ = prepare(tmp_path, "tuned")
     first = train(tmp_path, data, model, trainable="all", epochs=1)
@@ -106,7 +105,6 @@ def test_a_tuned_classifier_keeps_its_classes(tmp_path, trainable):
     torch.testing.assert_close(run.model(TOKENS_BT), expected_BC[:, [2, 1, 0]], atol=1e-6, rtol=1e-4)
 
 
-@pytest.mark.slow
 def test_a_tuned_classifier_names_the_classes_that_differ(tmp_path):
     expected_BC = torch.stack(run_alone(publish(tmp_path / "net", "tuned")))
     data = write_texts(tmp_path / "a.csv", ["NEG", "POS"] * 30)
@@ -121,7 +119,6 @@ def test_a_tuned_classifier_names_the_classes_that_differ(tmp_path):
     assert len(predict.open_model(more.folder).blueprint["hub"]["config"]["id2label"]) == 3
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("size", [None, 32])
 def test_a_frozen_network_of_timm_trains_on_at_its_size(tmp_path, of_timm, size):  # noqa: F811
     flags = {"image_size": size} if size else {}
@@ -132,7 +129,6 @@ def test_a_frozen_network_of_timm_trains_on_at_its_size(tmp_path, of_timm, size)
         torch.testing.assert_close(second.model(IMAGES[:3]), first.model(IMAGES[:3]), atol=1e-3, rtol=1e-3)
 
 
-@pytest.mark.slow
 def test_an_exported_adapter_is_a_network_to_start_from(tmp_path):
     model, data, _, inputs = prepare(tmp_path, "tuned")
     first = train(tmp_path, data, model, epochs=2)

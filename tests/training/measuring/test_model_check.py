@@ -82,6 +82,7 @@ WAYS = [
 ]  # fmt: skip
 
 
+@slow
 @pytest.mark.parametrize("flags", WAYS)
 def test_every_way_of_training_is_checked(tmp_path, checked, flags):
     stage = train(tmp_path, *flags.split(), "--engine", "threads", "--max_train", 100, "--min_shard", 2)

@@ -45,7 +45,8 @@ def assert_same(second, first, inputs):
     np.testing.assert_allclose(second.predict_proba(inputs), first.predict_proba(inputs), atol=2e-5)
 
 
-WAYS = pytest.mark.parametrize("way", ["module", "file", "state"])
+SAVED = ("file", "state")
+WAYS = pytest.mark.parametrize("way", ["module", *(pytest.param(way, marks=pytest.mark.slow) for way in SAVED)])
 
 
 @pytest.fixture
