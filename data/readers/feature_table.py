@@ -317,6 +317,17 @@ def encode_columns(cells: pd.DataFrame, columns: Sequence[Mapping[str, Any]]) ->
     return np.stack(features, 1)
 
 
+def name_parts(column: Mapping[str, Any] | str) -> list[str]:
+    """Return the names of the features that :func:`encode_columns` makes of a column; a bare name is one feature."""
+    if isinstance(column, str):
+        return [column]
+    name = column["name"]
+    if column["kind"] == "category":
+        return [f"{name} = {value}" for value in column["values"]]
+    parts = [name] if column["kind"] == "number" else [f"{name}: {part}" for part in ("days", "month", "weekday")]
+    return [*parts, f"{name} is missing"] if column["missing"] else parts
+
+
 def say_inputs(labels: Sequence[str], columns: Sequence[Mapping[str, Any]]) -> str:
     """Say what is predicted from which columns, by their kind."""
     kinds = {"number": "numbers", "date": "dates", "category": "categories"}

@@ -1,5 +1,5 @@
-"""What a job does, in figures: its network at the start, its inputs, its plans and its first rounds. A run with a
-program's own code records them when it begins, and is recognized by them.
+"""Measure what a job does: its network at the start, its inputs, its plans and its first rounds. A run with a
+program's own code records these figures when it begins, and is recognized by them.
 
 The keys say what a figure is of, as messages name it. Whoever changes how one is computed gives it another key: a
 figure that a run lacks is not compared.

@@ -1,4 +1,4 @@
-"""What the trained model of a run answered for a few made-up inputs when it was written. By these a change of the
+"""Record and compare the answers of a run's model for a few made-up inputs. By these a change of the
 network's code is noticed without the data, before it is applied to the old weights."""
 
 from __future__ import annotations

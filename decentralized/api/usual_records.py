@@ -1,4 +1,4 @@
-"""What every run records of its behaviour, also one that an older version or a command began: its identity, its graph
+"""Compare what every run records, also one that an older version or a command began: its identity, its graph
 and its losses."""
 
 from __future__ import annotations

@@ -44,7 +44,7 @@ def digest_published(tensors: Mapping[str, Tensor], settings: Any = None) -> str
 
 @dataclass
 class Source:
-    """What ``hf:NAME`` names.
+    """Load the files of the network that ``hf:NAME`` names.
 
     base: the network that has the weights: ``name``, or the one below an adapter
     adapter: its adapter_config.json, if it is one

@@ -22,7 +22,7 @@ SPELLED_END = 10.0  # by so much the logit of an end token within a text is belo
 
 @dataclass(frozen=True)
 class Processor:
-    """What the publisher of a network does to an image.
+    """Prepare images as the publisher of a network does.
 
     size: height and width to which it is resized, by the interpolation ``mode``
     crop: top, left, height and width of the part that is kept

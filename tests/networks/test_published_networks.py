@@ -198,7 +198,7 @@ def test_an_encoder_gives_the_mean_of_its_tokens_whatever_the_seed(tmp_path, nam
     ({"pooling_mode": "lasttoken"}, lambda x: x[-1]),
     ({"pooling_mode": ["weightedmean"]}, lambda x: (w := torch.arange(1.0, len(x) + 1)) @ x / w.sum()),
 ])  # fmt: skip
-def test_a_sentence_encoder_pools_as_it_says(tmp_path, said, pool):
+def test_a_sentence_encoder_uses_its_configured_pooling(tmp_path, said, pool):
     states = run_alone(publish(tmp_path, "mpnet"), "last_hidden_state")
     add_modules(tmp_path, said)
     torch.testing.assert_close(features(load(tmp_path), TOKENS_BT), torch.stack([pool(one) for one in states]))
@@ -414,3 +414,10 @@ def test_a_broken_file_is_one_line(tmp_path, file, content):
     (tmp_path / file).write_bytes(content)
     with pytest.raises(UsageError, match="cannot load hf:"):
         load(tmp_path)
+
+
+def test_a_network_with_two_heads_gets_both_anew(tmp_path):
+    publish(tmp_path, "vit")
+    config = transformers.DeiTConfig(**NETWORKS["vit"][1])
+    transformers.DeiTForImageClassificationWithTeacher(config).save_pretrained(tmp_path)
+    assert load(tmp_path, outputs=2, shape=(3, 16, 16))(torch.zeros(1, 3, 16, 16)).shape == (1, 2)

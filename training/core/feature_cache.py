@@ -27,7 +27,7 @@ OF_SPREAD, OF_SIZE = 1e-4, 1e-5  # rounding: shares of a feature's deviation ove
 HEADER = 1024  # bytes of a file beside its tensors, at most
 
 
-def name_features(body: nn.Module, parts: Mapping[str, Samples], device: torch.device) -> str:
+def make_cache_key(body: nn.Module, parts: Mapping[str, Samples], device: torch.device) -> str:
     """Return the key of the features that a network computes of these samples. Devices round differently, so each kind
     has its own."""
     tensors = {f"network {name}": tensor for name, tensor in (*body.named_parameters(), *body.named_buffers())}

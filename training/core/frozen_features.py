@@ -25,7 +25,7 @@ from decentralized.data.cache_space import read_limit
 from decentralized.data.core.batches import FeatureSamples, Samples
 from decentralized.networks import find_head
 from decentralized.networks.pretrained import is_counter
-from decentralized.training.core.feature_cache import name_features, read_features, write_features
+from decentralized.training.core.feature_cache import make_cache_key, read_features, write_features
 from decentralized.utils.errors import UsageError, in_short
 from decentralized.utils.process.machine import cores, memory
 from decentralized.utils.process.progress import bar
@@ -161,7 +161,7 @@ def collect_features(
     count, F = sum(len(part.targets_n) for part in parts.values()), probes_pF.shape[1]
     if 4 * count * F > SHARE_OF_MEMORY * memory():
         raise UsageError(f"{F:,} features of {count:,} samples do not fit into the memory: use a smaller network.")
-    key = name_features(frozen.body, parts, frozen.device)
+    key = make_cache_key(frozen.body, parts, frozen.device)
     distributed.check_same_on_all_ranks({"frozen": key}, "frozen parts of the network")
     is_kept = distributed.rank() == 0
     features = read_features(key, probes_pF) if is_kept else None

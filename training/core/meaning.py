@@ -1,4 +1,4 @@
-"""What the weights of a network mean: how its inputs are read and scaled, and what its outputs are called.
+"""Describe what the weights of a network mean: how its inputs are read and scaled, and what its outputs are called.
 
 Model files hold it in their metadata, and the ``state_dict`` of ``run.model`` as a tensor.
 

@@ -20,6 +20,7 @@ from torch import Tensor
 from decentralized.data.core.file_search import listed
 from decentralized.data.core.kinds import Images, Sequences, Tokens, find_kind
 from decentralized.data.dataset_loader import Dataset
+from decentralized.data.readers.feature_table import name_parts
 from decentralized.data.tables.table_files import plain_name
 from decentralized.data.tasks.regression import Regression
 from decentralized.networks.model_files import read_metadata
@@ -200,15 +201,7 @@ def have_other_units(std_C: Tensor, new_std_C: Tensor) -> bool:
 def name_features(reading: Mapping[str, Any], count: int) -> list[str]:
     """Return the names of the features of sequences; none where their columns have no names. What the reader of series
     adds to the columns is numbered."""
-    names: list[str] = []
-    for column in reading.get("columns") or ():
-        if not isinstance(column, Mapping):
-            names.append(str(column))
-        elif column["kind"] == "category":
-            names += [f"{column['name']} = {value}" for value in column["values"]]
-        else:
-            parts = [""] + [" (month)", " (weekday)"] * (column["kind"] == "date") + [" (missing)"] * column["missing"]
-            names += [f"{column['name']}{part}" for part in parts]
+    names = [name for column in reading.get("columns") or () for name in name_parts(column)]
     return [*names, *(f"#{k + 1}" for k in range(count - len(names)))] if names else []
 
 

@@ -1,10 +1,11 @@
-"""What somebody who has only an export must know: what its inputs and its outputs mean."""
+"""Describe the inputs and the outputs of an export, for somebody who has nothing else."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 from typing import Any
 
+from decentralized.data.readers.feature_table import name_parts
 from decentralized.data.readers.tokens import Tokenizer
 from decentralized.data.tables.cell_values import MISSING
 from decentralized.training.prediction.trained_model import TrainedModel
@@ -48,13 +49,4 @@ def name_features(reading: Mapping[str, Any], count: int) -> list[str]:
     columns = reading["columns"]
     if reading.get("kind") == "series":
         return [*columns, f"{columns[0]} is known", *CALENDAR][:count]
-    return [name for column in columns for name in ([column] if isinstance(column, str) else name_parts(column))]
-
-
-def name_parts(column: Mapping[str, Any]) -> list[str]:
-    """Return the names of the features that ``feature_table.encode_columns`` makes of a column."""
-    name = column["name"]
-    if column["kind"] == "category":
-        return [f"{name} = {value}" for value in column["values"]]
-    parts = [name] if column["kind"] == "number" else [f"{name}: {part}" for part in ("days", "month", "weekday")]
-    return [*parts, f"{name} is missing"] if column["missing"] else parts
+    return [name for column in columns for name in name_parts(column)]

@@ -1,4 +1,4 @@
-"""What model files of older formats do not say of themselves."""
+"""Complete the metadata of model files of older formats from their runs."""
 
 from __future__ import annotations
 

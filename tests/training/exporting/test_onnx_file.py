@@ -1,4 +1,4 @@
-"""Models as ONNX files: another program gets the answers of the run from raw inputs, or there is no file."""
+"""Export models as ONNX files: another program gets the answers of the run from raw inputs, or there is no file."""
 
 import dataclasses
 import json

@@ -88,7 +88,7 @@ def test_columns_that_do_not_match_are_named(tmp_path, wine, way):
     np.testing.assert_allclose(second.predict_proba(other), expected, atol=2e-5)
 
 
-def test_inputs_in_other_units_are_scaled_anew_and_far_ones_are_said(tmp_path, wine):
+def test_inputs_in_other_units_are_scaled_anew_and_distant_ones_cause_a_warning(tmp_path, wine):
     X, y = wine
     first = train(tmp_path, (X, y))
     for name, other in (("large", (1000 * X).add_prefix("raw ")), ("small", X / 16)):
