@@ -129,7 +129,7 @@ def test_the_file_says_what_inputs_and_outputs_mean(exported):
     notes = {name: one["notes"] for name, one in exported[1].items()}
     assert notes["images"] == {
         "task": "classification", "classes": '["cat", "dog", "émeu"]', "pixel_range": "[0.0, 255.0]",
-        "image_size": "[12, 12]",
+        "channels": "3", "image_size": "[12, 12]",
     }  # fmt: skip
     assert json.loads(notes["crop"]["pixel_range"]) == pytest.approx([-40, 50], abs=0.1)
     assert (notes["crop"]["image_fit"], notes["crop"]["image_size"]) == ("crop", "[10, 10]")
