@@ -38,7 +38,8 @@ def pass_trained_model(results):
     """Pass the model of the run of :func:`pass_module`, and data with other means."""
     inputs, labels = load_wine(return_X_y=True)
     [folder] = Path(results).glob("*_Sequential-*")
-    return {"data": (inputs[::2] + 1, labels[::2]), "model": dl.open(folder).model}
+    run = dl.open(folder, model=pass_module(results)["model"])
+    return {"data": (inputs[::2] + 1, labels[::2]), "model": run.model}
 
 
 PROGRAMS = {"mlp": pass_frame, "Sequential": pass_module, "Model": pass_trained_model}  # by a word in the run's name
