@@ -7,6 +7,7 @@ its package says how, and add its line here.
 from __future__ import annotations
 
 import importlib
+import re
 from collections.abc import Mapping
 from typing import Any
 
@@ -243,6 +244,11 @@ def knows(registry: Any, name: str) -> bool:
 def spell_dataset(name: str) -> str:
     """Return the name of a data set as it is registered, in whatever letter case it is given."""
     return name if name in DATASETS else next((known for known in DATASETS if known.lower() == name.lower()), name)
+
+
+def is_table_data(name: object) -> bool:
+    """Return whether a data set is a table to learn from: files, or a DataFrame, whose name ends with its digest."""
+    return re.fullmatch(r"table(-[0-9a-f]{6})?", str(name)) is not None
 
 
 def also_taken(registry: Any) -> list[str]:

@@ -19,7 +19,7 @@ from decentralized.utils.config.fields import (
     flag_group,
 )
 from decentralized.utils.errors import UsageError
-from decentralized.utils.registry import DATASETS, PARTITIONS
+from decentralized.utils.registry import DATASETS, PARTITIONS, is_table_data
 
 AT_HAND = ("digits", "air")
 WITH_FOLDER = When(lambda c: c.dataset_name not in AT_HAND, "{dataset_name} is installed with the project")
@@ -30,8 +30,12 @@ DOWNLOADED = When(
 SERIES = When(lambda c: c.dataset_name in ("air", "timeseries"), "it applies to time series")
 OWN_SERIES = When(lambda c: c.dataset_name == "timeseries", "it needs --dataset_name timeseries")
 TEXT = When(lambda c: c.dataset_name == "text", "it applies to texts")
+TABLE = When(lambda c: is_table_data(c.dataset_name), "it applies to tables")
+CELLS = When(lambda c: TABLE.counts(c) or OWN_SERIES.counts(c), "it applies to your own tables and time series")
+TABLE_OR_TEXT = When(lambda c: TABLE.counts(c) or TEXT.counts(c), "it applies to tables and texts")
 LABELLED = When(
-    lambda c: c.dataset_name in ("text", "table", "imagefolder", "audiofolder"), "it applies to your own labelled data"
+    lambda c: TABLE_OR_TEXT.counts(c) or c.dataset_name in ("imagefolder", "audiofolder"),
+    "it applies to your own labelled data",
 )
 SOUND = When(lambda c: c.dataset_name == "audiofolder", "it applies to audio")
 RESIZED = When(lambda c: c.image_size is not None, "it needs --image_size")
@@ -83,16 +87,22 @@ class SeriesTableFlags:
         None, help="timeseries: what a site is: a file, a column, or a value in the column NAME (default: detected)",
         metavar="files|columns|NAME",
     )
+    find_missing: bool = flag(
+        True, help="timeseries: treat a value that is far from all others and occurs often (-200, 9999) as missing",
+    )
+
+
+@flag_group("data", when=CELLS)
+class NotationFlags:
+    """What cells mean that can be read in two ways."""
+
     date_order: str | None = flag(
-        None, help="timeseries: order of day, month and year in dates like 03/04/05 (default: detected)",
+        None, help="table, timeseries: order of day, month and year in dates like 03/04/05 (default: detected)",
         choices=("ymd", "dmy", "mdy"),
     )
     decimal_mark: str | None = flag(
-        None, help="timeseries: decimal mark, which decides whether 1.234 is a fraction or thousands (default: "
-        "detected)", choices=("point", "comma"),
-    )
-    find_missing: bool = flag(
-        True, help="timeseries: treat a value that is far from all others and occurs often (-200, 9999) as missing",
+        None, help="table, timeseries: decimal mark, which decides whether 1.234 is a fraction or thousands "
+        "(default: detected)", choices=("point", "comma"),
     )
 
 
@@ -140,7 +150,40 @@ class ColumnFlags:
     )
 
 
-class ReaderFlags(FileFlags, WindowFlags, SeriesTableFlags, AudioFlags, TextFlags, ColumnFlags):
+@flag_group("data", when=TABLE_OR_TEXT)
+class TargetFlags:
+    """What the column of labels holds."""
+
+    label_kind: str | None = flag(
+        None, help="table, text: whether the label column has classes to predict, or a value (default: a value where "
+        "there are fractions or over 20 numbers)", choices=("classes", "value"),
+    )
+
+
+@flag_group("data", when=TABLE)
+class DescriptionFlags:
+    """What replaces the guesses about the columns of a table."""
+
+    columns: str | None = flag(
+        None, help="table: file that says the kind and the notation of columns, such as an edited columns.csv of a run",
+        metavar="FILE", marks="file",
+    )
+    ignore_columns: tuple[str, ...] = flag((), help="table: columns to leave out")
+    category_columns: tuple[str, ...] = flag((), help="table: columns of categories, such as postal codes")
+    group_column: str | None = flag(
+        None, help="table: column that names a person or the like, whose rows stay together when test and validation "
+        "rows are drawn", metavar="NAME",
+    )
+    missing_values: tuple[str, ...] = flag(
+        (), help="table: what stands for a missing value, instead of ?, NA, NaN, null and the like ('': only empty "
+        "cells)",
+    )
+
+
+class ReaderFlags(
+    FileFlags, WindowFlags, SeriesTableFlags, NotationFlags, AudioFlags, TextFlags, ColumnFlags, TargetFlags,
+    DescriptionFlags,
+):  # fmt: skip
     """What readers get as ``ReadOptions``: a flag of these groups reaches them under its name."""
 
 

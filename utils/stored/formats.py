@@ -141,6 +141,14 @@ class Rules(int):
     has_published_use = Since(8)
     # a function that builds a network draws by the seed of the run from NumPy and Python too; before, from PyTorch
     has_seeded_builders = Since(8)
+    # tables and DataFrames are read by a description of each column; before, by data/readers/legacy.py
+    has_described_columns = Since(8)
+    # series, texts, labels, positions and graphs find their header and notation as tables do
+    has_one_table_path = Since(8)
+    # tables have a network, a scaling and a length of training of their own
+    has_table_defaults = Since(8)
+    # where workers are the owners of the data, samples count alike; before, workers did
+    has_weighted_owners = Since(8)
 
 
 def resolve_network(name: str, rules: int) -> str:
