@@ -4,7 +4,7 @@ A CSV file may be in UTF-8, UTF-16 or Windows-1252, separated by commas, semicol
 without a byte-order mark, and packed (.gz, .xz); JSON Lines are read too. Spreadsheets and Parquet files are read where
 pandas finds the package that it needs. What cells mean is for :mod:`data.tables.cell_values`.
 
-Legend: R rows.
+Legend: R rows, K columns.
 """
 
 from __future__ import annotations
@@ -18,11 +18,13 @@ import unicodedata
 import zipfile
 import zlib
 from collections import Counter
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
+from decimal import Decimal
 from functools import partial
 from itertools import islice
+from numbers import Real
 from pathlib import Path
 from typing import Any
 
@@ -53,7 +55,8 @@ class Table:
     """Cells as trimmed text, '' where there is nothing; the columns of ``cells`` are their names once
     :meth:`below` or :meth:`with_names` has found them. ``line_R``: of each row in its file. ``separator``: '' where the
     file has types of its own, so that no number is in doubt. ``notes``: what was found, in words. ``width_R``: how many
-    cells a row has, where that was asked for."""
+    cells a row has, where that was asked for. ``types``: 'number', 'text' or 'category' by the name of a column, where
+    the file declares them, and then has its names in the first row; a sheet says it of each cell (``is_number_RK``)."""
 
     file: Path
     cells: pd.DataFrame
@@ -61,6 +64,8 @@ class Table:
     separator: str
     notes: tuple[str, ...] = ()
     width_R: np.ndarray | None = None
+    types: Mapping[str, str] = field(default_factory=dict)
+    is_number_RK: np.ndarray | None = None
 
     def where(self, row: int) -> str:
         """A row in words."""
@@ -175,7 +180,8 @@ def _trimmed(table: Table, wanted_R: np.ndarray | None = None) -> Table:
     cells = table.cells.loc[kept_R, filled.any(0)].reset_index(drop=True)
     width_R = None if table.width_R is None else table.width_R[kept_R]
     cells = cells.set_axis(range(cells.shape[1]), axis=1)
-    return replace(table, cells=cells, line_R=table.line_R[kept_R], width_R=width_R)
+    is_number_RK = None if table.is_number_RK is None else table.is_number_RK[kept_R][:, filled.any(0)]
+    return replace(table, cells=cells, line_R=table.line_R[kept_R], width_R=width_R, is_number_RK=is_number_RK)
 
 
 def _too_long(file: Path, rows: int) -> UsageError:
@@ -356,9 +362,27 @@ def _typed(file: Path, read: Callable[[Path, bytes], tuple[pd.DataFrame, int, tu
     except Exception as error:  # these libraries raise what they like for damaged files
         what = in_short(error, 200)
         raise UsageError(f"{file} cannot be read ({what}): save the table as CSV in UTF-8") from error
+    types, cells.attrs = cells.attrs.get("types", {}), {}
+    is_number_RK = None if types else np.vectorize(_is_number, otypes=[bool])(cells.to_numpy(dtype=object))
     cells = cells.apply(lambda column: column.astype(object).map(_text)) if len(cells) else cells.astype(object)
-    cells = cells.set_axis(range(cells.shape[1]), axis=1)
-    return _trimmed(Table(file, cells, np.arange(len(cells)) + first, "", notes))
+    cells = cells.set_axis(range(cells.shape[1]), axis=1).astype(object)
+    return _trimmed(Table(file, cells, np.arange(len(cells)) + first, "", notes, None, types, is_number_RK))
+
+
+def _is_number(value: Any) -> bool:
+    return isinstance(value, Real | Decimal) and value == value
+
+
+def find_types(frame: pd.DataFrame) -> dict[str, str]:
+    """Return what each column of a DataFrame declares, as :class:`Table` has it."""
+
+    def find_type(column: pd.Series) -> str:
+        if isinstance(column.dtype, pd.CategoricalDtype):
+            return "category"
+        has_numbers = column.dtype.kind in "biufm" or (column.dtype == object and any(map(_is_number, column)))
+        return "number" if has_numbers else "text"
+
+    return {one_line(str(name)): find_type(column) for name, column in frame.items()}
 
 
 def _objects(file: Path, beginning: bool) -> Table:
@@ -373,7 +397,8 @@ def _objects(file: Path, beginning: bool) -> Table:
             line_R.append(number)
     names = list(dict.fromkeys(name for row in rows for name in row))
     cells = pd.DataFrame([names, *([_text(row.get(name)) for name in names] for row in rows)], dtype=object)
-    return _trimmed(Table(file, cells, np.array(line_R), ""))
+    types = find_types(pd.DataFrame(rows, dtype=object))
+    return _trimmed(Table(file, cells, np.array(line_R), "", types=types))
 
 
 def _text(value: Any) -> str:
@@ -438,5 +463,7 @@ def _parquet(file: Path, data: bytes, rows: int | None = None) -> tuple[pd.DataF
     if table.index.name is not None or isinstance(table.index, pd.DatetimeIndex | pd.MultiIndex):
         table = table.reset_index()
     names = pd.DataFrame([list(map(str, table.columns))], columns=table.columns, dtype=object)
-    return pd.concat([names, table.astype(object)]), 0, ()
+    cells = pd.concat([names, table.astype(object)])
+    cells.attrs = {"types": find_types(table)}
+    return cells, 0, ()
 

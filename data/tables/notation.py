@@ -1,0 +1,311 @@
+"""How each column writes its numbers, dates and categories, decided by its own cells.
+
+A cell that can be read in one way only is read so. The notation of its column decides the others: whether 3.570 is a
+fraction, and whether 03/04/21 is in March. Other columns have a say only where a column's own cells leave a doubt.
+
+A column is a Series of trimmed texts, or of floats where a DataFrame declares numbers.
+
+Legend: R rows, D distinct cells.
+"""
+
+from __future__ import annotations
+
+import re
+import unicodedata
+from collections import Counter
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, field, replace
+
+import numpy as np
+import pandas as pd
+
+from decentralized.data.tables.cell_values import (
+    DAY,
+    EITHER,
+    LARGEST,
+    MISSING,
+    ORDERS,
+    numbers,
+    read_plain_numbers,
+    times,
+)
+
+# Missing among words too. The rest of MISSING (None, -, ...) can be classes and categories.
+UNKNOWN = frozenset("?|na|nan|n/a|n.a.|#n/a|#na|#nv|<na>|null|#null!|#value!|#ref!|#div/0!|#num!|#name?".split("|"))
+NO_NUMBER = MISSING | UNKNOWN
+TRUTH = {"true": 1.0, "false": 0.0, "wahr": 1.0, "falsch": 0.0}
+OTHER = {".": ",", ",": "."}
+CURRENCY = r"[A-Z]{0,2}[$€£¥₹₩₽]|(?:USD|EUR|GBP|CHF|JPY|INR)\s?"
+AMOUNT = re.compile(
+    rf"(?P<bound>[<>]=?|[≤≥~])?\s*(?P<sign>[+-])?\s*(?P<before>{CURRENCY})?\s*(?P<inner>-)?"
+    r"(?P<digits>[.,]?\d(?:[\d.,' ’]*\d)?\.?(?:[eE][+-]?\d+)?)(?P<end>[+-])?\s*(?P<after>[^\d\s.,;:/+()-][^\d]{0,9})?"
+)
+LAKHS = re.compile(r"\d{1,2}(,\d\d)+,\d{3}(\.\d+)?")
+PROOF = re.compile(r"^(?![+-]?[1-9]\d{0,2}\.\d{3}$).*\.", re.MULTILINE)  # a plain number whose point is a decimal one
+CLOCK = re.compile(r"(\d{1,2}):([0-5]\d)(?::([0-5]\d(?:\.\d+)?))?\s*(?:([ap])\.?m\.?)?", re.IGNORECASE)
+OFFSET = re.compile(r"(:\d\d(?:[.,]\d+)?)\s*(?:z|utc|gmt|[+-]\d\d(?::?\d\d)?)$", re.IGNORECASE)
+WHOLE = re.compile(r"([+-]?\d{1,30})(?:[.,]0{0,2})?", re.ASCII)
+FRACTION = re.compile(r"[+-]?\d{0,15}[.,]\d{1,30}", re.ASCII)
+CLEARLY = 3.0  # times as many years does a wrong order of two-digit parts span
+
+
+# ---- numbers -----------------------------------------------------------------------------------------------------
+
+
+@dataclass(frozen=True)
+class NumberCounts:
+    """What the cells of a column say of its numbers; counts of several tables add up. ``proofs``: cells that show
+    either decimal mark; ``doubts``: those that fit both, by the mark that they have, with an example in ``doubt``;
+    ``short``: whole numbers below 1000; ``units``: numbers by their unit ('': none); ``bounds``: such as <0.5;
+    ``separated``: numbers in files with commas between the columns."""
+
+    proofs: Counter[str] = field(default_factory=Counter)
+    doubts: Counter[str] = field(default_factory=Counter)
+    units: Counter[str] = field(default_factory=Counter)
+    doubt: str = ""
+    short: int = 0
+    bounds: int = 0
+    separated: int = 0
+
+    def __add__(self, other: NumberCounts) -> NumberCounts:
+        sums = {name: value + getattr(other, name) for name, value in vars(self).items()}
+        return NumberCounts(**sums | {"doubt": self.doubt or other.doubt})
+
+    @property
+    def unit(self) -> str:
+        """Return the commonest unit, where most numbers have one or it is a currency."""
+        named = Counter({unit: count for unit, count in self.units.items() if unit})
+        unit = max(sorted(named), key=named.__getitem__, default="")
+        return unit if named.total() >= self.units[""] or re.fullmatch(CURRENCY, unit) else ""
+
+    @property
+    def proven(self) -> str:
+        """Return the decimal mark that most telling cells have; '' where there are none."""
+        return max(".,", key=self.proofs.__getitem__) if self.proofs.total() else ""
+
+
+@dataclass(frozen=True)
+class Amounts:
+    """The cells of a column as numbers, under either decimal mark: NaN where a cell is missing, infinite where it is no
+    number. ``unit_R`` is None where no cell has a unit."""
+
+    by_mark: Mapping[str, np.ndarray]
+    unit_R: np.ndarray | None
+    counts: NumberCounts
+
+    def read(self, mark: str, unit: str = "") -> np.ndarray:
+        """Return the values [R]. A cell with another unit than this one is no number."""
+        values_R = self.by_mark[mark or "."]
+        if self.unit_R is None:
+            return values_R
+        return np.where((self.unit_R == "") | (self.unit_R == unit), values_R, np.inf)
+
+
+def parse_amounts(column: pd.Series, separator: str = "", is_declared: bool = False) -> Amounts:
+    """Read a column as numbers, which may have a unit, a currency, brackets for a minus, or a bound (<0.5 is 0.5).
+    ``is_declared``: its file has stored numbers as such, so their mark is no matter of writing."""
+    if column.dtype.kind != "O":
+        values_R = column.to_numpy(np.float64)
+        return _collect_plain(np.where(np.abs(values_R) > LARGEST, np.inf, values_R), [], separator)
+    if (plain_R := read_plain_numbers(column)) is not None:
+        return _collect_plain(plain_R, [] if is_declared else column.tolist(), separator)
+    codes_R, texts_D = pd.factorize(column.to_numpy())
+    is_known_D = np.array([text.lower() not in NO_NUMBER for text in texts_D], dtype=bool)
+    filled_D = np.where(is_known_D, texts_D, "0")
+    if (plain_D := read_plain_numbers(pd.Series(filled_D, dtype=object))) is not None:
+        texts = [] if is_declared else filled_D[codes_R].tolist()
+        return _collect_plain(np.where(is_known_D, plain_D, np.nan)[codes_R], texts, separator)
+
+    parts = [_split_amount(text) if is_known else ("", 1, "", False) for text, is_known in zip(
+        texts_D, is_known_D, strict=True)]  # fmt: skip
+    digits_D, sign_D, unit_D, is_bound_D = (np.array([part[k] for part in parts], dtype=object) for k in range(4))
+    point_D, comma_D = (numbers(pd.Series(digits_D, dtype=object), mark)[0] for mark in ".,")
+    is_doubt_D = np.array([EITHER.fullmatch(text) is not None for text in digits_D], dtype=bool)
+    only_D = np.fmin(point_D, comma_D)  # 0.345 has no thousands
+    is_number_D, count_D = np.isfinite(only_D), np.bincount(codes_R, minlength=len(texts_D))
+    if is_declared:
+        comma_D, is_doubt_D = point_D, np.zeros_like(is_doubt_D)
+    by_mark = {mark: (sign_D.astype(float) * np.where(is_doubt_D, own_D, only_D))[codes_R]
+               for mark, own_D in ((".", point_D), (",", comma_D))}  # fmt: skip
+
+    def count(by_D: np.ndarray, is_counted_D: np.ndarray) -> Counter[str]:
+        sums = pd.Series(count_D[is_counted_D]).groupby(by_D[is_counted_D]).sum()
+        return Counter({str(key): int(value) for key, value in sums.items()})
+
+    counts = NumberCounts(
+        proofs=count(np.where(point_D < comma_D, ".", ","), is_number_D & ~is_doubt_D & (point_D != comma_D)),
+        doubts=count(np.where(point_D < comma_D, ".", ","), is_doubt_D),
+        units=count(unit_D, is_number_D),
+        doubt=next(iter(texts_D[is_doubt_D]), ""),
+        short=int(count_D[(point_D == comma_D) & (only_D < 1000)].sum()),
+        bounds=int(count_D[is_number_D & is_bound_D.astype(bool)].sum()),
+        separated=int(count_D[is_number_D].sum()) * (separator == ","),
+    )
+    return Amounts(by_mark, unit_D[codes_R] if any(counts.units.keys() - {""}) else None, counts)
+
+
+def _collect_plain(values_R: np.ndarray, texts: list[str], separator: str) -> Amounts:
+    """Return numbers that are written as Python writes them, where 2.345 may still be thousands."""
+    known, joined = int(np.isfinite(values_R).sum()), "\n".join(texts)
+    counts = NumberCounts(units=Counter({"": known}), separated=known * (separator == ","))
+    if PROOF.search(joined):
+        return Amounts(dict.fromkeys(".,", values_R), None, replace(counts, proofs=Counter({".": known})))
+    is_doubt_R = np.array(["." in text for text in texts]) if "." in joined else np.zeros(len(values_R), dtype=bool)
+    counts = replace(counts, short=int((~is_doubt_R & (np.abs(values_R) < 1000)).sum()) if texts else 0)
+    if not is_doubt_R.any():
+        return Amounts(dict.fromkeys(".,", values_R), None, counts)
+    counts = replace(counts, doubts=Counter({".": int(is_doubt_R.sum())}), doubt=texts[int(is_doubt_R.argmax())])
+    return Amounts({".": values_R, ",": np.where(is_doubt_R, (1000 * values_R).round(), values_R)}, None, counts)
+
+
+def _split_amount(text: str) -> tuple[str, int, str, bool]:
+    """Return the digits of a cell, its sign, its unit, and whether it is a bound. Digits of no number are 'x'."""
+    text = unicodedata.normalize("NFKC", text).replace("\u2212", "-").replace("\u2013", "-").removeprefix("'")
+    if text.lower() in TRUTH:
+        return f"{TRUTH[text.lower()]:.0f}", 1, "", False
+    is_in_brackets = text.startswith("(") and text.endswith(")")
+    found = AMOUNT.fullmatch(text[1:-1] if is_in_brackets else text) if len(text) <= 60 else None
+    if found is None or (found["before"] and found["after"]):
+        return "x", 1, "", False
+    digits = found["digits"].replace(",", "") if LAKHS.fullmatch(found["digits"]) else found["digits"]
+    is_negative = is_in_brackets or "-" in (found["sign"], found["inner"], found["end"])
+    unit = re.sub(r"(?<=[a-z]{3})s$", "", (found["before"] or found["after"] or "").strip())  # 1 year, 2 years
+    return digits, -1 if is_negative else 1, unit, bool(found["bound"]) or found["end"] == "+"
+
+
+def choose_marks(counts: Mapping[str, NumberCounts], asked: str = "") -> dict[str, tuple[str, bool]]:
+    """Return the decimal mark of each column of numbers ('': it has shown none), and whether that is a guess which
+    changes values. ``asked``: the mark of columns in doubt."""
+    proven = {one.proven for one in counts.values()} - {""}
+    beside = proven.pop() if len(proven) == 1 else ""
+    return {name: _choose_mark(one, asked, beside) for name, one in counts.items()}
+
+
+def _choose_mark(own: NumberCounts, asked: str, beside: str) -> tuple[str, bool]:
+    if not own.doubts:
+        return own.proven, False
+    if own.proven:
+        return own.proven, len(own.proofs) > 1 and not asked
+    if asked:
+        return asked, False
+    written = max(".,", key=own.doubts.__getitem__)
+    if own.separated and written == "." and not (beside == "," and own.short):  # as programs write tables
+        return ".", beside == ","
+    if beside:
+        return beside, beside != written or own.short > own.doubts.total()
+    return OTHER[written] if own.short or own.separated else written, True  # 3.570 beside 850 is thousands
+
+
+def read_hours(column: pd.Series) -> np.ndarray:
+    """Return times of the day as hours [R]: NaN where a cell is missing, infinite where it is no time."""
+    codes_R, texts_D = pd.factorize(write_cells(column).to_numpy())
+
+    def read(text: str) -> float:
+        if not (found := CLOCK.fullmatch(text)):
+            return np.nan if text.lower() in NO_NUMBER else np.inf
+        hour = int(found[1]) % 12 + 12 * (found[4].lower() == "p") if found[4] else int(found[1])
+        return hour + int(found[2]) / 60 + float(found[3] or 0) / 3600
+
+    return np.array([read(text) for text in texts_D], dtype=np.float64)[codes_R]
+
+
+# ---- dates -------------------------------------------------------------------------------------------------------
+
+
+@dataclass(frozen=True)
+class DateCounts:
+    """What the cells of a column say of its dates; counts of several tables add up. By each order of day, month and
+    year: how many cells it ``fits``, the first and the last day that it gives (``spans``), and how many of these are
+    ``firsts`` of a month. ``doubt``: a cell that depends on the order."""
+
+    fits: Counter[str] = field(default_factory=Counter)
+    firsts: Counter[str] = field(default_factory=Counter)
+    spans: Mapping[str, tuple[float, float]] = field(default_factory=dict)
+    doubt: str = ""
+
+    def __add__(self, other: DateCounts) -> DateCounts:
+        ends = {order: [*self.spans.get(order, ()), *other.spans.get(order, ())] for order in ORDERS}
+        spans = {order: (min(days), max(days)) for order, days in ends.items() if days}
+        return DateCounts(self.fits + other.fits, self.firsts + other.firsts, spans, self.doubt or other.doubt)
+
+    @property
+    def orders(self) -> list[str]:
+        """Return the orders that fit most cells, without those that spread them over far more years."""
+        best = [order for order in ORDERS if self.fits[order] == max(self.fits.values(), default=0) > 0]
+        days = {order: self.spans[order][1] - self.spans[order][0] + 365 for order in best}
+        near = [order for order in best if days[order] < CLEARLY * min(days.values())]
+        return [order for order in near if self.firsts[order] == self.fits[order] > 2] or near
+
+
+def parse_dates(column: pd.Series) -> tuple[dict[str, np.ndarray], DateCounts]:
+    """Return the days since 1970 [R] by each order that fits best, as the clock on the wall has them: NaN where a cell
+    is missing, infinite where it is no date."""
+    codes_R, texts_D = pd.factorize(write_cells(column).to_numpy())
+    is_missing_D = np.array([text.lower() in NO_NUMBER for text in texts_D], dtype=bool)
+    local = pd.Series([OFFSET.sub(r"\1", text) for text in texts_D], dtype=object).mask(is_missing_D, "")
+    found = {order: seconds_D / DAY for order, seconds_D in times(local).by_order.items()}
+    count_D, stacked = np.bincount(codes_R, minlength=len(texts_D)), np.stack(list(found.values()))
+    known = {order: days_D for order, days_D in found.items() if np.isfinite(days_D).any()}
+    counts = DateCounts(
+        Counter({order: int(count_D[np.isfinite(days_D)].sum()) for order, days_D in known.items()}),
+        Counter({order: int(count_D[split_days(days_D)[0] == 1].sum()) for order, days_D in known.items()}),
+        {order: (float(np.nanmin(days_D)), float(np.nanmax(days_D))) for order, days_D in known.items()},
+        next(iter(texts_D[np.fmax.reduce(stacked) > np.fmin.reduce(stacked)]), ""),
+    )
+    unread_D = np.where(is_missing_D, np.nan, np.inf)
+    return {order: np.where(np.isnan(days_D), unread_D, days_D)[codes_R] for order, days_D in found.items()}, counts
+
+
+def split_days(days_R: np.ndarray) -> tuple[np.ndarray, np.ndarray, np.ndarray]:
+    """Return the day of the month, the month and the weekday (Monday is 0) of days since 1970; NaN of NaN."""
+    is_known_R = np.isfinite(days_R)
+    whole_R = np.floor(np.where(is_known_R, days_R, 0)).astype(np.int64)
+    month_R = whole_R.astype("datetime64[D]").astype("datetime64[M]")
+    parts = (whole_R - month_R.astype("datetime64[D]").astype(np.int64) + 1, month_R.astype(np.int64) % 12 + 1)
+    day_R, number_R, weekday_R = (np.where(is_known_R, part, np.nan) for part in (*parts, (whole_R + 3) % 7))
+    return day_R, number_R, weekday_R
+
+
+# ---- categories --------------------------------------------------------------------------------------------------
+
+
+def write_cells(column: pd.Series) -> pd.Series:
+    """Return the cells as texts, those of declared numbers too."""
+    if column.dtype.kind == "O":
+        return column
+    codes_R, values_D = pd.factorize(column.to_numpy(), use_na_sentinel=False)
+    texts = ["" if value != value else str(value).removesuffix(".0") for value in values_D]
+    return pd.Series(np.array(texts, dtype=object)[codes_R], index=column.index, dtype=object, name=column.name)
+
+
+def spell_value(text: str) -> str:
+    """Return a label as it is compared: 1.0 is 1, 0,50 is 0.5, and a letter is the same however it is stored."""
+    text = " ".join(unicodedata.normalize("NFC", text).split())
+    if found := WHOLE.fullmatch(text):
+        return str(int(found[1]))
+    if FRACTION.fullmatch(text) and not EITHER.fullmatch(text):
+        return repr(float(text.replace(",", "."))).removesuffix(".0")
+    return str(bool(TRUTH[text.lower()])) if text.lower() in TRUTH else text
+
+
+def spell_category(text: str) -> str:
+    """Return a category, an owner or a person as it is compared: as a label, and in any letter case."""
+    return spell_value(text).casefold()
+
+
+def read_categories(column: pd.Series, missing: Collection[str] = UNKNOWN, is_cased: bool = False) -> pd.Series:
+    """Return the cells as they are compared, '' where they are ``missing`` (words in lower case)."""
+    codes_R, texts_D = pd.factorize(write_cells(column).to_numpy())
+    spelled = [spell_value(text) if is_cased else spell_category(text) for text in texts_D]
+    spelled = ["" if text.casefold() in missing else text for text in spelled]
+    return pd.Series(np.array(spelled, dtype=object)[codes_R], index=column.index, dtype=object, name=column.name)
+
+
+def name_alike(column: pd.Series, missing: Collection[str] = UNKNOWN) -> tuple[pd.Series, list[str]]:
+    """Return each cell in the commonest of the spellings that compare equal to it ('': missing), and the rarer ones."""
+    keys_R, spelled_R = read_categories(column, missing), read_categories(column, missing, is_cased=True)
+    counts = spelled_R.value_counts().sort_index().sort_values(ascending=False, kind="stable")
+    names: dict[str, str] = {}
+    rarer = [f"{text} is {names[text.casefold()]}" for text in map(str, counts.index)
+             if names.setdefault(text.casefold(), text) != text]  # fmt: skip
+    return keys_R.map(names).astype(object), rarer
