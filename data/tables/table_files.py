@@ -1,8 +1,9 @@
 """Tables as people, spreadsheets and programs save them: every reader of the project gets its cells from here, as text.
 
 A CSV file may be in UTF-8, UTF-16 or Windows-1252, separated by commas, semicolons, tabs, bars or blanks, with or
-without a byte-order mark, and packed (.gz, .xz); JSON Lines are read too. Spreadsheets and Parquet files are read where
-pandas finds the package that it needs. What cells mean is for :mod:`data.tables.cell_values`.
+without a byte-order mark, and packed (.gz, .xz); JSON Lines and ARFF are read too. Spreadsheets and Parquet files are
+read where pandas finds the package that it needs. What rows and cells mean is for :mod:`data.tables.headers` and
+:mod:`data.tables.notation`.
 
 Legend: R rows, K columns.
 """
@@ -17,13 +18,11 @@ import re
 import unicodedata
 import zipfile
 import zlib
-from collections import Counter
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from decimal import Decimal
 from functools import partial
-from itertools import islice
 from numbers import Real
 from pathlib import Path
 from typing import Any
@@ -31,21 +30,30 @@ from typing import Any
 import numpy as np
 import pandas as pd
 
+from decentralized.data.tables.arff_files import parse_arff
+from decentralized.data.tables.separated_text import (
+    PLAIN_QUOTE,
+    SAMPLE as SAMPLE,
+    count_cells,
+    find_separator,
+    has_plain_quotes,
+    mend_quotes,
+    split_cells,
+)
 from decentralized.utils.errors import UsageError, in_short
 from decentralized.utils.files import LARGEST_FILE, parse_json, read_bytes
+from decentralized.utils.process.machine import free_memory
 from decentralized.utils.stored.formats import FORMAT, Rules
 
 MOST_ROWS = 5_000_000
-FEW_COLUMNS = 100
-SEPARATORS = "\t;,|"
+CELL_BYTES = 60  # that a cell takes at least as a text in memory
 BEGINNING = 2**17  # bytes of a text
-SAMPLE = 200  # rows by which separators and headers are found
-PLAIN_QUOTE = "\ue000"  # stands for a quotation mark that is a letter while a table is parsed
 SAVE = "save it in UTF-8 (in a spreadsheet: as CSV UTF-8)"
 PACKED: dict[str, Callable[..., Any]] = {".gz": gzip.open, ".xz": lzma.open}
 LINES = (".jsonl", ".ndjson")  # an object in each
 SHEETS = (".xlsx", ".xlsm", ".xls", ".ods")
 SUFFIXES = (".csv", ".tsv", ".txt", ".parquet", *SHEETS)
+RARE_SUFFIXES = (".arff", ".data")  # of tables where a folder has no others
 HALVES = re.compile("[\ud800-\udfff]")  # of letters that programs cut in two, such as emojis: no text can hold them
 NAMED = {"\t": "tabs", ";": "semicolons", "|": "bars", " ": "blanks"}
 
@@ -135,6 +143,13 @@ def is_table(file: Path) -> bool:
     return suffix_of(file) in SUFFIXES
 
 
+def choose_tables(files: Iterable[Path], suffixes: Collection[str] = SUFFIXES) -> list[Path]:
+    """Return the files with these endings; where there are none, those in ARFF, or else those that end in .data."""
+    files = list(files)
+    found = ([file for file in files if suffix_of(file) in own] for own in (suffixes, *zip(RARE_SUFFIXES, strict=True)))
+    return next((tables for tables in found if tables), [])
+
+
 def suffix_of(file: Path) -> str:
     """What the name ends in, in lower case, but for what packs it."""
     return Path(file.stem if file.suffix.lower() in PACKED else file).suffix.lower()
@@ -154,20 +169,36 @@ def read_table(file: Path, whole: bool = False, rules: int = FORMAT, beginning: 
     """The cells of a file. ``whole``: its rows will be checked for missing cells. ``rules``: the format whose rules the
     run follows. ``beginning``: the first rows are enough. Raises UsageError, in one line, for what is no table or too
     large."""
+    try:
+        return _read_cells(file, whole, rules, beginning)
+    except MemoryError as error:
+        raise UsageError(f"{file} does not fit into memory: keep fewer rows or columns") from error
+
+
+def _read_cells(file: Path, whole: bool, rules: int, beginning: bool) -> Table:
     suffix, rows = suffix_of(file), SAMPLE if beginning else None
     if suffix == ".parquet" or suffix in SHEETS:
         return _typed(file, partial(_parquet, rows=rows) if suffix == ".parquet" else partial(_sheet, rules, rows))
     if suffix in LINES:
         return _objects(file, beginning)
     text, encoding = text_of(file, beginning)
+    notes = [f"in {encoding}"] if encoding != "UTF-8" else []
+    if suffix == ".arff" and Rules(rules).has_one_table_path:
+        _check_room(file, text.count(",") + text.count("\n"))
+        cells, line_R, types = parse_arff(file, text)
+        return _trimmed(Table(file, cells, line_R, "", tuple(notes), types={one_line(k): v for k, v in types.items()}))
     hint = re.match(r"sep=(.)\n", text)  # for Excel
-    separator = hint[1] if hint else _separator(file, text)
-    if Rules(rules).has_plain_quotes and _has_plain_quotes(text, separator):
+    if Rules(rules).has_one_table_path:
+        text, mended = mend_quotes(file, text)
+        notes += mended
+    is_csv = Rules(rules).has_one_table_path and suffix in (".csv", ".tsv")
+    separator = hint[1] if hint else find_separator(file, text, is_csv)
+    if Rules(rules).has_plain_quotes and has_plain_quotes(text, separator):
         text = text.replace('"', PLAIN_QUOTE)
-    cells, line_R = _cells(file, text, separator)
-    notes = [f"columns separated by {NAMED[separator]}"] if separator in NAMED else []
-    notes += [f"in {encoding}"] if encoding != "UTF-8" else []
-    width_R = _widths(file, text, separator) if whole else None
+    _check_room(file, text.count("\n") + (0 if separator == " " else text.count(separator)))
+    cells, line_R = split_cells(file, text, separator)
+    notes = [f"columns separated by {NAMED[separator]}", *notes] if separator in NAMED else notes
+    width_R = count_cells(file, text, separator) if whole else None
     first = 1 if hint else 0
     table = Table(file, cells, line_R, separator, tuple(notes), width_R)
     return _trimmed(table, np.arange(len(cells)) >= first)
@@ -186,8 +217,18 @@ def _trimmed(table: Table, wanted_R: np.ndarray | None = None) -> Table:
 
 def _too_long(file: Path, rows: int) -> UsageError:
     return UsageError(
-        f"{file} has {rows:,} rows, more than the {MOST_ROWS:,} that can be read: split it, or use longer time steps"
+        f"{file} has {rows:,} rows, more than the {MOST_ROWS:,} that can be read: keep fewer rows, or split it "
+        "into several files in one folder"
     )
+
+
+def _check_room(file: Path, cells: int) -> None:
+    """Refuse so many cells where they do not fit into memory: the process would be killed without a word."""
+    if cells > MOST_ROWS and CELL_BYTES * cells > (free := free_memory()):
+        raise UsageError(
+            f"{file} has about {cells:,} cells, which need at least {CELL_BYTES * cells / 1e9:.2g} GB of memory, but "
+            f"only {free / 1e9:.2g} GB are free: keep fewer rows or columns"
+        )
 
 
 # ---- text --------------------------------------------------------------------------------------------------------
@@ -256,93 +297,6 @@ def _decoded(file: Path, data: bytes) -> tuple[str, str]:
     return guessed, "Windows-1252"
 
 
-def _separator(file: Path, text: str) -> str:
-    """By which most of the first lines have the same number of cells, of two or more; blanks where no other does."""
-    lines = [line for line in islice(io.StringIO(text), 2 * SAMPLE) if line.strip()][:SAMPLE]
-    shares, failed = dict.fromkeys(SEPARATORS + " ", 0.0), None
-    for separator in shares:
-        try:
-            widths = Counter(map(len, csv.reader(lines, delimiter=separator, skipinitialspace=True)))
-        except csv.Error as error:  # a cell would be too long
-            failed = error
-            continue
-        shares[separator] = max((count for width, count in widths.items() if width > 1), default=0)
-    if failed and not any(shares.values()):
-        raise _no_table(file, failed) from failed
-    shares[" "] /= 2
-    return max(shares, key=lambda separator: shares[separator]) if any(shares.values()) else ","
-
-
-def _cells(file: Path, text: str, separator: str) -> tuple[pd.DataFrame, np.ndarray]:
-    """All cells, and the line in which each row begins."""
-    width = _width(file, text, separator)
-    try:
-        cells = pd.read_csv(
-            io.StringIO(text), sep=separator, header=None, names=list(range(width)), index_col=False, dtype=object,
-            keep_default_na=False, na_filter=False, skip_blank_lines=False, skipinitialspace=True,
-        )  # fmt: skip
-    except pd.errors.EmptyDataError:
-        cells = pd.DataFrame(columns=range(width), dtype=object)
-    except (pd.errors.ParserError, ValueError) as error:
-        raise _no_table(file, error) from error
-    strip = _strip if PLAIN_QUOTE in text else str.strip
-    plain_RK = np.array(list(map(strip, cells.to_numpy().ravel().tolist())), dtype=object).reshape(cells.shape)
-    cells = pd.DataFrame(plain_RK, columns=cells.columns, dtype=object)
-    line_R = np.arange(1, len(cells) + 1)
-    if '"' in text:  # cells in quotes may hold line breaks
-        breaks_R = sum(column.map(lambda cell: cell.count("\n")).to_numpy() for _, column in cells.items())
-        line_R += np.cumsum(breaks_R) - breaks_R
-    return cells, line_R
-
-
-def _strip(cell: str) -> str:
-    return cell.replace(PLAIN_QUOTE, '"').strip()
-
-
-def _has_plain_quotes(text: str, separator: str) -> bool:
-    """Return whether quotation marks are letters: all lines have as many cells without any rule for quotes, by which
-    some lines would be lost in others."""
-    if text.count('"') == 0:
-        return False
-    lines = [line for line in text.split("\n") if line.strip()]
-    if len({line.count(separator) for line in lines}) > 1:
-        return False
-    try:
-        return sum(1 for _ in csv.reader(lines, delimiter=separator, skipinitialspace=True)) < len(lines)
-    except csv.Error:
-        return True
-
-
-def _width(file: Path, text: str, separator: str) -> int:
-    """The most cells of a row. Raises UsageError where one row has far more than others: each would get as many."""
-    width = max((line.count(separator) for line in io.StringIO(text)), default=0) + 1
-    if width <= FEW_COLUMNS:
-        return width
-    width_R = _widths(file, text, separator)  # separators may stand in quotes
-    longest, width = int(width_R.argmax()), int(width_R.max())
-    if width > max(FEW_COLUMNS, 2 * int(np.median(width_R))):
-        raise UsageError(
-            f"{file}, row {longest + 1} has {width:,} cells, far more than the other rows: check whether the file is "
-            "damaged"
-        )
-    return width
-
-
-def _widths(file: Path, text: str, separator: str) -> np.ndarray:
-    """How many cells each row has."""
-    lines = io.StringIO(text)
-    if '"' not in text:
-        return np.array([line.count(separator) + 1 for line in lines])
-    try:
-        return np.array([len(row) for row in csv.reader(lines, delimiter=separator, skipinitialspace=True)])
-    except csv.Error as error:
-        raise _no_table(file, error) from error
-
-
-def _no_table(file: Path, error: Exception) -> UsageError:
-    return UsageError(f"{file} is not a valid CSV table ({error}): check for a missing closing quotation mark")
-
-
 # ---- files with types --------------------------------------------------------------------------------------------
 
 
@@ -357,7 +311,7 @@ def _typed(file: Path, read: Callable[[Path, bytes], tuple[pd.DataFrame, int, tu
         raise UsageError(
             f"{file}: reading this file needs a package: pip install {package}; or save the table as CSV"
         ) from error
-    except UsageError:
+    except (UsageError, MemoryError):
         raise
     except Exception as error:  # these libraries raise what they like for damaged files
         what = in_short(error, 200)
@@ -456,6 +410,7 @@ def _parquet(file: Path, data: bytes, rows: int | None = None) -> tuple[pd.DataF
     if rows is not None and found.metadata.num_rows > rows:
         table = next(found.iter_batches(rows)).to_pandas()
     else:
+        _check_room(file, found.metadata.num_rows * found.metadata.num_columns)
         table = pd.read_parquet(io.BytesIO(data))
     for name, classes in class_names(parquet.read_schema(io.BytesIO(data)).metadata).items():
         if name in table:

@@ -177,7 +177,7 @@ def _print_reason(error: BaseException) -> int | None:
     if isinstance(error, UsageError | OSError):  # OSError: a path that cannot be used, a full disk
         return refusal(error)
     if isinstance(error, MemoryError) or any(words in text for words in OUT_OF_MEMORY):
-        fewer = "use fewer workers, a smaller network, smaller images or smaller batches"
+        fewer = "use fewer workers, a smaller network, smaller batches, or less data (fewer rows, smaller images)"
         return refusal(f"not enough memory: {fewer}. ({text.partition(chr(10))[0]})")
     if NOT_DETERMINISTIC in text:
         kernel = text.partition(" ")[0]

@@ -1,0 +1,163 @@
+"""Split the text of a CSV file into cells: find its separator, and what its quotation marks mean.
+
+Legend: R rows, K columns.
+"""
+
+from __future__ import annotations
+
+import csv
+import io
+import re
+from collections import Counter
+from itertools import islice
+from pathlib import Path
+
+import numpy as np
+import pandas as pd
+
+from decentralized.utils.errors import UsageError
+
+SAMPLE = 200  # rows by which separators and headers are found
+FEW_COLUMNS = 100
+SEPARATORS = "\t;,|"
+PLAIN_QUOTE = "\ue000"  # stands for a quotation mark that is a letter while a table is parsed
+WRAPPED = re.compile(r'^"((?:[^"\n]|"")*+)"$', re.MULTILINE)  # a line that is one cell in quotes
+NUMBER = re.compile(r"[+-]?[.,]?\d[\d.,]*(?:[eE][+-]?\d+)?")
+
+
+def find_separator(file: Path, text: str, is_csv: bool = False) -> str:
+    """Return the separator by which most of the first lines have the same number of cells, of two or more; blanks where
+    no other does. ``is_csv``: the name of the file says so, and blanks are likelier to stand in cells."""
+    lines = _take_lines(text)
+    shares, failed = dict.fromkeys(SEPARATORS + " ", 0.0), None
+    for separator in shares:
+        try:
+            widths = Counter(map(len, csv.reader(lines, delimiter=separator, skipinitialspace=True)))
+        except csv.Error as error:  # a cell would be too long
+            failed = error
+            continue
+        shares[separator] = max((count for width, count in widths.items() if width > 1), default=0)
+    if failed and not any(shares.values()):
+        raise _no_table(file, failed) from failed
+    shares[" "] /= 2
+    if is_csv and shares[" "] and not _has_blanks_between_columns(lines):
+        shares[" "] = 0
+    return max(shares, key=lambda separator: shares[separator]) if any(shares.values()) else ","
+
+
+def _take_lines(text: str) -> list[str]:
+    """Return the first lines that are not empty."""
+    lines = (found[0] for found in islice(re.finditer(r".*\n|.+", text), 2 * SAMPLE))
+    return [line for line in lines if line.strip()][:SAMPLE]
+
+
+def _has_blanks_between_columns(lines: list[str]) -> bool:
+    """Return whether most lines have equally many words, a number among them, and begin at the top or with names."""
+    rows = list(csv.reader((line.strip() for line in lines), delimiter=" ", skipinitialspace=True))
+    [(width, _)] = Counter(map(len, rows)).most_common(1)
+    has_numbers = [any(map(NUMBER.fullmatch, row)) for row in rows if len(row) == width]
+    return width > 1 and 2 * sum(has_numbers) >= len(rows) and (len(rows[0]) == width or not has_numbers[0])
+
+
+def mend_quotes(file: Path, text: str) -> tuple[str, list[str]]:
+    """Return the text with quotation marks as CSV has them, and what was otherwise. Databases put a backslash before
+    those in a cell, and a spreadsheet that has taken a row for one cell saves it in quotes."""
+    if '\\"' in text:
+        separator, mended = find_separator(file, text), re.sub(r'\\(["\\])', _unescape, text)
+        if _count_widths(mended, separator) < _count_widths(text, separator):
+            return mended, ["quotation marks behind a backslash are letters"]
+    if (text.startswith('"') or '\n"' in text) and (lines := _take_lines(text)):
+        is_every_row = all(WRAPPED.match(line) for line in lines)
+        if is_every_row or any('""' in line and WRAPPED.match(line) for line in lines):
+            mended = WRAPPED.sub(lambda at: at[1].replace('""', '"') if is_every_row or '"' in at[1] else at[0], text)
+            separator = find_separator(file, mended)
+            if separator in SEPARATORS and separator in lines[0] and _count_widths(mended, separator) == 1:
+                if is_every_row or _count_widths(text, separator) > 1:
+                    return mended, ["rows that are wholly in quotation marks are split"]
+    return text, []
+
+
+def _unescape(found: re.Match[str]) -> str:
+    return PLAIN_QUOTE if found[1] == '"' else found[1]
+
+
+def _count_widths(text: str, separator: str) -> float:
+    """Return how many different numbers of cells the rows have; infinitely many where a quotation mark is amiss."""
+    limit = csv.field_size_limit(len(text) + 1)
+    try:
+        rows = csv.reader(io.StringIO(text), delimiter=separator, skipinitialspace=True, strict=True)
+        return len(set(map(len, rows)) - {0})
+    except csv.Error:
+        return np.inf
+    finally:
+        csv.field_size_limit(limit)
+
+
+def split_cells(file: Path, text: str, separator: str) -> tuple[pd.DataFrame, np.ndarray]:
+    """Return all cells, and the line in which each row begins."""
+    width = _width(file, text, separator)
+    try:
+        cells = pd.read_csv(
+            io.StringIO(text), sep=separator, header=None, names=list(range(width)), index_col=False, dtype=object,
+            keep_default_na=False, na_filter=False, skip_blank_lines=False, skipinitialspace=True,
+        )  # fmt: skip
+    except pd.errors.EmptyDataError:
+        cells = pd.DataFrame(columns=range(width), dtype=object)
+    except (pd.errors.ParserError, ValueError) as error:
+        raise _no_table(file, error) from error
+    strip = _strip if PLAIN_QUOTE in text else str.strip
+    plain_RK = np.array(list(map(strip, cells.to_numpy().ravel().tolist())), dtype=object).reshape(cells.shape)
+    cells = pd.DataFrame(plain_RK, columns=cells.columns, dtype=object)
+    line_R = np.arange(1, len(cells) + 1)
+    if '"' in text and len(cells) < text.count("\n") + (not text.endswith("\n")):  # cells in quotes hold line breaks
+        breaks_R = sum(column.map(lambda cell: cell.count("\n")).to_numpy() for _, column in cells.items())
+        line_R += np.cumsum(breaks_R) - breaks_R
+    return cells, line_R
+
+
+def _strip(cell: str) -> str:
+    return cell.replace(PLAIN_QUOTE, '"').strip()
+
+
+def has_plain_quotes(text: str, separator: str) -> bool:
+    """Return whether quotation marks are letters: all lines have as many cells without any rule for quotes, by which
+    some lines would be lost in others."""
+    if text.count('"') == 0:
+        return False
+    lines = [line for line in text.split("\n") if line.strip()]
+    if len({line.count(separator) for line in lines}) > 1:
+        return False
+    try:
+        return sum(1 for _ in csv.reader(lines, delimiter=separator, skipinitialspace=True)) < len(lines)
+    except csv.Error:
+        return True
+
+
+def _width(file: Path, text: str, separator: str) -> int:
+    """Return the most cells of a row. Refuse a row with far more than others: each would get as many."""
+    width = max((line.count(separator) for line in io.StringIO(text)), default=0) + 1
+    if width <= FEW_COLUMNS:
+        return width
+    width_R = count_cells(file, text, separator)  # separators may stand in quotes
+    longest, width = int(width_R.argmax()), int(width_R.max())
+    if width > max(FEW_COLUMNS, 2 * int(np.median(width_R))):
+        raise UsageError(
+            f"{file}, row {longest + 1} has {width:,} cells, far more than the other rows: check whether the file is "
+            "damaged"
+        )
+    return width
+
+
+def count_cells(file: Path, text: str, separator: str) -> np.ndarray:
+    """Return how many cells each row has."""
+    lines = io.StringIO(text)
+    if '"' not in text:
+        return np.array([line.count(separator) + 1 for line in lines])
+    try:
+        return np.array([len(row) for row in csv.reader(lines, delimiter=separator, skipinitialspace=True)])
+    except csv.Error as error:
+        raise _no_table(file, error) from error
+
+
+def _no_table(file: Path, error: Exception) -> UsageError:
+    return UsageError(f"{file} is not a valid CSV table ({error}): check for a missing closing quotation mark")
