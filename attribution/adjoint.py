@@ -31,6 +31,7 @@ number of steps of Adam), B batch, Q objectives.
 from __future__ import annotations
 
 import warnings
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 import numpy as np
@@ -177,19 +178,21 @@ def backpropagate_step(
 
 def differentiate_adam_step(
     before_NP: Tensor, first_NP: Tensor, second_NP: Tensor, steps_N1: Tensor, trained_N: Tensor, *,
-    lr: float, beta1: float, beta2: float, eps: float, decay: float,
+    lr: float, beta1: float, beta2: float, eps: float, decay: float, weights_N: Sequence[float] = (),
 ) -> AdamStep:  # fmt: skip
     """Return the derivative of the step from the first moment ``before_NP`` to these moments. ``steps_N1``: the number
-    of steps that each worker has made by then; ``decay``: wd where it is no part of the gradient."""
+    of steps that each worker has made by then; ``decay``: wd where it is no part of the gradient;
+    ``weights_N``: what multiplies the lr and the eps of each worker (default: 1)."""
+    weights_N1 = send(torch.tensor(weights_N, dtype=first_NP.dtype)[:, None], first_NP.device) if weights_N else 1.0
     idle_N1 = ~trained_N[:, None]
     steps_N1 = steps_N1.double().clamp(min=1)  # 1 - b2^t would lose digits
     c1_N1, c2_N1 = ((1 - beta**steps_N1).to(first_NP) for beta in (beta1, beta2))
     root_NP = (second_NP / c2_N1).sqrt_()
-    bounded_NP = root_NP + eps
-    first_slope_NP = (-lr / c1_N1).masked_fill(idle_N1, 0.0) / bounded_NP
+    bounded_NP = root_NP + eps * weights_N1
+    first_slope_NP = (-lr * weights_N1 / c1_N1).masked_fill(idle_N1, 0.0) / bounded_NP
     second_slope_NP = (first_slope_NP * first_NP).div_(root_NP).div_(bounded_NP).div_(-2 * c2_N1)
     second_slope_NP.masked_fill_(root_NP == 0, 0.0)
     gradient_NP = torch.sub(first_NP, before_NP, alpha=beta1).div_(1 - beta1)
-    numbers = (torch.full_like(steps_N1, value) for value in (beta1, beta2, 1 - lr * decay))
+    numbers = (torch.ones_like(steps_N1) * value for value in (beta1, beta2, 1 - lr * decay * weights_N1))
     scales = (number_N1.to(first_NP).masked_fill(idle_N1, 1.0) for number_N1 in numbers)
     return AdamStep(first_slope_NP, second_slope_NP, gradient_NP, *scales)

@@ -486,6 +486,8 @@ def describe_job(job: Job, rounds: int) -> list[str]:
     algorithm = "each worker alone" if config.protocol == "local" else config.protocol
     details = [job.execution.device, in_words(config, job.stages, parts) if job.stages else ""]
     each = " each" * (config.num_workers > 1)
+    if len(set(job.worker_weights_N)) > 1:
+        each += "; samples count alike (--worker_weights equal: workers do)"
     trained, frozen = job.engine.layout.num_parameters, count_frozen_parameters(job)
     parameters = f"{trained:,} trained of {trained + frozen:,} parameters" if frozen else f"{trained:,} parameters"
     return [

@@ -5,6 +5,8 @@ Legend: N institutions, C models, D floats a row, m test samples.
 
 from __future__ import annotations
 
+import warnings
+
 import numpy as np
 import torch
 from torch import Tensor
@@ -19,14 +21,23 @@ EMPTY = {"auroc": 0.5}  # of metrics that know what no model is worth
 
 
 def institution_tests(job: Job) -> list[Tensor]:
-    """Ids of each institution's test samples: its own where the data say whose they are (``--partition natural``), and
-    else a part of all, of every class (or stratum) in proportion to what the institution has of it in training, before
-    any label is flipped. Disjoint and complete; a function of the seed. Raises :class:`UsageError` where one gets none.
+    """Ids of each institution's test samples: its own where the data say whose they are (``--partition natural``) and
+    each has some, and else a part of all, of every class (or stratum) in proportion to what the institution has of it
+    in training, before any label is flipped. Disjoint; a function of the seed. Raises :class:`UsageError` where one
+    gets none.
     """
-    data, N = job.dataset, len(job.shards)
+    data, N, tests = job.dataset, len(job.shards), []
     if job.owners is not None and data.owners.test_owner_m is not None:
         tests = [(data.owners.test_owner_m == g).nonzero()[:, 0] for g in job.owners]
-    else:
+        without = [data.owners.names[g] for g, ids in zip(job.owners, tests, strict=True) if not len(ids)]
+        if without:
+            tests = []
+            warnings.warn(
+                f"institution {without[0]} has no test samples of its own, so all test samples are dealt out among the "
+                "institutions by their classes",
+                stacklevel=2,
+            )
+    if not tests:
         clean_n = load_data(job.config).targets_n if job.corruption else data.targets_n
         strata_n, strata_m = data.task.strata(clean_n), data.task.strata(data.test_targets_m)
         rank_m = hash64("institution tests", job.config.seed, torch.arange(len(strata_m)))

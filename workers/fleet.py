@@ -14,7 +14,7 @@ a chunk, as in _nD), C outputs.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 import numpy as np
@@ -55,7 +55,8 @@ class Fleet:
     ``initial_ND``: a row to start from, [D] for a common start or [N, D]. ``weights_Mn``: weight of
     every sample of the data set in each replica (default: one replica, all ones). ``owned``: the workers
     whose rows live here (default: all; :mod:`workers.parallel.distributed` gives each process a part). ``privacy``: how
-    much of a sample local steps may show (default: all of it; :mod:`workers.private_step`).
+    much of a sample local steps may show (default: all of it; :mod:`workers.private_step`). ``step_weights_N``: the
+    weight of each worker's loss, where Adam must not cancel it (:func:`workers.optimizers.weigh_step`).
     """
 
     def __init__(
@@ -70,9 +71,10 @@ class Fleet:
         weights_Mn: Tensor | None = None,
         owned: range | None = None,
         privacy: Privacy | None = None,
+        step_weights_N: Sequence[float] = (),
     ):
         self.engine, self.layout = engine, engine.layout
-        self.privacy = privacy
+        self.privacy, self.step_weights_N = privacy, step_weights_N
         self.samples, self.batches = samples, batches
         self.optimizer, self.seed = optimizer, seed
         self.device, self.dtype = initial_ND.device, initial_ND.dtype
@@ -112,6 +114,10 @@ class Fleet:
     def per_row(self, values_N: Tensor) -> Tensor:
         """A value of each worker as a value of each row here [R]."""
         return send(values_N[self.owned.start : self.owned.stop].repeat(self.replicas), self.device)
+
+    def list_step_weights(self, rows: Sequence[int]) -> list[float]:
+        """Return the weights of the steps of these rows; none where steps have no weights."""
+        return [self.step_weights_N[self.owned[row % len(self.owned)]] for row in rows] if self.step_weights_N else []
 
     @property
     def row_sizes(self) -> list[int]:
@@ -204,7 +210,10 @@ class Fleet:
         rows_nD, state_nS = self.rows_RD[part], self.state_RS[part]
         leaves, gradients, loss_n = added([self._gradients(rows_nD, b) for b in batch.cut(self.engine.parts)])
         drift_nP = self.of_round["drift"][part] if "drift" in self.of_round else None
-        descend(self.engine, self.optimizer, leaves, gradients, rows_nD, state_nS, lr, drift_nP=drift_nP)
+        descend(
+            self.engine, self.optimizer, leaves, gradients, rows_nD, state_nS, lr, drift_nP=drift_nP,
+            weights_n=self.list_step_weights(chunk),
+        )  # fmt: skip
         if not contiguous:
             self.rows_RD[part], self.state_RS[part] = rows_nD, state_nS
         losses_R[part] = loss_n.to(losses_R.dtype)
@@ -223,7 +232,10 @@ class Fleet:
             leaves, gradients, loss_1 = added([next(results) for _ in cut])
             part = slice(row, row + 1)
             drift_1P = self.of_round["drift"][part] if "drift" in self.of_round else None
-            descend(self.engine, self.optimizer, leaves, gradients, row_1D, self.state_RS[part], lr, drift_nP=drift_1P)
+            descend(
+                self.engine, self.optimizer, leaves, gradients, row_1D, self.state_RS[part], lr, drift_nP=drift_1P,
+                weights_n=self.list_step_weights([row]),
+            )  # fmt: skip
             losses_R[row] = loss_1
 
     def _gradients(self, rows_nD: Tensor, batch: Batch) -> Gradients:

@@ -8,7 +8,7 @@ Legend: R rows, n workers of a chunk, P trainable floats, S floats of a row of t
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Protocol
 
 import torch
@@ -79,6 +79,15 @@ class Adam:
         )  # fmt: skip
 
 
+def weigh_step(optimizer: Optimizer, lr: float | Tensor, weight: float) -> tuple[Optimizer, float | Tensor]:
+    """Return the optimizer and the learning rate of a worker whose loss is multiplied by ``weight``. Adam divides by
+    the size of the gradient, which cancels the weight; so its eps and its rate are multiplied too, and the step is
+    ``weight`` times that of the plain loss, as the step of SGD is."""
+    if weight == 1 or not isinstance(optimizer, Adam):
+        return optimizer, lr
+    return replace(optimizer, eps=optimizer.eps * weight), lr * weight
+
+
 def sgd(momentum: float, weight_decay: float) -> SGD:
     """``--optimizer sgd``."""
     return SGD(momentum, weight_decay)
@@ -132,10 +141,12 @@ def moments_of(optimizer: Optimizer, width: int, state: Tensor) -> tuple[list[Te
 def descend(
     engine: Engine, optimizer: Optimizer, leaves: list[Tensor], gradients: Sequence[Tensor], rows_nD: Tensor,
     state_nS: Tensor, lr: float | Tensor, entries: Sequence[Entry] | None = None, drift_nP: Tensor | None = None,
+    weights_n: Sequence[float] = (),
 ) -> None:
     """A local step of a chunk. ``leaves``, ``gradients``: as :meth:`Engine.leaves` has them. ``entries``: what they are
-    of the row (default: all of it; a part is for chunks of one worker). ``drift_nP``: added to the gradients. The
-    kernels walk raw memory, so whatever they get must lie in memory alike."""
+    of the row (default: all of it; a part is for chunks of one worker). ``drift_nP``: added to the gradients.
+    ``weights_n``: of the workers, for :func:`weigh_step`. The kernels walk raw memory, so whatever they get must lie in
+    memory alike."""
     layout = engine.layout
     moments, steps_n1 = moments_of(optimizer, layout.P, state_nS)
     if optimizer.counts:
@@ -147,6 +158,7 @@ def descend(
         if drift_nP is not None:
             lying = torch._foreach_add(lying, engine.views(layout.parameters, drift_nP))
         steps = [steps_n1[0, 0].float()] * len(parameters) if optimizer.counts else []
+        optimizer, lr = weigh_step(optimizer, lr, weights_n[0] if weights_n else 1)
         optimizer.update(parameters, lying, [engine.views(entries or layout.parameters, m) for m in moments], steps, lr)
         return
     gradient_nP = layout.unfilled(moments[0])
@@ -161,4 +173,8 @@ def descend(
         return
     # Statistics lie between the rows' parameters, or rows have made different numbers of steps: a row at a time.
     steps = [step.float() for step in steps_n1[:, 0]] if optimizer.counts else []
-    optimizer.update(list(parameters_nP), list(gradient_nP), [list(m) for m in moments], steps, lr)
+    if not weights_n:
+        optimizer.update(list(parameters_nP), list(gradient_nP), [list(m) for m in moments], steps, lr)
+    for i, weight in enumerate(weights_n):
+        own, rate = weigh_step(optimizer, lr, weight)
+        own.update([parameters_nP[i]], [gradient_nP[i]], [[m[i]] for m in moments], steps[i : i + 1], rate)

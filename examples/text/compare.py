@@ -32,7 +32,7 @@ from decentralized.workers.evaluation import predictions
 COMMON = (
     "--dataset_name text --model gpt --layers 2 --width 64 --context 64 --epochs 2 --resume --quiet --no-plots"
 ).split()
-BOOKS = "--partition natural --batch_size 2"  # many small steps
+BOOKS = "--partition natural --worker_weights equal --batch_size 2"  # many small steps
 WAYS = {
     "centralized": "--partition iid --num_workers 1 --batch_size 8 --protocol local --lr 0.005",
     "gossip on a ring": f"{BOOKS} --mode ring --lr 0.005",

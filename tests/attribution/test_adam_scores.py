@@ -30,6 +30,8 @@ CASES = {
     "some train, and remember": dict(optimizer="adamw", protocol="fedavg", fraction_fit=0.5, keep_momentum=True),
     "some train, and forget": dict(optimizer="adam", protocol="fedprox", prox=0.3, fraction_fit=0.5, local_epochs=2),
     "unequal shards": dict(optimizer="adamw", protocol="fedavg", partition="sizes", sizes=(1, 2, 3, 4, 5, 6, 7, 8)),
+    "weighted workers": dict(optimizer="adamw", worker_weights="samples", wd=0.1),
+    "weighted workers, batched": dict(optimizer="adam", worker_weights="samples", wd=0.1, engine="vmap"),
     "tracking": dict(optimizer="adam", protocol="tracking"),
 }  # fmt: skip
 
@@ -38,7 +40,7 @@ def assert_exact(job, scores_n):
     """Against finite differences of the whole training, for a sample of each of three workers."""
     found = []
     for i in torch.stack([shard[1] for shard in job.shards[-3:]]).tolist():
-        found.append(finite_difference(job, i))
+        found.append(finite_difference(job, i) * job.sample_weights_n[i].item())
         assert -scores_n[i].item() == pytest.approx(found[-1], rel=1e-5, abs=1e-11)
     assert any(found)
 

@@ -31,7 +31,7 @@ from decentralized.utils.scheduler import learning_rate
 from decentralized.utils.stored.formats import Rules
 from decentralized.workers.engines.engine import Engine
 from decentralized.workers.fleet import Fleet
-from decentralized.workers.optimizers import Optimizer
+from decentralized.workers.optimizers import Adam, Optimizer
 from decentralized.workers.parallel import distributed
 from decentralized.workers.parallel.stages import Stage, StagedFleet, in_time
 from decentralized.workers.private_step import Privacy
@@ -204,15 +204,27 @@ class Job:
             )
 
     @cached_property
+    def worker_weights_N(self) -> list[float]:
+        """Return the size of each shard over the mean size with ``--worker_weights samples``; none without it."""
+        if self.config.worker_weights != "samples" or not WITHOUT_SERVER.counts(self.config):
+            return []
+        mean_size = sum(map(len, self.shards)) / len(self.shards)
+        return [len(shard) / mean_size for shard in self.shards]
+
+    @property
+    def step_weights_N(self) -> list[float]:
+        """Return the weights of the workers where their steps have to take them, because Adam would cancel them."""
+        is_needed = isinstance(self.optimizer, Adam) and self.execution.rules.has_weighted_owners
+        return self.worker_weights_N if is_needed else []
+
+    @cached_property
     def sample_weights_n(self) -> Tensor:
         """Weight of every sample: 1, or 0 where ``--drop_samples`` switches it off. With ``--worker_weights samples``
         those of a worker weigh as much as its shard is larger than the mean one, because the losses that workers
         average over their own samples count alike."""
         weights_n = torch.ones(len(self.dataset.targets_n))
-        if self.config.worker_weights == "samples" and WITHOUT_SERVER.counts(self.config):
-            mean_size = sum(map(len, self.shards)) / len(self.shards)
-            for shard in self.shards:
-                weights_n[shard] = len(shard) / mean_size
+        for shard, weight in zip(self.shards, self.worker_weights_N, strict=False):
+            weights_n[shard] = weight
         if self.config.drop_samples:
             ids = read_sample_ids("drop_samples", self.config.drop_samples, len(weights_n))
             warn_of_other_ids("--drop_samples", ids, self.train_ids)
@@ -243,6 +255,7 @@ class Job:
             seed=derive_seed(self.config.seed, "augmentation"),
             weights_Mn=self.sample_weights_n[None] if weights_Mn is None else weights_Mn,
             privacy=self.privacy,
+            step_weights_N=self.step_weights_N,
         )
         if self.byzantine is not None:
             fleet.uncounted = frozenset(self.byzantine.workers)

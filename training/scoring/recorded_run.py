@@ -146,6 +146,7 @@ class RecordedRun:
         return differentiate_adam_step(
             before_NP, first_NP, second_NP, steps_N1, send(trained_N, before_NP.device), lr=step.lr,
             beta1=adam.momentum, beta2=adam.beta2, eps=adam.eps, decay=adam.weight_decay if adam.decoupled else 0.0,
+            weights_N=self.fleet.step_weights_N,
         )  # fmt: skip
 
     def _go(self, t: int, held: dict[int, State] | None = None) -> None:

@@ -15,7 +15,7 @@ from decentralized.utils.config.fields import check_fields, check_groups, fix_or
 from decentralized.utils.config.network_flags import NetworkFlags
 from decentralized.utils.config.run_flags import RunFlags
 from decentralized.utils.config.training_flags import TrainingFlags
-from decentralized.utils.registry import spell_dataset
+from decentralized.utils.registry import SERVERLESS, find_built_in, spell_dataset
 from decentralized.utils.stored.formats import FORMAT, Rules
 
 # The order of the released flags is that of the parts of a run's name, and of positional arguments. New flags need no
@@ -65,9 +65,15 @@ class Config(RunFlags, TrainingFlags, AlgorithmFlags, NetworkFlags, DataFlags, I
         needed, suitable = find_defaults(given)
         if any(getattr(cls, name) != getattr(Config, name) for name in suitable):
             suitable = {}
+        is_text = {**needed, **given}.get("dataset_name") == "text" and cls.partition is None
+        if is_text and given.get("owner_column") and Rules(given.get("rules") or FORMAT).has_weighted_owners:
+            suitable["partition"] = "natural"
         if given.keys() & {"partition", "dirichlet", "nonIID", "num_workers"}:
             suitable.pop("partition", None)
-        return {name: value for name, value in {**suitable, **needed}.items() if name not in given}
+        defaults = {**suitable, **needed}
+        if may_weigh_owners({"protocol": cls.protocol, "optimizer": cls.optimizer, **defaults, **given}):
+            defaults["worker_weights"] = "samples"
+        return {name: value for name, value in defaults.items() if name not in given}
 
     @property
     def partition_kind(self) -> str:
@@ -99,6 +105,19 @@ class Config(RunFlags, TrainingFlags, AlgorithmFlags, NetworkFlags, DataFlags, I
         """The fields that change the numbers of a run (what 'the same configuration' means)."""
         values = self.to_json()
         return {f.name: values[f.name] for f in dataclasses.fields(self) if f.metadata["changes_results"]}
+
+
+def may_weigh_owners(flags: Mapping[str, Any]) -> bool:
+    """Return whether workers are the owners of the data under these flags, and can be weighted by their samples. Noise
+    and robust rules are made for steps of equal size, and of a user's optimizer nothing is known."""
+    if flags.get("partition") != "natural" or not Rules(flags.get("rules") or FORMAT).has_weighted_owners:
+        return False
+    if flags.get("dataset_name") in ("air", "timeseries"):  # sites gain nothing by it: docs/manual/algorithms.md
+        return False
+    if flags.get("dp_noise") is not None or flags.get("aggregation", "mean") != "mean" or flags.get("num_workers") == 1:
+        return False
+    is_known = flags["optimizer"] in ("sgd", "nesterov", "adam", "adamw")
+    return is_known and find_built_in(str(flags["protocol"])) in SERVERLESS
 
 
 def differences(a: dict[str, Any], b: dict[str, Any]) -> list[str]:

@@ -79,7 +79,8 @@ class ProtocolFlags:
     )
     worker_weights: str = flag(
         "equal", help="without a server: weight of a worker's loss: equal, or its number of samples, so that all "
-        "samples count alike", choices=("equal", "samples"), when=(WITHOUT_SERVER, SEVERAL),
+        "samples count alike, which is the default where workers are the owners of the data (not of time series)",
+        choices=("equal", "samples"), when=(WITHOUT_SERVER, SEVERAL),
     )
     server_momentum: float = flag(
         0.0, help="fedavg, fedprox: momentum of the server (FedAvgM, Hsu et al. 2019)", check=BELOW_ONE,

@@ -147,7 +147,7 @@ class Rules(int):
     has_one_table_path = Since(8)
     # tables have a network, a scaling and a length of training of their own
     has_table_defaults = Since(8)
-    # where workers are the owners of the data, samples count alike; before, workers did
+    # where workers are the owners of the data, samples count alike; before, workers did, and always under Adam
     has_weighted_owners = Since(8)
 
 

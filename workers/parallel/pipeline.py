@@ -157,8 +157,9 @@ class PipelineFleet(distributed.ShardedFleet):
         entries = tuple(entry for s in self._own for entry in self.stages[s].parameters)
         gradients = [p.grad for p in parameters]
         descend(
-            self.engine, self.optimizer, parameters, gradients, self.rows_RD[part], self.state_RS[part], lr, entries
-        )
+            self.engine, self.optimizer, parameters, gradients, self.rows_RD[part], self.state_RS[part], lr, entries,
+            weights_n=self.list_step_weights([row]),
+        )  # fmt: skip
         for parameter in parameters:
             parameter.grad = None
         return float(torch.stack(losses).sum().detach()) if losses else 0.0
