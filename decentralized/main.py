@@ -60,10 +60,13 @@ def report(config: Config, summary: dict[str, Any], folder: Path) -> None:
     """Print the result of a run, its length, and where its report is."""
     from decentralized.training.train_alone import read_baseline
     from decentralized.utils.stored import sentences
+    from decentralized.utils.stored.owner_results import describe_owners, read_gains
     from decentralized.utils.stored.run_result import Result
 
-    result = Result.of(summary)
-    lines = [sentences.describe_result(result), sentences.describe_workers(result, read_baseline(folder))]
+    result, run = Result.of(summary), RunFolder(folder)
+    gains = read_gains(run.locate_seeds(config.seed, config.seeds))
+    lines = [sentences.describe_result(result), describe_owners(gains) if gains else ""]
+    lines.append(sentences.describe_workers(result, None if gains else read_baseline(folder)))
     if config.protocol == "gossip" and config.recipe is None and not config.final_average:
         lines.append(sentences.advise_on_workers(result))
     if compared := sentences.compare_forecasts(result):

@@ -57,6 +57,7 @@ def run(config: PruningConfig) -> dict[str, Any]:
     from decentralized.training.stage2 import prune, ratio_choice
     from decentralized.training.train_alone import train_baselines
     from decentralized.utils.stored import sentences
+    from decentralized.utils.stored.owner_results import describe_owners, read_gains
     from decentralized.utils.stored.run_result import Result
     from decentralized.visualization.plots.explanations import plot_explanations
 
@@ -73,6 +74,8 @@ def run(config: PruningConfig) -> dict[str, Any]:
     prune.check_ratios(stage1)
     if config.compare_alone:
         train_baselines(config, stage1.summary, [stage1.run_dir])
+        if gains := read_gains([RunFolder(stage1.folder)]):
+            print(describe_owners(gains))
     if config.audit:
         results["audit"] = audit.audit(stage1)
         print(sentences.describe_audit(results["audit"]))
@@ -84,7 +87,8 @@ def run(config: PruningConfig) -> dict[str, Any]:
         print(sentences.describe_sweep(results["sweep"]))
     if config.edges:
         found, _ = edges.load_edges(stage1)
-        print(sentences.describe_edge_scores(found.helped_TE.sum(0), found.sender_E, found.receiver_E))
+        owners = Result.of(stage1.summary).worker_names
+        print(sentences.describe_edge_scores(found.helped_TE.sum(0), found.sender_E, found.receiver_E, owners))
     if config.explain:
         queries = explain.find_queries(stage1, config.explain)
         record = explain.explain(stage1, queries)

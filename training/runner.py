@@ -133,6 +133,23 @@ def train_seeds(config: Config, make_notes: MakeNotes | None = None) -> tuple[di
     return summary, run_dirs
 
 
+def average_owners(summaries: list[dict[str, Any]], key: str) -> dict[str, Any]:
+    """Return the figures of the owners as means over seeds. ``key``: of the metric."""
+
+    def average(values: list[float | None]) -> float | None:
+        known = [value for value in values if value is not None]
+        return statistics.mean(known) if len(known) == len(values) else None
+
+    by_name: dict[str, list[dict[str, Any]]] = {}
+    for owner in (owner for one in summaries for owner in one["owners"]):
+        by_name.setdefault(owner["name"], []).append(owner)
+    owners = [
+        seeds[0] | {name: average([one.get(name) for one in seeds]) for name in (key, "test_auroc") if name in seeds[0]}
+        for seeds in by_name.values()
+    ]
+    return {"owners": owners, f"own_{key}": average([one[f"own_{key}"] for one in summaries])}
+
+
 def summarize_seeds(summaries: list[dict[str, Any]]) -> dict[str, Any]:
     """Return the means and standard deviations of the summaries of several seeds."""
     first = summaries[0]
@@ -152,6 +169,8 @@ def summarize_seeds(summaries: list[dict[str, Any]]) -> dict[str, Any]:
     if all("leads" in one for one in summaries):  # seeds share the test samples, so their intervals hardly shrink
         leads = {name: np.array([one["leads"][name] for one in summaries], dtype=float) for name in first["leads"]}
         summary["leads"] = {name: leads_S3.mean(0).tolist() for name, leads_S3 in leads.items()}
+    if all("owners" in one for one in summaries):
+        summary |= average_owners(summaries, f"test_{metric.name}")
     for key in ("constant_answer", "model_difference"):
         if found := [one[key] for one in summaries if key in one]:
             summary[key] = found[0]

@@ -26,7 +26,6 @@ from decentralized.visualization.reading.sample_scores import (
 from decentralized.visualization.spreadsheet import write_table
 
 SHOWN = 20  # rows, unless asked for others
-PRINTED = 60  # letters of a text
 
 EXAMPLES = """
 columns:
@@ -35,7 +34,7 @@ columns:
   owner     the worker that holds it, and the name of the data's owner, where the data set has one
   label     its class; the rarest of several labels; in a regression the range that the mean of its targets is in
   source    its file, or its place in the original files; empty where the data set has no record of it
-  text      how it begins, of texts
+  text      how a text begins, or the values of a table's row
 In a CSV file, names that a spreadsheet would take for formulas (=, +, -, @) begin with an apostrophe.
 
 examples:
@@ -69,7 +68,7 @@ def table(rows: Sequence[Row]) -> str:
     names = columns_of(rows)
     cells = [
         names,
-        *([str(row.id), f"{row.score:+.4g}", row.owner, row.label, row.source, row.text[:PRINTED]] for row in rows),
+        *([str(row.id), f"{row.score:+.4g}", row.owner, row.label, row.source, row.text] for row in rows),
     ]
     widths = [max(len(line[c]) for line in cells) for c in range(len(names))]
     right = ("id", "score")
@@ -84,7 +83,7 @@ def table(rows: Sequence[Row]) -> str:
 
 
 def columns_of(rows: Sequence[Row]) -> tuple[str, ...]:
-    """The columns that these rows fill: only those of texts have a text."""
+    """The columns that these rows fill: only texts and rows of tables have a text."""
     return COLUMNS if any(row.text for row in rows) else COLUMNS[:-1]
 
 

@@ -33,7 +33,7 @@ from decentralized.training.labels.label_listing import tabulate_labels
 from decentralized.training.prediction.model_object import Model
 from decentralized.training.prediction.trained_model import TrainedModel, open_model
 from decentralized.training.scoring.audit import audit
-from decentralized.training.scoring.explain import Queries, explain, find_queries
+from decentralized.training.scoring.explain import Queries, explain, find_queries, list_values
 from decentralized.training.scoring.stage1 import Stage1, find_pruning_folder, open_finished_run, open_stage1
 from decentralized.training.stage2.cleaned_run import retrain_cleaned
 from decentralized.training.stage2.prune import check_ratios, prune
@@ -213,7 +213,9 @@ class Run:
              "score": sample["score"], "label": sample["label"], "worker": sample["worker"]}
             for one in record["queries"] for sample in (*one["helped"], *one["harmed"][::-1])
         ]  # fmt: skip
-        return pd.DataFrame(rows, columns=["query", "predicted", "sample", "score", "label", "worker"])
+        return pd.DataFrame(rows, columns=["query", "predicted", "sample", "score", "label", "worker"]).assign(
+            **list_values(record)
+        )
 
     def prune(self, method: str = "cascade", *, keep: float = 0.85, **flags: Any) -> Run:
         """Train again on the share ``keep`` of the samples, and return that run; ``verdict`` compares it with this one

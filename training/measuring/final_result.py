@@ -5,12 +5,12 @@ Legend: D floats a row, C outputs, m test samples.
 
 from __future__ import annotations
 
+import itertools
 import warnings
 from pathlib import Path
 from typing import Any
 
 import numpy as np
-import torch
 from torch import Tensor
 
 from decentralized.data.tasks.task import Task
@@ -20,6 +20,7 @@ from decentralized.training.core.meaning import Meaning
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.measuring.finetune import finetune
 from decentralized.training.measuring.model_check import check_model_file
+from decentralized.training.measuring.owner_figures import Answers, compute_answers, measure_owners
 from decentralized.training.measuring.simple_models import predict_by_simple_forecasts, predict_by_simple_models
 from decentralized.training.setup.privacy import spent, steps_made
 from decentralized.utils.statistics import paired_interval
@@ -28,7 +29,6 @@ from decentralized.utils.stored.run_files import write_confusion, write_json, wr
 from decentralized.utils.stored.run_result import Interval
 from decentralized.utils.stored.sentences import describe_constant_answer, describe_model_difference
 from decentralized.workers.engines.row_layout import constants_of
-from decentralized.workers.evaluation import predictions
 from decentralized.workers.fleet import Fleet
 from decentralized.workers.parallel import distributed
 
@@ -94,12 +94,18 @@ def figures_of(task: Task, predicted_m: np.ndarray, targets_m: np.ndarray) -> di
     return {f"test_{name}": value for name, value in found.items()}
 
 
+def measure_answers(task: Task, answers: Answers, targets_m: np.ndarray) -> dict[str, Any]:
+    """Return the same, and the AUROC where the samples are of both of two classes."""
+    area = answers.measure_auroc(targets_m)
+    return figures_of(task, answers.predicted_m, targets_m) | ({"test_auroc": area} if np.isfinite(area) else {})
+
+
 def figures_of_workers(job: Job, fleet: Fleet) -> dict[str, Any]:
-    """The same as means over the workers' own models."""
-    targets_m = job.dataset.test_targets_m.numpy()
-    predicted_Rm = predictions(fleet.engine, fleet.rows_RD, job.test_samples, torch.arange(len(targets_m)))
-    predicted_Nm = fleet.collect(predicted_Rm).cpu()[fleet.counted()].numpy()
-    return mean_of([figures_of(job.dataset.task, predicted_m, targets_m) for predicted_m in predicted_Nm])
+    """The same as means over the workers' own models, and of each owner by the model of its worker."""
+    targets_m, answers_N = job.dataset.test_targets_m.numpy(), compute_answers(job, fleet)
+    counted = itertools.compress(answers_N, fleet.counted().tolist())
+    means = mean_of([measure_answers(job.dataset.task, answers, targets_m) for answers in counted])
+    return means | measure_owners(job, answers_N, None)
 
 
 def mean_of(found: list[dict[str, Any]]) -> dict[str, Any]:
@@ -107,6 +113,7 @@ def mean_of(found: list[dict[str, Any]]) -> dict[str, Any]:
     return {
         name: mean_of([one[name] for one in found]) if isinstance(value, dict) else
         float(np.mean([one[name] for one in found])) for name, value in found[0].items()
+        if all(name in one for one in found)
     }  # fmt: skip
 
 
@@ -132,10 +139,11 @@ def save_result(job: Job, fleet: Fleet, model_1D: Tensor, run_dir: Path, summary
         return summary
     data, task = job.dataset, job.dataset.task
     targets_m = data.test_targets_m.numpy()
-    predicted_m = predictions(fleet.engine, model_1D, job.test_samples, torch.arange(len(targets_m)))[0].cpu().numpy()
+    [answers] = compute_answers(job, fleet, model_1D)
+    predicted_m = answers.predicted_m
     if has_consensus:
         write_predictions(run_dir, targets_m, predicted_m)
-        summary |= figures_of(task, predicted_m, targets_m)
+        summary |= measure_answers(task, answers, targets_m) | measure_owners(job, [answers] * len(job.shards), answers)
         if task.hits(predicted_m, targets_m) is None:  # an accuracy's follows from its figure
             summary[f"test_{task.metric.name}_interval"] = interval(task, predicted_m, targets_m)
         counts_CC = task.confusion(predicted_m, targets_m)

@@ -25,12 +25,12 @@ from torch import Tensor
 from decentralized.attribution.cascade import count_ticks, differentiate_run
 from decentralized.data.core.batches import Samples
 from decentralized.data.dataset_loader import Dataset
-from decentralized.data.display import as_plotted, texts_of
+from decentralized.data.display import as_plotted, describe_inputs, texts_of
 from decentralized.data.tables import table_files as tables
 from decentralized.data.tasks.language import NOTHING
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.prediction.trained_model import TrainedModel, open_model
-from decentralized.training.scoring.stage1 import Stage1
+from decentralized.training.scoring.stage1 import Stage1, has_rows
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import bar
 from decentralized.utils.stored.folder_reader import RunFolder
@@ -91,6 +91,8 @@ def explain(stage1: Stage1, asked: Sequence[str] | Queries) -> dict[str, Any]:
     record |= describe_weights(vars(stage1.config))
     if owners:
         record["owners"] = owners
+    if has_rows(data):
+        record["has_rows"] = True
     for q, name in enumerate(queries.names):
         scores_n = scores_Qn[q]
         order = ids[scores_n[ids].argsort(stable=True)].tolist()
@@ -275,6 +277,17 @@ def describe_truth(data: Dataset, i: int) -> str:
     return ", ".join(name for name, value in zip(task.names, target.tolist(), strict=True) if value == 1) or "none"
 
 
-def describe_text(data: Dataset, tokens_T: Tensor) -> dict[str, str]:
-    """Return the beginning of a text as ``text``; nothing of other samples."""
-    return {"text": texts_of(data, tokens_T[None], LONGEST_TEXT)[0]} if data.vocabulary else {}
+def list_values(record: dict[str, Any]) -> dict[str, list[str]]:
+    """Return the values of each training row of a record, from the highest score of a query to its lowest, and those of
+    its query, as two columns; none where samples are not rows."""
+    pairs = [(one, sample) for one in record["queries"] for sample in (*one["helped"], *one["harmed"][::-1])]
+    if not record.get("has_rows"):
+        return {}
+    return {"sample_values": [sample["text"] for _, sample in pairs], "query_values": [one["text"] for one, _ in pairs]}
+
+
+def describe_text(data: Dataset, sample: Tensor) -> dict[str, str]:
+    """Return the beginning of a text, or the values of a row, as ``text``; nothing of other samples."""
+    if has_rows(data):
+        return {"text": describe_inputs(data, sample[None])[0]}
+    return {"text": texts_of(data, sample[None], LONGEST_TEXT)[0]} if data.vocabulary else {}

@@ -23,7 +23,8 @@ from torch import Tensor
 
 from decentralized.attribution.last_layer import load_ekfac
 from decentralized.attribution.method import Options, load_method, score_samples
-from decentralized.data.display import as_plotted
+from decentralized.data.dataset_loader import Dataset
+from decentralized.data.display import as_plotted, describe_inputs
 from decentralized.training.core.data_split import load_data, resolve_workers
 from decentralized.training.core.new_labels import KINDS
 from decentralized.training.core.prepared_job import Job
@@ -48,7 +49,7 @@ from decentralized.utils.random import permutations
 from decentralized.utils.registry import INFLUENCE
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.formats import NewerFormat, Rules
-from decentralized.utils.stored.run_files import read_result
+from decentralized.utils.stored.run_files import read_result, write_sources
 from decentralized.utils.stored.score_files import describe_weights, read_scores, write_scores
 from decentralized.utils.stored.tensor_files import Unfinished
 from decentralized.workers.optimizers import state_size
@@ -331,8 +332,21 @@ def load_scores(stage1: Stage1, method: str, fold: tuple[int, int] | None = None
     path = paths[0] if fold is None and not paths[0].exists() else paths[1]
     arrays = {"scores": scores_n[ids].numpy(), "sample_id": ids.numpy(), "worker": worker_n[ids].numpy()}
     write_scores(path, arrays, settings)
+    write_rows(stage1)
     unfinished.remove()
     return scores_n, path
+
+
+def has_rows(data: Dataset) -> bool:
+    """Return whether samples are rows of values, which are shown as text."""
+    return data.inputs_n.dim() == 3 and data.inputs_n.shape[1] == 1
+
+
+def write_rows(stage1: Stage1) -> None:
+    """Write the values of each row of a table beside its scores, for the lists that are made from records alone."""
+    data = stage1.job.dataset
+    if has_rows(data) and not RunFolder(stage1.folder).rows_path.is_file():
+        write_sources(stage1.folder, describe_inputs(data, data.inputs_n), RunFolder.rows_path)
 
 
 def load_scores_by_fold(stage1: Stage1, method: str, F: int) -> Tensor:
@@ -418,7 +432,10 @@ def sheet_of(job: Job, scores_m: np.ndarray) -> tuple[np.ndarray, np.ndarray, np
     inputs as plots take them, strata, the scores, the samples' ids and the names of the strata."""
     data = job.dataset
     strata_n, names = data.task.strata(data.targets_n).numpy(), data.task.stratum_names(data.targets_n)
-    return as_plotted(data, data.inputs_n), strata_n, scores_m, job.train_ids.numpy(), names
+    plotted_n = as_plotted(data, data.inputs_n)
+    if has_rows(data):
+        plotted_n = np.array(describe_inputs(data, data.inputs_n), dtype=object)
+    return plotted_n, strata_n, scores_m, job.train_ids.numpy(), names
 
 
 # ---- the settings and the folder of stage 1 -------------------------------------------------------------------------

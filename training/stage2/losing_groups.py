@@ -17,6 +17,7 @@ from scipy import stats
 from decentralized.data.tasks.multilabel import UNKNOWN
 from decentralized.utils.stored.run_result import Metric, Result
 from decentralized.utils.stored.schema import Loser
+from decentralized.utils.stored.sentences import shorten_name
 
 LEVEL = 0.05
 BY_CLASS = {"test_accuracy_by_class": Metric("recall"), "test_auroc_by_class": Metric("auroc")}  # keys of summaries
@@ -61,7 +62,9 @@ def read_workers(summary: Summary) -> Groups | None:
     result = Result.of(summary)
     if result.workers_N is None or len(result.workers_N) < 2:
         return None
-    return Groups("worker", [str(k) for k in range(len(result.workers_N))], result.metric, result.workers_N)
+    owners = result.worker_names
+    names = [f"{k} ({shorten_name(owners[k])})" if k in owners else str(k) for k in range(len(result.workers_N))]
+    return Groups("worker", names, result.metric, result.workers_N)
 
 
 def find_losers(

@@ -65,6 +65,7 @@ class RunFolder:
     # of a run
     influence_path = _Entry("influence")
     edges_path = _Entry("influence/edges.zarr")
+    rows_path = _Entry("influence/rows.txt")
     audit_path = _Entry("audit.json")
     smoothness_path = _Entry("smoothness.json")
     sweep_path = _Entry("sweep.json")

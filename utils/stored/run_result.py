@@ -14,7 +14,7 @@ from decentralized.utils.files import PathLike
 from decentralized.utils.stored.checked_json import Count, Estimate, Key, Number, Numbers, Record
 
 SPELLED = {"rmse": "RMSE", "mae": "MAE", "auroc": "AUROC", "macro_auroc": "macro AUROC", "macro_f1": "macro F1"}
-BESIDE = ("balanced_accuracy", "macro_f1")  # of accuracy, which says little where one class is common
+BESIDE = ("balanced_accuracy", "macro_f1", "auroc")  # of accuracy, which says little where one class is common
 
 Interval = tuple[float, float, float]  # mean, and the ends of its 95 % interval (NaN where it is not known)
 
@@ -93,6 +93,16 @@ class Commonest(TypedDict):
     share: float
 
 
+class OwnerResult(TypedDict):
+    """The result of an owner on its own test samples. ``worker``: None of an owner that has not trained."""
+
+    name: str
+    worker: Count | None
+    test_samples: Count
+    value: Annotated[Number | None, Key("test_{}")]
+    test_auroc: Number | None
+
+
 class Ending(TypedDict):
     """What the summary of a finished training has at least."""
 
@@ -116,6 +126,8 @@ class Result:
     is_constant: the model, or that of a seed, gives one answer for all test samples
     areas: under the ROC curve, by label
     model_difference: in what the model file, or that of a seed, differs from the model that was tested
+    owners: of the data, where they are the workers; by the run's model or, without a consensus, by their workers'
+    own_value: the metric over the test samples of all owners that are workers, by the same models
     """
 
     metric: Metric
@@ -139,6 +151,9 @@ class Result:
     commonest: Commonest | None = None
     finetune: Finetuning | None = None
     model_difference: str | None = None
+    test_samples: Count = 0
+    owners: list[OwnerResult] = field(default_factory=list)
+    own_value: Annotated[Number | None, Key("own_test_{}")] = None
 
     @classmethod
     def of(cls, summary: Mapping[str, Any], path: PathLike = "the summary") -> Result:
@@ -152,8 +167,14 @@ class Result:
             others={name: record.get(f"test_{name}", Number) for name in BESIDE if record.has(f"test_{name}")},
             forecasts=record.get(simple, dict[str, Number] | None) or {},
             leads={name: tuple(lead) for name, lead in (record.get("leads", dict[str, Estimate] | None) or {}).items()},
+            owners=record.get("owners", list[OwnerResult] | None) or [],
             is_constant="constant_answer" in summary,
         )
         if result.finetune:
             record.check_length("finetune.after", result.finetune["after"], len(result.finetune["before"]))
         return result
+
+    @property
+    def worker_names(self) -> dict[int, str]:
+        """Return the name of the owner that each worker is; none where workers are not owners."""
+        return {owner["worker"]: owner["name"] for owner in self.owners if owner["worker"] is not None}

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import shlex
+import unicodedata
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
@@ -21,6 +22,7 @@ FAR_APART = 0.05  # accuracies of the best and the worst worker, from which othe
 CLEANINGS = {"drop": "dropping wrong labels", "relabel": "replacing wrong labels"}  # by the value of --wrong_labels
 EQUAL_STEPS = "all samples for as many steps"
 MOST_LOSERS = 2  # classes, and workers, that a verdict names
+LONGEST_NAME = 36  # letters of an owner's name that are printed
 
 # ---- a run ----------------------------------------------------------------------------------------------------------
 
@@ -30,6 +32,14 @@ def format_value(metric: Metric, value: float | None, deviation: float | None) -
     if deviation is None:
         return metric.format(value)
     return f"{metric.format(value)} ± {f'{100 * deviation:.1f}' if metric.is_share else f'{deviation:.2g}'}"
+
+
+def shorten_name(name: str) -> str:
+    """Return a name on one line, without control characters, and without its middle where it is long."""
+    letters = " ".join(name.split())
+    name = "".join(letter for letter in letters if unicodedata.category(letter) not in ("Cc", "Cf", "Cs"))
+    half = LONGEST_NAME // 2
+    return name if len(name) <= LONGEST_NAME else f"{name[: half - 1]}...{name[2 - half :]}"
 
 
 def describe_result(result: Result) -> str:
@@ -51,9 +61,11 @@ def describe_workers(result: Result, alone: float | None = None) -> str:
         worst = int(np.nanargmin(values_N) if metric.higher_is_better else np.nanargmax(values_N))
         scale = 1.0 if metric.is_share else max(float(np.nanmax(np.abs(values_N))), 1e-9)
         if float(np.nanmax(values_N) - np.nanmin(values_N)) > DIFFERENT * scale:
-            parts.append(f"worst worker {metric.format(values_N[worst])} (worker {worst})")
+            name = result.worker_names.get(worst)
+            who = f"(worker {worst})" if name is None else f"({shorten_name(name)}, on the test samples of all owners)"
+            parts.append(f"worst worker {metric.format(values_N[worst])} {who}")
     if alone is not None:
-        parts.append(f"each worker alone {metric.format(alone)} on average")
+        parts.append(f"each worker alone {metric.format(alone)} on average on all test samples")
     return "; ".join(parts)
 
 
@@ -360,14 +372,18 @@ def describe_flipped_labels(found: Mapping[str, Mapping[str, float]]) -> str:
     )
 
 
-def describe_edge_scores(total_E: np.ndarray, sender_E: np.ndarray, receiver_E: np.ndarray) -> str:
-    """Return the influence of the edges of a graph over a whole run; a positive score lowers the loss."""
+def describe_edge_scores(
+    total_E: np.ndarray, sender_E: np.ndarray, receiver_E: np.ndarray, owners: Mapping[int, str] | None = None
+) -> str:
+    """Return the influence of the edges of a graph over a whole run; a positive score lowers the loss. ``owners``: the
+    names of workers."""
     if not len(total_E):
         return "the graph has no edges"
 
     def describe_edge(e: int) -> str:
         change = "lowered" if total_E[e] > 0 else "raised"
-        return f"{sender_E[e]} -> {receiver_E[e]} ({change} it by {abs(total_E[e]):.3g})"
+        sender, receiver = (shorten_name((owners or {}).get(int(k), str(k))) for k in (sender_E[e], receiver_E[e]))
+        return f"{sender} -> {receiver} ({change} it by {abs(total_E[e]):.3g})"
 
     together = "lowered" if total_E.sum() > 0 else "raised"
     return (
@@ -380,8 +396,15 @@ def describe_edge_scores(total_E: np.ndarray, sender_E: np.ndarray, receiver_E: 
 def describe_explanations(record: Mapping[str, Any]) -> str:
     """Return the training samples and the workers behind each prediction, in a few lines each."""
 
+    has_rows, names = record.get("has_rows"), [shorten_name(name) for name in record.get("owners", ())]
+
     def quote(entry: Mapping[str, Any]) -> str:
+        if has_rows:
+            return f"\n      {entry['text']}"
         return f' "{entry["text"][:40]}"' if "text" in entry else ""
+
+    def name_worker(k: int) -> str:
+        return f"worker {k} ({names[k]})" if names else f"worker {k}"
 
     lines = []
     for query in record["queries"]:
@@ -391,11 +414,11 @@ def describe_explanations(record: Mapping[str, Any]) -> str:
         lines.append(f"{name}: predicted {query['predicted']}{probability}{truth}{quote(query)}")
         for key, effect in (("harmed", "lowest scores"), ("helped", "highest scores")):
             samples = [
-                f"sample {one['id']} (label {one['label']}, worker {one['worker']}, {one['source']}){quote(one)}"
+                f"sample {one['id']} (label {one['label']}, {name_worker(one['worker'])}, {one['source']}){quote(one)}"
                 for one in query[key][:3]
             ]
-            lines.append(f"  {effect}: {', '.join(samples) or 'none'}")
+            listed = "".join(f"\n    {one}" for one in samples) if has_rows else f" {', '.join(samples)}"
+            lines.append(f"  {effect}:{listed if samples else ' none'}")
         largest = sorted(enumerate(query["workers"]), key=lambda pair: -abs(pair[1]))[:3]
-        owners = [f" ({owner})" for owner in record.get("owners", ())] or [""] * len(query["workers"])
-        lines.append(f"  by worker: {', '.join(f'worker {k}{owners[k]} {total:+.2g}' for k, total in largest)}")
+        lines.append(f"  by worker: {', '.join(f'{name_worker(k)} {total:+.2g}' for k, total in largest)}")
     return "\n".join(lines)

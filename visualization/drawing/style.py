@@ -28,6 +28,7 @@ from decentralized.utils.stored.schema import Graph
 from decentralized.visualization.drawing.fonts import (
     add_fonts,
     has_postscript_font,
+    measure_text,
     plain as plain,  # other modules take it from here
 )
 
@@ -55,6 +56,7 @@ MOST_ARROWS = 2_000
 MOST_EDGES = 20_000
 
 LONGEST_LABEL = 60  # letters of a legend's entry
+LONGEST_OWNER = 24  # letters of an owner's name
 
 STYLE = {
     "font.size": 10,
@@ -105,6 +107,8 @@ def styled(draw: Callable[P, Figure]) -> Callable[P, Figure]:
     def wrapper(*args: P.args, **kwargs: P.kwargs) -> Figure:
         with style():
             figure = draw(*args, **kwargs)
+            for text in figure.texts:  # a title that is wider than the figure gets more lines
+                text.set_wrap(text.get_wrap() or text.get_text() == figure.get_suptitle())
             add_fonts(figure)
             return figure
 
@@ -258,6 +262,28 @@ def index_ticks(axis: Axis, count: int, names: Sequence[str], most: int) -> None
     """Place ticks in the middle of heat map cells, not more than ``most``."""
     ticks = np.arange(0, count, -(-count // most))
     axis.set_ticks(ticks + 0.5, [names[k] for k in ticks])
+
+
+def label_workers(workers: int, names: Sequence[str] = ()) -> list[str]:
+    """Return the label of each worker: its number, and the name of the owner that it is."""
+    if len(names) != workers:
+        return [str(k) for k in range(workers)]
+    return [f"{k} {plain(name, LONGEST_OWNER)}" for k, name in enumerate(names)]
+
+
+@styled
+def add_owner_key(figure: Figure, names: Sequence[str]) -> Figure:
+    """Say below a figure that numbers its workers which owner each of them is, and return it."""
+    if not 1 < len(names) <= MOST_LABELLED_NODES:
+        return figure
+    lines = [""]
+    for label in label_workers(len(names), names):
+        if measure_text(lines[-1] + label) > 13 * figure.get_figwidth():  # letters an inch
+            lines.append("")
+        lines[-1] += f"{label}    "
+    figure.supxlabel("\n".join(line.rstrip() for line in lines), fontsize=8)
+    figure.set_figheight(figure.get_figheight() + 0.14 * len(lines))
+    return figure
 
 
 def legend_below(figure: Figure, axes: Axes) -> None:

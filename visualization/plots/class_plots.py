@@ -17,7 +17,7 @@ from matplotlib.figure import Figure
 from matplotlib.ticker import MaxNLocator, PercentFormatter
 
 from decentralized.visualization.drawing.measures import Shown
-from decentralized.visualization.drawing.style import BLACK, BLUE, index_ticks, plain, styled
+from decentralized.visualization.drawing.style import BLACK, BLUE, index_ticks, label_workers, plain, styled
 
 MOST_LISTED_WORKERS = 64  # rows of the class mix that keep their order and numbers
 MOST_NUMBERED_CLASSES = 12  # up to here the cells of a heat map hold numbers
@@ -35,11 +35,13 @@ def _class_ticks(axis: Axis, class_names: Sequence[str]) -> None:
 
 
 @styled
-def draw_class_mix(counts_NC: np.ndarray, class_names: Sequence[str], shown: Shown | None = None) -> Figure:
+def draw_class_mix(
+    counts_NC: np.ndarray, class_names: Sequence[str], shown: Shown | None = None, owners: Sequence[str] = ()
+) -> Figure:
     """Draw the share of each class in each worker's samples as a heat map, and the numbers of samples beside it.
 
     With many workers the rows are sorted by main class, so that the skew stays visible. ``shown``: what classes are,
-    where they are other groups of samples.
+    where they are other groups of samples. ``owners``: the names of the workers.
     """
     import seaborn
 
@@ -53,6 +55,8 @@ def draw_class_mix(counts_NC: np.ndarray, class_names: Sequence[str], shown: Sho
         share_NC, sizes_N = share_NC[order], sizes_N[order]
 
     width, height = np.clip(3.6 + 0.45 * classes, 6.5, 10), np.clip(1.6 + 0.34 * workers, 3, 7)
+    if owners and not many:
+        width, height = width + 1.2, max(height, 1.6 + 0.16 * workers)
     figure = Figure(figsize=(width, height))
     heat, bars = figure.subplots(1, 2, sharey=True, width_ratios=(4, 1))
     annotate = workers <= 20 and classes <= MOST_NUMBERED_CLASSES
@@ -70,7 +74,7 @@ def draw_class_mix(counts_NC: np.ndarray, class_names: Sequence[str], shown: Sho
         bars.fill_betweenx(np.arange(workers) + 0.5, sizes_N, step="mid", color=BLUE, linewidth=0)
     else:
         heat.set_ylabel("worker")
-        index_ticks(heat.yaxis, workers, list(map(str, range(workers))), most=24)
+        index_ticks(heat.yaxis, workers, label_workers(workers, owners), most=workers if owners else 24)
         bars.barh(np.arange(workers) + 0.5, sizes_N, height=0.8, color=BLUE)
     bars.tick_params(axis="y", left=False, labelleft=False)
     bars.grid(False, axis="y")

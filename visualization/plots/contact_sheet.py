@@ -102,7 +102,7 @@ Paint = Callable[[Axes, np.ndarray], None]
 def painter(shown_kTF: np.ndarray) -> tuple[Paint, str]:
     """What draws one of these samples, on scales that they all share, and what there is to say about it."""
     if shown_kTF.ndim == 1:
-        return _text, "; the beginning of each text"
+        return _text, "; the beginning of each"
     if shown_kTF.ndim == 4:
         return _picture, ""
     if shown_kTF.shape[2] >= FEWEST_BANDS:

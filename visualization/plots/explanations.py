@@ -5,17 +5,20 @@ Legend: Q queries, n samples of the data set.
 
 from __future__ import annotations
 
+import textwrap
 from typing import Any
 
 import numpy as np
 from matplotlib.figure import Figure
+from matplotlib.lines import Line2D
 
 from decentralized.utils.stored.run_files import PathLike
-from decentralized.visualization.drawing.style import BLUE, RED, plain, save, styled
+from decentralized.visualization.drawing.style import BLACK, BLUE, GREY, RED, plain, save, styled
 from decentralized.visualization.plots.contact_sheet import painter
 
 ROWS = 12  # queries that are drawn
 EACH = 4  # training samples of a kind beside each
+LETTERS = 125  # of a line of values
 
 
 def plot_explanations(record: dict[str, Any], inputs_Q: np.ndarray, inputs_n: np.ndarray, out: PathLike) -> object:
@@ -28,6 +31,8 @@ def draw_explanations(record: dict[str, Any], inputs_Q: np.ndarray, inputs_n: np
     """A row for each query: its input, and the training samples. ``inputs_Q``: of the queries, ``inputs_n``: of the
     data set, as contact sheets have them."""
     queries = record["queries"][:ROWS]
+    if record.get("has_rows"):
+        return draw_rows(queries)
     ids = [s["id"] for one in queries for kind in ("harmed", "helped") for s in one[kind][:EACH]]
     paint, painted = painter(np.concatenate([inputs_Q[: len(queries)], inputs_n[ids]]))
     cell, caption, heading, gap = 1.25, 0.55, 0.4, 0.35  # inches
@@ -49,7 +54,7 @@ def draw_explanations(record: dict[str, Any], inputs_Q: np.ndarray, inputs_n: np
         cells = [(left["query"], inputs_Q[q], title)]
         for kind in ("harmed", "helped"):
             cells += [
-                (left[kind] + place * cell, inputs_n[s["id"]], f"label {plain(s['label'], 10)}\nworker {s['worker']}")
+                (left[kind] + place * cell, inputs_n[s["id"]], f"label {plain(s['label'], 10)}\n{name_worker(s, 14)}")
                 for place, s in enumerate(one[kind][:EACH])
             ]
         for x, sample, title in cells:
@@ -57,4 +62,39 @@ def draw_explanations(record: dict[str, Any], inputs_Q: np.ndarray, inputs_n: np
             axes = figure.add_axes((x / width, y / height, side / width, side / height))
             paint(axes, sample)
             axes.set_title(title, fontsize=9, pad=3)
+    return figure
+
+
+def name_worker(sample: dict[str, Any], longest: int) -> str:
+    """Return the owner of a training sample, or else its worker."""
+    return plain(sample["owner"], longest) if "owner" in sample else f"worker {sample['worker']}"
+
+
+def draw_rows(queries: list[dict[str, Any]]) -> Figure:
+    """Draw the values of each row that is explained, and below them those of the training rows."""
+    entries = []  # what stands at the left, its colour, and the values
+    for one in queries:
+        probability = f" ({100 * one['probability']:.0f} %)" if "probability" in one else ""
+        truth = "" if one["truth"] is None else f", label {plain(one['truth'], 12)}"
+        said = f"{plain(one['query'], 36)}\npredicted {plain(one['predicted'], 12)}{probability}{truth}"
+        entries.append((said, BLACK, one["text"]))
+        for kind, colour in ("harmed", RED), ("helped", BLUE):
+            for s in one[kind][: EACH - 1]:
+                place = f"{name_worker(s, 14)}, {plain(s['source'], 24)}"
+                entries.append((f"{s['score']:+.2g}  label {plain(s['label'], 22)}\n{place}", colour, s["text"]))
+    joined = [text.replace(" = ", "\N{NO-BREAK SPACE}=\N{NO-BREAK SPACE}") for _, _, text in entries]
+    wrapped = [[plain(line, 2 * LETTERS) for line in textwrap.wrap(text, LETTERS)] for text in joined]
+    heights = [0.14 * max(2, len(lines)) + 0.09 for lines in wrapped]  # inches
+    width, height, top = 11.0, 0.5 + sum(heights) + 0.15 * len(queries), 0.4
+    figure = Figure(figsize=(width, height))
+    figure.set_layout_engine("none")
+    title = "Each prediction, and the training rows with the lowest (red) and the highest (blue) scores for it"
+    figure.text(0.1 / width, 1 - 0.12 / height, title, va="top", fontsize=11)
+    for (said, colour, _), lines, room in zip(entries, wrapped, heights, strict=True):
+        if colour == BLACK:
+            figure.add_artist(Line2D([0.01, 0.99], [1 - (top + 0.05) / height] * 2, color=GREY, linewidth=0.8))
+            top += 0.15
+        figure.text(0.1 / width, 1 - top / height, said, va="top", fontsize=8, color=colour)
+        figure.text(3.0 / width, 1 - top / height, "\n".join(lines), va="top", fontsize=8)
+        top += room
     return figure

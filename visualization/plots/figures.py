@@ -18,7 +18,7 @@ from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import PathLike, read_confusion
 from decentralized.utils.stored.stage_folders import is_stage, stages_of
 from decentralized.visualization.drawing.picture import Picture
-from decentralized.visualization.drawing.style import save
+from decentralized.visualization.drawing.style import add_owner_key, save
 from decentralized.visualization.plots.audit_plots import draw_audit, draw_sweep
 from decentralized.visualization.plots.class_plots import draw_class_mix, draw_confusion
 from decentralized.visualization.plots.graph_influence import draw_run_edges, draw_run_node_view
@@ -77,7 +77,7 @@ FIGURES: dict[str, Plot] = {
         section="Data and owners",
         alt="Share of each class in each worker's samples",
         needs=("partition.npz", "labels.npz"),
-        draw=lambda run: draw_class_mix(run.class_counts, run.labels[1], run.shown),
+        draw=lambda run: draw_class_mix(run.class_counts, run.labels[1], run.shown, run.names),
     ),
     "topology": Plot(
         section="Graph",
@@ -121,7 +121,7 @@ FIGURES: dict[str, Plot] = {
         section="Predictions",
         alt="Each worker before and after fine-tuning on its own data",
         needs=("summary.json",),
-        draw=lambda run: draw_finetune(run.result.finetune) if run.result.finetune else None,
+        draw=lambda run: add_owner_key(draw_finetune(found), run.names) if (found := run.result.finetune) else None,
     ),
     "stages": Plot(
         section="Predictions",

@@ -5,7 +5,7 @@ Legend: N workers, T rounds, E edges, B bins of rounds.
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -23,9 +23,11 @@ from decentralized.utils.stored.score_files import EDGES, read_scores
 from decentralized.visualization.drawing.style import (
     BLACK,
     GREY,
+    add_owner_key,
     draw_edges,
     graph_edges,
     index_ticks,
+    label_workers,
     mark_rows,
     node_diameter,
     place_workers,
@@ -56,11 +58,11 @@ def draw_run_node_view(run: Records, path: Path) -> Figure:
     scored, there = len(view["worker_influence"]), topology["num_workers"]
     if scored != there:
         raise UsageError(f"{path} is of {scored} workers, {run.stage} of {there}; score this run again")
-    return draw_node_view(view, topology)
+    return draw_node_view(view, topology, run.names)
 
 
 @styled
-def draw_node_view(view: NodeView, topology: Graph) -> Figure:
+def draw_node_view(view: NodeView, topology: Graph, owners: Sequence[str] = ()) -> Figure:
     """Draw the influence of each worker's data, sorted, and on the graph the workers that it helped and harmed.
 
     ``view['table'][j][k]`` is how much the data of worker j helped worker k within ``view['hops']``
@@ -75,7 +77,7 @@ def draw_node_view(view: NodeView, topology: Graph) -> Figure:
     bars, graph = figure.subplots(1, 2, width_ratios=(2, 3))
     largest = float(np.nanmax(np.abs(influence_N), initial=0)) or 1.0
     colour_N4 = SIGNS(Normalize(-largest, largest)(influence_N))
-    _bars(bars, influence_N, colour_N4, bad)
+    _bars(bars, influence_N, colour_N4, bad, label_workers(workers, owners))
     bars.set_title(f"Influence of each worker's data ({plain(view['algorithm'])})" + "\n■ corrupted data" * bool(bad))
     if table_NN is not None and workers > MOST_DRAWN_WORKERS:
         _heat_map(figure, graph, table_NN, bad)
@@ -89,7 +91,7 @@ def draw_node_view(view: NodeView, topology: Graph) -> Figure:
     return figure
 
 
-def _bars(axes: Axes, influence_N: np.ndarray, colour_N4: np.ndarray, bad: Collection[int]) -> None:
+def _bars(axes: Axes, influence_N: np.ndarray, colour_N4: np.ndarray, bad: Collection[int], labels: list[str]) -> None:
     """Draw sorted bars, the least helpful worker at the bottom; bad workers hatched and marked."""
     workers = len(influence_N)
     order_N = np.argsort(influence_N, kind="stable")
@@ -103,7 +105,7 @@ def _bars(axes: Axes, influence_N: np.ndarray, colour_N4: np.ndarray, bad: Colle
     axes.grid(False, axis="y")
     axes.set(ylim=(-0.7, workers - 0.3), ylabel="worker")
     if workers <= MOST_NAMED_BARS:
-        axes.set_yticks(range(workers), list(map(str, order_N)))
+        axes.set_yticks(range(workers), [labels[k] for k in order_N])
         axes.tick_params(axis="y", left=False)
     else:
         axes.set(yticks=[], ylabel=f"{workers:,} workers, sorted")
@@ -215,7 +217,8 @@ def draw_run_edges(run: Records) -> Figure:
         raise UsageError(f"{path} is damaged: its lists differ in length; --edges computes them again")
     if len(ends) and not 0 <= ends.min() <= ends.max() < topology["num_workers"]:
         raise UsageError(f"{path} names workers that {run.stage} does not have; --edges computes them again")
-    return draw_edge_influence(record["helped"], record["receiver"], record["sender"], topology)
+    figure = draw_edge_influence(record["helped"], record["receiver"], record["sender"], topology)
+    return add_owner_key(figure, run.names)
 
 
 @styled

@@ -1,11 +1,12 @@
 """The overview of a run: the data of each worker on the graph, the curves of the workers, and the gain of each worker
-over training alone.
+over training alone; of owners both on their own test samples and on all.
 
 Legend: N workers, C classes.
 """
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 import numpy as np
@@ -15,13 +16,17 @@ from matplotlib.collections import PatchCollection
 from matplotlib.figure import Figure
 from matplotlib.patches import Patch, Wedge
 
+from decentralized.utils.stored.owner_results import OwnerGain, OwnerGains, Pair
+from decentralized.visualization.drawing.fonts import measure_text
 from decentralized.visualization.drawing.measures import Measure, metric_scale, number_axis
 from decentralized.visualization.drawing.style import (
     BLUE,
     GREY,
+    LONGEST_OWNER,
     RED,
     draw_edges,
     graph_edges,
+    label_workers,
     line,
     measure_spacing,
     note_if_empty,
@@ -40,13 +45,17 @@ if TYPE_CHECKING:
 MOST_PIES = 64  # workers; more are points in the colour of their most frequent class
 MOST_NAMED_WORKERS = 32
 MOST_NAMED_CLASSES = 20
+MOST_NAMED_PIES = 16  # owners; more have their numbers there
+MOST_NAMED_OWNERS = 80
+LEGEND_LETTERS = 66  # that fit side by side below the pies; a colour takes the room of 5
 
 
 def draw_overview(run: Records) -> Figure | None:
     """Draw the overview of a run; None where it has a single worker."""
     if run.workers < 2 or not run.stage_folder.has_labels:
         return None
-    return _draw(run)
+    gains = run.gains
+    return _draw_with_owners(run, gains) if gains and (gains.has_own_samples or gains.has_alone) else _draw(run)
 
 
 @styled
@@ -58,7 +67,32 @@ def _draw(run: Records) -> Figure:
     draw_owned_data(data, run)
     draw_curves(curves, run)
     for axes in gain:
-        draw_gain(axes, np.asarray(own), np.asarray(alone), run.metric)
+        draw_gain(axes, np.asarray(own), np.asarray(alone), run.metric, run.names)
+    return number_panels(figure)
+
+
+@styled
+def _draw_with_owners(run: Records, gains: OwnerGains) -> Figure:
+    owners = gains.owners
+    if len(owners) > MOST_NAMED_OWNERS:
+        owners = [owner for owner in owners if owner.is_worker]
+    below = 1.7 + (0.19 * (len(owners) + 1) if len(owners) <= MOST_NAMED_OWNERS else 3)
+    figure = Figure(figsize=(11.5, 4.2 + below))
+    keys = ["own"] * gains.has_own_samples + ["all"] * gains.has_alone
+    panels = figure.subplot_mosaic([["data", "curves"], [keys[0], keys[-1]]], height_ratios=(3.6, below - 1.2))
+    draw_owned_data(panels["data"], run)
+    draw_curves(panels["curves"], run)
+    for key in keys:
+        draw_owner_gain(panels[key], gains, owners, run, is_own=key == "own")
+    if len(keys) > 1:  # one scale, so that the two gains can be compared
+        ends = [end for key in keys for end in panels[key].get_xlim()]
+        for key in keys:
+            panels[key].set_xlim(min(ends), max(ends))
+    return number_panels(figure)
+
+
+def number_panels(figure: Figure) -> Figure:
+    """Put a number before the title of each panel, and return the figure."""
     for number, axes in enumerate(figure.axes, start=1):
         axes.set_title(f"{number}  {axes.get_title(loc='left')}", fontweight="bold")
     return figure
@@ -112,14 +146,20 @@ def draw_owned_data(axes: Axes, run: Records) -> None:
         outwards_N2 = np.where(is_inside_N1, (0.0, -1.0), outwards_N2 / np.maximum(length_N1, 1e-9))
         apart_N = radius_N + max(0.13 * nearest, 0.03 * np.ptp(place_N2, axis=0).max())
         for k, (x, y) in enumerate(place_N2[:N] + outwards_N2 * apart_N[:, None]):
-            axes.text(x, y, str(k), ha="center", va="center", fontsize=9, zorder=4)
+            if run.names and N <= MOST_NAMED_PIES:
+                side = "left" if outwards_N2[k, 0] > 0.1 else "right" if outwards_N2[k, 0] < -0.1 else "center"
+                axes.text(x, y, plain(run.names[k], 16), ha=side, va="center", fontsize=9, zorder=4)
+            else:
+                axes.text(x, y, str(k), ha="center", va="center", fontsize=9, zorder=4)
     axes.set_aspect("equal")
     axes.axis("off")
     set_graph_limits(axes, place_N2, float(radius_N.max()) + 0.1 * nearest)
     axes.set_title(f"Data of the {N:,} workers, by {run.shown.group}")
     if C <= MOST_NAMED_CLASSES:
-        handles = [Patch(color=colours[c], label=plain(names[c], 18)) for c in range(C)]
-        columns = 10 if max(len(plain(name, 18)) for name in names) <= 2 else 5 if C > 4 else C
+        labels = [plain(name, 22) for name in names]
+        handles = [Patch(color=colours[c], label=labels[c]) for c in range(C)]
+        columns = int(np.clip(LEGEND_LETTERS // (max(map(measure_text, labels)) + 5), 1, 10))
+        columns = -(-C // -(-C // columns))  # rows of equal length
         axes.legend(
             handles=handles, loc="upper center", bbox_to_anchor=(0.5, 0.0), ncols=min(columns, C), fontsize=8,
             handlelength=0.9, handletextpad=0.3, columnspacing=0.9,
@@ -143,7 +183,7 @@ def draw_curves(axes: Axes, run: Records) -> None:
     axes.legend(handles, short, loc="lower right" if run.metric.higher_is_better else "upper right")
 
 
-def draw_gain(axes: Axes, own_N: np.ndarray, alone_N: np.ndarray, metric: Measure) -> None:
+def draw_gain(axes: Axes, own_N: np.ndarray, alone_N: np.ndarray, metric: Measure, names: Sequence[str] = ()) -> None:
     """Draw the test metric of each worker beside that of the same worker trained alone."""
     N = len(own_N)
     order = np.arange(N) if N <= MOST_NAMED_WORKERS else np.argsort(alone_N, kind="stable")
@@ -154,7 +194,30 @@ def draw_gain(axes: Axes, own_N: np.ndarray, alone_N: np.ndarray, metric: Measur
         mean = metric.text(float(np.nanmean(values_N)))
         axes.plot(values_N[order], height_N, "o", color=colour, markersize=size, label=f"{words} (mean {mean})")
     axes.invert_yaxis()
-    axes.set(xlabel=metric.label("test"), ylabel="worker", title="Gain of each worker over training alone")
+    axes.set(xlabel=metric.label("test"), ylabel="worker", title="Gain over training alone,\non all test samples")
     number_axis(axes.xaxis, metric)
-    axes.set_yticks(height_N if N <= MOST_NAMED_WORKERS else [])
-    axes.legend(loc="upper center", bbox_to_anchor=(0.5, -0.14), ncols=2, fontsize=9)
+    axes.set_yticks(*((height_N, label_workers(N, names)) if N <= MOST_NAMED_WORKERS else ([],)))
+    axes.legend(loc="upper center", bbox_to_anchor=(0.5, -0.14), fontsize=9)
+
+
+def draw_owner_gain(axes: Axes, gains: OwnerGains, owners: Sequence[OwnerGain], run: Records, is_own: bool) -> None:
+    """Draw the test metric of owners and of their total, alone and in this run, on their own test samples or on all."""
+    rows, metric, is_named = [*owners, gains.total], run.metric, len(owners) <= MOST_NAMED_OWNERS
+    pairs: list[Pair] = [row.own if is_own else row.all for row in rows]
+    (alone_N, together_N), height_N = np.array(pairs).T, np.arange(len(rows))
+    axes.hlines(height_N, alone_N, together_N, color="0.8", linewidth=4 if is_named else 1)
+    for values_N, colour, words, size in ((alone_N, RED, "alone", 9), (together_N, BLUE, gains.model, 6)):
+        if np.isfinite(values_N).any():
+            label = f"{words}: {metric.text(values_N[-1])}" if np.isfinite(values_N[-1]) else words
+            axes.plot(values_N, height_N, "o", color=colour, markersize=size / (1 if is_named else 3), label=label)
+    numbers = {name: f"{k} " for k, name in enumerate(run.names) if MOST_NAMED_PIES < run.workers}
+    labels = [numbers.get(row.name, "") + plain(row.name, LONGEST_OWNER) for row in rows]
+    labels = [f"{label} ({row.samples:,})" for label, row in zip(labels, rows, strict=True)] if is_own else labels
+    first = 0 if is_named else len(owners)
+    axes.set_yticks(height_N[first:], labels[first:])
+    axes.axhline(len(owners) - 0.5, color=GREY, linewidth=0.8)
+    title = "On its own test samples (number)" if is_own else f"On all {gains.samples:,} test samples"
+    axes.set(xlabel=metric.label("test"), ylim=(len(rows) - 0.3, -0.7), title=title)
+    number_axis(axes.xaxis, metric)
+    if axes.get_legend_handles_labels()[1]:
+        axes.legend(loc="upper center", bbox_to_anchor=(0.5, 0), borderaxespad=3.8, ncols=2)

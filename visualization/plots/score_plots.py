@@ -56,6 +56,7 @@ def draw_run_scores(run: Records, path: Path) -> Figure | None:
     return draw_scores(
         record["scores"], labels_n[ids_n], record["worker"], class_names,
         method=path.stem, bad_n=bad_n, kind=kind, bad_workers=run.bad["bad_workers"], group=run.shown.group,
+        owners=run.names,
     )  # fmt: skip
 
 
@@ -70,6 +71,7 @@ def draw_scores(
     kind: str = "known to be bad",
     bad_workers: Collection[int] = (),
     group: str = "class",
+    owners: Sequence[str] = (),
 ) -> Figure:
     """Draw histograms of the scores: all, of each class, of each worker, and the shares below zero.
 
@@ -101,7 +103,7 @@ def draw_scores(
         title += f"\n{left_out:,} scores that are not finite are left out"
     panels["all"].set_title(title)
 
-    for what, group_n, names in ("class", class_n, class_names), ("worker", worker_n, range(workers)):
+    for what, group_n, names in ("class", class_n, class_names), ("worker", worker_n, owners or range(workers)):
         rows, shares = panels[what], panels[f"{what}<0"]
         edges = axis.edges(round(2 * np.sqrt(len(scores_n) / len(names))) if len(names) else 0)
         _histogram_rows(rows, scores_n, group_n, names, edges, bad_n)

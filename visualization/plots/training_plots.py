@@ -30,6 +30,7 @@ from decentralized.visualization.drawing.style import (
     GREY,
     RED,
     Lines,
+    add_owner_key,
     category,
     draw_edges,
     graph_edges,
@@ -137,7 +138,7 @@ def draw_run_topology(run: Records) -> Figure | None:
             f"topology.json of {run.stage} is of {topology['num_workers']} workers, the {what} of {len(figure_N)}: "
             "they are of different runs; restore one of them"
         )
-    return draw_topology(topology, figure_N, what, run.metric)
+    return add_owner_key(draw_topology(topology, figure_N, what, run.metric), run.names)
 
 
 @styled

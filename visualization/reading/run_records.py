@@ -16,6 +16,7 @@ import numpy as np
 from decentralized.utils.config.conditions import asks_graph, has_flags_of
 from decentralized.utils.registry import SERVERS
 from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.owner_results import OwnerGains, compare_owners
 from decentralized.utils.stored.run_files import read_json, read_labels, read_partition
 from decentralized.utils.stored.run_result import Result
 from decentralized.utils.stored.schema import Audit, Comparison, Corruption, Evaluation, LabelCheck, NodeView
@@ -82,6 +83,11 @@ class Records:
         return result.workers_N if (result := self.run_folder.alone.read_result()) else None
 
     @cached_property
+    def gains(self) -> OwnerGains | None:
+        """Return the result of each owner, alone and in this run; None where the summary names no owners."""
+        return compare_owners([(self.result, self.run_folder.alone.read_result())])
+
+    @cached_property
     def config_file(self) -> dict[str, Any]:
         """Return config.json."""
         return read_optional(self.stage_folder.config_path)
@@ -111,6 +117,11 @@ class Records:
     def owners(self) -> list[str]:
         """Return the name of each worker."""
         return owners_of(self.stage, self.workers)
+
+    @property
+    def names(self) -> list[str]:
+        """Return the name of the owner that each worker is; none where workers are not owners."""
+        return [owner.partition(" ")[2] for owner in self.owners if " " in owner]
 
     @property
     def workers(self) -> int:

@@ -56,9 +56,10 @@ def load_rows(run: PathLike, method: str | None = None) -> list[Row]:
         raise damaged(folder.sources_path, f"it has {len(sources)} lines for {len(labels_n)} samples")
     if sources is None or len(sources) < len(labels_n):
         sources = [""] * len(labels_n)
-    texts = read_sources(stage, RunFolder.texts_path) or [""] * len(labels_n)
+    texts_path = folder.texts_path if folder.texts_path.is_file() else path.with_name(RunFolder.rows_path.name)
+    texts = read_sources(texts_path.parent, texts_path.name) or [""] * len(labels_n)
     if len(texts) != len(labels_n):
-        raise damaged(folder.texts_path, f"it has {len(texts)} lines for {len(labels_n)} samples")
+        raise damaged(texts_path, f"it has {len(texts)} lines for {len(labels_n)} samples")
     return [
         Row(int(i), float(scores_m[at]), owners[record["worker"][at]], names[labels_n[i]], sources[i], texts[i])
         for at, i in sorted(enumerate(ids_m.tolist()), key=lambda pair: pair[1])

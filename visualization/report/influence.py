@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
 import numpy as np
 
 from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.run_files import read_json
 from decentralized.utils.stored.schema import Cause, Explanation
 from decentralized.utils.stored.sentences import name_swept_method
 from decentralized.visualization.drawing.measures import Measure
@@ -55,21 +56,34 @@ def _quoted(sample: Cause | Explanation) -> str:
     return f" “{sample['text'][:LETTERS]}”" if sample["text"] is not None else ""
 
 
-def explanations(folder: RunFolder) -> list[Table]:
+def explanations(run: Records) -> list[Table]:
     """What ``--explain`` found: the samples to look at first for each prediction."""
+    folder, rows = run.run_folder, []
     if not folder.explain_path.is_file():
         return []
-    rows = []
+    owners = dict(enumerate(run.owners))
+    if read_json(folder.explain_path).get("has_rows"):
+        return [tabulate_rows(one, owners) for one in folder.read_explanations()]
     for one in folder.read_explanations():
         probability = "" if one["probability"] is None else f" ({100 * one['probability']:.0f} %)"
         named = [
-            "; ".join(f"label {s['label']}, worker {s['worker']}{_quoted(s)}" for s in causes[:3])
+            "; ".join(f"label {s['label']}, worker {owners.get(s['worker'], '?')}{_quoted(s)}" for s in causes[:3])
             for causes in (one["harmed"], one["helped"])
         ]
         rows.append([one["query"] + _quoted(one), one["predicted"] + probability, one["truth"] or "", *named])
     of_scores = "training samples with the lowest scores for it", "with the highest scores"
     head = ["sample", "predicted", "label", *of_scores]
     return [Table("Training samples behind each prediction", head, rows)]
+
+
+def tabulate_rows(one: Explanation, owners: Mapping[int, str]) -> Table:
+    """Return the values of a row that is explained, and those of the training rows behind its prediction."""
+    probability = "" if one["probability"] is None else f" ({100 * one['probability']:.0f} %)"
+    rows = [[one["query"], one["truth"] or "", "", one["text"] or ""]]
+    for what, causes in ("lowest scores", one["harmed"]), ("highest scores", one["helped"]):
+        rows += [[what, s["label"], owners.get(s["worker"], "?"), s["text"] or ""] for s in causes[:3]]
+    caption = f"{one['query']}: predicted {one['predicted']}{probability}, and the training rows behind it"
+    return Table(caption, ["row", "label", "worker", "values"], rows)
 
 
 def _owner(text: str) -> Cell:

@@ -29,6 +29,7 @@ from decentralized.visualization.report.summary import (
     describe_edges,
     describe_influence,
     describe_outdated_scores,
+    describe_owner_gain,
     describe_prunings,
     describe_smoothness,
     describe_state,
@@ -58,7 +59,7 @@ def report_of(folder: Path, stage: Path) -> Report:
 
 def summarize(run: Records) -> list[Text]:
     """Return sentences on what was trained, the data that helped, and whether scores predict retraining."""
-    found = [describe_training(run), *describe_state(run)]
+    found = [describe_training(run), *describe_owner_gain(run.gains), *describe_state(run)]
     if run.summary and (compared := compare_forecasts(run.result)):
         is_worse = WORSE in relate_to_forecasts(run.result).values()
         kind = "good" if compared[1] else "bad" if is_worse else "unknown"
@@ -89,12 +90,13 @@ def sections(run: Records) -> list[Section]:
     predictions = "Confusion and per-class accuracy" if run.metric.is_accuracy else "Predictions"
     return [
         Section("Overview", take("Overview")),
+        Section("Results by owner", training.tabulate_owners(run.gains)),
         Section("Training", [*training.curves(run), *take("Training")]),
         Section("Wrong labels", [*list_check_parts(run.label_check, take("Wrong labels")), *flipped]),
         Section("Data and owners", [*take("Data and owners"), training.workers(run)]),
         Section("Graph", [picture for picture in take("Graph") if shows_graph(run, picture)]),
         Section(predictions, [*take("Predictions"), *training.right_and_wrong(run)]),
-        Section("Why the model said this", [*take("Why the model said this"), *influence.explanations(run.run_folder)]),
+        Section("Why the model said this", [*take("Why the model said this"), *influence.explanations(run)]),
         Section("Scores", influence.scores(run, take("Scores"))),
         Section("Scores compared with retraining", influence.belief(run, take("Scores compared with retraining"))),
         Section("Pruning and retraining", influence.pruned(run, run.metric, take("Pruning and retraining"))),

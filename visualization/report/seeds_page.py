@@ -13,6 +13,7 @@ import numpy as np
 
 from decentralized.utils.statistics import mean_interval
 from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.owner_results import read_gains
 from decentralized.utils.stored.run_files import read_json
 from decentralized.utils.stored.stage_folders import first_stage
 from decentralized.visualization.drawing.measures import Measure
@@ -26,11 +27,13 @@ from decentralized.visualization.report.summary import (
     describe_answers,
     describe_other_metrics,
     describe_outdated_scores,
+    describe_owner_gain,
     describe_prunings,
     describe_training,
     describe_unfinished_prunings,
+    list_owner_headlines,
 )
-from decentralized.visualization.report.training import faults
+from decentralized.visualization.report.training import faults, tabulate_owners
 from decentralized.visualization.report.wrong_labels import detected, say_detected_over_seeds
 
 FEWEST = 3  # seeds with an interval: that of two is too wide to say anything
@@ -45,7 +48,8 @@ def report_of_seeds(folder: Path, seeds: Sequence[Path]) -> Report:
     lds = lds if all(len(values) == len(seeds) for values in lds.values()) else {}
     values_S = np.array([run.result.value for run in runs], dtype=float)
     said = say_detected_over_seeds([detected(run) for run in runs])
-    said += [describe_training(runs[0]), *_result(metric, values_S, runs)]
+    gains = read_gains([run.run_folder for run in runs])
+    said += [describe_training(runs[0]), *describe_owner_gain(gains), *_result(metric, values_S, runs)]
     for run in runs:
         doubts = (*faults(run), *describe_answers(run), *describe_outdated_scores(run))
         said += [Text(f"{run.folder.name}: {doubt.text}", doubt.kind) for doubt in doubts]
@@ -71,6 +75,7 @@ def report_of_seeds(folder: Path, seeds: Sequence[Path]) -> Report:
     drawn = find_pictures(folder)
     sections = [
         Section("Seeds", [table, *drawn.pop("Seeds", [])]),
+        Section("Results by owner", tabulate_owners(gains)),
         Section("Pruning and retraining", pruned(above, metric, drawn.pop("Pruning and retraining", []))),
         # New sections; beside a single run in the same folder the other figures are of that run.
         *(Section(title, pictures) for title, pictures in drawn.items() if not above.stage.is_dir()),
@@ -79,7 +84,8 @@ def report_of_seeds(folder: Path, seeds: Sequence[Path]) -> Report:
     data = {"seeds": [{"folder": run.folder.name, "summary": run.summary} for run in runs], "lds": lds}
     data["comparisons"] = [read_json(path) for path in above.comparison_paths]
     there = [section for section in sections if section.parts]
-    return Report(folder.resolve().name, said, there, data, _headlines(metric, values_S, runs[0].result.has_consensus))
+    headlines = [*_headlines(metric, values_S, runs[0].result.has_consensus), *list_owner_headlines(gains)]
+    return Report(folder.resolve().name, said, there, data, headlines)
 
 
 def _commands(folder: Path, seeds: Sequence[Path]) -> list[tuple[str, str]]:

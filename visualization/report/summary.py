@@ -11,7 +11,9 @@ from typing import Any
 
 import numpy as np
 
+from decentralized.utils.registry import is_table_data
 from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.owner_results import OwnerGains, describe_gain
 from decentralized.utils.stored.run_result import Commonest, spell_metric
 from decentralized.utils.stored.score_files import EDGES, describe_weights, is_outdated, read_scores
 from decentralized.utils.stored.sentences import (
@@ -32,6 +34,7 @@ from decentralized.visualization.reading.stage_groups import group_stages
 from decentralized.visualization.report.html_page import Headline, Text
 
 COMMON = 0.3  # share of the most frequent class from which on accuracy alone is misleading
+UNITS = {"text": "texts", "imagefolder": "images", "audiofolder": "sounds", "timeseries": "windows"}  # of users' files
 
 
 def list_headlines(run: Records, interval: tuple[float, float] | None) -> list[Headline]:
@@ -44,31 +47,59 @@ def list_headlines(run: Records, interval: tuple[float, float] | None) -> list[H
     model = "averaged model" if run.result.has_consensus else "mean of the workers' own models"
     ends = f", 95 % interval {metric.text(interval[0])} to {metric.text(interval[1])}" if interval else ""
     found = [Headline(f"test {metric.words}", metric.format(value), model + ends)]
+    if "auroc" in run.result.others:
+        found.append(Headline("test AUROC", f"{run.result.others['auroc']:.3f}", model))
+    found += list_owner_headlines(run.gains)
     worker_N = run.result.workers_N
     if worker_N is not None and len(worker_N) > 1 and np.nanmin(worker_N, initial=np.inf) < np.nanmax(worker_N):
         worst = int(np.nanargmin(worker_N) if metric.higher_is_better else np.nanargmax(worker_N))
         best = metric.text(np.nanmax(worker_N) if metric.higher_is_better else np.nanmin(worker_N))
         own, every = summary.get("worker_test_samples"), summary.get("test_samples")
-        where = f", on {own:,} of the {every:,} test samples" if own != every else ""
+        where = f", on {own:,} of the {every:,} test samples" if own != every else ", on all test samples"
         note = f"worker {run.owners[worst]}; best worker {best}{where}"
         found.append(Headline("worst worker", metric.format(worker_N[worst]), note))
-    if run.alone is not None and np.isfinite(run.alone).any():
-        found.append(Headline("each worker alone", metric.format(np.nanmean(run.alone)), "mean of the workers"))
+    if run.alone is not None and np.isfinite(run.alone).any() and not list_owner_headlines(run.gains):
+        note = "mean of the workers, on all test samples"
+        found.append(Headline("each worker alone", metric.format(np.nanmean(run.alone)), note))
     if summary.get("bytes"):
         found.append(Headline("sent", bytes_text(summary["bytes"]), f"in {summary['rounds']:,} rounds"))
     epochs = f"{summary['epochs']:g} epoch{'s' * (summary['epochs'] != 1)}"
     return [*found, Headline("duration", f"{summary['seconds']:.3g} s", epochs)]
 
 
+def list_owner_headlines(gains: OwnerGains | None) -> list[Headline]:
+    """Return what the owners reach alone on their own test samples, where that is known."""
+    if gains is None or not np.isfinite(gains.total.own).all():
+        return []
+    alone, together = map(gains.metric.format, gains.total.own)
+    return [Headline("each owner alone", alone, f"on its own test samples; {gains.model} {together}")]
+
+
+def describe_owner_gain(gains: OwnerGains | None) -> list[Text]:
+    """Return what the owners gain on their own test samples."""
+    text = describe_gain(gains) if gains else ""
+    return [Text(f"{text[0].upper()}{text[1:]}.")] if text else []
+
+
+def name_data(run: Records) -> str:
+    """Return the training samples of a run in words: how many, and of which data set or file."""
+    name, path = str(run.config.get("dataset_name", "their data")), run.config.get("dataset_path")
+    unit = "rows" if is_table_data(name) else UNITS.get(name, "samples")
+    if is_table_data(name) or name in UNITS:
+        name = Path(str(path)).name if path else "a table" if is_table_data(name) else ""
+    if not run.size:
+        return name or unit
+    return f"{run.size:,} {unit}{f' of {name}' if name else ''}"
+
+
 def describe_training(run: Records) -> Text:
     """Return what was trained on which data by how many workers."""
-    samples = f"{run.size:,} samples of " if run.size else ""
     graph = f"graph: {run.config['mode']}" if run.has_graph and run.config.get("mode") else ""
     how = ", ".join(filter(None, (run.config.get("protocol"), graph)))
-    text = f"{run.workers} worker{'s' * (run.workers != 1)} trained {run.config.get('model', 'a network')} on {samples}"
-    text += run.config.get("dataset_name", "their data")
+    text = f"{run.workers} worker{'s' * (run.workers != 1)} trained {run.config.get('model', 'a network')} on "
+    text += name_data(run)
     if target := (run.config_file.get("task") or {}).get("target"):
-        text += f" to forecast {target}"
+        text += f" to {'predict' if is_table_data(run.config.get('dataset_name')) else 'forecast'} {target}"
     text += f" ({how})" if how else ""
     if run.summary:
         epochs, rounds = run.summary["epochs"], run.summary["rounds"]
@@ -185,7 +216,8 @@ def describe_edges(run: Records) -> list[Text]:
     if not path.exists():
         return []
     record = read_scores(path, ("helped",), EDGES)
-    lines = describe_edge_scores(record["helped"].sum(0), record["sender"], record["receiver"]).splitlines()
+    owners = dict(enumerate(run.names))
+    lines = describe_edge_scores(record["helped"].sum(0), record["sender"], record["receiver"], owners).splitlines()
     return [Text(". ".join(f"{line[0].upper()}{line[1:]}" for line in lines) + ".")]
 
 

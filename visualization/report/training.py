@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import numpy as np
 
+from decentralized.utils.stored.owner_results import OwnerGains, format_figure
 from decentralized.utils.stored.run_result import spell_metric
 from decentralized.visualization.drawing.measures import bytes_text, setting_text
 from decentralized.visualization.drawing.style import series
@@ -65,7 +66,7 @@ def workers(run: Records) -> Table:
     figure_N = run.result.workers_N
     if figure_N is not None and len(figure_N) == len(run.owners):
         own, every = run.summary.get("worker_test_samples"), run.summary.get("test_samples")
-        where = f" on {own:,} of {every:,} samples" if own != every else ""
+        where = f" on {own:,} of {every:,} samples" if own != every else " on all test samples"
         head.append(f"test {run.metric.words}{run.metric.units}{where}")
         columns.append([Cell(run.metric.text(value), float(value)) for value in figure_N])
     for name, view in run.node_views.items():
@@ -76,6 +77,26 @@ def workers(run: Records) -> Table:
         head.append("corrupted")
         columns.append([Cell("yes" if k in run.bad["bad_workers"] else "") for k in range(len(run.owners))])
     return Table("Data and results by worker", head, list(zip(*columns, strict=False)))
+
+
+def tabulate_owners(gains: OwnerGains | None) -> list[Table | Text]:
+    """Return a row for each owner, with its results alone and in this run, and what they mean."""
+    if gains is None:
+        return []
+    rows = [*gains.owners, gains.total]
+    head = ["owner", "its test samples"]
+    columns = [[Cell(row.name) for row in rows], [Cell(f"{row.samples:,}", row.samples) for row in rows]]
+    for heading, metric, pairs in gains.list_columns():
+        for side in (0, 1) if gains.has_alone else (1,):
+            head.append(f"{heading}, {gains.model if side else 'alone'}")
+            columns.append([Cell(format_figure(metric, pair[side]), pair[side]) for pair in pairs])
+    unit, seeds = f" ({gains.metric.unit})" * bool(gains.metric.unit), f", mean of {gains.seeds} seeds"
+    caption = f"Test {gains.metric.words}{unit} by owner{seeds * (gains.seeds > 1)}"
+    note = "Together: the averaged model. " if gains.has_consensus else "In this run: the model of the owner's worker. "
+    note += "Alone: the same training on the owner's samples only. " * gains.has_alone
+    note += "A dash: the owner has no test samples or has not trained"
+    note += ", or its test samples are all of one class." if gains.has_auroc else "."
+    return [Table(caption, head, list(zip(*columns, strict=True))), Text(note, "note")]
 
 
 def right_and_wrong(run: Records) -> list[Table]:
@@ -91,14 +112,20 @@ def right_and_wrong(run: Records) -> list[Table]:
     return parts
 
 
+def name_workers(run: Records, workers: list[int]) -> str:
+    """Return a list of workers, with the names of the owners that they are."""
+    owners = dict(enumerate(run.owners))
+    return ", ".join(owners.get(k, str(k)) for k in workers)
+
+
 def on_purpose(run: Records) -> list[Text]:
     """What was made bad on purpose."""
     said = []
     if bad := run.summary.get("byzantine"):
-        workers = ", ".join(map(str, bad["workers"]))
+        workers = name_workers(run, bad["workers"])
         said.append(f"Workers {workers} sent corrupted parameters on purpose ({bad['attack']}).")
     if run.bad["bad_workers"]:
-        said.append(f"The data of workers {', '.join(map(str, run.bad['bad_workers']))} were corrupted on purpose.")
+        said.append(f"The data of workers {name_workers(run, run.bad['bad_workers'])} were corrupted on purpose.")
     if run.bad["flipped"]:
         said.append(f"{len(run.bad['flipped']):,} training labels were flipped on purpose.")
     return [Text(text, "note") for text in said]
@@ -108,7 +135,7 @@ def faults(run: Records) -> list[Text]:
     """What went wrong in the run."""
     said = []
     if run.summary.get("isolated"):
-        named = ", ".join(map(str, run.summary["isolated"]))
+        named = name_workers(run, run.summary["isolated"])
         said.append(f"Workers isolated because their parameters were no longer finite: {named}.")
     measured = any("val_loss" in line for line in run.lines)  # what is null in the file is not in the line
     diverged = [line for line in run.lines if measured and line.get("val_loss") is None]

@@ -1,0 +1,189 @@
+"""What each owner of data gains over training alone, as a table and a sentence for the terminal, plots and reports."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from dataclasses import dataclass
+from statistics import fmean
+from typing import NamedTuple
+
+from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.run_result import Metric, OwnerResult, Result
+from decentralized.utils.stored.sentences import align_columns, shorten_name
+
+MOST_PRINTED = 50  # owners
+AUROC = Metric("auroc")
+
+
+class Pair(NamedTuple):
+    """A figure of an owner's model trained alone, and of the run's model; NaN where there is none."""
+
+    alone: float
+    together: float
+
+
+@dataclass(frozen=True)
+class OwnerGain:
+    """The metric and the AUROC of an owner on its ``own`` test samples, and the metric on ``all``. ``is_worker``: it
+    has trained."""
+
+    name: str
+    is_worker: bool
+    samples: int
+    own: Pair
+    auroc: Pair
+    all: Pair
+
+
+@dataclass(frozen=True)
+class OwnerGains:
+    """The owners of a run, as means over its seeds. ``total``: those that have trained, each on its own test samples.
+    ``samples``: all test samples. Without a consensus the run's model of an owner is that of its worker."""
+
+    metric: Metric
+    owners: list[OwnerGain]
+    total: OwnerGain
+    samples: int
+    has_consensus: bool
+    seeds: int = 1
+
+    @property
+    def has_alone(self) -> bool:
+        """Return whether owners were also trained alone."""
+        return math.isfinite(self.total.all.alone)
+
+    @property
+    def has_own_samples(self) -> bool:
+        """Return whether any test sample has an owner."""
+        return any(owner.samples for owner in self.owners)
+
+    @property
+    def has_auroc(self) -> bool:
+        """Return whether any owner has an AUROC."""
+        return any(math.isfinite(owner.auroc.together) for owner in self.owners)
+
+    @property
+    def model(self) -> str:
+        """Return what the run's model is called."""
+        return "together" if self.has_consensus else "in this run"
+
+    def list_columns(self) -> list[tuple[str, Metric, list[Pair]]]:
+        """List the figures that are known, each with its heading, its metric, and the pairs of owners and total."""
+        rows, columns = [*self.owners, self.total], []
+        if self.has_own_samples:
+            columns.append(("on its own", self.metric, [row.own for row in rows]))
+        if self.has_auroc:
+            columns.append(("AUROC on its own", AUROC, [row.auroc for row in rows]))
+        return [*columns, (f"on all {self.samples:,}", self.metric, [row.all for row in rows])]
+
+
+def read_gains(runs: Sequence[RunFolder]) -> OwnerGains | None:
+    """Read the gains of a run, or of its seeds; None where its workers are not owners."""
+    return compare_owners([(result, run.alone.read_result()) for run in runs if (result := run.stage1.read_result())])
+
+
+def compare_owners(seeds: Sequence[tuple[Result, Result | None]]) -> OwnerGains | None:
+    """Return the gains from the result of each seed and that of its workers alone; None where they name no owners.
+    A baseline counts only where all seeds have one."""
+    if not seeds or not all(result.owners for result, _ in seeds):
+        return None
+    has_alone = all(alone is not None and alone.owners and not alone.has_consensus for _, alone in seeds)
+    by_name: dict[str, list[OwnerGain]] = {}
+    totals = []
+    for result, alone in seeds:
+        owners, total = _compare_seed(result, alone if has_alone else None)
+        totals.append(total)
+        for owner in owners:
+            by_name.setdefault(owner.name, []).append(owner)
+    first, owners = seeds[0][0], [_average(found) for found in by_name.values()]
+    return OwnerGains(first.metric, owners, _average(totals), first.test_samples, first.has_consensus, len(seeds))
+
+
+def _compare_seed(result: Result, alone: Result | None) -> tuple[list[OwnerGain], OwnerGain]:
+    """Return the gain of each owner, and that of all which have trained."""
+    lone = {owner["name"]: owner for owner in alone.owners} if alone else {}
+
+    def find_on_all(run: Result | None, worker: int | None) -> float:
+        if run is None or run.has_consensus:
+            return _or_nan(run and run.value)
+        is_known = run.workers_N is not None and worker is not None and worker < len(run.workers_N)
+        return float(run.workers_N[worker]) if is_known else math.nan  # type: ignore[index]
+
+    def compare(owner: OwnerResult) -> OwnerGain:
+        other, worker = lone.get(owner["name"]), owner["worker"]
+        return OwnerGain(
+            owner["name"], worker is not None, owner["test_samples"],
+            Pair(_or_nan(other["value"] if other else None), _or_nan(owner["value"])),
+            Pair(_or_nan(other["test_auroc"] if other else None), _or_nan(owner["test_auroc"])),
+            Pair(find_on_all(alone, worker), find_on_all(result, worker)),
+        )  # fmt: skip
+
+    owners = [compare(owner) for owner in result.owners]
+    total = OwnerGain(
+        "all owners" if all(owner.is_worker for owner in owners) else "all that trained", True,
+        sum(owner.samples for owner in owners if owner.is_worker),
+        Pair(_or_nan(alone and alone.own_value), _or_nan(result.own_value)), Pair(math.nan, math.nan),
+        Pair(_or_nan(alone and alone.value), _or_nan(result.value)),
+    )  # fmt: skip
+    return owners, total
+
+
+def _or_nan(value: object) -> float:
+    return float(value) if isinstance(value, int | float) else math.nan
+
+
+def _average(seeds: Sequence[OwnerGain]) -> OwnerGain:
+    """Return the means of an owner's figures over seeds."""
+    own, auroc, on_all = (
+        Pair(*map(fmean, zip(*(getattr(one, name) for one in seeds), strict=True))) for name in ("own", "auroc", "all")
+    )
+    return OwnerGain(seeds[0].name, seeds[0].is_worker, seeds[0].samples, own, auroc, on_all)
+
+
+# ---- in words -------------------------------------------------------------------------------------------------------
+
+
+def format_figure(metric: Metric, value: float) -> str:
+    """Return a value without its unit; a dash where it is undefined."""
+    return metric.format(value, with_unit=False) if math.isfinite(value) else "-"
+
+
+def describe_gain(gains: OwnerGains) -> str:
+    """Return what the owners gain on their own test samples, and how many of them do; empty where that is not known."""
+    metric, (alone, together) = gains.metric, gains.total.own
+    if not gains.has_own_samples:
+        return "no test sample has an owner, so what an owner gains on its own data is not known"
+    if not math.isfinite(alone + together):
+        return ""
+    sign = 1 if metric.higher_is_better else -1
+    changes = [sign * (one.own.together - one.own.alone) for one in gains.owners if math.isfinite(sum(one.own))]
+    better, worse = sum(change > 1e-9 for change in changes), sum(change < -1e-9 for change in changes)
+    return (
+        f"on their own test samples the owners have {metric.words} {metric.format(alone)} alone and "
+        f"{metric.format(together)} {gains.model}: better for {better} of {len(changes)}, worse for {worse}"
+    )
+
+
+def describe_owners(gains: OwnerGains) -> str:
+    """Return a table with a line for each owner, and what they gain."""
+    metric, columns = gains.metric, gains.list_columns()
+
+    def format_pair(measure: Metric, pair: Pair) -> str:
+        if not gains.has_alone or not any(map(math.isfinite, pair)):
+            return format_figure(measure, pair.together)
+        return " -> ".join(format_figure(measure, value) for value in pair)
+
+    rows = [
+        [shorten_name(owner.name), f"{owner.samples:,}", *(format_pair(of, pairs[k]) for _, of, pairs in columns)]
+        for k, owner in enumerate([*gains.owners, gains.total])
+    ]
+    if (more := len(gains.owners) - MOST_PRINTED) > 1:
+        rows[MOST_PRINTED:-1] = [[f"({more:,} more in summary.json)", *[""] * (1 + len(columns))]]
+    whose = "averaged model" if gains.has_consensus else "its worker's model"
+    models = f"alone -> {gains.model} ({whose})" if gains.has_alone else whose
+    unit, seeds = f" in {metric.unit}" * bool(metric.unit), f", mean of {gains.seeds} seeds" * (gains.seeds > 1)
+    table = align_columns([["owner", "test samples", *(heading for heading, _, _ in columns)], *rows])
+    lines = [f"test {metric.words}{unit} by owner, {models}{seeds}:", *(f"  {line}" for line in table.split("\n"))]
+    hint = "--compare_alone adds what each owner reaches alone" * (gains.has_consensus and not gains.has_alone)
+    return "\n".join(filter(None, (*lines, describe_gain(gains), hint)))
