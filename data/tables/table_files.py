@@ -83,6 +83,12 @@ class Table:
         """Say in brackets which sheet of several was read; nothing of other files."""
         return "" if self.separator or not self.notes else f" ({'; '.join(self.notes)})"
 
+    def select(self, rows: list[int]) -> Table:
+        """Return some of the rows."""
+        by_row = {name: getattr(self, name) for name in ("line_R", "width_R", "is_number_RK")}
+        kept = {name: part[rows] for name, part in by_row.items() if part is not None}
+        return replace(self, cells=self.cells.iloc[rows].reset_index(drop=True), **kept)
+
     def below(self, header: int, names: list[str]) -> Table:
         """The rows below one, with names for the columns; columns without anything are left out. Raises UsageError
         where a row has more cells than there are names."""

@@ -13,9 +13,10 @@ import numpy as np
 import pandas as pd
 
 from decentralized.data.tables.cell_values import DAY, clock_times, numbers, regularity, times
+from decentralized.data.tables.headers import find_header, name_table
 from decentralized.data.tables.table_files import SAMPLE, Table, one_line, plain_name, shortened
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.formats import FORMAT
+from decentralized.utils.stored.formats import FORMAT, Rules
 
 TIME_NAMES = {"time", "date", "datetime", "timestamp", "t", "step", "datum", "zeit", "day", "month", "year", "index"}
 DATE_WORDS = re.compile(r"date|datum|time|zeit|day|tag|fecha|data|jour|giorno|stamp|epoch|unix")
@@ -52,6 +53,9 @@ def with_times(raw: Table, rules: int = FORMAT) -> Timed:
     dated, column, first = _first_time(raw, rules)
     above_R = (raw.cells.iloc[:first] != "").sum(axis=1).to_numpy()
     header = int(above_R.argmax()) if first else -1
+    if Rules(rules).has_one_table_path and first > 1:
+        row, has_names = find_header(raw.cells.iloc[:SAMPLE], TIME_NAMES)
+        header = row if has_names and row < first and above_R[row] >= (raw.cells.iloc[first] != "").sum() else header
     names = [one_line(cell) for cell in raw.cells.iloc[header]] if header >= 0 else [""] * raw.cells.shape[1]
     last = max((k for k, name in enumerate(names) if name), default=len(names) - 1)
     names = [name or f"column {k + 1}" * (k <= last) for k, name in enumerate(names)]
@@ -60,7 +64,7 @@ def with_times(raw: Table, rules: int = FORMAT) -> Timed:
         raise UsageError(f"timeseries: {raw.file} has two columns called {twice[0]!r}: rename one")
     below = raw.cells.iloc[first - 1] if header + 1 < first else [""] * len(names)
     units = {name: text for name, text in zip(names, below, strict=True) if text}
-    table = raw.below(first - 1, names)
+    table = _name_rows(raw, header, first, names) if Rules(rules).has_one_table_path else raw.below(first - 1, names)
     parts = [name for part in IN_PARTS for name in names if plain_name(name) == part]
     if not dated and [plain_name(name) for name in parts[:2]] == ["year", "month"]:
         dated, texts, gone = True, _together(table.cells[parts]), parts
@@ -68,6 +72,16 @@ def with_times(raw: Table, rules: int = FORMAT) -> Timed:
         texts, gone = table.cells[names[column]], [names[column]]
     rest = replace(table, cells=table.cells.drop(columns=gone))
     return _of_dates(rest, texts, units, rules) if dated else _of_numbers(rest, texts, units)
+
+
+def _name_rows(raw: Table, header: int, first: int, names: list[str]) -> Table:
+    """Return the rows from the first time on with their names. The times show where data begin, which the other cells
+    cannot where sites have numbers for names."""
+    if header < 0:
+        return name_table(raw, known=names)
+    rows = raw.select([header, *range(first, len(raw.cells))])
+    above = [f"the lines above line {raw.line_R[header]} are left out"] if header else []
+    return name_table(replace(rows, notes=(*raw.notes, *above)), wanted=names)
 
 
 def _first_time(raw: Table, rules: int) -> tuple[bool, int, int]:

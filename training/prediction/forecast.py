@@ -8,7 +8,7 @@ from __future__ import annotations
 import argparse
 import warnings
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -19,6 +19,7 @@ from decentralized.data.readers.time_series.series_files import Series, read_ser
 from decentralized.data.readers.time_series.windows import MOST_GAPS, latest, moment, series_files
 from decentralized.utils.errors import UsageError, refusal
 from decentralized.utils.registry import PICTURES, load
+from decentralized.utils.stored.formats import Rules
 
 if TYPE_CHECKING:
     from decentralized.training.prediction.trained_model import TrainedModel
@@ -92,5 +93,7 @@ def forecasts(model: TrainedModel, file: Path, errors: list[UsageError]) -> Iter
 
 
 def _series(file: Path, reading: Mapping[str, Any]) -> Series:
-    options = ReadOptions(date_order=reading["date_order"], decimal_mark=reading["decimal_mark"])
+    options = ReadOptions(date_order=reading["date_order"])
+    if "notation" not in reading:
+        options = replace(options, decimal_mark=reading["decimal_mark"], rules=Rules.before("has_one_table_path"))
     return read_series([file], options, reading)

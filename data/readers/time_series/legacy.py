@@ -1,4 +1,5 @@
-"""Series as formats 1 and 2 read them: a CSV file a site, by rules that stay as they were (``ReadOptions.rules``).
+"""Series as formats 1 and 2 read them: a CSV file a site, by rules that stay as they were (``ReadOptions.rules``);
+and positions as formats 3 to 7 read them.
 
 Legend: S sites, D steps of time, F columns.
 """
@@ -11,12 +12,16 @@ import io
 import math
 import re
 from collections import Counter
-from dataclasses import dataclass
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 import numpy as np
 
 from decentralized.data.readers.time_series.series_files import check_memory
+from decentralized.data.readers.time_series.site_positions import DEGREES, PLANE, SITES, match_places
+from decentralized.data.tables.cell_values import decimal_mark, numbers
+from decentralized.data.tables.table_files import SAMPLE, Table, plain_name
 from decentralized.utils.errors import UsageError
 from decentralized.utils.files import read_bytes
 
@@ -198,3 +203,23 @@ def _seconds(text: str) -> float:
     """A date or time as seconds since 1970 (UTC where nothing else is said)."""
     moment = datetime.datetime.fromisoformat(text)
     return (moment if moment.tzinfo else moment.replace(tzinfo=datetime.UTC)).timestamp()
+
+
+def read_older_places(raw: Table, sites: Sequence[str], who: str) -> tuple[list[tuple[float, float]], bool]:
+    """Return the place of each site, and whether it is in degrees, with one decimal mark for the table."""
+    for row in range(min(len(raw.cells), SAMPLE)):
+        names = [plain_name(cell) for cell in raw.cells.iloc[row]]
+        pairs = ([next((n for n in axis if n in names), None) for axis in pair] for pair in (DEGREES, PLANE))
+        axes = next((pair for pair in pairs if None not in pair), None)
+        if axes is not None and len(names) > 2:
+            break
+    else:
+        raise UsageError(f"{who}: {raw.file} must begin with a line 'site,longitude,latitude' or 'site,x,y'")
+    table, degrees = raw.below(row, names), axes[0] in DEGREES[0]
+    if "" in names:  # the index of a data frame
+        table = replace(table, cells=table.cells.rename(columns={"column 1": ""}))
+    others = [name for name in names if name not in axes]
+    of_site = table.cells[next((name for name in SITES if name in others), others[0])]
+    mark, _ = decimal_mark((table.cells[name] for name in axes), table.separator)
+    places = np.stack([numbers(table.cells[name], mark)[0] for name in axes], 1)
+    return match_places(table, of_site.tolist(), places, sites, degrees, who, plain_name), degrees

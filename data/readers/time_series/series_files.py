@@ -21,7 +21,9 @@ import numpy as np
 import pandas as pd
 
 from decentralized.data.core.arrays import ReadOptions
+from decentralized.data.core.file_search import listed
 from decentralized.data.readers.time_series.calendars import DAY, FIRST_MONDAY, MOST_OFF, Calendar, calendar_of
+from decentralized.data.readers.time_series.series_columns import WORDS, unfold_months, write_columns_plainly
 from decentralized.data.tables.cell_values import MARKS, decimal_mark, numbers
 from decentralized.data.tables.plain_numbers import write_numbers_plainly
 from decentralized.data.tables.table_files import SAMPLE, Table, one_line, plain_name, read_table, shortened
@@ -47,6 +49,7 @@ LEAST_WIDE = 3  # columns of one size are sites
 ALIKE = 3.0  # times as large the middle of a column may be as that of another, to be of one size
 UNIT = re.compile(r"[(\[]([^()\[\]]{0,12}[/%°µ²³][^()\[\]]{0,12}|[kMG]?Wh?|[kmc]?m|h?Pa|pp[mb]|[KCFVAs€$])[)\]]")
 FEWEST_STAND_INS = 3
+MOST_NOTES = 8  # on the files, of which each may have a total in another line
 
 
 @dataclass(frozen=True)
@@ -80,6 +83,9 @@ def read_series(files: Sequence[Path], options: ReadOptions, known: Mapping[str,
     Raises UsageError, in one line, where a cell or a layout cannot be right.
     """
     found = [with_times(read_table(file, rules=options.rules), options.rules) for file in files]
+    is_one_path, asked = options.rules.has_one_table_path, known["layout"] if known else options.sites
+    if is_one_path and asked != "columns":
+        found = [unfold_months(one) for one in found]
     odd = next((one for one in found if one.dated != found[0].dated), None)
     if odd is not None:
         raise UsageError(
@@ -87,18 +93,25 @@ def read_series(files: Sequence[Path], options: ReadOptions, known: Mapping[str,
         )
     order = order_of(found, options.date_order) if found[0].dated else None
     seconds = [seconds_by(one, order or order_of([one], options.date_order)) for one in found]
-    written = None
-    if options.rules.has_own_notation:
+    written, of_columns, kept = None, [], {}
+    if is_one_path:
+        naming = [*SITE_NAMES, *map(plain_name, (asked or "").split(","))]
+        found, notation, of_columns = write_columns_plainly(found, naming, options.decimal_mark, known)
+        written, kept = next((one["mark"] for one in notation.values() if one["mark"]), "."), {"notation": notation}
+    elif options.rules.has_own_notation:
         found, written = write_numbers_plainly(found, None if known else options.decimal_mark)
         found = [replace(one, table=replace(one.table, cells=spell_alike(one.table.cells))) for one in found]
     found, names, left_out = _same_columns([_without_row_numbers(one) for one in found])
-    mark = _mark(found, names, options.decimal_mark, new=known is not None)
+    mark = "." if is_one_path else _mark(found, names, options.decimal_mark, new=known is not None)
     if options.rules.has_own_notation:
-        found, names = join_site_columns(found, seconds, names, known["layout"] if known else options.sites)
+        found, names = join_site_columns(found, seconds, names, asked)
     if known is None:
         names = _target_first(found[0].table, names, options.target_column)
         layout = _layout(found, seconds, names, mark, options)
         names = [name for name in names if name != layout]
+        if is_one_path and layout != "columns":
+            names, constant = leave_out_constants(found, names, options.target_column)
+            of_columns += [f"columns with the same value in all rows are left out: {constant}"] * bool(constant)
         if options.rules.has_own_notation and options.target_column is None and layout != "columns":
             names = put_measured_first(found[0].table.cells, names)
     else:
@@ -110,7 +123,7 @@ def read_series(files: Sequence[Path], options: ReadOptions, known: Mapping[str,
         calendar = replace(Calendar.of(known["calendar"]), start=min(float(site.times_R.min()) for site in sites))
     if calendar is None:
         raise UsageError(f"timeseries: no file in {files[0].parent} has at least two times")
-    notes = _notes(found, order, mark, left_out, layout, names, calendar)
+    notes = _notes(found, order, mark, left_out, layout, names, calendar) + of_columns
     values_DSF, times_D = _on_grid(found, sites, calendar, notes)
     stand_ins = [] if not options.find_missing else known["missing"] if known else find_stand_ins(values_DSF)
     if options.rules.has_own_notation and 0 in stand_ins and calendar.dated and is_weekly(values_DSF, times_D):
@@ -122,7 +135,8 @@ def read_series(files: Sequence[Path], options: ReadOptions, known: Mapping[str,
         "columns": columns,
         "layout": layout,
         "date_order": order,
-        "decimal_mark": next(word for word, own in MARKS.items() if own == (written or mark)),
+        "decimal_mark": WORDS[written or mark],
+        **kept,
         "missing": stand_ins,
         "calendar": calendar.record(),
     }
@@ -176,6 +190,17 @@ def _counts_things(column: pd.Series) -> bool:
     """Return whether a column has words, or whole numbers, as numbers of shops are."""
     values_R = numbers(column)[0]
     return not np.isfinite(values_R).all() or bool((values_R == values_R.round()).all())
+
+
+def leave_out_constants(found: Sequence[Timed], names: list[str], target: str | None) -> tuple[list[str], str]:
+    """Return the columns that vary, and the others in words. One that differs only between files, as the number of a
+    station does, comes last. ``target``: the user has chosen the first one."""
+    values = {name: [pd.Series(numbers(one.table.cells[name])[0]).dropna().unique() for one in found] for name in names}
+    varying = [name for name in names if max(map(len, values[name])) > 1 or (target and name == names[0])]
+    if not varying:
+        return names, ""
+    of_files = [name for name in names if name not in varying and len(set(np.concatenate(values[name]))) > 1]
+    return varying + of_files, listed([name for name in names if name not in varying + of_files], most=5)
 
 
 def put_measured_first(cells: pd.DataFrame, names: list[str]) -> list[str]:
@@ -310,7 +335,10 @@ def _layout(
     times_R = seconds[0]
     twice = 1 - len(np.unique(times_R)) / len(times_R)
     texts = [name for name in cells if name not in names]
-    for name in [*texts, *(name for name in names if plain_name(name) in SITE_NAMES and len(names) > 1)]:
+    numbered = [name for name in names if plain_name(name) in SITE_NAMES]
+    if options.rules.has_one_table_path:  # STATIONS_ID, store_nbr
+        numbered += [name for name in names if SITE_NAMES & set(plain_name(name).split())]
+    for name in [*texts, *(numbered if len(names) > 1 else [])]:
         groups = cells[name].nunique()
         named = plain_name(name) in SITE_NAMES and 1 < groups <= len(cells) / 2
         if twice <= MOST_TWICE and not named:
@@ -526,7 +554,7 @@ def _notes(
 ) -> list[str]:
     """What was found in the files that could have been otherwise."""
     read = Counter(note for one in found for note in one.table.notes)
-    said = [note for note in read]
+    said = [note for note, _ in read.most_common(MOST_NOTES)] + ["..."] * (len(read) > MOST_NOTES)
     if order == "":
         said.append("dates in another order in each file")
     elif order not in (None, "ymd") and any(len({id(a) for a in one.by_order.values()}) > 0 for one in found):

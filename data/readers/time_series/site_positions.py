@@ -2,47 +2,80 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from dataclasses import replace
+import warnings
+from collections.abc import Callable, Sequence
 
 import numpy as np
 
-from decentralized.data.tables.cell_values import decimal_mark, numbers
-from decentralized.data.tables.table_files import SAMPLE, Table, plain_name
+from decentralized.data.tables.headers import name_table
+from decentralized.data.tables.notation import choose_marks, parse_amounts, spell_value
+from decentralized.data.tables.table_files import Table, plain_name
 from decentralized.utils.errors import UsageError
 
 DEGREES = (("longitude", "lon", "long", "lng", "länge", "laengengrad"), ("latitude", "lat", "breite", "breitengrad"))
 PLANE = (("x", "easting"), ("y", "northing"))
 SITES = ("site", "station", "name", "id", "location", "city", "standort", "messstelle")
+SIGNS = ({"": 1, "E": 1, "W": -1}, {"": 1, "N": 1, "S": -1})  # of what follows a longitude and a latitude
 
 
 def read_places(raw: Table, sites: Sequence[str], who: str) -> tuple[list[tuple[float, float]], bool]:
-    """The place of each site, and whether in degrees. Raises UsageError, in one line, for a place that is missing or
-    cannot be."""
-    for row in range(min(len(raw.cells), SAMPLE)):
-        names = [plain_name(cell) for cell in raw.cells.iloc[row]]
-        pairs = ([next((n for n in axis if n in names), None) for axis in pair] for pair in (DEGREES, PLANE))
-        axes = next((pair for pair in pairs if None not in pair), None)
-        if axes is not None and len(names) > 2:
-            break
-    else:
+    """Return the place of each site, and whether it is in degrees. Raises UsageError, in one line, for a place that is
+    missing or cannot be."""
+    table = name_table(raw, wanted=[name for axis in (*DEGREES, *PLANE) for name in axis])
+    names = {plain_name(name): name for name in table.cells}
+    pairs = ([name for axis in pair for name in [n for n in axis if n in names][:1]] for pair in (DEGREES, PLANE))
+    axes = next((pair for pair in pairs if len(pair) == 2), None)
+    if axes is None or len(names) < 3:
         raise UsageError(f"{who}: {raw.file} must begin with a line 'site,longitude,latitude' or 'site,x,y'")
-    table, degrees = raw.below(row, names), axes[0] in DEGREES[0]
-    if "" in names:  # the index of a data frame
-        table = replace(table, cells=table.cells.rename(columns={"column 1": ""}))
     others = [name for name in names if name not in axes]
-    of_site = table.cells[next((name for name in SITES if name in others), others[0])]
-    mark, _ = decimal_mark((table.cells[name] for name in axes), table.separator)
-    places = np.stack([numbers(table.cells[name], mark)[0] for name in axes], 1)
+    columns = [table.cells[names[name]].tolist() for name in [*(name for name in SITES if name in others), *others]]
+    of_site = max(columns, key=lambda cells: len(set(map(_spell_site, cells)) & set(map(_spell_site, sites))))
+    is_in_degrees = axes[0] in DEGREES[0]
+    places = _read_axes(table, [names[name] for name in axes], is_in_degrees)
+    return match_places(table, of_site, places, sites, is_in_degrees, who, _spell_site), is_in_degrees
+
+
+def _spell_site(name: str) -> str:
+    return plain_name(spell_value(name))
+
+
+def _read_axes(table: Table, axes: list[str], is_in_degrees: bool) -> np.ndarray:
+    """Return the two numbers of each row; one that is not finite where a cell has none."""
+    parsed = {name: parse_amounts(table.cells[name], table.separator, table.types.get(name) == "number")
+              for name in axes}  # fmt: skip
+    marks, columns = choose_marks({name: amounts.counts for name, amounts in parsed.items()}), []
+    for (name, amounts), signs in zip(parsed.items(), SIGNS, strict=True):
+        mark, is_guess = marks[name]
+        if is_in_degrees:  # which have no thousands
+            point_R, comma_R = amounts.by_mark["."], amounts.by_mark[","]
+            units = [""] * len(point_R) if amounts.unit_R is None else amounts.unit_R
+            sign_R = np.array([signs.get(unit.strip("° ").upper(), np.nan) for unit in units])
+            columns.append(sign_R * np.where(np.abs(point_R) < np.abs(comma_R), point_R, comma_R))
+            continue
+        columns.append(amounts.read(mark, amounts.counts.unit))
+        if is_guess:
+            warnings.warn(
+                f"{table.file}: {amounts.counts.doubt} in the column {name!r} can be a fraction or thousands, and is "
+                f"read with the decimal mark {mark!r}: write it with another number of digits if that is wrong",
+                stacklevel=2,
+            )
+    return np.stack(columns, 1)
+
+
+def match_places(
+    table: Table, of_site: Sequence[str], places: np.ndarray, sites: Sequence[str], degrees: bool, who: str,
+    spell: Callable[[str], str],
+) -> list[tuple[float, float]]:  # fmt: skip
+    """Return the place of each site, by the site and the place of each row. ``spell``: a name as it is compared."""
     at: dict[str, tuple[float, float]] = {}
     for row, (site, (x, y)) in enumerate(zip(of_site, places.tolist(), strict=True)):
         if not site or not np.isfinite(x + y):
             raise UsageError(f"{who}: {table.where(row)}: expected a site and two numbers")
         if degrees and not (abs(x) <= 360 and abs(y) <= 90):
             raise UsageError(f"{who}: {table.where(row)}: {x:g}, {y:g} is not a valid longitude and latitude")
-        if at.setdefault(plain_name(site), (x, y)) != (x, y):
+        if at.setdefault(spell(site), (x, y)) != (x, y):
             raise UsageError(f"{who}: {table.where(row)}: the site {site} is duplicated")
-    missing = [site for site in sites if plain_name(site) not in at]
+    missing = [site for site in sites if spell(site) not in at]
     if missing:
-        raise UsageError(f"{who}: {raw.file} has no position for {missing[0]}")
-    return [at[plain_name(site)] for site in sites], degrees
+        raise UsageError(f"{who}: {table.file} has no position for {missing[0]}")
+    return [at[spell(site)] for site in sites]

@@ -18,10 +18,10 @@ import torch
 
 from decentralized.data.core.arrays import Arrays, Owners, ReadOptions
 from decentralized.data.core.file_search import is_about, say_skipped
-from decentralized.data.readers.time_series.legacy import read_first
+from decentralized.data.readers.time_series.legacy import read_first, read_older_places
 from decentralized.data.readers.time_series.series_files import Series, check_memory, read_series
 from decentralized.data.readers.time_series.site_positions import read_places
-from decentralized.data.tables.table_files import is_table, read_table
+from decentralized.data.tables.table_files import choose_tables, is_table, read_table
 from decentralized.data.tasks.regression import Regression
 from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.formats import FORMAT, Rules
@@ -58,7 +58,8 @@ def timeseries(path: Path, options: ReadOptions) -> Arrays:
     series = read_series(files, options)
     where = next((file for file in sorted(path.glob(f"{POSITIONS}.*")) if is_table(file)), None)
     positions = read_table(where, rules=options.rules) if where else None
-    places, degrees = read_places(positions, series.sites, "timeseries") if positions else (None, False)
+    read = read_places if options.rules.has_one_table_path else read_older_places
+    places, degrees = read(positions, series.sites, "timeseries") if positions else (None, False)
     arrays = windows(
         "timeseries", series.sites, series.values_DSF, series.times_D if series.calendar.dated else None, places,
         degrees, options, series.unit, series.columns[0],
@@ -72,8 +73,9 @@ def timeseries(path: Path, options: ReadOptions) -> Arrays:
 def series_files(path: Path, rules: int = FORMAT) -> list[Path]:
     """The tables of a folder, or the one that is named. (Until format 3 a README.txt among them was an error.)"""
     found = [path] if path.is_file() else path.glob("*") if path.is_dir() else []
-    named = (file for file in found if is_table(file) and not file.name.startswith((".", "~$")) and file.is_file())
-    files = sorted((file for file in named if file.name.partition(".")[0] != POSITIONS), key=lambda file: file.name)
+    named = (file for file in found if not file.name.startswith((".", "~$")) and file.is_file())
+    named = (file for file in named if file.name.partition(".")[0] != POSITIONS)
+    files = sorted(choose_tables(named), key=lambda file: file.name)
     if Rules(rules).has_ignored_readme:
         files = [file for file in files if not is_about(file.name)] or files
     if not files:

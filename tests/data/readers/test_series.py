@@ -172,7 +172,7 @@ def test_files_are_read_onto_one_grid(tmp_path):
 def test_times(tmp_path, times, features, first):
     folder = tmp_path / "sites"
     folder.mkdir()
-    site(folder, "a", [HEAD, *(f"{time},{d},1" for d, time in enumerate(times))])
+    site(folder, "a", [HEAD, *(f"{time},{d},{d % 2}" for d, time in enumerate(times))])
     arrays = read(folder)
     assert arrays.inputs_n.shape[2] == features and arrays.sources[0].startswith(first)
     assert len(arrays.inputs_n) == 60 - 5 and len(arrays.test_inputs_m) == 20 - 5
