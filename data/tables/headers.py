@@ -183,7 +183,9 @@ def find_totals(cells: pd.DataFrame, numeric: Sequence[str]) -> list[int]:
             codes_R, texts_D = pd.factorize(cells[name].to_numpy())
             count_D = np.bincount(codes_R)
             is_total_D = np.array([TOTAL.fullmatch(text) is not None for text in texts_D]) & (3 * count_D <= R)
-            named |= {int(row): count_D[codes_R[row]] == 1 for row in np.flatnonzero(is_total_D[codes_R])}
+            has_texts = np.mean([text.count(" ") for text in texts_D[:SAMPLE]]) >= 2  # 'Total rubbish' is a review
+            for row in np.flatnonzero(is_total_D[codes_R]).tolist():
+                named[row] = count_D[codes_R[row]] == 1 and not (has_texts and " " in texts_D[codes_R[row]])
     words = [name for name in cells if name not in numeric]
     is_bare = not any(cells[name].iloc[-1] for name in words)
     if not named and not is_bare:
