@@ -3,7 +3,8 @@
 - ``.npy``, ``.csv``: a square matrix. Other text: a matrix if it has N rows of N numbers (or more than
   three columns), else an edge list, one ``i j`` or ``i j weight`` a line. Numbers are separated by
   blanks, commas or semicolons (then commas may be decimal); ``#`` starts a comment; workers count from 0. Edges
-  may have a header such as ``source,target``, and be as ``networkx.write_edgelist`` writes them.
+  may have a header such as ``source,target``, and be as ``networkx.write_edgelist`` writes them; a matrix may have
+  names of its rows and columns.
   Row = receiver: worker i receives from worker j. Spreadsheets and Parquet files are read like text.
 - Entries that are all 0 or 1, and edges without weights: an undirected graph that is yet to be weighted.
 - Anything else: the mixing weights themselves, the diagonal included.
@@ -13,6 +14,7 @@ Legend: N workers.
 
 from __future__ import annotations
 
+import csv
 import io
 import re
 import reprlib
@@ -23,13 +25,16 @@ import numpy as np
 import scipy.sparse as sp
 from numpy.lib.format import read_array_header_1_0, read_array_header_2_0, read_magic
 
+from decentralized.communication.legacy import drop_older_names, split_older_lines
 from decentralized.utils.errors import UsageError
 from decentralized.utils.files import read_bytes
-from decentralized.utils.stored.formats import FORMAT
+from decentralized.utils.stored.formats import FORMAT, Rules
 
 SEPARATOR = re.compile(r"\s*[,;]\s*|\s+")
 EDGE_DATA = re.compile(r"\s*\{(?:'weight': ([\d.e+-]+))?\}$")  # what networkx.write_edgelist writes behind an edge
 ENDS = (("source", "target"), ("from", "to"), ("i", "j"), ("u", "v"))  # columns of tables of edges
+NUMBER = re.compile(r"[+-]?[\d.,]+(?:[eE][+-]?\d+)?")
+Words = list[tuple[int, list[str]]]  # the number of each line, and its cells
 ROW_SUM_TOLERANCE = 1e-5  # weights printed with six digits pass: three times 0.333333 is off by 1e-6
 
 
@@ -45,7 +50,7 @@ def read_topology_file(path: str | Path, num_workers: int, rules: int = FORMAT) 
     if path.suffix == ".npy":
         matrix = sp.csr_array(_load_npy(path, num_workers))
     else:
-        rows, has_ends = _read_numbers(path, rules)
+        rows, has_ends = _read_rows(path, num_workers, rules)
         widths = {len(row) for _, row in rows}
         is_square = path.suffix == ".csv" or max(widths) > 3 or widths == {len(rows)} == {num_workers}
         is_matrix = is_square and not has_ends
@@ -79,18 +84,95 @@ def _load_npy(path: Path, num_workers: int) -> np.ndarray:
     return entries.reshape(num_workers, num_workers, order="F" if fortran_order else "C")
 
 
-def _read_numbers(path: Path, rules: int) -> tuple[list[tuple[int, list[float]]], bool]:
-    """(line number, numbers) of every line that has any, without the names around the matrix of a data frame; and
-    whether the first line calls the columns as the two ends of an edge."""
-    rows = _read_words(path, rules)
+def _read_rows(path: Path, num_workers: int, rules: int) -> tuple[list[tuple[int, list[float]]], bool]:
+    """Return (line number, numbers) of every row of data, without titles and the names of rows and columns; and whether
+    the columns are called as the two ends of an edge."""
+    rows = [(number, words) for number, words in _read_words(path, rules) if any(words)]
     if not rows:
         raise UsageError(f"topology file {path} is empty: write an edge list ('i j' per line) or a square matrix.")
-    names = rows[0][1]
-    if names[0] == "" and names == ["", *(words[0] for _, words in rows[1:])]:
-        rows = [(number, words[1:]) for number, words in rows[1:]]
-    has_ends = tuple(word.lower() for word in names[:2]) in ENDS
-    rows = rows[has_ends:]
-    return [(number, [_number(word, path, number) for word in words]) for number, words in rows], has_ends
+    if not Rules(rules).has_one_table_path:
+        rows, has_ends = drop_older_names(rows)
+        return [(number, [_number(word, path, number) for word in words]) for number, words in rows], has_ends
+    while all(words[-1] == "" for _, words in rows):  # spreadsheets save empty columns
+        rows = [(number, words[:-1]) for number, words in rows]
+    while all(words[0] == "" for _, words in rows):
+        rows = [(number, words[1:]) for number, words in rows]
+    names, rows = _take_names(path, rows, num_workers)
+    plain, width = [name.lower() for name in names], len(rows[0][1])
+    ends = next((pair for pair in ENDS if set(pair) <= set(plain)), None)
+    if ends is not None and all(len(words) == len(names) for _, words in rows):
+        weights = [k for k, name in enumerate(plain) if name and name not in ends]
+        weights = [plain.index("weight")] if "weight" in plain else weights
+        rows = [(number, [words[k] for k in (*map(plain.index, ends), *weights)]) for number, words in rows]
+    elif ends is None and names and width == len(rows) + 1:  # the first column names the rows
+        own, above = [words[0] for _, words in rows], names[-len(rows) :]
+        is_counted = all(name == str(k + int(own[0] == "1")) for k, name in enumerate(own))
+        if own != above and set(own) & set(above) and (sorted(own) == sorted(above) or not is_counted):
+            raise UsageError(f"topology file {path}: its rows and columns differ in their names or their order.")
+        rows = [(number, words[1:]) for number, words in rows]
+    is_edge_list = ends is not None or bool(names) and len(rows[0][1]) in (2, 3) and len(rows[0][1]) != num_workers
+    return _parse_words(path, rows), is_edge_list
+
+
+def _take_names(path: Path, rows: Words, num_workers: int) -> tuple[list[str], Words]:
+    """Return the names of the columns, if there are any, and the rows of data. Numbers are names only where they count
+    the columns of a matrix: else a mistyped edge would be taken for a header."""
+    import pandas as pd
+
+    from decentralized.data.tables.headers import find_header
+    from decentralized.data.tables.table_files import SAMPLE
+
+    def has_counts(row: int) -> bool:
+        names = [name for name in rows[row][1] if name]
+        counts = [[str(k + first) for k in range(num_workers)] for first in (0, 1)]
+        has_corner = rows[row][1][0] == "" and len(names) == len(rows) - row - 1
+        return has_corner or (len(rows) - row == num_workers + 1 and num_workers > 2 and names in counts)
+
+    header = 0
+    if not has_counts(0):
+        if all(map(NUMBER.fullmatch, rows[0][1])) or len(rows) == 1:
+            return [], rows
+        width = len(rows[-1][1])
+        upper = [[""] * (len(words) == width - 1) + words[:width] for _, words in rows[:SAMPLE]]  # R has no corner
+        header, _ = find_header(pd.DataFrame(upper, dtype=object).fillna(""), [name for pair in ENDS for name in pair])
+    has_names = header + 1 < len(rows) and (has_counts(header) or not any(map(NUMBER.fullmatch, rows[header][1])))
+    if any(all(map(NUMBER.fullmatch, words)) for _, words in rows[:header]):
+        return [], rows
+    if header:
+        warnings.warn(f"topology file {path}: the lines above line {rows[header][0]} are left out", stacklevel=2)
+    return rows[header][1] if has_names else [], rows[header + has_names :]
+
+
+def _parse_words(path: Path, rows: Words) -> list[tuple[int, list[float]]]:
+    """Return the rows as numbers, which have no thousands: each is a worker or a weight."""
+    import pandas as pd
+
+    from decentralized.data.tables.notation import parse_amounts
+
+    distinct = [word for word in dict.fromkeys(word for _, words in rows for word in words) if word.isascii()]
+    amounts = parse_amounts(pd.Series(distinct, dtype=object))
+    point_D, comma_D = amounts.read("."), amounts.read(",")
+    values_D = np.where(np.abs(point_D) < np.abs(comma_D), point_D, comma_D).tolist()
+    known = {word: value for word, value in zip(distinct, values_D, strict=True) if np.isfinite(value)}
+    return [(line, [known[word] if word in known else _number(word, path, line) for word in words])
+            for line, words in rows]  # fmt: skip
+
+
+def _split_lines(text: str) -> Words:
+    """Return the cells of each line. Blanks separate numbers, and names only where nothing else does."""
+    lines = [(k, line.partition("#")[0].strip(" ")) for k, line in enumerate(text.split("\n"), start=1)]
+    lines = [(number, EDGE_DATA.sub(r" \1", line).strip(" ")) for number, line in lines if line.strip()]
+    lines = lines[1:] if lines and lines[0][1].startswith("sep=") else lines  # for Excel
+    separator = next((one for one in ";\t|," if 2 * sum(one in line for _, line in lines) > len(lines)), " ")
+    rows = []
+    for number, line in lines:
+        if separator in ", " and '"' not in line and (separator not in line or separator == " " or line[0].isdigit()):
+            rows.append((number, SEPARATOR.split(line.strip())))
+            continue
+        cells = [cell.strip() for cell in next(csv.reader([line], delimiter=separator, skipinitialspace=True))]
+        parts = (cell.split() if cell and all(map(NUMBER.fullmatch, cell.split())) else [cell] for cell in cells)
+        rows.append((number, [word for words in parts for word in words]))
+    return rows
 
 
 def _read_words(path: Path, rules: int) -> list[tuple[int, list[str]]]:
@@ -109,11 +191,12 @@ def _read_words(path: Path, rules: int) -> list[tuple[int, list[str]]]:
         text, _ = text_of(path)
     except UsageError as error:
         raise UsageError(f"cannot read topology file: {error}") from error
-    lines = [(k, line.partition("#")[0].strip()) for k, line in enumerate(text.split("\n"), start=1)]
-    lines = [(number, EDGE_DATA.sub(r" \1", line.replace('"', "")).strip()) for number, line in lines if line]
-    if all(";" in line for _, line in lines) and any("," in line for _, line in lines):  # decimal commas
-        return [(number, re.split(r"\s*;\s*", line.replace(",", "."))) for number, line in lines]
-    return [(number, SEPARATOR.split(line)) for number, line in lines]
+    if not Rules(rules).has_one_table_path:
+        return split_older_lines(text)
+    try:
+        return _split_lines(text)
+    except csv.Error as error:
+        raise UsageError(f"topology file {path} is not a table of numbers ({error}).") from error
 
 
 def _number(word: str, path: Path, line: int) -> float:

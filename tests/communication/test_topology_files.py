@@ -161,7 +161,7 @@ def test_npy_headers_are_judged_before_they_are_believed(tmp_path, content, mess
         ("0 " + "1" * 309, "worker 1.1111.*e[+]308"),
         ("0 inf\n", "line 1: write an edge as"),
         ("0.5,,0.5\n0.5,,0.5\n", "line 1: '' is not a number"),  # not the matrix of its other entries
-        (",0,1\n0,.5,.5\n2,.5,.5\n", "line 1: '' is not a number"),  # other names of rows than of columns
+        (",0,1\n0,.5,.5\n2,.5,.5\n", "rows and columns differ in their names"),
         ("1e308 1e308\n1e308 1e308\n", "sum to inf"),
     ],
 )
