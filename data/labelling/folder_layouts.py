@@ -51,7 +51,7 @@ def labelled_files(path: Path, kind: Kind, rules: int, label_column: str | None 
             found.samples = [sample for sample in found.samples if sample.label]
         else:
             _label_by_name(found, path, kind)
-    divide(path, found, kind)
+    divide(path, found, kind, rules=rules)
     found.skipped += kind.say_others(found.others)
     found.samples.sort(key=lambda sample: (sample.part == "test", sample.label, sample.file.replace(os.sep, "/")))
     return found
@@ -171,21 +171,23 @@ def _label_by_name(found: Found, path: Path, kind: Kind) -> None:
 # ---- parts -------------------------------------------------------------------------------------------------------
 
 
-def divide(path: Path, found: Found, kind: Kind, by_hand: bool = True, in_order: bool = False) -> None:
+def divide(
+    path: Path, found: Found, kind: Kind, by_hand: bool = True, in_order: bool = False, rules: int = FORMAT
+) -> None:
     """See to it that each sample has a part and that there are tests, and leave out classes that nothing is learned of.
     ``by_hand``: parts are folders that people fill, so that other classes in one of them may be a slip. ``in_order``: a
     test set is drawn by the order of the samples and not by their names."""
     found.notes += say_alike({sample.label for sample in found.samples})
     tested = any(sample.part == "test" for sample in found.samples)
     if not any(sample.part for sample in found.samples):
-        if not _part_by_lists(found, kind):
+        if not _part_by_lists(found, kind, rules):
             _draw(found, kind, in_order)
     elif not tested:
         _without_test(found, kind, in_order)
     _check_classes(path, found, kind, tested and by_hand)
 
 
-def _part_by_lists(found: Found, kind: Kind) -> bool:
+def _part_by_lists(found: Found, kind: Kind, rules: int) -> bool:
     """Whether text files beside the classes list the files for testing (and validation), as testing_list.txt does."""
     parts: dict[str, str] = {}
     lists = []
@@ -194,6 +196,7 @@ def _part_by_lists(found: Found, kind: Kind) -> bool:
         if part in ("val", "test"):
             lists.append(file)
             lines = read_bytes(file).decode("utf-8-sig", "replace").splitlines()
+            lines = [line.replace("\\", "/") for line in lines] if Rules(rules).has_one_table_path else lines
             parts |= {_end(line.strip()): part for line in lines if line.strip()}
     ends = [_end(sample.file) for sample in found.samples]
     if "test" not in {parts.get(end) for end in ends}:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import re
+import unicodedata
 from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -13,7 +14,7 @@ import numpy as np
 import pandas as pd
 
 from decentralized.data.core.file_search import displayable, listed, say_skipped
-from decentralized.data.labelling.label_columns import find_label_columns, normalize_labels
+from decentralized.data.labelling.label_columns import find_label_columns, normalize_labels, read_classes
 from decentralized.data.labelling.label_targets import (
     has_one_each,
     list_findings,
@@ -33,7 +34,9 @@ from decentralized.data.labelling.sample_list import (
     get_stem,
 )
 from decentralized.data.tables.cell_values import numbers
-from decentralized.data.tables.table_files import LINES, Table, is_table, plain_name, read_table, suffix_of
+from decentralized.data.tables.headers import find_header
+from decentralized.data.tables.notation import read_categories
+from decentralized.data.tables.table_files import LINES, SAMPLE, Table, is_table, plain_name, read_table, suffix_of
 from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.formats import Rules
 
@@ -61,7 +64,8 @@ def label_by_tables(path: Path, found: Found, kind: Kind, rules: int, label_colu
                 tables[file] = of_table
                 place = displayable(os.path.relpath(file, path))
                 notes += [f"{place}: {note}" for note in table.notes if not table.separator]
-    rows = {stem: row for table in tables.values() for stem, row in table.items()}
+    named = [pair for table in tables.values() for pair in table.items()]
+    rows = dict(sorted(named, key=lambda pair: bool(pair[1].label)))  # an empty label replaces none
     if 2 * len(rows) < len(stems) or len(stems) < len(found.samples):  # several files may have one name
         if errors and (label_column is not None or not any(sample.label for sample in found.samples)):
             raise errors[0]
@@ -73,22 +77,42 @@ def label_by_tables(path: Path, found: Found, kind: Kind, rules: int, label_colu
     unknown = [sample.file for sample in found.samples if get_stem(sample.file) not in rows]
     found.skipped += say_skipped(unknown, f"not in {names}", f"{kind.many} that are not in {names}")
     if Rules(rules).has_labels_as_values:
-        labelled = normalize_rows(rows)
-        without = [sample.file for sample in found.samples if get_stem(sample.file) in rows.keys() - labelled.keys()]
+        labelled, of_labels = normalize_rows(rows, rules)
+        found.notes += of_labels
+        unlabelled = rows.keys() - labelled.keys()
+        without = [sample.file for sample in found.samples if get_stem(sample.file) in unlabelled]
         found.skipped += say_skipped(without, "without a label", f"{kind.many} without a label")
         rows = labelled
     known = [sample for sample in found.samples if get_stem(sample.file) in rows]
+    if Rules(rules).has_one_table_path and not any(sample.part for sample in known):
+        rows = complete_parts(rows, names, found.notes)
     found.samples = choose_parts_of_files(known, rows, names, found.notes)
     found.others = [file for file in found.others if file not in tables]
     return True
 
 
-def normalize_rows(rows: dict[str, Sample]) -> dict[str, Sample]:
-    """Return the rows that have a label, with labels that compare as values."""
+def normalize_rows(rows: dict[str, Sample], rules: int) -> tuple[dict[str, Sample], list[str]]:
+    """Return the rows that have a label, with labels that compare as values, and notes."""
     single = [stem for stem, row in rows.items() if row.findings is None]
-    labels = dict(zip(single, normalize_labels([rows[stem].label for stem in single]), strict=True))
+    written = [rows[stem].label for stem in single]
+    classes, notes = read_classes(written) if Rules(rules).has_one_table_path else (normalize_labels(written), [])
+    labels = dict(zip(single, classes, strict=True))
     normal = {stem: replace(row, label=labels.get(stem, row.label)) for stem, row in rows.items()}
-    return {stem: row for stem, row in normal.items() if row.label}
+    return {stem: row for stem, row in normal.items() if row.label}, notes
+
+
+def complete_parts(rows: dict[str, Sample], names: str, notes: list[str]) -> dict[str, Sample]:
+    """Return the rows, of which those without a part are for training where others name parts or folds. Note that, and
+    parts that are neither."""
+    parts = {row.part for row in rows.values()} - {""}
+    is_folded = len(parts) > 1 and all(map(str.isdecimal, parts))
+    if not is_folded and not parts <= PARTS.keys():
+        notes.append(f"the parts in {names} are not used: {listed(sorted(parts), most=4)}; write train, val and test")
+    elif parts and (without := [stem for stem, row in rows.items() if not row.part]):
+        notes.append(f"rows of {names} without a part or a fold are for training ({len(without):,})")
+        part = min(parts, key=int) if is_folded else "train"
+        return rows | {stem: replace(rows[stem], part=part) for stem in without}
+    return rows
 
 
 def choose_parts_of_files(
@@ -109,21 +133,30 @@ def choose_parts_of_files(
 def read_rows_of_files(table: Table, stems: set[str], rules: int, label_column: str | None) -> dict[str, Sample]:
     """Return the label and the part ('': none) of each file that a table names, by the stem of its name; nothing where
     it names none, or one with several labels. Raises UsageError where it is not clear which column has the labels."""
-    cells = table.cells
-    files = max((cells[k].map(get_stem) for k in cells), key=lambda column: len(stems & set(column)), default=None)
+    cells, is_one_path = table.cells, Rules(rules).has_one_table_path
+    stems_of = {k: find_stems(cells[k], stems) if is_one_path else cells[k].map(get_stem) for k in cells}
+    files = max(stems_of.values(), key=lambda column: len(stems & set(column)), default=None)
     if files is None or not stems & set(files):
         return {}
     is_named_R = files.isin(stems)
     first = int(is_named_R.to_numpy().argmax())
     above = first - 1 if Rules(rules).has_names_below_titles else 0
-    header = [str(cell) for cell in cells.iloc[above]] if first else [f"column {k + 1}" for k in cells]
+    has_names = first > 0
+    if is_one_path and has_names:  # the first rows may name files that are not there
+        wanted = [*LABEL_COLUMNS, *PART_COLUMNS, *(label_column or "").split(",")]
+        row, has_names = find_header(cells.iloc[:SAMPLE], [name for name in wanted if name])
+        above = min(row, above)
+    header = [str(cell) for cell in cells.iloc[above]] if has_names else [f"column {k + 1}" for k in cells]
     plain = list(map(plain_name, header))
     named = cells[is_named_R]
     parts = next((cells.columns[plain.index(name)] for name in PART_COLUMNS if name in plain), None)
-    others = [k for k in cells if k != parts and not files.equals(cells[k].map(get_stem))]
+    others = [k for k in cells if k != parts and not files.equals(stems_of[k])]
     part = PARTS.get(re.split(r"[\W_]", table.file.name.lower())[0], "")  # train.csv
     part_R = [part] * len(named) if parts is None else named[parts].tolist()
     titled = named[others].set_axis([header[k] for k in others], axis=1)
+    if is_one_path:
+        part_R = read_categories(pd.Series(part_R, dtype=object)).tolist()
+        titled = titled.apply(read_categories, is_cased=True)
     if label_column is not None:
         asked = find_label_columns(titled, label_column, ())
         labels = cells.columns[header.index(asked[0])] if len(asked) == 1 else None
@@ -133,7 +166,7 @@ def read_rows_of_files(table: Table, stems: set[str], rules: int, label_column: 
     if labels is None and Rules(rules).has_labels_as_values:
         if found := read_label_columns(titled, asked):
             pairs = zip(files[is_named_R], found, part_R, strict=True)
-            return {stem: replace(sample, part=of) for stem, sample, of in pairs if sample.label}
+            return {stem: replace(sample, part=of) for stem, sample, of in pairs if sample.label or is_one_path}
     if labels is None:
         labels = find_fitting_column(named[others], header if Rules(rules).has_labels_as_values else None, table.file)
     if labels is None:
@@ -143,7 +176,19 @@ def read_rows_of_files(table: Table, stems: set[str], rules: int, label_column: 
         sample = Sample("", label, of)
         if label and rows.setdefault(stem, sample) != sample:
             return {}
-    return rows
+    return dict.fromkeys(files[is_named_R], Sample("")) | rows if is_one_path and rows else rows
+
+
+def find_stems(column: pd.Series, stems: set[str]) -> pd.Series:
+    """Return the stem of the file that each cell names: Windows writes backslashes, and macOS stores an umlaut as two
+    characters. ``stems``: those that are there."""
+    stored = {unicodedata.normalize("NFC", stem): stem for stem in stems if not stem.isascii()}
+
+    def find_stem(cell: str) -> str:
+        stem = get_stem(cell.replace("\\", "/"))
+        return stem if stem in stems else stored.get(unicodedata.normalize("NFC", stem), stem)
+
+    return column.map({cell: find_stem(cell) for cell in column.unique()})
 
 
 def find_fitting_column(cells: pd.DataFrame, names: Sequence[str] | None, file: Path) -> int | None:

@@ -14,13 +14,17 @@ import unicodedata
 from dataclasses import replace
 from pathlib import Path
 
+import numpy as np
 import torch
 
 from decentralized.data.core.arrays import Arrays, Owners, ReadOptions
 from decentralized.data.core.file_search import displayable, files_under, listed, say_skipped
 from decentralized.data.labelling.folder_layouts import say_alike
+from decentralized.data.labelling.label_columns import read_classes, read_owners
 from decentralized.data.labelling.manifest_table import COLUMNS, MANIFEST, Row, checked_rows, manifest_of
 from decentralized.data.labelling.sample_list import Kind
+from decentralized.data.tables.notation import spell_value
+from decentralized.data.tables.table_files import Table
 from decentralized.data.tasks.classification import Classification
 from decentralized.data.tasks.multilabel import UNKNOWN, Multilabel
 from decentralized.data.tasks.task import Task
@@ -29,11 +33,13 @@ from decentralized.utils.errors import UsageError
 
 def read_manifest(path: Path, options: ReadOptions, kind: Kind) -> Arrays:
     """The files that ``path``/manifest.csv names. Raises UsageError, in one line, for a row that cannot be right."""
-    table = manifest_of(path / MANIFEST)
+    table, of_cells, unlabelled = manifest_of(path / MANIFEST, options.rules), [], []
+    if options.rules.has_one_table_path:
+        table, unlabelled, of_cells = _compare_as_values(table)
     rows, further = checked_rows(table), [name for name in table.cells if name not in COLUMNS]
     read = [f"{MANIFEST}: {', '.join(table.notes)}"] if table.notes else []
     read += [f"unused columns of {MANIFEST}: {listed(further, most=3)}"] if further else []
-    read += say_alike(set().union(*(row.labels | row.unknown for row in rows)))
+    read += of_cells + say_alike(set().union(*(row.labels | row.unknown for row in rows)))
     for split in ("train", "test"):
         if all(row.split != split for row in rows):
             raise UsageError(f"imagefolder: {path / MANIFEST} has no row with {split!r} in the column split: add some")
@@ -55,7 +61,9 @@ def read_manifest(path: Path, options: ReadOptions, kind: Kind) -> Arrays:
     rows.sort(key=lambda row: row.split == "test")
     files = [str(path / row.file) for row in rows]
     decoded = kind.read(files, options)
-    skipped, rows = _unnamed(path, rows, kind) + kind.say_damaged(path, files, decoded), decoded.kept(rows)
+    skipped = _unnamed(path, [*(row.file for row in rows), *unlabelled], kind) + kind.say_damaged(path, files, decoded)
+    skipped += say_skipped(unlabelled, "without a label", f"{kind.many} without a label")
+    rows = decoded.kept(rows)
     _check_learnable(path, names, rows)
     train, test = ([row for row in rows if (row.split == "test") == held_out] for held_out in (False, True))
     owners = _owners(train, test)
@@ -70,6 +78,20 @@ def read_manifest(path: Path, options: ReadOptions, kind: Kind) -> Arrays:
         reading=decoded.reading, test_sources=tuple(displayable(row.file) for row in test),
         test_owners=tuple(row.group for row in test) if any(row.group for row in rows) else (),
     )  # fmt: skip
+
+
+def _compare_as_values(table: Table) -> tuple[Table, list[str], list[str]]:
+    """Return the table with one spelling of each label and owner, the files whose label says that there is none, which
+    are left out, and notes. (An empty cell says that no label applies.)"""
+    cells = table.cells
+    labels, notes = read_classes(cells["labels"].tolist(), is_minus_missing=False)
+    is_missing_R = (cells["labels"] != "") & (np.array(labels, dtype=object) == "")
+    cells = cells.assign(labels=["|".join(map(spell_value, label.split("|"))) for label in labels])
+    if "group" in cells:
+        cells["group"], of_owners = read_owners(cells["group"].tolist(), missing=())
+        notes += of_owners
+    kept = replace(table, cells=cells, width_R=None, is_number_RK=None).select(np.flatnonzero(~is_missing_R).tolist())
+    return kept, [file.replace("\\", "/") for file in cells["file"][is_missing_R]], notes
 
 
 def _as_stored(path: Path, row: Row) -> Row:
@@ -123,9 +145,9 @@ def _owners(train: list[Row], test: list[Row]) -> Owners | None:
     return Owners(torch.tensor([names.index(row.group) for row in train]), tuple(names), test_owner_m=of_tests)
 
 
-def _unnamed(path: Path, rows: list[Row], kind: Kind) -> tuple[str, ...]:
+def _unnamed(path: Path, listed_files: list[str], kind: Kind) -> tuple[str, ...]:
     """A note on files that no row names; no note where there are none."""
-    named = {str(path / row.file) for row in rows}
+    named = {str(path / file) for file in listed_files}
     files = (file for file in files_under(path) if os.path.splitext(file)[1].lower() in kind.suffixes)
     others = sorted(file for file in files if file not in named)
     return say_skipped(others, "not in manifest.csv", f"{kind.many} that are not in manifest.csv")

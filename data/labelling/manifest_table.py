@@ -22,6 +22,7 @@ from decentralized.data.core.file_search import displayable
 from decentralized.data.tables.table_files import Table, plain_name, read_table
 from decentralized.utils.errors import UsageError
 from decentralized.utils.files import replaced
+from decentralized.utils.stored.formats import FORMAT, Rules
 
 MANIFEST = "manifest.csv"
 COLUMNS = ("file", "labels", "group", "split", "sha256", "width", "height")
@@ -65,10 +66,11 @@ def checked_rows(table: Table) -> list[Row]:
     return rows
 
 
-def manifest_of(file: Path) -> Table:
+def manifest_of(file: Path, rules: int = FORMAT) -> Table:
     """The table, which may have further columns. Raises UsageError for what is none."""
+    rules = max(rules, Rules.before("has_one_table_path"))  # all older formats read it alike
     try:
-        table = read_table(file, whole=True).with_names([name for name in COLUMNS if name not in OPTIONAL])
+        table = read_table(file, whole=True, rules=rules).with_names([name for name in COLUMNS if name not in OPTIONAL])
     except UsageError as error:
         raise UsageError(f"imagefolder: {error}") from error
     names = [plain_name(name) if plain_name(name) in COLUMNS else name for name in table.cells]
@@ -80,7 +82,7 @@ def manifest_of(file: Path) -> Table:
 
 def _row(number: int, cells: dict[str, str]) -> Row:
     """Raises ValueError, saying what is wrong."""
-    file, split = cells["file"], cells["split"].lower()
+    file, split = cells["file"].removeprefix(".\\"), cells["split"].lower()
     parts = Path(file).parts
     if not file or os.path.isabs(file) or ".." in parts:
         raise ValueError(f"{file!r} is not a path inside the folder")

@@ -80,12 +80,14 @@ class Sample:
 
 @dataclass
 class Found:
-    """What a folder holds: samples in the order of their ids, and what a run should print."""
+    """What a folder holds: samples in the order of their ids, and what a run should print. ``target``: the column
+    and the unit of labels that are values."""
 
     samples: list[Sample]
     others: list[str]
     skipped: list[str] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
+    target: tuple[str, str] | None = None
 
 
 def get_stem(file: str) -> str:

@@ -21,6 +21,7 @@ from decentralized.data.readers.text_files import TABLES, Text, read_texts, rows
 from decentralized.data.readers.tokens import BYTES, LEARNED, Tokenizer
 from decentralized.data.tables.table_files import suffix_of, text_of
 from decentralized.data.tasks.language import NOTHING, Language
+from decentralized.data.tasks.regression import Regression
 from decentralized.data.tasks.task import Task
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.machine import memory
@@ -30,7 +31,7 @@ TEST_SHARE = 0.2  # of each owner's text, where nothing says what is for testing
 
 
 def text(path: Path, options: ReadOptions) -> Arrays:
-    """Your own texts (:mod:`data.readers.text_files`): to tell their classes, or to model their language."""
+    """Your own texts (:mod:`data.readers.text_files`): to tell their classes or scores, or to model their language."""
     found = read_texts(path, options)
     texts = [sample for sample in found.samples if isinstance(sample, Text) and sample.text.strip()]
     empty = [sample.file for sample in found.samples if isinstance(sample, Text) and not sample.text.strip()]
@@ -52,7 +53,10 @@ def text(path: Path, options: ReadOptions) -> Arrays:
         tokenizer = Tokenizer.learned(_texts_to_learn_from(texts, options.rules), options.vocabulary)
     else:
         tokenizer = Tokenizer(rules)
-    arrays = (_language if options.language else _classes)(texts, tokenizer, options)
+    if options.language:
+        arrays = _language(texts, tokenizer, options)
+    else:
+        arrays = _classes(texts, tokenizer, options, found.target)
     reading = {"kind": "text", "tokenizer": tokenizer.rules}
     reading |= {"text_column": options.text_column} if options.text_column else {}
     return replace(
@@ -70,8 +74,8 @@ def _texts_to_learn_from(texts: Sequence[Text], rules: int) -> Iterator[str]:
             yield _halves(one)[0]
 
 
-def _classes(texts: list[Text], tokenizer: Tokenizer, options: ReadOptions) -> Arrays:
-    """A sample for each text: its beginning, and its class."""
+def _classes(texts: list[Text], tokenizer: Tokenizer, options: ReadOptions, target: tuple[str, str] | None) -> Arrays:
+    """A sample for each text: its beginning, and its class, or its value where ``target`` has a name and a unit."""
     names = sorted({one.label for one in texts})
     inputs_kT, lengths_k = beginnings(tokenizer, [one.text for one in texts], options.context)
     inputs_kT = np.ascontiguousarray(inputs_kT[:, : lengths_k.max()])
@@ -83,8 +87,17 @@ def _classes(texts: list[Text], tokenizer: Tokenizer, options: ReadOptions) -> A
             f"% of the tokens; --context {lengths_k.max()} keeps all of them"
             + ("" if options.tokenizer in (BYTES, LEARNED) else ", if the network reads so many")
         ]
-    task, targets_k, of_labels = encode_labels(texts, {name: name for name in names})
+    task, targets_k, of_labels = (
+        encode_labels(texts, {name: name for name in names}) if target is None else _encode_scores(texts, *target)
+    )
     return _arrays(inputs_kT, targets_k, texts, [one.file for one in texts], task, [*of_labels, *notes])
+
+
+def _encode_scores(texts: list[Text], name: str, unit: str) -> tuple[Task, Tensor, tuple[str, ...]]:
+    """Return the task and the targets [k, 2, 1]: each value, and the mean of training as the prediction to beat."""
+    values_k = torch.tensor([one.value for one in texts], dtype=torch.float32)
+    task = Regression.of([name], values_k[torch.tensor([one.part != "test" for one in texts])], unit, name)
+    return task, torch.stack([values_k, torch.full_like(values_k, task.mean_C[0])], 1)[:, :, None], ()
 
 
 def beginnings(tokenizer: Tokenizer, texts: Sequence[str], T: int) -> tuple[np.ndarray, np.ndarray]:

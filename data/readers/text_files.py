@@ -17,10 +17,20 @@ import pandas as pd
 from decentralized.data.core.arrays import ReadOptions
 from decentralized.data.core.file_search import ABOUT, displayable, find_files, listed, say_skipped
 from decentralized.data.labelling.folder_layouts import divide, labelled_files
-from decentralized.data.labelling.label_columns import find_column, find_label_columns, normalize_labels, read_parts
+from decentralized.data.labelling.label_columns import (
+    find_column,
+    find_label_columns,
+    normalize_labels,
+    read_classes,
+    read_owners,
+    read_parts,
+    read_scores,
+)
 from decentralized.data.labelling.label_tables import read_label_columns
 from decentralized.data.labelling.label_targets import read_flags
 from decentralized.data.labelling.sample_list import LABEL_COLUMNS, PARTS, SUBMISSION, Found, Kind, Sample
+from decentralized.data.tables.headers import name_table
+from decentralized.data.tables.notation import read_categories
 from decentralized.data.tables.table_files import (
     LINES,
     SAMPLE,
@@ -36,14 +46,16 @@ from decentralized.data.tables.table_files import (
 )
 from decentralized.utils.errors import UsageError, in_short
 from decentralized.utils.files import parse_json, read_bytes
+from decentralized.utils.stored.formats import FORMAT, Rules
 
-TABLES = (".csv", ".tsv", ".parquet", *LINES, *SHEETS)
+TABLES = (".csv", ".tsv", ".parquet", ".arff", *LINES, *SHEETS)
 TEXT_COLUMNS = (
     "text", "sentence", "content", "document", "review", "body", "comment", "message", "tweet", "post", "article",
     "abstract", "description", "question", "comment text", "review text", "tweet text", "full text", "review body",
 )  # fmt: skip
 OWNER_COLUMNS = ("owner", "author", "user", "user id", "user name", "username", "speaker", "writer", "client", "group")
 WRAPPED = re.compile(r"""(b|[{\[]\s*)(['"]).*['"][\]}]?""", re.DOTALL)  # bytes, lists, objects as programs print them
+DESCRIPTION = re.compile(r"(?:data[ _-]?)?(?:description|dictionary|codebook)\.txt", re.IGNORECASE)  # of tables
 WORDS = 3  # of a text: names of columns are shorter
 EXPECTED = (
     "expected are .txt files in folders, or tables (CSV, JSON Lines, Parquet) with a text column (--dataset_path sets "
@@ -59,11 +71,13 @@ ROWS = replace(FILES, one="text", many="texts")
 
 @dataclass(frozen=True)
 class Text(Sample):
-    """A text; its ``file`` says where it is from. ``cut``: after so many of its bytes it is for testing."""
+    """A text; its ``file`` says where it is from. ``cut``: after so many of its bytes it is for testing. ``value``: its
+    score, where that is to be predicted."""
 
     text: str = ""
     owner: str = ""
     cut: int | None = None
+    value: float = 0.0
 
 
 def read_texts(path: Path, options: ReadOptions) -> Found:
@@ -77,22 +91,32 @@ def read_texts(path: Path, options: ReadOptions) -> Found:
     files, others = ([str(path)], []) if path.is_file() else find_files(path, FILES.suffixes)
     if path.is_file() and suffix_of(path) in TABLES:
         files, others = [], files
-    tables = [Path(file) for file in others if suffix_of(Path(file)) in TABLES]
-    if tables and all(ABOUT.match(os.path.basename(file)) for file in files):
+    usual = set(TABLES) - {".arff"}
+    tables = [Path(file) for file in others if suffix_of(Path(file)) in usual]
+    if not tables and options.rules.has_one_table_path:
+        tables = [Path(file) for file in others if suffix_of(Path(file)) == ".arff"]
+    about = [file for file in files if options.rules.has_one_table_path and DESCRIPTION.fullmatch(Path(file).name)]
+    if tables and all(ABOUT.match(os.path.basename(file)) or file in about for file in files):
         files = []
     if not files and not tables:
         raise UsageError(f"text: there are no texts in {path}; {EXPECTED}")
     if not files:
         parts = ((file, PARTS.get(re.split(r"[\W_]", file.name.lower())[0], "")) for file in tables)
         with long_cells():
-            named = [(_named(read_table(file, rules=options.rules), options.text_column), part) for file, part in parts]
-        return _of_tables(path, named, options)
+            read = [(read_table(file, rules=options.rules), part) for file, part in parts]
+        named = [(_named(table, options.text_column, options.rules), part) for table, part in read]
+        found = _of_tables(path, named, options)
+        found.skipped += say_skipped(about, "a description of the tables", "descriptions of the tables")
+        return found
     if options.language:
         found = _of_owners(path, files)
         found.skipped += FILES.say_others(others)
     else:
         found = labelled_files(path, FILES, options.rules)
-    return _with_texts(path, found)
+    found = _with_texts(path, found)
+    if options.label_kind == "value" and not options.language:
+        _take_scores(found, "label", options.label_kind, [])
+    return found
 
 
 # ---- files -------------------------------------------------------------------------------------------------------
@@ -154,10 +178,12 @@ def _of_tables(path: Path, tables: Iterable[tuple[Table, str]], options: ReadOpt
         others = [str(table.file) for table, _ in tables if table.file not in labelled]
         found.skipped += say_skipped(others, "without labels", "tables without labels")
         tables = [(table, part) for table, part in tables if table.file in labelled]
+    is_one_path, label = options.rules.has_one_table_path, None
     for table, part in tables:
         names = list(table.cells)
         text = find_column(table.cells, options.text_column, TEXT_COLUMNS, "text_column")
-        if text is None and options.text_column is None and any(len(name.split()) >= WORDS for name in names):
+        is_unnamed = names[-1:] == [f"column {len(names)}"] or any(len(name.split()) >= WORDS for name in names)
+        if text is None and options.text_column is None and is_unnamed:
             raise UsageError(
                 f"text: the first row of {table.file} is a text and not the names of the columns: add a first row such "
                 "as label,text"
@@ -172,14 +198,24 @@ def _of_tables(path: Path, tables: Iterable[tuple[Table, str]], options: ReadOpt
         owner = find_column(table.cells, options.owner_column, OWNER_COLUMNS, "owner_column")
         if label and options.language:
             found.notes.append(f"{table.file.name}: a language model does not use the labels in the column {label!r}")
-        samples = [] if label or options.language else read_label_columns(table.cells.drop(columns=[text]), labels)
+        samples = []
+        if not label and not options.language:
+            flags = table.cells.drop(columns=[text])
+            samples = read_label_columns(flags.apply(read_categories, is_cased=True) if is_one_path else flags, labels)
         if label is None and not options.language and not samples:
             raise UsageError(
                 f"text: {table.file} has no column 'label' (its columns are {listed(names, most=6)}): set the label "
                 "column with --label_column, or train a language model with --model gpt"
             )
         place = displayable(os.path.relpath(table.file, path) if path.is_dir() else path.name)
-        found.notes += [f"{place}: {note}" for note in table.notes if not table.separator or note.startswith("in ")]
+        found.notes += [f"{place}: {note}" for note in table.notes if not note.startswith("columns separated")]
+        upper = table.cells.iloc[:SAMPLE]
+        unread = [name for name in names if name not in (text, owner, *labels) and is_in_words(upper[name])]
+        if unread:
+            found.notes.append(
+                f"{place}: texts are read from the column {text!r}, not from {listed(unread, most=3)}; --text_column "
+                "chooses another"
+            )
         filled = table.cells[text][table.cells[text] != ""].iloc[:SAMPLE]
         if 2 * filled.str.fullmatch(WRAPPED).sum() > len(filled):
             found.notes.append(
@@ -193,16 +229,16 @@ def _of_tables(path: Path, tables: Iterable[tuple[Table, str]], options: ReadOpt
         for line, of, row, words, who in rows:
             source, name = f"{place}, line {line}", displayable(row.label)
             found.samples.append(Text(source, name, of, row.findings, text=words, owner=displayable(who)))
+    texts = [sample for sample in found.samples if isinstance(sample, Text)]
+    if is_one_path and any(one.owner for one in texts):
+        owners, notes = read_owners([one.owner for one in texts])
+        found.samples = [replace(one, owner=owner) for one, owner in zip(texts, owners, strict=True)]
+        found.notes += notes
     if not options.language:
-        before = {sample.label for sample in found.samples}
-        if options.rules.has_labels_as_values:
-            labels = normalize_labels([sample.label for sample in found.samples])
-            found.samples = [replace(one, label=label) for one, label in zip(found.samples, labels, strict=True)]
-        without = [sample.file for sample in found.samples if not sample.label]
-        found.samples = [sample for sample in found.samples if sample.label]
-        found.skipped += say_skipped(without, "without a label", "texts without a label")
-        if "-1" in before and len(without):
-            found.notes.append("the label -1 means that a text has no label: write a word where it is a class")
+        if is_one_path and label and found.samples:
+            _take_scores(found, label, options.label_kind, [table for table, _ in tables])
+        if found.target is None:
+            _take_classes(found, options.rules)
     if not found.samples:
         raise UsageError(f"text: {path} has no texts{' with labels' if not options.language else ''}; {EXPECTED}")
     if not options.language:
@@ -210,6 +246,44 @@ def _of_tables(path: Path, tables: Iterable[tuple[Table, str]], options: ReadOpt
         divide(path, found, ROWS, by_hand=False, in_order=options.rules.has_texts_in_order)
         found.samples.sort(key=lambda sample: (sample.part == "test", order[sample.file]))
     return found
+
+
+def _take_scores(found: Found, name: str, kind: str | None, tables: list[Table]) -> None:
+    """Give the texts their labels as values, where these are such; all are then of one class for the test set."""
+    is_declared = all(table.types.get(name) == "number" for table in tables)
+    separator = tables[0].separator if tables else ""
+    values_R, unit, notes = read_scores([one.label for one in found.samples], name, kind, separator, is_declared)
+    if values_R is not None:
+        pairs = zip(found.samples, values_R.tolist(), strict=True)
+        found.samples = [replace(one, label=name if value == value else "", value=value) for one, value in pairs
+                         if isinstance(one, Text)]  # fmt: skip
+        found.target, found.notes = (name, unit), found.notes + notes
+        _leave_out_unlabelled(found)
+
+
+def _take_classes(found: Found, rules: Rules) -> None:
+    """Give the texts labels that compare as values."""
+    written = labels = [sample.label for sample in found.samples]
+    if rules.has_one_table_path and not any(sample.findings for sample in found.samples):
+        labels, notes = read_classes(written)
+        found.notes += notes
+    elif rules.has_labels_as_values:
+        labels = normalize_labels(written)
+        if "-1" in written and not all(labels):
+            found.notes.append("the label -1 means that a text has no label: write a word where it is a class")
+    found.samples = [replace(one, label=label) for one, label in zip(found.samples, labels, strict=True)]
+    _leave_out_unlabelled(found)
+
+
+def _leave_out_unlabelled(found: Found) -> None:
+    without = [sample.file for sample in found.samples if not sample.label]
+    found.samples = [sample for sample in found.samples if sample.label]
+    found.skipped += say_skipped(without, "without a label", "texts without a label")
+
+
+def is_in_words(column: pd.Series) -> bool:
+    """Return whether most cells are texts."""
+    return sum(len(cell.split(None, WORDS)) >= WORDS for cell in column.tolist()) > len(column) / 2
 
 
 def _has_labels(table: Table, asked: str | None) -> bool:
@@ -220,9 +294,9 @@ def _has_labels(table: Table, asked: str | None) -> bool:
     return bool(names & set(LABEL_COLUMNS)) or len(read_flags(table.cells).columns) > 1
 
 
-def text_column_of(table: Table, asked: str | None) -> pd.Series | None:
+def text_column_of(table: Table, asked: str | None, rules: int = FORMAT) -> pd.Series | None:
     """The cells of the column that holds the texts; None where no column is called so."""
-    named = _named(table, asked)
+    named = _named(table, asked, rules)
     column = find_column(named.cells, asked, TEXT_COLUMNS, "text_column")
     return None if column is None else named.cells[column]
 
@@ -244,8 +318,11 @@ def rows_of_text(file: Path, known: str | None = None) -> list[tuple[str, str]]:
     return [(f"{displayable(str(file))}, line {line}", text) for line, text in rows if text]
 
 
-def _named(table: Table, asked: str | None) -> Table:
-    """The rows below the one that names the columns: the first one, but for titles, which have fewer cells."""
+def _named(table: Table, asked: str | None, rules: int = FORMAT) -> Table:
+    """The rows below the one that names the columns; in older formats the first one, but for titles, which have fewer
+    cells."""
+    if Rules(rules).has_one_table_path and len(table.cells):
+        return name_table(table, wanted=[asked] if asked else TEXT_COLUMNS)
     upper = table.cells.iloc[:SAMPLE]
     filled_R = (upper != "").sum(axis=1).to_numpy()
     wanted = {plain_name(name) for name in ([asked] if asked else TEXT_COLUMNS)}

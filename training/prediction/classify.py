@@ -53,7 +53,7 @@ def decoded(model: TrainedModel, files: list[str], refused: list[UsageError]) ->
 def classify(model: TrainedModel, arguments: argparse.Namespace) -> int:
     """Print a line for each file: its name, and the most probable classes with their probabilities, separated by tabs.
     Returns the exit code."""
-    if model.task.probabilities(torch.zeros(1, model.task.num_outputs)) is None:
+    if model.kind != "text" and model.task.probabilities(torch.zeros(1, model.task.num_outputs)) is None:
         raise UsageError(f"{arguments.model} does not predict classes: use it in Python (docs/manual/runs.md).")
     files, refused = list(files_of(arguments.files, model.kind)), []
     for start in range(0, len(files), BATCH):
@@ -65,8 +65,12 @@ def classify(model: TrainedModel, arguments: argparse.Namespace) -> int:
 
 
 def say_classes(model: TrainedModel, what: list[str], samples: Tensor, top: int) -> None:
-    """Print a line for each sample: what it is called, and the ``top`` most probable classes."""
+    """Print a line for each sample: what it is called, and the ``top`` most probable classes, or its value."""
     names = model.task.names
+    if model.task.kind == "regression":
+        for one, values in zip(what, model.predicted(samples).tolist(), strict=True):
+            print("\t".join([one, *(f"{value:.6g}" for value in values)]))
+        return
     best = model.probabilities(samples).topk(min(top, len(names)))
     for one, values, classes in zip(what, best.values.tolist(), best.indices.tolist(), strict=True):
         said = (f"{displayable(names[c])}\t{p:.4f}" for c, p in zip(classes, values, strict=True))

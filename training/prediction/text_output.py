@@ -1,4 +1,4 @@
-"""What a model of texts makes of new ones (training.predict calls it): a text's class, or how a text goes on.
+"""What a model of texts makes of new ones (training.predict calls it): its class or score, or how a text goes on.
 
 Legend: k texts, T tokens that a model sees, V vocabulary.
 """
@@ -63,7 +63,7 @@ def _read_tables(model: TrainedModel, files: list[str], top: int) -> int:
     refused = []
     for file in files:
         try:
-            rows = rows_of_text(Path(file))
+            rows = rows_of_text(Path(file), model.reading.get("text_column"))
         except UsageError as error:
             refused.append(error)
             continue

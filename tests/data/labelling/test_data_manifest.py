@@ -202,7 +202,7 @@ def test_labels_that_differ_in_their_spelling_alone_are_named(write, load):
         ((*CATS[:3], "3.png,eel,anna,val", *CATS[4:]), "no training row has the label 'eel'"),
         ((*CATS[:3], "3.png,dog,,val", *CATS[4:]), "line 4 .* has no group"),
         ((*CATS, "a/1.png,cat||dog,anna,train"), "'cat||dog' contains an empty label"),
-        ((*CATS, "a/1.png,?,anna,train"), "an empty label"),
+        ((*CATS, "a/1.png,cat|?,anna,train"), "an empty label"),
         ((*CATS, "a/1.png,cat|?cat,anna,train"), "contains a label twice"),
         ((*CATS[:-1], "b/5.png,eel,,test"), "no training row has the label 'eel'"),
         ((*CATS[:3], "3.png,dog|?eel,anna,train", *CATS[4:]), "no training row has the label 'eel'"),

@@ -138,9 +138,9 @@ def test_words_that_pandas_takes_for_missing_are_classes(tmp_path):
     pytest.importorskip("openpyxl")
     import pandas as pd
 
-    rows = {"text": list("abcd"), "label": ["None", "NA", "None", "NA"]}
+    rows = {"text": list("abcd"), "label": ["None", "-", "None", "-"]}
     pd.DataFrame(rows).to_excel(tmp_path / "a.xlsx", index=False)
-    assert {s.label for s in read_texts(tmp_path, ReadOptions()).samples} == {"None", "NA"}
+    assert {s.label for s in read_texts(tmp_path, ReadOptions()).samples} == {"None", "-"}
 
 
 @pytest.mark.parametrize("kind", ["csv", "semicolons", "jsonl", "parquet", "saved"])
@@ -186,7 +186,7 @@ def test_titles_above_a_table_are_no_texts(tmp_path):
     arrays = text(tmp_path / "data", ReadOptions())
     assert arrays.task.names == ("Good", "bad", "good") and len(arrays.inputs_n) == 9
     assert {words_of(arrays, i) for i in range(9)} <= {f"row, {i}" for i in range(12)}
-    assert "'Good' and 'good'" in arrays.notes[0]
+    assert "above line 3 are left out" in arrays.notes[0] and "'Good' and 'good'" in arrays.notes[1]
 
 
 def test_cells_of_every_type_are_read(tmp_path):
