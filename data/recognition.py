@@ -17,20 +17,33 @@ import pandas as pd
 
 from decentralized.data.core.file_search import displayable, files_under, is_about, listed
 from decentralized.data.labelling.folder_layouts import count_endings, labelled_files
+from decentralized.data.labelling.label_tables import find_stems
 from decentralized.data.labelling.manifest_table import MANIFEST
-from decentralized.data.labelling.sample_list import OUTCOMES, Kind, get_stem
+from decentralized.data.labelling.sample_list import OUTCOMES, PARTS, Kind, get_stem
 from decentralized.data.readers.audio import AUDIO
 from decentralized.data.readers.image_folders import IMAGES
-from decentralized.data.readers.text_files import FILES, TABLES, text_column_of
+from decentralized.data.readers.text_files import DESCRIPTION, FILES, TABLES, is_in_words, text_column_of
 from decentralized.data.readers.time_series.series_files import is_measured
 from decentralized.data.readers.time_series.windows import POSITIONS
 from decentralized.data.tables.cell_values import numbers
+from decentralized.data.tables.headers import name_table
+from decentralized.data.tables.notation import parse_amounts
 from decentralized.data.tables.plain_numbers import remove_units
-from decentralized.data.tables.table_files import SAMPLE, Table, is_table, plain_name, read_table, suffix_of, text_of
+from decentralized.data.tables.table_files import (
+    RARE_SUFFIXES,
+    SAMPLE,
+    SUFFIXES,
+    choose_tables,
+    is_table,
+    plain_name,
+    read_table,
+    suffix_of,
+    text_of,
+)
 from decentralized.data.tables.time_columns import TIME_NAMES, Timed, with_times
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say_once
-from decentralized.utils.stored.formats import FORMAT
+from decentralized.utils.stored.formats import FORMAT, Rules
 
 IDX = ("train-images-idx3-ubyte.gz", "train-images-idx3-ubyte")
 PUBLISHED = {  # files or folders, one of which is there
@@ -45,6 +58,7 @@ PUBLISHED = {  # files or folders, one of which is there
 }
 ELPV = re.compile(rb"\S+\s+[\d.]+\s+(mono|poly)\s")  # how its labels.csv begins
 FEW = 10  # files of a kind are beside the point where there are so many times as many of another
+FEW_FEATURES = 4  # columns beside one of texts: with more, these are names or remarks
 MOST_TABLES = 3  # that are looked into
 SURE_LABELS = {"label", "labels", "class", "outcome", "diagnosis"}  # no series are called so
 TABLES_OF = {
@@ -52,12 +66,12 @@ TABLES_OF = {
     "table": "a table to learn from",
 }  # fmt: skip
 DIGITS = 0.05  # of what a line of measurements says, at least
-WORDS = 3  # of a text, at least: remarks in tables of measurements are rare or shorter
 
 
-def recognize(path: str, text_column: str | None = None, label_column: str | None = None) -> str:
+def recognize(path: str, text_column: str | None = None, label_column: str | None = None, rules: int = FORMAT) -> str:
     """Return the data set that reads the path, and say so in a line. ``text_column`` and ``label_column``: how the user
-    calls the columns with texts and labels. Raises UsageError where there is none, or where there are several."""
+    calls the columns with texts and labels. ``rules``: those that the run follows. Raises UsageError where there is
+    none, or where there are several."""
     if not path:
         raise UsageError("--dataset_path is empty: give a folder or a file, or remove the flag")
     place = Path(os.path.abspath(os.path.expanduser(path)))
@@ -67,7 +81,7 @@ def recognize(path: str, text_column: str | None = None, label_column: str | Non
         there = False
     if not there:
         raise UsageError(f"--dataset_path {path}: this file or folder does not exist: check the path")
-    found = _published(place) or _kinds(place, text_column, label_column)
+    found = _published(place) or _kinds(place, text_column, label_column, Rules(rules))
     names, what = list(found), " and ".join(dict.fromkeys(found.values()))
     if len(names) > 1:
         choice = f"{', '.join(names[:-1])} or {names[-1]}"
@@ -85,12 +99,14 @@ def _published(place: Path) -> dict[str, str]:
     return dict.fromkeys(found, "a published data set" if len(found) == 1 else "files of published data sets")
 
 
-def _kinds(place: Path, text_column: str | None, label_column: str | None) -> dict[str, str]:
+def _kinds(place: Path, text_column: str | None, label_column: str | None, rules: Rules) -> dict[str, str]:
     """Return the data sets for own files that could read these, each with what it would read. Raises UsageError
     where there are none."""
     if (place / "dataset_dict.json").is_file() or (place / "state.json").is_file():
         return {"text": "a data set of Hugging Face datasets"}
     files = [str(place)] if place.is_file() else sorted(file for file in files_under(place) if not is_about(file))
+    if rules.has_one_table_path:
+        files = _leave_out_side_files(files)
     found = {kind: [file for file in files if _ending(file) in kind.suffixes] for kind in (IMAGES, AUDIO, FILES)}
     most = max(map(len, found.values()))
     found = {kind: own for kind, own in found.items() if own and FEW * len(own) > most}
@@ -101,14 +117,16 @@ def _kinds(place: Path, text_column: str | None, label_column: str | None) -> di
         )
     if media and os.path.lexists(place / MANIFEST):
         return _counted(media)
-    tables = [Path(file) for file in files if is_table(Path(file)) or suffix_of(Path(file)) in TABLES]
+    tables = choose_tables(map(Path, files), {*SUFFIXES, *TABLES} - {*RARE_SUFFIXES})
+    if found:  # beside images, say, such files may be anything
+        tables = [file for file in tables if suffix_of(file) not in RARE_SUFFIXES]
     tables = [file for file in tables if file.name.partition(".")[0] != POSITIONS]
     tables.sort(key=lambda file: (file.parent != place, file))
     stems = {get_stem(file) for own in media.values() for file in own}
     errors, of_tables, deeper = [], dict[str, str](), None
     for file in tables[:MOST_TABLES]:
         try:
-            kinds = _kinds_of_table(file, stems, text_column, label_column)
+            kinds = _kinds_of_table(file, stems, text_column, label_column, rules)
         except UsageError as error:
             errors.append(error)
             continue
@@ -131,6 +149,15 @@ def _kinds(place: Path, text_column: str | None, label_column: str | None) -> di
         if any(len(own) > FEW * len(tables) for own in labelled.values()):
             of_tables = {}
     return {**of_tables, **_counted(found)}
+
+
+def _leave_out_side_files(files: list[str]) -> list[str]:
+    """Return the files without those that a competition puts beside train.csv: a description, a form for answers."""
+    tables = [Path(file) for file in files if suffix_of(Path(file)) in TABLES]
+    if not any(PARTS.get(file.name.partition(".")[0].lower()) == "train" for file in tables):
+        return files
+    names = {file: os.path.basename(file).lower() for file in files}
+    return [file for file, name in names.items() if not DESCRIPTION.fullmatch(name) and "submission" not in name]
 
 
 def _counted(found: Mapping[Kind, Sequence[str]]) -> dict[str, str]:
@@ -166,51 +193,64 @@ def _is_labelled(place: Path, kind: Kind) -> bool:
         return False
 
 
-def _kinds_of_table(file: Path, stems: set[str], text_column: str | None, label_column: str | None) -> list[str]:
+def _kinds_of_table(
+    file: Path, stems: set[str], text_column: str | None, label_column: str | None, rules: Rules
+) -> list[str]:
     """Return what a table holds: time series, texts, or rows with a column to predict."""
     if suffix_of(file) == ".txt" and _is_prose(file):
         return []
-    table = read_table(file, beginning=True)
+    table = read_table(file, beginning=True, rules=rules)
     if any(_names_files(column, stems) for _, column in table.cells.items()):
         return []
-    names = [plain_name(cell) for cell in table.cells.iloc[0]] if len(table.cells) else []
+    body = table.cells.iloc[1:].set_axis(table.cells.iloc[0], axis=1) if len(table.cells) else table.cells
+    if rules.has_one_table_path:
+        with contextlib.suppress(UsageError):  # its reader says what is wrong
+            body = name_table(table, wanted=[name for name in (text_column, label_column) if name]).cells
+    names, has_numbers = list(map(plain_name, body)), is_table(file) or suffix_of(file) in RARE_SUFFIXES
     if "pixels" in names or sum(name.startswith("pixel") for name in names) >= 16:
         return ["imagefolder"]
     kinds, texts, unknown = [], None, None
     try:
-        texts = text_column_of(table, text_column) if suffix_of(file) in TABLES else None
+        texts = text_column_of(table, text_column, rules) if suffix_of(file) in TABLES else None
     except UsageError as error:
         unknown = error if text_column else None
-    has_texts = any(_is_in_words(column) for _, column in table.cells.items())
-    if label_column is not None and texts is None or (not has_texts and is_table(file) and _has_classes(table)):
+    has_texts = any(is_in_words(column) for _, column in table.cells.items())
+    if rules.has_one_table_path:
+        if text_column is not None and texts is not None:
+            return ["text"]
+        has_texts &= texts is not None or sum(not is_in_words(column) for _, column in body.items()) <= FEW_FEATURES
+    if label_column is not None and texts is None or (not has_texts and has_numbers and _has_classes(body)):
         return ["table"]
-    in_words = texts is not None and _is_in_words(texts)
-    if is_table(file) and (texts is None or text_column is None):
+    in_words = texts is not None and is_in_words(texts)
+    if has_numbers and (texts is None or text_column is None):
         with contextlib.suppress(UsageError):
-            timed = with_times(table)
-            timed = remove_units(timed)
+            timed = with_times(table, rules)
             if timed.dated or (_counts_steps(timed) and not in_words):
-                kinds += ["timeseries"] * any(is_measured(column) for _, column in timed.table.cells.items())
+                kinds += ["timeseries"] * _has_measurements(timed, rules)
     if texts is not None and (not kinds or in_words):
         kinds.append("text")
     if unknown and not kinds:
         raise unknown
-    has_features = suffix_of(file) in TABLES and table.cells.shape[0] > 1 < table.cells.shape[1] and not has_texts
+    has_features = suffix_of(file) in (*TABLES, *RARE_SUFFIXES) and min(table.cells.shape) > 1 and not has_texts
     return ["table"] if not kinds and has_features else kinds
 
 
-def _has_classes(table: Table) -> bool:
+def _has_measurements(timed: Timed, rules: Rules) -> bool:
+    """Return whether some column beside the time has mostly numbers."""
+    if not rules.has_one_table_path:
+        return any(is_measured(column) for _, column in remove_units(timed).table.cells.items())
+    columns = (parse_amounts(column) for _, column in timed.table.cells.items())
+    values = (amounts.read(".", amounts.counts.unit) for amounts in columns)
+    return any(np.isfinite(values_R).sum() >= max(1, np.isinf(values_R).sum()) for values_R in values)
+
+
+def _has_classes(cells: pd.DataFrame) -> bool:
     """Return whether a column is called label, or is called as labels are and has words."""
-    names = [plain_name(cell) for cell in table.cells.iloc[0]] if len(table.cells) else []
+    names = list(map(plain_name, cells))
     if SURE_LABELS & set(names):
         return True
-    columns = [table.cells.iloc[1:, names.index(name)] for name in OUTCOMES if name in names]
+    columns = [cells.iloc[:, names.index(name)] for name in OUTCOMES if name in names]
     return any(not np.isfinite(numbers(column)[0]).any() for column in columns)
-
-
-def _is_in_words(column: pd.Series) -> bool:
-    """Return whether most cells are texts."""
-    return sum(len(cell.split()) >= WORDS for cell in column.tolist()) > len(column) / 2
 
 
 def _is_prose(file: Path) -> bool:
@@ -222,7 +262,7 @@ def _is_prose(file: Path) -> bool:
 
 def _names_files(column: pd.Series, stems: set[str]) -> bool:
     """Return whether most cells name a file, each another one."""
-    return bool(stems) and column.nunique() > len(column) / 2 and column.map(get_stem).isin(stems).mean() > 0.5
+    return bool(stems) and column.nunique() > len(column) / 2 and find_stems(column, stems).isin(stems).mean() > 0.5
 
 
 def _counts_steps(timed: Timed) -> bool:

@@ -71,6 +71,22 @@ HELD = {  # files -> the data set that reads them
     "texts that pandas numbered": (
         lambda f: fill(f, "a.csv", content=",text,label\n" + "".join(
             f"{i},so many words,{i % 2}\n" for i in range(30))), "text"),
+    "dated rows with a label below a title": (
+        lambda f: fill(f, "a.csv", content="Visits\n\nday,age,label\n" + "".join(
+            f"2020-01-{d:02},{20 + d},{d % 2}\n" for d in range(1, 31))), "table"),
+    "a competition": (
+        lambda f: fill(fill(fill(f, "data_description.txt"), "gender_submission.csv", content="no,y\n1,0\n2,1\n3,0\n"),
+                       "train.csv", "test.csv", content="Id,Name,a,b,c,d\n" + "".join(
+            f"{i},Mr Owen Braund,{i % 3},1,2,3\n" for i in range(30))), "table"),
+    "texts with a description": (
+        lambda f: fill(fill(f, "description.txt"), "train.csv", content=TEXTS), "text"),
+    "ARFF": (lambda f: fill(f, "a.arff", content="@relation a\n@attribute x real\n@attribute c {a,b}\n@data\n"
+                            + "5,a\n3,b\n" * 9), "table"),
+    "a table of UCI": (lambda f: fill(fill(f, "a.names"), "a.data", content="5.1,2,a\n4.9,3,b\n" * 9), "table"),
+    "images beside other data": (lambda f: fill(fill(f, *classes(".png")), "a.data", content=SERIES), "imagefolder"),
+    "series of amounts": (
+        lambda f: fill(f, "a.csv", content=SERIES.replace(",2", ",-$2").replace(",3", ",-$3").replace(",4", ",-$4")),
+        "timeseries"),
     "solar cells": (lambda f: fill(fill(f, "images/cell0001.png"), "labels.csv",
                                    content="images/cell0001.png  1.0  mono\n"), "elpv"),
 }  # fmt: skip

@@ -46,6 +46,7 @@ def find_defaults(given: Mapping[str, Any]) -> tuple[dict[str, Any], dict[str, A
     rules, needed = Rules(given.get("rules") or FORMAT), {}
     if rules.has_recognized_data and given.get("dataset_path") is not None and "dataset_name" not in given:
         recognize, asked = load(RECOGNITION, "data", "recognition"), [given.get(name) for name in RECOGNIZED_BY]
+        asked.append(max(rules, Rules.before("has_one_table_path")))  # older formats recognize data alike
         needed["dataset_name"] = compute_once("kind of data", asked, lambda: recognize(*asked))
     needed |= RECIPES.get(str(given.get("recipe")), {})
     if given.get("protocol") == "ridge":
