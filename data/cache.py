@@ -19,7 +19,7 @@ from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.tensor_files import PRIVATE, read_tensor_file, write_tensor_file
 
-CACHE_VERSION = "11"  # raise it when a reader gives other samples or another order, or the cache holds something else
+CACHE_VERSION = "12"  # raise it when a reader gives other samples or another order, or the cache holds something else
 TENSORS = ("inputs_n", "targets_n", "test_inputs_m", "test_targets_m")
 
 
@@ -75,6 +75,8 @@ def read_cache(file: Path, files: str) -> tuple[Arrays, dict[str, Any]] | None:
             notes["vocabulary"],
             tuple(notes["test_sources"]),
             tuple(notes["test_owners"]),
+            group_n=tensors.get("group_n"),
+            description=tuple(map(tuple, notes["description"])),
         )
         return arrays, notes["fingerprint"]
     except (OSError, ValueError, KeyError, TypeError) as error:
@@ -102,11 +104,12 @@ def write_cache(file: Path, arrays: Arrays, fingerprint: dict[str, Any], files: 
             "vocabulary": arrays.vocabulary,
             "test_sources": arrays.test_sources,
             "test_owners": arrays.test_owners,
+            "description": arrays.description,
             "fingerprint": fingerprint,
         }
     )
     tensors = {key: getattr(arrays, key) for key in TENSORS}
-    further = {"order_n": arrays.order_n, "val_n": arrays.val_n}
+    further = {"order_n": arrays.order_n, "val_n": arrays.val_n, "group_n": arrays.group_n}
     if owners is not None:
         further |= {key: getattr(owners, key) for key in ("owner_n", "positions_GX", "test_owner_m")}
     tensors |= {key: tensor for key, tensor in further.items() if isinstance(tensor, torch.Tensor)}

@@ -45,7 +45,8 @@ PACKAGED = {"elpv": ("elpv_dataset", "data")}  # an installed package, and the f
 @dataclass(frozen=True, eq=False, kw_only=True)
 class Dataset(Arrays):
     """A whole data set in memory. Mean and deviation are those of the train inputs, by channel (pictures: of pixels
-    scaled to [0, 1]) or by feature (sequences), float32; the deviation of a constant one is 1. ``fingerprint``:
+    scaled to [0, 1]) or by feature (sequences), float32; the deviation of a constant one is 1. Of the
+    columns of a table they are the median and the interquartile range. ``fingerprint``:
     counts and digests of what was loaded, before any corruption."""
 
     name: str
@@ -87,7 +88,7 @@ def load_dataset(
     shape = {key: value for key, value in vars(options).items() if key not in ("download", "progress")}
     key = hashlib.sha256(json.dumps([name, str(path), shape]).encode()).hexdigest()[:16]
     cache_file = Path(os.path.expanduser(cache_dir or default_cache_dir())) / f"{name}-{key}.safetensors"
-    files = digest_of_files(path)
+    files = digest_of_files(path) + (digest_of_files(Path(options.columns).expanduser()) if options.columns else "")
     found = read_cache(cache_file, files)
     if found is not None:
         arrays, written = found
@@ -128,9 +129,9 @@ def data_differences(then: dict[str, Any], now: dict[str, Any]) -> str | None:
     ):
         if then[key] != now[key]:
             return f"the {what} differ"
-    for key in ("vocabulary", "task", "owners", "order", "validation"):  # where there are any
+    for key in ("vocabulary", "task", "owners", "order", "validation", "groups"):  # where there are any
         if then.get(key) != now.get(key):
-            return f"the {key} differs" if key != "owners" else "the owners differ"
+            return f"the {key} differs" if key not in ("owners", "groups") else f"the {key} differ"
     return None
 
 
@@ -178,6 +179,10 @@ def _name_test_owners(owners: Owners, m: int) -> tuple[str, ...]:
 
 def _dataset(name: str, arrays: Arrays, fingerprint: dict[str, Any]) -> Dataset:
     mean_C, std_C = find_kind(arrays.inputs_n.shape[1:]).measure_scaling(arrays.inputs_n)
+    if arrays.reading.get("is_robust"):
+        from decentralized.data.columns.encoding import find_scaling  # loads pandas
+
+        mean_C, std_C = find_scaling(arrays.reading)
     return Dataset(**vars(arrays), name=name, mean_C=mean_C, std_C=std_C, fingerprint=fingerprint)
 
 
@@ -205,6 +210,8 @@ def _fingerprint(arrays: Arrays) -> dict[str, Any]:
         fingerprint["owners"] = digest_json([owners.names, digest_tensors({"owners": owners.owner_n, **places})])
     if arrays.order_n is not None:
         fingerprint["order"] = digest_json([arrays.gap, digest_tensors({"order": arrays.order_n})])
+    if arrays.group_n is not None:
+        fingerprint["groups"] = digest_tensors({"groups": arrays.group_n})
     if arrays.val_n is not None:
         fingerprint["validation"] = digest_tensors({"validation": arrays.val_n})
     return fingerprint

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import datetime
-from collections.abc import Iterator, Mapping, Sequence
-from typing import Any
-
 import numpy as np
 from torch import Tensor
 
+from decentralized.data.columns.description import read_column
+from decentralized.data.columns.encoding import decode_row
 from decentralized.data.core.arrays import Arrays
 from decentralized.data.readers.tokens import Tokenizer
 from decentralized.data.tables.table_files import one_line
@@ -39,23 +37,6 @@ def describe_inputs(data: Arrays, inputs_k: Tensor) -> list[str]:
     if data.pictures or inputs_k.shape[1] != 1:
         return [""] * len(inputs_k)
     names = data.reading.get("columns") or [f"x{f}" for f in range(inputs_k.shape[2])]
-    columns = [one if isinstance(one, Mapping) else {"name": one, "kind": "number", "missing": False} for one in names]
+    columns = [read_column(one) for one in names]
     rows = (one_line("; ".join(decode_row(columns, row_F))) for row_F in inputs_k[:, 0].tolist())
     return [row if len(row) <= LONGEST else f"{row[: LONGEST - 1]}…" for row in rows]
-
-
-def decode_row(columns: Sequence[Mapping[str, Any]], row_F: list[float]) -> Iterator[str]:
-    """Yield the name and the value of each column, from the features that the reader of tables has made of them."""
-    start = 0
-    for column in columns:
-        kind = column["kind"]
-        width = len(column["values"]) if kind == "category" else (3 if kind == "date" else 1) + column["missing"]
-        features, start = row_F[start : start + width], start + width
-        if kind == "category":
-            value = column["values"][features.index(1.0)] if 1.0 in features else "?"
-        elif np.isnan(features[0]):
-            value = "?"
-        else:
-            is_date = kind == "date"
-            value = datetime.date(1970, 1, 1) + datetime.timedelta(features[0]) if is_date else f"{features[0]:.7g}"
-        yield f"{column['name']} = {value}"

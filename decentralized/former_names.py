@@ -309,6 +309,7 @@ STAGE2 = " ".join(f"training.stage2.{name}" for name in "kept_samples ratio_choi
 MOVED_APART = {  # where a module's names went that did not move with the rest: it still gives them
     "data.layouts": "data.labelling.sample_list",
     "data.pictures": "data.core.file_search",
+    "data.table": "data.readers.legacy",
     "data.text_files": "data.core.file_search",
     "training.adoption": "training.storage.checkpoint training.storage.legacy",
     "training.comparison": STAGE2,

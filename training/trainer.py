@@ -38,6 +38,7 @@ from decentralized.training.setup.build import describe
 from decentralized.training.setup.memory_check import check_memory
 from decentralized.training.setup.stage_plan import in_words
 from decentralized.training.storage import checkpoint, kept_models
+from decentralized.training.storage.described_columns import say_columns, write_columns
 from decentralized.training.storage.legacy import rename_first_tensors
 from decentralized.training.storage.same_run import check_same_run, follow_stored_rules
 from decentralized.utils.config.conditions import asks_graph
@@ -169,6 +170,7 @@ class Trainer:
             if not self.config.quiet:
                 for line in describe_job(self.job, self.rounds):  # of several trainings, what differs
                     say_once(line)
+                say_columns(self.job)
             for line in (*(f"left out: {note}" for note in self.job.dataset.skipped), *self.job.dataset.notes):
                 say_once(line)
             self._warn_of_exposed()
@@ -207,6 +209,7 @@ class Trainer:
         if self.job.dataset.vocabulary:
             texts = texts_of(self.job.dataset, self.job.dataset.inputs_n, LONGEST_TEXT)
             write_sources(self.run_dir, texts, RunFolder.texts_path.name)
+        write_columns(self.job, self.run_dir)
         if self.job.corruption:
             write_json(RunFolder(self.run_dir).corruption_path, self.job.corruption)
         # Last: a folder with this file is a run, whole but for its training.

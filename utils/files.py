@@ -9,9 +9,11 @@ import contextlib
 import io
 import json
 import os
+import re
 import reprlib
 import secrets
 import stat
+import unicodedata
 from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
@@ -106,3 +108,12 @@ def parse_json(data: str | bytes) -> Any:
         return json.loads(data, parse_constant=refuse, object_pairs_hook=object_of)
     except RecursionError as error:
         raise ValueError("it is nested too deeply") from error
+
+
+def protect_cell(text: str) -> str:
+    """Return a text as a cell that no spreadsheet computes: with an apostrophe before =, +, - or @, unless it is a
+    number."""
+    text = text.replace("\r", " ")  # csv would write it without quotes, as the end of a line
+    plain = unicodedata.normalize("NFKC", text).strip()  # white space is skipped, and wide characters count too
+    is_number = re.fullmatch(r"[+-](inf|nan|[$€£]?[.,]?\d[\d.,' ]*(e[+-]?\d+)? ?[%$€£]?)", plain, re.IGNORECASE)
+    return f"'{text}" if plain[:1] in ("=", "+", "-", "@") and not is_number else text

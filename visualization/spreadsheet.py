@@ -8,9 +8,9 @@ from __future__ import annotations
 
 import csv
 import io
-import unicodedata
 from collections.abc import Iterable, Sequence
 
+from decentralized.utils.files import protect_cell as plain
 from decentralized.utils.stored.run_files import PathLike, write_atomically
 
 
@@ -20,18 +20,3 @@ def write_table(path: PathLike, rows: Iterable[Sequence[object]]) -> None:
     writer = csv.writer(lines, lineterminator="\n")
     writer.writerows([plain(repr(cell) if isinstance(cell, float) else str(cell)) for cell in row] for row in rows)
     write_atomically(path, lambda file: file.write(lines.getvalue().encode(errors="replace")))
-
-
-def plain(text: str) -> str:
-    """The text as a cell that no spreadsheet computes."""
-    text = text.replace("\r", " ")  # csv would write it without quotes, as the end of a line
-    first = unicodedata.normalize("NFKC", text).lstrip()[:1]  # white space is skipped, and wide characters count too
-    return f"'{text}" if first and first in "=+-@" and not _is_number(text) else text
-
-
-def _is_number(text: str) -> bool:
-    try:
-        float(text)
-    except ValueError:
-        return False
-    return True

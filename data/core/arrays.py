@@ -82,6 +82,8 @@ class Arrays:
     # Names and not numbers: an owner may have test samples only.
     test_owners: tuple[str, ...] = ()
     raw_test_inputs: Tensor | None = None  # the first test samples as a program gave them, for the check of the model
+    group_n: Tensor | None = None  # int64: train samples with one number stay together when validation ones are drawn
+    description: tuple[tuple[str, ...], ...] = ()  # of a table: a row for each column (data/columns/column_file.py)
 
     @property
     def pictures(self) -> bool:

@@ -17,6 +17,8 @@ def validation_split(dataset: Arrays, fraction: float, seed: int) -> tuple[Tenso
     """
     if dataset.val_n is not None:
         return (~dataset.val_n).nonzero().squeeze(1), dataset.val_n.nonzero().squeeze(1)
+    if dataset.group_n is not None:
+        return split_groups(dataset.task.strata(dataset.targets_n), dataset.group_n, fraction, seed)
     if dataset.order_n is None:
         return split_validation(dataset.task.strata(dataset.targets_n), fraction, seed)
     order_n = dataset.order_n
@@ -44,6 +46,17 @@ def split_validation(labels_n: Tensor, fraction: float, seed: int) -> tuple[Tens
     if not in_val_n.any():
         raise UsageError("cannot hold out validation samples: no class has two samples. Add training samples")
     return (~in_val_n).nonzero().squeeze(1), in_val_n.nonzero().squeeze(1)
+
+
+def split_groups(labels_n: Tensor, group_n: Tensor, fraction: float, seed: int) -> tuple[Tensor, Tensor]:
+    """Split sample ids as :func:`split_validation` does, but in whole groups: ``fraction`` of these is held out, by the
+    class of their first sample. Raises UsageError where there is only one."""
+    groups, first_ids = np.unique(group_n.numpy(), return_index=True)
+    if len(groups) < 2:
+        raise UsageError("--group_column has too few values to hold out whole groups for testing and validation")
+    count = min(max(1, round(fraction * len(groups))), len(groups) - 1)
+    is_held_n = torch.isin(group_n, torch.from_numpy(groups)[subset(labels_n[first_ids], count, seed)])
+    return (~is_held_n).nonzero().squeeze(1), is_held_n.nonzero().squeeze(1)
 
 
 def subset(labels_n: Tensor, count: int, seed: int) -> Tensor:

@@ -1,21 +1,14 @@
-"""Tables with a column to predict: ``--dataset_name table``.
+"""Tables with a column to predict: ``--dataset_name table``, and DataFrames.
 
-A CSV, Excel or Parquet file, or a folder of them (train.csv and test.csv, say), has a row for each sample. The label
-column holds classes or a number. Every other column becomes one or several features, whose kind its cells say:
-
-    number      the value; missing ones are known as such
-    date        days since 1970, and the month and the weekday
-    category    1 or 0 for each of its commonest values
-
-Which columns are used, and how, follows from the training rows, and is kept with the model (``reading``), so that new
-tables are read alike.
+A CSV, Excel, Parquet or ARFF file, or a folder of them (train.csv and test.csv, say), has a row for each sample. Counts
+of the cells decide the kind and the notation of each column, and the training rows its categories and its scale
+(:mod:`data.columns`). The model keeps this description in ``reading``, and new rows are read by it.
 
 Legend: n training rows, m test rows, R rows, F features.
 """
 
 from __future__ import annotations
 
-import re
 import warnings
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -27,330 +20,254 @@ import pandas as pd
 import torch
 from torch import Tensor
 
-from decentralized.data.core.arrays import Arrays, Owners, ReadOptions
-from decentralized.data.core.file_search import displayable, find_files, is_about, listed, say_skipped
-from decentralized.data.core.holdout import split_validation
+from decentralized.data.columns import guesses
+from decentralized.data.columns.cell_counts import add_summaries, summarize_table
+from decentralized.data.columns.column_file import collect_choices, list_named_labels, read_column_file, tabulate_column
+from decentralized.data.columns.description import FEATURES, LABELS, LEFT_OUT, Choice, Column, read_column
+from decentralized.data.columns.encoding import (
+    Values,
+    encode_values,
+    fit_column,
+    measure_scales,
+    read_values,
+    say_surprises,
+    spell_absent,
+)
+from decentralized.data.columns.leaks import count_shared, number_groups, say_given_away, suggest_group
+from decentralized.data.columns.row_parts import draw_test_rows, find_split, read_owners, read_parts
+from decentralized.data.columns.row_sources import Source, match_sources, read_sources, rename_columns
+from decentralized.data.columns.targets import encode_targets, read_labels
+from decentralized.data.core.arrays import Arrays, ReadOptions
+from decentralized.data.core.file_search import displayable, listed, say_skipped
 from decentralized.data.core.kinds import SampleKind
-from decentralized.data.labelling.folder_layouts import say_alike
-from decentralized.data.labelling.label_columns import find_column, find_label_columns, normalize_labels, read_parts
-from decentralized.data.labelling.label_targets import encode_findings, read_findings
-from decentralized.data.labelling.sample_list import OUTCOMES, PARTS, SUBMISSION
-from decentralized.data.tables.cell_values import MISSING, numbers, times
-from decentralized.data.tables.plain_numbers import choose_mark, remove_units_of_cells, rewrite_cells
-from decentralized.data.tables.table_files import SAMPLE, SUFFIXES, Table, plain_name, read_table, shortened
-from decentralized.data.tasks.classification import Classification
-from decentralized.data.tasks.multilabel import Multilabel
-from decentralized.data.tasks.regression import Regression
+from decentralized.data.labelling.sample_list import OUTCOMES
+from decentralized.data.readers import legacy
+from decentralized.data.tables.cell_values import MARKS
+from decentralized.data.tables.headers import name_table
+from decentralized.data.tables.notation import read_categories, write_cells
+from decentralized.data.tables.table_files import Table, plain_name, read_table
 from decentralized.utils.errors import UsageError
 
-MOST_CATEGORIES = 50  # of a column; rarer ones have no feature of their own
-MOST_CLASSES = 20  # distinct whole numbers that are classes and not values
-TEST_SHARE = 0.2  # of the rows, where nothing says which are for testing
-MOSTLY = 0.8  # of the cells of a column, by which its kind is decided
-DAY = 86_400.0
+NOT_KNOWN = "not known to the model"
+WHY_LEFT_OUT = {
+    guesses.ONE_VALUE: "with one value", guesses.EMPTY: "that are almost empty",
+    guesses.IDENTIFIER: "that look like identifiers", guesses.ROW_NUMBER: "that count the rows",
+    NOT_KNOWN: "that the model does not know",
+}  # fmt: skip
 
 
 @dataclass(frozen=True)
-class Rows:
-    """Rows of tables below their header. ``source_R``: the file and the line of each; ``part_R``: train, val, test or
-    '' where nothing says it; ``partial``: columns that some tables lack."""
+class TableData:
+    """A data set, and which rows of its tables, counted through all of them, are its training and its test samples."""
 
-    cells: pd.DataFrame
-    source_R: np.ndarray
-    part_R: np.ndarray
-    notes: tuple[str, ...]
-    partial: tuple[str, ...]
-
-    def select(self, kept_R: np.ndarray) -> Rows:
-        """Return some of the rows."""
-        kept = {name: getattr(self, name)[kept_R] for name in ("cells", "source_R", "part_R")}
-        return replace(self, **kept)
+    arrays: Arrays
+    rows_n: np.ndarray
+    rows_m: np.ndarray
 
 
 def table(path: Path, options: ReadOptions) -> Arrays:
     """Read tables with a column to predict. Raises UsageError where there are none, or where it is not clear which
     column that is."""
-    rows = read_rows(path)
-    label_columns = find_label_columns(rows.cells, options.label_column, OUTCOMES)
-    owner = find_column(rows.cells, options.owner_column, (), "owner_column")
-    if not label_columns:
-        raise UsageError(
-            f"table: {path} has the columns {listed(list(map(str, rows.cells)), most=8)}: choose the one to predict "
-            "with --label_column"
-        )
-    label = ", ".join(label_columns)
-    if owner in label_columns:
-        raise UsageError(f"table: the column {owner!r} cannot be both the label and the owner")
-    findings = read_findings(rows.cells[label_columns]) if len(label_columns) > 1 else []
-    labels = ["" if text.lower() in MISSING else text for text in rows.cells[label_columns[0]]]
-    labels_R = np.array(normalize_labels(labels, is_minus_missing=False), dtype=object)
-    is_known_R = np.array([one is not None for one in findings]) if findings else labels_R != ""
-    skipped = say_skipped(rows.source_R[~is_known_R].tolist(), f"without {label}", f"rows without {label}")
-    rows = rows.select(is_known_R)
-    if len(rows.cells) < 2:
-        raise UsageError(f"table: {path} has {len(rows.cells)} rows with a value in the column {label!r}: add more")
-    task: Multilabel | Classification | Regression
-    if findings:
-        task, targets_R, of_labels = encode_findings([one for one in findings if one], (rows.part_R != "test").tolist())
-    else:
-        (targets_R, task), of_labels = read_targets(labels_R[is_known_R], label), ()
-    part_R, notes = choose_parts(rows.part_R, task.strata(targets_R))
+    if not options.rules.has_described_columns:
+        return legacy.table(path, options)
+    described = read_column_file(options.columns) if options.columns else {}
+    sources, notes = read_sources(path, list_named_labels(options, described) or OUTCOMES)
+    arrays = make_samples(sources, options, str(path)).arrays
+    return replace(arrays, notes=(*notes, *arrays.notes))
+
+
+def make_samples(
+    sources: Sequence[Source], options: ReadOptions, where: str, usual_labels: Sequence[str] = OUTCOMES
+) -> TableData:
+    """Return the samples of tables with names. ``where``: what messages call them."""
+    described = read_column_file(options.columns) if options.columns else {}
+    sources, notes = match_sources(sources, list_named_labels(options, described) or find_label(sources, usual_labels))
+    tables = [source.table for source in sources]
+    columns, of_guesses = describe_tables(tables, options, described, usual_labels, where)
+    of_kind = {kind: [one for one in columns if one.kind == kind] for kind in ("owner", "group", "split")}
+    labels = [one for one in columns if one.kind in LABELS]
+    label = ", ".join(one.name for one in labels)
+
+    labels_R, of_labels = read_labels(tables, labels)
+    kept = np.flatnonzero(~pd.isna(labels_R))
+    source_R = np.array([row for source in sources for row in source.name_rows()], dtype=object)
+    skipped = say_skipped(np.delete(source_R, kept).tolist(), f"without {label}", f"rows without {label}")
+    if len(kept) < 2:
+        raise UsageError(f"table: {where} has {len(kept)} rows with a value in the column {label!r}: add more")
+    labels_R, source_R = labels_R[kept], source_R[kept]
+
+    def join_cells(column: Column) -> pd.Series:
+        parts = [one.cells[column.name] for one in tables]
+        is_mixed = len({part.dtype for part in parts}) > 1
+        return pd.concat(map(write_cells, parts) if is_mixed else parts, ignore_index=True)
+
+    grouping = next((one for one in of_kind["group"] or of_kind["owner"] if one.kind == "group" or
+                     plain_name(one.name) == plain_name(options.group_column or "")), None)  # fmt: skip
+    group_R = None
+    if grouping is not None:
+        group_R = number_groups(read_categories(join_cells(grouping).iloc[kept], spell_absent(grouping)).to_numpy())
+    is_text = labels[0].kind == "classes" and sources[0].names is not None and tables[0].types[label] == "text"
+    part_R = read_parts(sources, of_kind["split"])[kept]
+    if "test" not in part_R:
+        targets_R, task, _ = encode_targets(labels_R, labels, part_R != "test", is_text)
+        part_R, drawn = draw_test_rows(part_R, task.strata(targets_R), group_R)
+        of_labels.append(drawn)
     is_test_R = part_R == "test"
-    partial = [name for name in rows.partial if name not in (*label_columns, owner)]
-    features = rows.cells.drop(columns=[*label_columns, *([owner] if owner else []), *partial])
-    columns, left_out = match_columns(features, options.known_columns)
-    if not columns:
-        columns, left_out = describe_columns(features, ~is_test_R)
-    if partial:
-        left_out.append(f"columns that are not in all tables are left out: {listed(partial, most=5)}")
-    if not columns:
-        raise UsageError(f"table: no column of {path} beside {label!r} can be used: {'; '.join(left_out)}")
-    inputs_RF = torch.from_numpy(encode_columns(features, columns))
-    if isinstance(task, Regression):
-        task = Regression.of([label], targets_R[~is_test_R], target=label)
-    train, test = torch.from_numpy(~is_test_R), torch.from_numpy(is_test_R)
-    is_val_n = torch.from_numpy(part_R[~is_test_R] == "val")
-    alike = [] if isinstance(task, Regression) else say_alike(task.names)
-    notes = [*rows.notes, *of_labels, say_inputs(label_columns, columns), *left_out, *alike, *notes]
-    return Arrays(
-        inputs_RF[train][:, None], targets_R[train], inputs_RF[test][:, None], targets_R[test], task,
-        skipped=skipped, notes=tuple(notes), sources=tuple(rows.source_R[~is_test_R]),
-        owners=None if owner is None else group_owners(rows.cells[owner].to_numpy(), is_test_R),
-        val_n=is_val_n if is_val_n.any() else None,
-        reading={"kind": "table", "columns": columns, "label": label},
-        test_sources=tuple(rows.source_R[is_test_R]),
-        test_owners=() if owner is None else tuple(map(displayable, rows.cells[owner][is_test_R])),
+    if is_test_R.all():
+        raise UsageError(f"table: all rows of {where} are for testing: add training rows")
+    targets_R, task, of_targets = encode_targets(labels_R, labels, ~is_test_R, is_text)
+
+    found = [read_values(one, [column for column in columns if column.kind in FEATURES]) for one in tables]
+    all_values = {name: np.concatenate([values[name] for values, _ in found]) for name in found[0][0]}
+    values = {name: values_R[kept] for name, values_R in all_values.items()}
+    columns, of_known = fit_features(columns, values, ~is_test_R, options.known_columns)
+    features = order_features(columns, options.known_columns)
+    left_out = say_left_out(columns)
+    if not features:
+        raise UsageError(f"table: no column of {where} beside {label!r} can be used: {'; '.join(notes + left_out)}")
+    values = {one.name: values[one.name] for one in features}
+    inputs_RF = torch.from_numpy(encode_values(values, features))
+
+    leaks = [] if labels[0].kind == "finding" else say_given_away(values, label, labels_R, labels[0].kind == "value")
+    if group_R is None:
+        persons = [one for one in columns if one.remark == guesses.IDENTIFIER]
+        candidates = {one.name: read_categories(join_cells(one).iloc[kept]).to_numpy() for one in persons}
+        candidates |= {name: one for name, one in values.items() if one.dtype == object or not np.nansum(one % 1)}
+        leaks += suggest_group(candidates, values, is_test_R)
+    elif grouping and (shared := count_shared(group_R, is_test_R)):
+        leaks.append(f"{shared:,} test rows have the same {grouping.name} as a training row: results may be too good")
+    owners, test_owners, of_owners = None, (), []
+    for owner in of_kind["owner"]:
+        owners, test_owners, of_owners = read_owners(owner, join_cells(owner).iloc[kept], is_test_R)
+
+    notes += [say_features(labels, features), *of_guesses, *dict.fromkeys(note for _, own in found for note in own)]
+    notes += [*left_out, *of_known, *of_targets, *of_owners, *of_labels, *leaks]
+    reading = {"kind": "table", "columns": [one.record() for one in features], "label": label}
+    reading |= {"is_described": True, "is_robust": True}
+    if any("has no names" in note for note in tables[0].notes):
+        reading["unnamed"] = [one.name for one in columns]
+    if labels[0].kind == "value":
+        all_values[label] = np.full(len(all_values[features[0].name]), np.nan)
+        all_values[label][kept] = labels_R
+    train, test, is_val_n = torch.from_numpy(~is_test_R), torch.from_numpy(is_test_R), part_R[~is_test_R] == "val"
+    arrays = Arrays(
+        inputs_RF[train][:, None], targets_R[train], inputs_RF[test][:, None], targets_R[test], task, skipped=skipped,
+        notes=tuple(notes), sources=tuple(source_R[~is_test_R]), test_sources=tuple(source_R[is_test_R]), owners=owners,
+        test_owners=test_owners, val_n=torch.from_numpy(is_val_n) if is_val_n.any() else None, reading=reading,
+        group_n=None if group_R is None else torch.from_numpy(group_R[~is_test_R]),
+        description=tuple(tabulate_column(one, join_cells(one), all_values.get(one.name)) for one in columns),
     )  # fmt: skip
+    return TableData(arrays, kept[~is_test_R], kept[is_test_R])
 
 
-# ---- rows --------------------------------------------------------------------------------------------------------
+def find_label(sources: Sequence[Source], usual: Sequence[str]) -> list[str]:
+    """Return the first of the usual names of a label that some table has."""
+    names = {plain_name(name) for source in sources for name in source.table.cells}
+    return [name for name in usual if name in names][:1]
 
 
-def read_rows(path: Path) -> Rows:
-    """Read a table, or all tables of a folder, which have the same columns."""
-    files = [path] if path.is_file() else [Path(file) for file in find_files(path, frozenset(SUFFIXES))[0]]
-    files = [file for file in files if not SUBMISSION.match(file.name) and not is_about(file.name)] or files
-    if not files:
-        raise UsageError(f"table: {path} contains no tables: give a CSV, Excel or Parquet file, or a folder of them")
-    tables = [name_columns(read_table(file)) for file in files]
-    notes = [f"{one.file.name}: {note}" for one in tables for note in one.notes
-             if not one.separator or "no names" in note]  # fmt: skip
-    cells = pd.concat([one.cells for one in tables], ignore_index=True).fillna("")
-    partial = [str(name) for name in cells if not all(name in one.cells for one in tables)]
-    places = [displayable(str(one.file.relative_to(path))) if path.is_dir() else path.name for one in tables]
-    sources = [f"{place}, line {line}" for place, one in zip(places, tables, strict=True) for line in one.line_R]
-    parts = [part for one in tables for part in read_parts(one.cells, find_part(one, path))]
-    return Rows(cells, np.array(sources, dtype=object), np.array(parts, dtype=object), tuple(notes), tuple(partial))
-
-
-def name_columns(table: Table) -> Table:
-    """Return the rows below the header, with plain numbers. The header is the first row that is filled as far as any,
-    but for the cell above the index of a data frame."""
-    if not len(table.cells):
-        raise UsageError(f"table: {table.file} is empty")
-    upper = table.cells.iloc[:200] != ""
-    filled_R = upper.sum(axis=1).to_numpy() + (~upper.iloc[:, 0]).to_numpy()
-    header = int(np.argmax(filled_R >= filled_R.max()))
-    names = [displayable(name) for name in table.cells.iloc[header]]
-    if not has_names(names, table.cells.iloc[header + 1 : header + 1 + SAMPLE]):
-        header, names = -1, [f"column {k + 1}" for k in range(len(names))]
-        note = f"the first row has no names, so columns are called column 1 to column {len(names)}"
-        table = replace(table, notes=(*table.notes, note))
-    if twice := [name for name in names if name and names.count(name) > 1]:
-        raise UsageError(f"table: {table.file}: the column {twice[0]!r} is duplicated: delete one")
-    below = table.below(header, names)
-    cells, _ = remove_units_of_cells(below.cells)
-    return replace(below, cells=rewrite_cells(cells, choose_mark(cells, table.separator)))
-
-
-def has_names(header: Sequence[str], below: pd.DataFrame) -> bool:
-    """Return whether the first row names the columns. It does not where it has numbers above all columns of numbers,
-    unless these count, as years and pixels do."""
-    columns = (column for _, column in below.items())
-    above = [name for name, column in zip(header, columns, strict=True) if name and is_mostly_numbers(column)]
-    values = numbers(pd.Series(above, dtype=object))[0]
-    if not above or not np.isfinite(values).all():
-        return True
-    return len(above) > 2 and bool((np.diff(values) == 1).all())
-
-
-def is_mostly_numbers(column: pd.Series) -> bool:
-    """Return whether the cells of a column that are not missing are numbers, but for a few."""
-    values_R = numbers(column)[0]
-    known_R = values_R[~np.isnan(values_R)]
-    return len(known_R) > 0 and bool(np.isfinite(known_R).mean() >= MOSTLY)
-
-
-def find_part(table: Table, path: Path) -> str:
-    """Return the part that a file (train.csv) or its folder is called after; '' where neither is."""
-    words = [table.file.stem, *table.file.relative_to(path).parts[:-1]] if path.is_dir() else []
-    return next((PARTS[word.lower()] for word in words if word.lower() in PARTS), "")
-
-
-# ---- what is predicted -------------------------------------------------------------------------------------------
-
-
-def read_targets(labels_R: np.ndarray, label: str) -> tuple[Tensor, Classification | Regression]:
-    """Return the targets and the task: values, where all labels are numbers and there are many or fractions; else
-    classes."""
-    column = pd.Series(labels_R, dtype=object)
-    values_R, _ = numbers(column)
-    distinct = np.unique(values_R)
-    if np.isfinite(values_R).all() and (len(distinct) > MOST_CLASSES or (distinct != distinct.round()).any()):
-        targets_R = torch.from_numpy(values_R.astype(np.float32))[:, None]
-        mean_R = targets_R.mean(0).expand_as(targets_R)  # nothing better is known beforehand
-        targets = torch.stack([targets_R, mean_R], 1)
-        return targets, Regression.of([label], targets, target=label)
-    names = sorted(set(labels_R), key=lambda name: (not name.isdecimal(), int(name) if name.isdecimal() else 0, name))
-    if len(names) > max(MOST_CLASSES, len(labels_R) / 2):
+def describe_tables(
+    tables: Sequence[Table], options: ReadOptions, described: dict[str, Choice], usual_labels: Sequence[str], where: str
+) -> tuple[list[Column], list[str]]:
+    """Return all columns with their kinds and notations, and notes on guesses that change values."""
+    names = list(tables[0].cells)
+    choices = collect_choices(names, options, described, usual_labels)
+    if not any(choice.kind in (*LABELS, guesses.LABEL) for choice in choices.values()):
         raise UsageError(
-            f"table: the column {label!r} has {len(names):,} different values in {len(labels_R):,} rows, which are too "
-            "many for classes: choose the column to predict with --label_column"
+            f"table: {where} has the columns {listed(names, most=8)}: choose the one to predict with --label_column"
         )
-    number = {name: c for c, name in enumerate(names)}
-    return torch.tensor([number[name] for name in labels_R]), Classification([displayable(name) for name in names])
+    if not any(choice.kind == "split" for choice in choices.values()):
+        choices |= {name: Choice("split") for name in find_split(tables) if not choices[name].kind}
+    known = {plain_name(one.name): one for one in map(read_column, options.known_columns)}
+    free = [name for name, choice in choices.items() if choice.kind in ("", *FEATURES)]
+    new = [name for name in free if plain_name(name) not in known]
+    if len(new) < len(free):  # a model is trained further, and reads the columns that it knows as it did
+        for name in free:
+            then, choice = known.get(plain_name(name), Column(name, LEFT_OUT)), choices[name]
+            absent = then.absent if choice.absent is None else choice.absent
+            choices[name] = replace(choice, kind=then.kind, order=choice.order or then.order, absent=absent)
+    else:
+        new = []
+    summary = add_summaries(summarize_table(one, choices) for one in tables)
+    mark, order = MARKS.get(options.decimal_mark or "", ""), options.date_order or ""
+    columns, notes = guesses.describe_columns(summary, choices, mark, order)
+    return [replace(one, remark=NOT_KNOWN) if one.name in new else one for one in columns], notes
 
 
-def choose_parts(part_R: np.ndarray, strata_R: Tensor) -> tuple[np.ndarray, list[str]]:
-    """Return the part of each row, and what was decided: where no row is for testing, a fifth of each class is drawn,
-    always the same."""
-    part_R = np.where(part_R == "", "train", part_R)
-    if "test" in part_R:
-        return part_R, []
-    train = np.flatnonzero(part_R == "train")
-    _, drawn = split_validation(strata_R[train], TEST_SHARE, seed=0)
-    part_R[train[drawn.numpy()]] = "test"
-    return part_R, [f"there is no test set: {len(drawn):,} of {len(part_R):,} rows are drawn at random, the same in "
-                    "every run"]  # fmt: skip
-
-
-def group_owners(owner_R: np.ndarray, is_test_R: np.ndarray) -> Owners:
-    """Return the owners of the rows, in alphabetical order."""
-    names, owner = np.unique(np.where(owner_R == "", "unknown", owner_R).astype(str), return_inverse=True)
-    owner_n = torch.from_numpy(owner[~is_test_R].astype(np.int64))
-    held, owner_n = owner_n.unique(return_inverse=True)  # an owner may have test rows alone
-    return Owners(owner_n, tuple(displayable(names[g]) for g in held))
-
-
-# ---- features ----------------------------------------------------------------------------------------------------
-
-
-def describe_columns(cells: pd.DataFrame, is_train_R: np.ndarray) -> tuple[list[dict[str, Any]], list[str]]:
-    """Return how each column becomes features, by the training rows, and what is left out, in words."""
-    columns: list[dict[str, Any]] = []
-    unique, constant, notes = [], [], []
-    for name, column in cells.items():
-        known = column[is_train_R][~column[is_train_R].str.lower().isin(MISSING)]
-        if known.nunique() < 2:
-            constant.append(str(name))
-            continue
-        described, unread = describe_column(str(name), known, has_missing=len(known) < int(is_train_R.sum()))
-        if is_identifier(str(name), column, described):
-            unique.append(str(name))
+def fit_features(
+    columns: Sequence[Column], values: Values, is_train_R: np.ndarray, known: Sequence[Mapping[str, Any]]
+) -> tuple[list[Column], list[str]]:
+    """Return the columns with what the training rows add, and notes. Those that a model knows keep their features."""
+    before = {plain_name(one.name): one for one in map(read_column, known)}
+    fitted, notes = [], list[str]()
+    for column in columns:
+        then = before.get(plain_name(column.name))
+        if column.kind not in FEATURES:
+            fitted.append(column)
+        elif then is None:
+            fitted.append(fit_column(column, [values[column.name][is_train_R]]))
+            notes += [f"{column.name}: {fitted[-1].remark}"] * ("rare values" in fitted[-1].remark)
+        elif column.kind == "category":
+            fitted.append(replace(column, values=then.values))
+            notes += say_surprises(values, fitted[-1:])
         else:
-            columns.append(described)
-            if unread:
-                notes.append(f"{len(unread):,} cells of {name} are read as missing, such as {shortened(unread[0])}")
-    notes += [f"columns with one value are left out: {listed(constant, most=5)}"] if constant else []
-    notes += [f"columns that look like identifiers are left out: {listed(unique, most=5)}"] if unique else []
-    return columns, notes
+            now = measure_scales(column, [values[column.name][is_train_R]], len(then.quantities))
+            pairs = zip(now.scales, then.scales or now.scales, strict=True)
+            scales = tuple(new._replace(low=min(new.low, old.low), high=max(new.high, old.high)) for new, old in pairs)
+            fitted.append(replace(now, has_gaps=then.has_gaps, scales=scales))
+    return fitted, notes
 
 
-def match_columns(cells: pd.DataFrame, known: Sequence[Mapping[str, Any]]) -> tuple[list[dict[str, Any]], list[str]]:
-    """Return how the columns that a model knows become its features, and what is left out, in words."""
-    names = {plain_name(str(name)): str(name) for name in cells}
-    columns = [{**one, "name": names.pop(plain_name(one["name"]))} for one in known if plain_name(one["name"]) in names]
-    notes = [note for one in columns for note in say_unknown_cells(cells[one["name"]], one)]
-    new = listed(list(names.values()), most=5) if names else ""
-    return columns, notes + [f"columns that the model does not know are left out: {new}"] * bool(new)
+def order_features(columns: Sequence[Column], known: Sequence[Mapping[str, Any]]) -> list[Column]:
+    """Return the columns that become features, in the order in which a model knows them."""
+    places = {plain_name(one["name"]): k for k, one in enumerate(known)}
+    return sorted((one for one in columns if one.kind in FEATURES), key=lambda one: places.get(plain_name(one.name), 0))
 
 
-def describe_column(name: str, known: pd.Series, has_missing: bool) -> tuple[dict[str, Any], list[str]]:
-    """Return the kind of a column by its cells that are not missing, and the cells of another kind, of which a column
-    of numbers or dates may have a few."""
-    is_number_R = np.isfinite(numbers(known)[0])
-    if is_number_R.mean() >= MOSTLY:
-        unread = known[~is_number_R].tolist()
-        return {"name": name, "kind": "number", "missing": has_missing or bool(unread)}, unread
-    order, seconds_R = next(iter(times(known.iloc[:SAMPLE]).by_order.items()))
-    if np.isfinite(seconds_R).mean() >= MOSTLY:
-        order, seconds_R = next(iter(times(known).by_order.items()))
-        unread = known[~np.isfinite(seconds_R)].tolist()
-        return {"name": name, "kind": "date", "order": order, "missing": has_missing or bool(unread)}, unread
-    common = known.str.casefold().value_counts()
-    return {"name": name, "kind": "category", "values": sorted(common.index[:MOST_CATEGORIES])}, []
+def say_left_out(columns: Sequence[Column]) -> list[str]:
+    """Say which columns are left out by a guess, and why."""
+    named = {why: [one.name for one in columns if one.kind == LEFT_OUT and one.remark == remark]
+             for remark, why in WHY_LEFT_OUT.items()}  # fmt: skip
+    return [f"columns {why} are left out: {listed(names, most=5)}" for why, names in named.items() if names]
 
 
-def is_identifier(name: str, column: pd.Series, described: Mapping[str, Any]) -> bool:
-    """Return whether a column only says which row it is: words that differ in most rows, or numbers that count them."""
-    count = column.nunique()
-    if described["kind"] != "number":
-        return described["kind"] == "category" and count > len(column) / 2
-    if count < len(column):
-        return False
-    values_R = numbers(column)[0]
-    words = plain_name(re.sub(r"(?<=[a-z])(?=[A-Z])", " ", name)).split()
-    is_count = bool(np.isfinite(values_R).all()) and values_R.max() - values_R.min() == len(column) - 1
-    return is_count or bool({"id", "index", "no", "nr", "number"} & set(words))
-
-
-def encode_columns(cells: pd.DataFrame, columns: Sequence[Mapping[str, Any]]) -> np.ndarray:
-    """Return the features [R, F] of rows, float32, NaN where a value is missing."""
-    features: list[np.ndarray] = []
-    for described in columns:
-        column = cells[described["name"]]
-        if described["kind"] == "category":
-            plain = column.str.casefold()
-            features += [(plain == value).to_numpy(np.float32) for value in described["values"]]
-            continue
-        if described["kind"] == "number":
-            values_R = numbers(column)[0]
-            parts = [np.where(np.isfinite(values_R), values_R, np.nan)]
-        else:
-            found = times(column).by_order
-            seconds_R = found.get(described["order"], next(iter(found.values())))
-            days_R = pd.to_datetime(pd.Series(seconds_R), unit="s")
-            parts = [seconds_R / DAY, days_R.dt.month.to_numpy(float), days_R.dt.weekday.to_numpy(float)]
-        features += [part.astype(np.float32) for part in parts]
-        if described["missing"]:
-            features.append(np.isnan(parts[0]).astype(np.float32))
-    return np.stack(features, 1)
-
-
-def name_parts(column: Mapping[str, Any] | str) -> list[str]:
-    """Return the names of the features that :func:`encode_columns` makes of a column; a bare name is one feature."""
-    if isinstance(column, str):
-        return [column]
-    name = column["name"]
-    if column["kind"] == "category":
-        return [f"{name} = {value}" for value in column["values"]]
-    parts = [name] if column["kind"] == "number" else [f"{name}: {part}" for part in ("days", "month", "weekday")]
-    return [*parts, f"{name} is missing"] if column["missing"] else parts
-
-
-def say_inputs(labels: Sequence[str], columns: Sequence[Mapping[str, Any]]) -> str:
+def say_features(labels: Sequence[Column], features: Sequence[Column]) -> str:
     """Say what is predicted from which columns, by their kind."""
-    kinds = {"number": "numbers", "date": "dates", "category": "categories"}
-    named = {many: [one["name"] for one in columns if one["kind"] == kind] for kind, many in kinds.items()}
+    kinds = {"number": "numbers", "date": "dates", "time": "times", "category": "categories"}
+    named = {many: [one.name for one in features if one.kind == kind] for kind, many in kinds.items()}
     used = ", ".join(f"{listed(names, most=5)} ({many})" for many, names in named.items() if names)
-    return f"{', '.join(labels)} {'is' if len(labels) == 1 else 'are'} predicted from {used}"
+    return f"{', '.join(one.name for one in labels)} {'is' if len(labels) == 1 else 'are'} predicted from {used}"
+
+
+# ---- new rows ----------------------------------------------------------------------------------------------------
 
 
 def encode_table(file: Path, reading: Mapping[str, Any]) -> tuple[Table, Tensor, list[str]]:
-    """Return a new table, the inputs [R, 1, F] of its rows as a model takes them, and notes on what it does not know.
-    Raises UsageError where columns are missing."""
-    found = name_columns(read_table(file))
-    names = {plain_name(str(name)): str(name) for name in found.cells}
-    missing = [one["name"] for one in reading["columns"] if plain_name(one["name"]) not in names]
-    if missing:
-        raise UsageError(f"{file} has no column {listed(missing, most=5)}, which the model needs")
-    renamed = found.cells.rename(columns={names[plain_name(one["name"])]: one["name"] for one in reading["columns"]})
-    inputs_RF = torch.from_numpy(encode_columns(renamed, reading["columns"]))
-    notes = [note for one in reading["columns"] for note in say_unknown_cells(renamed[one["name"]], one)]
-    has_breaks = found.cells.apply(lambda column: column.str.contains("\n")).any(axis=None)
-    empty = 0 if has_breaks or not len(found.line_R) else int(np.ptp(found.line_R)) + 1 - len(found.line_R)
-    notes += [f"empty rows left out: {empty:,}"] if empty else []
-    return found, inputs_RF[:, None], notes
+    """Return a new table with its cells as they are, the inputs [R, 1, F] of its rows as a model takes them, and notes
+    on what the model does not know. Raises UsageError where columns are missing."""
+    if not reading.get("is_described"):
+        _, inputs_RF, notes = legacy.encode_table(file, reading)
+        return legacy.find_rows(read_table(file)), inputs_RF, notes
+    whole, unnamed = read_table(file), reading.get("unnamed", [])
+    if len(unnamed) > whole.cells.shape[1]:
+        unnamed = [name for name in unnamed if name not in reading["label"].split(", ")]
+    found = name_table(whole, [one["name"] for one in reading["columns"]], unnamed)
+    inputs_RF, notes = encode_rows(found, reading)
+    has_breaks = any("\n" in "".join(found.cells[name]) for name in found.cells)
+    empty = 0 if has_breaks or not len(whole.line_R) else int(np.ptp(whole.line_R)) + 1 - len(whole.line_R)
+    dropped = [note for note in found.notes if "left out" in note or "sheet" in note]
+    return found, inputs_RF, [*dropped, *notes, *[f"empty rows left out: {empty:,}"] * bool(empty)]
+
+
+def encode_rows(found: Table, reading: Mapping[str, Any]) -> tuple[Tensor, list[str]]:
+    """Return the inputs [R, 1, F] of a table with names, by the description that a model keeps, and notes on what the
+    model does not know. Raises UsageError where columns are missing."""
+    columns = [read_column(one) for one in reading["columns"]]
+    found = rename_columns(found, [one.name for one in columns])
+    if missing := [one.name for one in columns if one.name not in found.cells]:
+        raise UsageError(f"{found.file} has no column {listed(missing, most=5)}, which the model needs")
+    values, notes = read_values(found, columns)
+    return torch.from_numpy(encode_values(values, columns))[:, None], [*notes, *say_surprises(values, columns)]
 
 
 def decode_rows(files: list[str], samples: SampleKind) -> tuple[list[str], Tensor]:
@@ -363,21 +280,3 @@ def decode_rows(files: list[str], samples: SampleKind) -> tuple[list[str], Tenso
         for note in notes:
             warnings.warn(f"{displayable(file)}: {note}", stacklevel=2)
     return places, torch.cat(parts)
-
-
-def say_unknown_cells(column: pd.Series, described: Mapping[str, Any]) -> list[str]:
-    """Say how many cells of a column the model does not know: values of a category that no training row had, or words
-    among numbers and dates."""
-    known = column[~column.str.lower().isin(MISSING)]
-    if described["kind"] == "category":
-        if len(described["values"]) == MOST_CATEGORIES:  # rarer ones were seen, and left out
-            return []
-        is_odd_R = ~known.str.casefold().isin(described["values"]).to_numpy()
-    elif described["kind"] == "number":
-        is_odd_R = ~np.isfinite(numbers(known)[0])
-    else:
-        is_odd_R = ~times(known).known()
-    if not is_odd_R.any():
-        return []
-    example = shortened(known[is_odd_R].iloc[0])
-    return [f"cells of {described['name']} that the model does not know: {int(is_odd_R.sum()):,}, such as {example}"]

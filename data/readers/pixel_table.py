@@ -17,7 +17,7 @@ from decentralized.data.core.arrays import Arrays, ReadOptions
 from decentralized.data.core.file_search import displayable, files_under, say_skipped
 from decentralized.data.labelling.label_columns import find_column, normalize_labels
 from decentralized.data.labelling.sample_list import LABEL_COLUMNS
-from decentralized.data.readers.feature_table import Rows, choose_parts, read_rows, read_targets
+from decentralized.data.readers.legacy import Rows, choose_parts, read_rows, read_targets
 from decentralized.data.tables.cell_values import numbers
 from decentralized.data.tables.table_files import is_table, plain_name
 from decentralized.data.tasks.classification import Classification

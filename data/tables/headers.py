@@ -126,7 +126,7 @@ def leave_out_summaries(table: Table) -> Table:
         return table
     numeric = [name for name in cells.columns[:SAMPLE] if _is_numeric(cells[name])]
     repeated = np.flatnonzero(cells.iloc[:, -1].to_numpy() == cells.columns[-1])
-    found = {
+    found: dict[str, list[int]] = {
         "the names again": [row for row in repeated if (cells.iloc[row, 1:] == cells.columns[1:]).all()],
         "units": [0] if _has_units(cells, numeric) else [],
         "a footnote": _find_footnotes(cells, numeric),

@@ -46,6 +46,7 @@ CLOCK = re.compile(r"(\d{1,2}):([0-5]\d)(?::([0-5]\d(?:\.\d+)?))?\s*(?:([ap])\.?
 OFFSET = re.compile(r"(:\d\d(?:[.,]\d+)?)\s*(?:z|utc|gmt|[+-]\d\d(?::?\d\d)?)$", re.IGNORECASE)
 WHOLE = re.compile(r"([+-]?\d{1,30})(?:[.,]0{0,2})?", re.ASCII)
 FRACTION = re.compile(r"[+-]?\d{0,15}[.,]\d{1,30}", re.ASCII)
+PROTECTED = re.compile(r"^'(?=[=+@-])")  # the apostrophe that keeps a spreadsheet from computing a cell
 CLEARLY = 3.0  # times as many years does a wrong order of two-digit parts span
 
 
@@ -237,13 +238,14 @@ class DateCounts:
         return [order for order in near if self.firsts[order] == self.fits[order] > 2] or near
 
 
-def parse_dates(column: pd.Series) -> tuple[dict[str, np.ndarray], DateCounts]:
-    """Return the days since 1970 [R] by each order that fits best, as the clock on the wall has them: NaN where a cell
-    is missing, infinite where it is no date."""
+def parse_dates(column: pd.Series, order: str = "") -> tuple[dict[str, np.ndarray], DateCounts]:
+    """Return the days since 1970 [R] by each order that fits best, or by this one, as the clock on the wall has them:
+    NaN where a cell is missing, infinite where it is no date."""
     codes_R, texts_D = pd.factorize(write_cells(column).to_numpy())
     is_missing_D = np.array([text.lower() in NO_NUMBER for text in texts_D], dtype=bool)
     local = pd.Series([OFFSET.sub(r"\1", text) for text in texts_D], dtype=object).mask(is_missing_D, "")
-    found = {order: seconds_D / DAY for order, seconds_D in times(local).by_order.items()}
+    by_order = times(local, orders=(order,) if order else ORDERS).by_order
+    found = {order: seconds_D / DAY for order, seconds_D in by_order.items()}
     count_D, stacked = np.bincount(codes_R, minlength=len(texts_D)), np.stack(list(found.values()))
     known = {order: days_D for order, days_D in found.items() if np.isfinite(days_D).any()}
     counts = DateCounts(
@@ -280,7 +282,7 @@ def write_cells(column: pd.Series) -> pd.Series:
 
 def spell_value(text: str) -> str:
     """Return a label as it is compared: 1.0 is 1, 0,50 is 0.5, and a letter is the same however it is stored."""
-    text = " ".join(unicodedata.normalize("NFC", text).split())
+    text = PROTECTED.sub("", " ".join(unicodedata.normalize("NFC", text).split()))
     if found := WHOLE.fullmatch(text):
         return str(int(found[1]))
     if FRACTION.fullmatch(text) and not EITHER.fullmatch(text):

@@ -324,7 +324,7 @@ def _typed(file: Path, read: Callable[[Path, bytes], tuple[pd.DataFrame, int, tu
         raise UsageError(f"{file} cannot be read ({what}): save the table as CSV in UTF-8") from error
     types, cells.attrs = cells.attrs.get("types", {}), {}
     is_number_RK = None if types else np.vectorize(_is_number, otypes=[bool])(cells.to_numpy(dtype=object))
-    cells = cells.apply(lambda column: column.astype(object).map(_text)) if len(cells) else cells.astype(object)
+    cells = cells.apply(lambda column: column.astype(object).map(write_cell)) if len(cells) else cells.astype(object)
     cells = cells.set_axis(range(cells.shape[1]), axis=1).astype(object)
     return _trimmed(Table(file, cells, np.arange(len(cells)) + first, "", notes, None, types, is_number_RK))
 
@@ -356,12 +356,12 @@ def _objects(file: Path, beginning: bool) -> Table:
                 raise UsageError(f"{file}, line {number} is not a JSON object ({error})") from error
             line_R.append(number)
     names = list(dict.fromkeys(name for row in rows for name in row))
-    cells = pd.DataFrame([names, *([_text(row.get(name)) for name in names] for row in rows)], dtype=object)
+    cells = pd.DataFrame([names, *([write_cell(row.get(name)) for name in names] for row in rows)], dtype=object)
     types = find_types(pd.DataFrame(rows, dtype=object))
     return _trimmed(Table(file, cells, np.array(line_R), "", types=types))
 
 
-def _text(value: Any) -> str:
+def write_cell(value: Any) -> str:
     if isinstance(value, np.ndarray):  # a list of Parquet's
         value = value.tolist()
     if isinstance(value, bytes):
@@ -398,7 +398,7 @@ def _sheet(rules: int, rows: int | None, file: Path, data: bytes) -> tuple[pd.Da
 
 
 def _count_filled(sheet: pd.DataFrame) -> int:
-    return sum(int((column.map(_text) != "").sum()) for _, column in sheet.items())
+    return sum(int((column.map(write_cell) != "").sum()) for _, column in sheet.items())
 
 
 def class_names(metadata: dict[bytes, bytes] | None) -> dict[str, list[str]]:

@@ -78,6 +78,7 @@ def test_a_benchmark_that_moved_runs_by_its_former_name():
 def test_a_module_gives_the_names_that_left_it():
     left = {
         "data.layouts": "Findings", "data.pictures": "files_under", "data.text_files": "is_about",
+        "data.table": "read_rows describe_columns encode_columns",
         "training.adoption": "bind_states rename_first_tensors", "training.execution": "resolve_rules",
         "training.memory": "free_on", "training.stored_run": "use_stored_defaults", "utils.effects": "TEXT AUDITED",
         "utils.args": "flag POSITIVE is_robust check_together", "utils.formats": "PLAIN_QUOTES JUDGED_BY_ERROR",

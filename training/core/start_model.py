@@ -17,10 +17,10 @@ from typing import Any
 import torch
 from torch import Tensor
 
+from decentralized.data.columns.description import name_parts
 from decentralized.data.core.file_search import listed
 from decentralized.data.core.kinds import Images, Sequences, Tokens, find_kind
 from decentralized.data.dataset_loader import Dataset
-from decentralized.data.readers.feature_table import name_parts
 from decentralized.data.tables.table_files import plain_name
 from decentralized.data.tasks.regression import Regression
 from decentralized.networks.model_files import read_metadata
@@ -28,7 +28,7 @@ from decentralized.networks.weight_files import read_state
 from decentralized.training.core.meaning import IN_STATE, Meaning, decode_meaning, read_meaning
 from decentralized.utils.config import Config
 from decentralized.utils.process.command import compute_once
-from decentralized.utils.registry import NETWORKS
+from decentralized.utils.registry import NETWORKS, is_table_data
 
 FAR = 30.0  # deviations between two means, or the ratio of two deviations: such values are hardly the same quantity
 OTHER_UNITS = 10.0  # the ratio of deviations that suffices where most of three or more features have it
@@ -65,9 +65,9 @@ def choose_read_options(config: Config, start: Meaning) -> dict[str, Any]:
     reading, name = start.reading, config.dataset_name
     if name == "text" and "tokenizer" in reading:
         return {"tokenizer": reading["tokenizer"]}
-    if name == "table" and reading.get("kind") == "table":
+    if is_table_data(name) and reading.get("kind") == "table":
         return {"known_columns": reading.get("known_columns") or reading["columns"]}
-    if name not in WITHOUT_IMAGES and "size" in reading:
+    if name not in WITHOUT_IMAGES and not is_table_data(name) and "size" in reading:
         return {"image_size": config.image_size or reading["size"], "image_fit": config.image_fit or reading.get("fit")}
     return {}
 
@@ -139,6 +139,8 @@ def keep_columns(dataset: Dataset, start: Meaning) -> tuple[Dataset, Tensor, Ten
         warn_unmatched("these inputs seem to have other units, so they are scaled anew")
     else:
         mean_C, std_C = start.mean_C, start.std_C
+        if "is_robust" in reading or start.reading.get("is_robust"):  # its inputs are clipped as they were
+            reading["is_robust"] = bool(start.reading.get("is_robust"))
         if is_far:
             warn_unmatched("some inputs are far from those that it knows, and keep its scaling: check their units")
     if known and known != names and not is_renamed:

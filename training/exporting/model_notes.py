@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from decentralized.data.readers.feature_table import name_parts
+from decentralized.data.columns.description import name_parts
 from decentralized.data.readers.tokens import Tokenizer
 from decentralized.data.tables.cell_values import MISSING
 from decentralized.training.prediction.trained_model import TrainedModel

@@ -14,6 +14,7 @@ from decentralized.data.core.file_search import displayable
 from decentralized.data.readers.feature_table import encode_table
 from decentralized.data.tasks.multilabel import Multilabel
 from decentralized.utils.errors import UsageError, refusal
+from decentralized.utils.files import protect_cell
 
 if TYPE_CHECKING:
     from decentralized.training.prediction.trained_model import TrainedModel
@@ -33,25 +34,26 @@ def print_predictions(model: TrainedModel, arguments: argparse.Namespace) -> int
             print(f"{displayable(file)}: {note}", file=sys.stderr)
         predicted = predict_columns(model, inputs_RF, arguments.top)
         cells = table.cells.drop(columns=list(predicted), errors="ignore")  # of an earlier prediction
-        writer.writerow([*cells, *predicted])
+        writer.writerow(map(protect_cell, [*cells, *predicted]))
         rows = zip(cells.itertuples(index=False, name=None), *predicted.values(), strict=True)
-        writer.writerows([*row, *values] for row, *values in rows)
+        writer.writerows(map(protect_cell, [*row, *values]) for row, *values in rows)
     return max([refusal(error) for error in refused], default=0)
 
 
 def predict_columns(model: TrainedModel, inputs_RF: Tensor, top: int) -> dict[str, list[str]]:
-    """Return the columns to add: values, the ``top`` most probable classes with their probabilities, or the probability
-    of each of several labels."""
+    """Return the columns to add: values, or the probability of each class or finding, after the ``top`` most probable
+    classes with theirs."""
     name, probabilities_RC = f"predicted {model.reading['label']}", model.probabilities(inputs_RF)
     if probabilities_RC is None:
         return {name: [f"{value:.6g}" for value in model.predicted(inputs_RF)[:, 0].tolist()]}
     names = model.task.names
+    values = ([f"{value:.4f}" for value in column] for column in probabilities_RC.T.tolist())
+    of_each = {f"probability of {one}": column for one, column in zip(names, values, strict=True)}
     if isinstance(model.task, Multilabel):
-        values = ([f"{value:.4f}" for value in column] for column in probabilities_RC.T.tolist())
-        return {f"probability of {one}": column for one, column in zip(names, values, strict=True)}
+        return of_each
     best, columns = probabilities_RC.topk(min(top, len(names))), {}
     for k, (classes_R, values_R) in enumerate(zip(best.indices.T.tolist(), best.values.T.tolist(), strict=True), 1):
         place = f" {k}" if k > 1 else ""
         columns[f"{name}{place}"] = [names[c] for c in classes_R]
         columns[f"probability{place}"] = [f"{value:.4f}" for value in values_R]
-    return columns
+    return columns | of_each

@@ -73,6 +73,7 @@ class RunFolder:
     explain_path = _Entry("explain.json")
     label_check_path = _Entry("label_check.json")
     label_table_path = _Entry("label_check.csv")
+    columns_path = _Entry("columns.csv")
     report_path = _Entry("report.html")
     # above the runs of a grid
     grid_path = _Entry("grid.json")

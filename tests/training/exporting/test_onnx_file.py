@@ -14,7 +14,7 @@ import torch
 from torch import nn
 
 import decentralized as dl
-from decentralized.data.readers.feature_table import encode_columns
+from decentralized.data.readers.legacy import encode_columns
 from decentralized.data.tasks.classification import Classification
 from decentralized.training import export
 from decentralized.training.export import export_model

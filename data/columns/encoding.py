@@ -1,0 +1,272 @@
+"""Turn the cells of described columns into features, in training and for new rows alike.
+
+    number, time    its value, NaN where it is missing, and 1 or 0 for "is missing" if a training row was
+    date            the same with days since 1970, month, weekday and, if training rows have it, hour
+    category        1 or 0 for each of its commonest values
+
+Legend: R rows, F features.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+from typing import Any
+
+import numpy as np
+import pandas as pd
+import torch
+from torch import Tensor
+
+from decentralized.data.columns.cell_counts import empty_cells
+from decentralized.data.columns.description import LEFT_OUT, Column, read_column
+from decentralized.data.columns.guesses import ONE_VALUE, WRITTEN
+from decentralized.data.columns.quantiles import measure_scale
+from decentralized.data.tables.notation import (
+    OTHER,
+    TRUTH,
+    UNKNOWN,
+    Amounts,
+    choose_marks,
+    parse_amounts,
+    parse_dates,
+    read_categories,
+    read_hours,
+    spell_category,
+    split_days,
+    write_cells,
+)
+from decentralized.data.tables.table_files import Table, shortened
+from decentralized.utils.errors import UsageError
+from decentralized.utils.process.machine import free_memory
+
+Values = dict[str, np.ndarray]  # [R] by the name of a column: floats, or categories ('': missing)
+
+MOST_CATEGORIES, FEWEST_CATEGORIES = 500, 50  # that a column may have features for, in a short and in a long table
+CATEGORY_CELLS = 50_000_000  # rows times the features of a column, between these
+YES_OR_NO = ({"1", "true", "yes", "y"}, {"0", "false", "no", "n"})
+
+
+# ---- cells to values ---------------------------------------------------------------------------------------------
+
+
+def read_values(table: Table, columns: Sequence[Column]) -> tuple[Values, list[str]]:
+    """Return the values of these columns of a table, and notes on cells that are not as described."""
+    values: Values = {}
+    notes: list[str] = []
+    numeric = [column for column in columns if column.kind in ("number", "value")]
+    amounts = {
+        one.name: parse_amounts(
+            empty_cells(table.cells[one.name], one.absent or ()), table.separator, table.types.get(one.name) == "number"
+        )
+        for one in numeric
+    }
+    shown = [
+        amounts[one.name].counts.proven == one.mark for one in numeric if one.mark and amounts[one.name].counts.proofs
+    ]
+    own = choose_marks({name: one.counts for name, one in amounts.items()})
+    for column in columns:
+        cells = table.cells[column.name]
+        if column.kind == "category":
+            values[column.name] = read_categories(cells, spell_absent(column)).to_numpy()
+            continue
+        if column.name in amounts:
+            values_R = read_numbers(column, amounts.pop(column.name), own[column.name][0], shown, notes)
+        else:
+            known = empty_cells(cells, column.absent or ())
+            values_R = read_hours(known) if column.kind == "time" else read_days(column, known, notes)
+        if (is_odd_R := np.isinf(values_R)).any():
+            example = shortened(write_cells(cells[is_odd_R]).iloc[0])
+            notes.append(f"{int(is_odd_R.sum()):,} cells of {column.name} are read as missing, such as {example}")
+        values[column.name] = np.where(is_odd_R, np.nan, values_R)
+    return values, notes
+
+
+def spell_absent(column: Column) -> frozenset[str]:
+    """Return the words that are missing in a column of categories or labels, as they are compared."""
+    return UNKNOWN if column.absent is None else frozenset(map(spell_category, column.absent))
+
+
+def read_numbers(column: Column, amounts: Amounts, own: str, shown: Sequence[bool], notes: list[str]) -> np.ndarray:
+    """Return numbers [R] in the notation of their column, unless this table proves to have the other one. ``own``: the
+    mark that the table would be given by itself; ``shown``: whether each column that proves a mark has its own."""
+    counts, mark = amounts.counts, column.mark or own or "."
+    if counts.doubts:
+        if counts.proven:
+            mark = counts.proven if counts.proofs[mark] == 0 else mark
+        elif shown and not any(shown) and column.mark:
+            mark = OTHER[mark]
+        elif column.scales and not (any(shown) and column.mark):
+            inside = {one: count_inside(amounts.read(one, column.unit), column) for one in ".,"}
+            mark = OTHER[mark] if inside[OTHER[mark]] - inside[mark] > counts.doubts.total() / 2 else mark
+        if mark != column.mark and (column.mark or not counts.proven and mark not in counts.doubt):
+            notes.append(f"{column.name} is read with a decimal {WRITTEN[mark]} here, as in {shortened(counts.doubt)}")
+    values_R = amounts.read(mark, column.unit)
+    if not column.scales or "%" not in (column.unit, counts.unit) or counts.unit == column.unit:
+        return values_R
+    are_shares = max(column.scales[0].high, -column.scales[0].low) <= 1.5
+    if counts.unit == "%" and not column.unit:
+        notes.append(f"{column.name} had no % in training: 15% is read as {0.15 if are_shares else 15}")
+        return amounts.read(mark, "%") / np.where(are_shares & (amounts.unit_R == "%"), 100, 1)
+    if (
+        counts.units[""]
+        and not counts.unit
+        and not are_shares
+        and not (np.abs(values_R[np.isfinite(values_R)]) > 1).any()
+    ):
+        notes.append(f"{column.name} had % in training: 0.15 is read as 15%")
+        return values_R * 100
+    return values_R
+
+
+def read_days(column: Column, cells: pd.Series, notes: list[str]) -> np.ndarray:
+    """Return days since 1970 [R] in the order of their column, unless most dates of this table do not fit it."""
+    by_order, counts = parse_dates(cells)
+    if column.order in by_order or not counts.fits:
+        return by_order.get(column.order, next(iter(by_order.values())))
+    orders = counts.orders
+    if column.order:
+        as_described_R = parse_dates(cells, column.order)[0][column.order]
+        if np.isfinite(as_described_R).sum() >= 0.9 * counts.fits[orders[0]]:
+            return as_described_R
+        notes.append(f"dates of {column.name} do not fit the order {column.order}, and are read as {orders[0]}")
+    elif len(orders) > 1 and counts.doubt:
+        raise UsageError(
+            f"{shortened(counts.doubt)} in {column.name} can be read in more than one way: write dates as 2003-12-24"
+        )
+    return by_order[orders[0]]
+
+
+def count_inside(values_R: np.ndarray, column: Column) -> int:
+    """Return how many values are about as large as those of the training rows."""
+    _, _, low, high = column.scales[0]
+    least, largest = max(0.0, low, -high), max(high, -low)
+    return int(((np.abs(values_R) >= least / 3) & (np.abs(values_R) <= 3 * largest)).sum())
+
+
+# ---- what the training rows add ----------------------------------------------------------------------------------
+
+
+def fit_column(column: Column, parts: Sequence[np.ndarray]) -> Column:
+    """Return a column with the categories or the scales of the training rows, which come in ``parts``: only counts of
+    them are added up. A column that does not vary is left out."""
+    rows = sum(map(len, parts))
+    if column.kind != "category":
+        gaps = sum(int(np.isnan(part).sum()) for part in parts)
+        has_hours = column.kind == "date" and any((part[np.isfinite(part)] % 1).any() for part in parts)
+        fitted = replace(measure_scales(column, parts, 3 + has_hours), has_gaps=gaps > 0)
+        is_constant = fitted.scales[0].low == fitted.scales[0].high and gaps in (0, rows)
+        return replace(column, kind=LEFT_OUT, remark=ONE_VALUE) if is_constant else fitted
+    counts: Counter[str] = sum((Counter(pd.Series(part).value_counts().to_dict()) for part in parts), Counter())
+    if len(counts) < 2:
+        return replace(column, kind=LEFT_OUT, remark=ONE_VALUE)
+    del counts[""]
+    most = max(FEWEST_CATEGORIES, min(MOST_CATEGORIES, CATEGORY_CELLS // rows))
+    common = sorted(counts, key=lambda value: (-counts[value], value))[:most]
+    if len(counts) > FEWEST_CATEGORIES:
+        common = [value for value in common if counts[value] > 1] or common[:1]
+    rare = counts.total() - sum(counts[value] for value in common)
+    remark = f"{len(counts) - len(common):,} rare values of {rare:,} rows have no feature" if rare else column.remark
+    return replace(column, values=tuple(sorted(common)), remark=remark)
+
+
+def measure_scales(column: Column, parts: Sequence[np.ndarray], of_dates: int) -> Column:
+    """Return a column with the scale of each of its quantities; a date has ``of_dates``."""
+    quantities = zip(*(split_quantities(column, part)[:of_dates] for part in parts), strict=True)
+    return replace(column, scales=tuple(measure_scale(one) for one in quantities))
+
+
+def split_quantities(column: Column, values_R: np.ndarray) -> list[np.ndarray]:
+    """Return the quantities [R] that a column can give."""
+    if column.kind != "date":
+        return [values_R]
+    return [values_R, *split_days(values_R)[1:], (24 * (values_R % 1)).round(4)]
+
+
+def find_scaling(reading: Mapping[str, Any]) -> tuple[Tensor, Tensor]:
+    """Return what is subtracted from each feature [F] and what it is divided by: its median and its interquartile
+    range. Features of 1 and 0 stay as they are."""
+    pairs = []
+    for column in map(read_column, reading["columns"]):
+        pairs += [(scale.median, scale.spread) for scale in column.scales]
+        pairs += [(0.0, 1.0)] * (len(column.features) - len(column.scales))
+    center_F, spread_F = torch.tensor(pairs, dtype=torch.float32).unbind(1)
+    return center_F.contiguous(), spread_F.contiguous()
+
+
+# ---- values to features, and back --------------------------------------------------------------------------------
+
+
+def encode_values(values: Values, columns: Sequence[Column]) -> np.ndarray:
+    """Return the features [R, F], float32. Raises UsageError where they do not fit into memory."""
+    R, widths = len(values[columns[0].name]), [len(column.features) for column in columns]
+    if 3 * 4 * R * sum(widths) > free_memory():  # a run holds them as read, divided, and scaled
+        widest = columns[widths.index(max(widths))].name
+        raise UsageError(
+            f"table: {R:,} rows of {sum(widths):,} features do not fit into memory: use fewer rows, or leave out "
+            f"columns with --ignore_columns ({widest} has {max(widths):,} features)"
+        )
+    features_RF = np.zeros((R, sum(widths)), dtype=np.float32)
+    for column, start, width in zip(columns, np.cumsum([0, *widths]), widths, strict=False):
+        values_R = values[column.name]
+        if column.kind == "category":
+            place_R = place_categories(column, values_R)
+            features_RF[place_R >= 0, start + place_R[place_R >= 0]] = 1
+            continue
+        parts = split_quantities(column, values_R)[: len(column.quantities)] + [np.isnan(values_R)] * column.has_gaps
+        features_RF[:, start : start + width] = np.stack(parts, 1)
+    return features_RF
+
+
+def place_categories(column: Column, values_R: np.ndarray) -> np.ndarray:
+    """Return the feature [R] of each category, or -1. True, 1 and yes stand for each other."""
+    places = {spell_category(value): k for k, value in enumerate(column.values)}
+    if places.keys() <= YES_OR_NO[0] | YES_OR_NO[1] | TRUTH.keys():
+        places = {
+            word: k for same in YES_OR_NO for value, k in places.items() if value in same for word in same
+        } | places
+    return pd.Series(values_R, dtype=object).map(places).fillna(-1).to_numpy(np.int64)
+
+
+def say_surprises(values: Values, columns: Sequence[Column]) -> Iterator[str]:
+    """Say which new values the training rows had nothing like: other categories, and numbers far from theirs."""
+    for column in columns:
+        values_R = values[column.name]
+        if column.kind == "category":
+            odd = [
+                value for value in values_R[place_categories(column, values_R) < 0] if value and value not in UNKNOWN
+            ]
+            if odd:
+                yield f"cells of {column.name} that the model does not know: {len(odd):,}, such as {shortened(odd[0])}"
+        elif column.scales:
+            _, _, low, high = column.scales[0]
+            far = values_R[(values_R < low - (high - low) / 2) | (values_R > high + (high - low) / 2)]
+            if len(far) and low < high:
+                first, *ends = (write_value(column, value, digits=3) for value in (far[0], low, high))
+                yield (
+                    f"values of {column.name} far outside those of training (about {' to '.join(ends)}): {len(far):,} "
+                    f"of {len(values_R):,}, such as {first}; check their unit"
+                )
+
+
+def write_value(column: Column, value: float, digits: int = 7) -> str:
+    """Return a value that is no category as people read it; '?' where it is missing."""
+    if np.isnan(value):
+        return "?"
+    if column.kind == "date":
+        return str(np.datetime64(int(np.floor(value)), "D"))
+    if column.kind == "time":
+        return "{}:{:02}".format(*divmod(round(60 * value), 60))
+    return f"{value:.0f}" if 10**digits <= abs(value) < 1e15 else f"{value:.{digits}g}"
+
+
+def decode_row(columns: Sequence[Column], row_F: Sequence[float]) -> Iterator[str]:
+    """Yield the name and the value of each column, from its features."""
+    start = 0
+    for column in columns:
+        features = list(row_F[start : (start := start + len(column.features))])
+        if column.kind == "category":
+            yield f"{column.name} = {column.values[features.index(1.0)] if 1.0 in features else '?'}"
+        else:
+            yield f"{column.name} = {write_value(column, features[0])}"

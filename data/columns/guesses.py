@@ -1,0 +1,165 @@
+"""Decide the kind and the notation of each column from its counts, where the user has not."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import replace
+
+from decentralized.data.columns.cell_counts import FEW, CellCounts
+from decentralized.data.columns.description import LEFT_OUT, Choice, Column
+from decentralized.data.tables.headers import MOSTLY
+from decentralized.data.tables.notation import UNKNOWN, choose_marks
+from decentralized.data.tables.table_files import plain_name, shortened
+from decentralized.utils.errors import UsageError
+
+LABEL = "label"  # the kind of a choice that leaves open whether it has classes or a value
+WRITTEN = {".": "point", ",": "comma"}
+ONE_VALUE, IDENTIFIER, ROW_NUMBER, EMPTY = "one value", "an identifier", "row numbers", "almost empty"
+PERSONS = "patient subject person participant customer client user member employee student case pat animal speaker"
+THINGS = "order record row serial sample account ticket invoice phone telephone policy transaction"
+NUMBER_WORDS = {"no", "nr", "num", "number", "nummer", "code", "key", "#"}
+ID_WORDS = {"id", "uuid", "guid", "mrn", "ssn", "identifier"}
+CODES = re.compile(r"\b(zip|zipcode|postal|postcode|plz|code|icd\d*)\b")
+CALENDAR = {"year", "jahr", "month", "week", "day", "age"}
+
+
+def describe_columns(
+    summary: Mapping[str, CellCounts], choices: Mapping[str, Choice], mark: str = "", order: str = ""
+) -> tuple[list[Column], list[str]]:
+    """Return all columns, and notes on guesses that change values. ``mark`` and ``order``: for columns in doubt. Raises
+    UsageError where dates can be read in two ways."""
+    chosen = {name: choices.get(name, Choice()) for name in summary}
+    columns = [choose_kind(name, summary[name], chosen[name]) for name in summary]
+    if not any(one.kind in ("number", "date", "time", "category") for one in columns):
+        columns = [replace(one, kind="number", remark="") if one.remark == ROW_NUMBER else one for one in columns]
+    marks = choose_marks(
+        {one.name: summary[one.name].amounts for one in columns if one.kind in ("number", "value")}, mark
+    )
+    certain = {found[0] for one in columns if one.kind == "date" and len(found := summary[one.name].dates.orders) == 1
+               and summary[one.name].dates.fits.total() < 3 * summary[one.name].dates.fits[found[0]]}  # fmt: skip
+    notes = []
+    for k, column in enumerate(columns):
+        counts, choice = summary[column.name], chosen[column.name]
+        if column.name in marks:
+            own, is_guess = (choice.mark, False) if choice.mark else marks[column.name]
+            columns[k] = replace(column, mark=own, unit=counts.amounts.unit if choice.unit is None else choice.unit)
+            notes += [say_doubt(column.name, counts.amounts.doubt, own)] if is_guess else []
+        elif column.kind == "date":
+            columns[k] = replace(column, order=choose_order(column.name, counts, choice.order or order, certain))
+    return columns, notes
+
+
+def say_doubt(name: str, cell: str, mark: str) -> str:
+    """Say how a number is read that fits both decimal marks, and how to say otherwise."""
+    meant, other = ("a fraction", "thousands") if mark in cell else ("thousands", "a fraction")
+    return (
+        f"{shortened(cell)} in {name} is read as {meant}: if it is {other}, add --decimal_mark "
+        f"{WRITTEN[',' if mark == '.' else '.']}, or say it for this column with --columns"
+    )
+
+
+def choose_order(name: str, counts: CellCounts, asked: str, beside: set[str]) -> str:
+    """Return the order of day, month and year; '' where no cell depends on it. ``beside``: those of other columns."""
+    fits, orders = counts.dates.fits, counts.dates.orders
+    if asked and fits[asked] >= MOSTLY * max(fits.values(), default=0):
+        return asked
+    if not counts.dates.doubt:
+        return orders[0] if 0 < len(orders) < 3 else ""
+    if len(orders := [order for order in orders if order in beside] or orders) == 1:
+        return orders[0]
+    raise UsageError(
+        f"table: {shortened(counts.dates.doubt)} in {name} can be read in more than one way: set --date_order to "
+        f"{' or '.join(orders)} (d day, m month, y year)"
+    )
+
+
+def choose_kind(name: str, counts: CellCounts, choice: Choice) -> Column:
+    """Return a column with its kind."""
+    column = Column(name, choice.kind, absent=choice.absent)
+    if choice.kind in (LABEL, "classes"):
+        return choose_label_kind(column, counts)
+    if choice.kind:
+        return replace(column, remark="as you said" if choice.kind == LEFT_OUT else "")
+    filled = counts.known + sum(count for word, count in counts.words.items() if word.lower() not in UNKNOWN)
+    if filled < min(2, counts.rows):
+        return replace(column, kind=LEFT_OUT, remark=EMPTY)
+    kind, remark = guess_kind(counts)
+    if reason := find_identifier(name, kind, counts):
+        return replace(column, kind=LEFT_OUT, remark=reason)
+    if kind == "number" and not counts.fractions and counts.distinct > 2 and is_code(name):
+        remark = "codes? see --category_columns"
+    return replace(column, kind=kind, remark=remark)
+
+
+def guess_kind(counts: CellCounts) -> tuple[str, str]:
+    """Return the kind of a feature, and why, where its cells do not show that."""
+    if counts.types["category"]:
+        return "category", ""
+    are_repeated = 2 * counts.distinct <= counts.rows
+    if counts.types["code"] == counts.rows and (are_repeated or not counts.fractions):
+        return "category", "declared as text"
+    if counts.padded and are_repeated and not counts.fractions:
+        return "category", "codes with leading zeros"
+    inexact = counts.known - counts.numbers + counts.amounts.bounds
+    if are_numbers(counts) and not (counts.distinct <= FEW / 2 and inexact > 0.02 * counts.known):
+        return "number", ""
+    if counts.hours >= MOSTLY * counts.known > 0:
+        return "time", ""
+    is_date = max(counts.dates.fits.values(), default=0) >= MOSTLY * counts.known > 0
+    return "date" if is_date else "category", ""
+
+
+def are_numbers(counts: CellCounts) -> bool:
+    """Return whether the cells are numbers but for a few, or for a few words such as 'unknown'."""
+    return counts.numbers >= MOSTLY * counts.known > 0 or (counts.odd <= 5 and counts.distinct - counts.odd > FEW)
+
+
+def choose_label_kind(column: Column, counts: CellCounts) -> Column:
+    """Return the column to predict: a value where its numbers are many or have fractions, and else classes."""
+    are_plain = counts.numbers == counts.known > 0 and not counts.amounts.bounds
+    is_declared = counts.types["category"] or counts.types["code"] == counts.rows and 2 * counts.distinct <= counts.rows
+    has_fractions = counts.fractions or counts.amounts.doubts["."] and counts.amounts.separated
+    is_value = are_numbers(counts) and (counts.distinct - counts.odd > FEW or has_fractions and are_plain)
+    if column.kind == LABEL and is_value and not is_declared and not counts.padded:
+        is_dense = counts.rows >= 10 * counts.distinct and not has_fractions
+        return replace(column, kind="value", remark="classes? see --label_kind" if is_dense else "")
+    if column.absent is None and are_plain and counts.distinct > 1:  # among numbers None and - are no classes
+        column = replace(column, absent=tuple(sorted({*UNKNOWN, *counts.words})))
+    return replace(column, kind="classes")
+
+
+def find_identifier(name: str, kind: str, counts: CellCounts) -> str:
+    """Return why a column only says which row or person it is; '' where it says more."""
+    are_distinct = 2 * counts.distinct > counts.rows
+    if kind == "category":
+        return IDENTIFIER if are_distinct or names_person(name) and counts.distinct > FEW / 2 else ""
+    if kind != "number" or counts.fractions or counts.amounts.doubts or counts.amounts.unit:
+        return ""
+    if is_identifier_name(name) and (are_distinct or names_person(name) and counts.distinct > FEW / 2):
+        return IDENTIFIER
+    return ROW_NUMBER if counts.counting == counts.rows and not CALENDAR & set(split_words(name)) else ""
+
+
+def split_words(name: str) -> list[str]:
+    """Return the words of a name in lower case, also those of PatientID."""
+    return re.findall(r"[^\W_]+|#", plain_name(re.sub(r"(?<=[a-z])(?=[A-Z])", " ", name)))
+
+
+def names_person(name: str) -> bool:
+    """Return whether a name is such as patient, subject_id or Customer No."""
+    first, *others = split_words(name) or [""]
+    is_person = first.removesuffix("id") in PERSONS.split()
+    return is_person and set(others) <= ID_WORDS | NUMBER_WORDS | {"name"} and (first != "case" or bool(others))
+
+
+def is_identifier_name(name: str) -> bool:
+    """Return whether a name is such as id, patient, order_no or Unnamed: 0."""
+    words = split_words(name) or [""]
+    is_numbered = words[-1] in NUMBER_WORDS and words[0] in THINGS.split()
+    return bool(ID_WORDS & {words[0], words[-1]}) or is_numbered or names_person(name) or words[0] == "unnamed"
+
+
+def is_code(name: str) -> bool:
+    """Return whether a name is that of a code, whose size means nothing."""
+    return CODES.search(" ".join(split_words(name))) is not None or is_identifier_name(name)

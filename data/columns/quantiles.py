@@ -1,0 +1,57 @@
+"""Quantiles of values that lie with several owners, from summed histograms on a fixed logarithmic grid.
+
+The grid has 32 points between two powers of two, so a histogram places a value within 1.6 %. That is too coarse for
+years or latitudes: the next histogram is therefore of the distances from the median so far, until that is exact. Counts
+are whole numbers, so the result does not depend on how the values are divided.
+
+Legend: R values, G points of the grid.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import numpy as np
+
+from decentralized.data.columns.description import Scale
+
+STEPS, LOWEST, HIGHEST = 32, -100, 62  # points an octave, and the powers of two at the ends
+MOST_ROUNDS = 6  # each finds 6 of the 24 bits of a float32
+_POSITIVE = np.ldexp(1 + np.arange(STEPS) / STEPS, np.arange(LOWEST, HIGHEST)[:, None]).ravel()
+GRID_G = np.concatenate([-_POSITIVE[::-1], [0.0], _POSITIVE])
+ZERO = len(_POSITIVE)
+
+
+def count_on_grid(values_R: np.ndarray) -> np.ndarray:
+    """Return how many of the finite values are nearest to each point of the grid [G]."""
+    values_R = values_R[np.isfinite(values_R)]
+    fraction_R, power_R = np.frexp(np.abs(values_R))
+    place_R = (power_R - 1 - LOWEST) * STEPS + np.rint((2 * fraction_R - 1) * STEPS).astype(np.int64) + 1
+    signed_R = np.sign(values_R).astype(np.int64) * place_R.clip(0, ZERO)
+    return np.bincount(ZERO + signed_R, minlength=len(GRID_G))
+
+
+def measure_scale(parts: Sequence[np.ndarray]) -> Scale:
+    """Return the scale of the values of all owners, as float32 holds them. Where the quartiles are equal, the spread is
+    the usual distance of the other values; that of a constant is 1."""
+    parts = [part.astype(np.float32).astype(np.float64) for part in parts]
+    median = 0.0
+    for rounds_left in reversed(range(MOST_ROUNDS)):
+        count_G = np.sum([count_on_grid(part - median) for part in parts], axis=0)
+        low, first, middle, third, high = find_quantiles(count_G, (0, 0.25, 0.5, 0.75, 1))
+        if middle == 0 or not rounds_left:
+            break
+        median += middle
+    spread = third - first
+    if spread == 0:
+        away_G = np.where(GRID_G > 0, count_G + count_G[::-1], 0)
+        spread = find_quantiles(away_G, (0.5,))[0] or 1.0
+    return Scale(median, spread, median + low, median + high)
+
+
+def find_quantiles(count_G: np.ndarray, shares: Sequence[float]) -> list[float]:
+    """Return the points of the grid at which a histogram reaches these shares; 0 of an empty one."""
+    below_G = count_G.cumsum()
+    if not below_G[-1]:
+        return [0.0] * len(shares)
+    return GRID_G[np.searchsorted(below_G, np.maximum(1, np.asarray(shares) * below_G[-1]))].tolist()

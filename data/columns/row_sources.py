@@ -1,0 +1,136 @@
+"""Collect the tables whose rows are samples, from a file, a folder or a DataFrame, with one name for each column.
+
+Legend: R rows.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+import numpy as np
+import pandas as pd
+
+from decentralized.data.core.file_search import displayable, find_files, is_about, listed
+from decentralized.data.labelling.sample_list import PARTS
+from decentralized.data.tables.headers import name_table
+from decentralized.data.tables.table_files import (
+    SUFFIXES,
+    Table,
+    find_types,
+    one_line,
+    plain_name,
+    read_table,
+    write_cell,
+)
+from decentralized.utils.errors import UsageError
+
+SUBMISSION = re.compile(r"submission", re.IGNORECASE)  # the form of an answer, on Kaggle
+EXACT = 2**53  # whole numbers that a float64 tells apart
+
+
+@dataclass(frozen=True)
+class Source:
+    """A table with names. ``place``: what is written before the number of a row; ``part``: train, val, test, or ''
+    where its name does not say; ``names``: what a program calls its rows."""
+
+    table: Table
+    place: str
+    part: str = ""
+    names: pd.Index | None = None
+
+    def name_rows(self) -> list[str]:
+        """Return where each row lies."""
+        return [f"{self.place} {row}" for row in (self.table.line_R if self.names is None else self.names)]
+
+
+def read_sources(path: Path, labels: Collection[str]) -> tuple[list[Source], list[str]]:
+    """Return the tables of a file or a folder, and notes. ``labels``: what the column to predict may be called."""
+    files = [path] if path.is_file() else [Path(file) for file in find_files(path, frozenset(SUFFIXES))[0]]
+    beside = [file for file in files if SUBMISSION.search(file.name) or is_about(file.name)]
+    if not (files := [file for file in files if file not in beside] or files):
+        raise UsageError(f"table: {path} contains no tables: give a CSV, Excel or Parquet file, or a folder of them")
+    sources, beside = [], [file for file in beside if file not in files]
+    for file in files:
+        try:
+            table = name_table(read_table(file), labels)
+        except UsageError:
+            if file.suffix.lower() != ".txt" or all(one.suffix.lower() == ".txt" for one in files):
+                raise
+            beside.append(file)  # it describes the data, say
+            continue
+        inside = file.relative_to(path) if path.is_dir() else Path(file.name)
+        words = [file.stem, *inside.parts[:-1]] if path.is_dir() else []
+        part = next((PARTS[word.lower()] for word in words if word.lower() in PARTS), "")
+        sources.append(Source(table, f"{displayable(str(inside))}, line", part))
+    notes = [f"files beside the tables are left out: {listed([file.name for file in beside], most=3)}"] * bool(beside)
+    return sources, notes
+
+
+def match_sources(sources: Sequence[Source], labels: Collection[str]) -> tuple[list[Source], list[str]]:
+    """Return the tables that have the columns of the largest one with a label, under its names, and notes on the files
+    and columns that are left out. A table that only lacks labels gets empty ones."""
+    wanted = set(map(plain_name, labels))
+    main = max(
+        sources, key=lambda one: (any(plain_name(name) in wanted for name in one.table.cells), one.table.cells.size)
+    )
+    names = list(main.table.cells)
+    features = [name for name in names if plain_name(name) not in wanted]
+    renamed = [replace(one, table=rename_columns(one.table, names)) for one in sources]
+    is_alike = [2 * len(set(features) & set(one.table.cells)) >= len(features) for one in renamed]
+    others = [one.table.file.name for one, alike in zip(renamed, is_alike, strict=True) if not alike]
+    kept = [one for one, alike in zip(renamed, is_alike, strict=True) if alike]
+    labelled = [one for one in kept if any(plain_name(name) in wanted for name in one.table.cells)] or kept
+    shared = [name for name in names if all(name in one.table.cells for one in labelled)]
+    partial = list(dict.fromkeys(name for one in labelled for name in one.table.cells if name not in shared))
+    notes = [f"{one.table.file.name}: {note}" for one in kept for note in one.table.notes
+             if not note.startswith(("columns separated by", "in "))]  # fmt: skip
+    notes += [f"tables with other columns are left out: {listed(others, most=3)}"] * bool(others)
+    notes += [f"columns that are not in all tables are left out: {listed(partial, most=5)}"] * bool(partial)
+    return [replace(one, table=select_columns(one.table, shared)) for one in kept], notes
+
+
+def rename_columns(table: Table, names: Sequence[str]) -> Table:
+    """Return a table whose columns are spelled as ``names``, where they differ in letter case or blanks alone."""
+    free = {plain_name(name): name for name in names if name not in table.cells}
+    known = set(names)
+    new = {name: free.pop(plain_name(name)) for name in table.cells if name not in known and plain_name(name) in free}
+    types = {new.get(name, name): kind for name, kind in table.types.items()}
+    return replace(table, cells=table.cells.rename(columns=new), types=types) if new else table
+
+
+def select_columns(table: Table, names: Sequence[str]) -> Table:
+    """Return a table with these columns; one that it lacks is empty."""
+    if list(table.cells) == list(names):
+        return table
+    empty = pd.Series("", index=table.cells.index, dtype=object)
+    return replace(table, cells=pd.DataFrame({name: table.cells.get(name, empty) for name in names}))
+
+
+def tabulate_frame(frame: pd.DataFrame) -> Table:
+    """Return a DataFrame as a table with names and declared types: numbers stay floats, and all else becomes text.
+    Raises UsageError where two columns have one name."""
+    names = [one_line(str(name)) or f"column {k + 1}" for k, name in enumerate(frame.columns)]
+    if len(set(names)) < len(names):
+        twice = next(name for name in names if names.count(name) > 1)
+        raise UsageError(f"the column {twice!r} of the DataFrame is duplicated: rename or delete one.")
+    frame = frame.set_axis(names, axis=1).reset_index(drop=True)
+    cells = pd.DataFrame({name: _convert_column(frame[name]) for name in names}, index=frame.index)
+    return Table(Path("DataFrame"), cells, np.arange(len(frame)), "", types=find_types(frame))
+
+
+def _convert_column(column: pd.Series) -> pd.Series:
+    kind = column.dtype.kind
+    if kind == "m":
+        return column.dt.total_seconds()
+    if kind == "f" and column.dtype.itemsize < 8:  # whose digits are fewer
+        return pd.Series(column.to_numpy(np.float32, na_value=np.nan))
+    if kind == "f" or kind in "iu" and not (column.abs() > EXACT).any():
+        return pd.Series(column.to_numpy(np.float64, na_value=np.nan))
+    try:
+        codes_R, values_D = pd.factorize(column)
+    except TypeError:  # lists and the like
+        codes_R, values_D = np.arange(len(column)), column
+    return pd.Series(np.array([*map(write_cell, values_D), ""], dtype=object)[codes_R], dtype=object)
