@@ -91,22 +91,19 @@ def names_columns(row: pd.Series, below: pd.DataFrame) -> bool:
             return True
     if len(steps) >= 9 and ((steps > 0).all() or (steps < 0).all()) and not _has_steps(below.iloc[:3]):
         return True
-    unlike = like = 0
+    votes = 0
     for k, name in enumerate(row.tolist()[:SAMPLE]):
         cells = below.iloc[:, k]
         cells = cells[[cell.lower() not in NO_NUMBER for cell in cells.tolist()]]
         if name.lower() in NO_NUMBER or not len(cells):
             continue
         if np.isfinite(parse_amounts(cells).by_mark["."]).mean() >= MOSTLY:
-            is_like = bool(np.isfinite(own_K[k]))
+            votes += -2 if np.isfinite(own_K[k]) else 2
         elif name in set(cells) or (any(map(str.isdigit, name)) and times(pd.Series([name])).known()[0]):
-            is_like = True
-        elif 2 * cells.nunique() > len(cells) and not times(cells.iloc[:3]).known().all():
-            continue  # names and texts all differ
-        else:
-            is_like = False
-        like, unlike = like + is_like, unlike + (not is_like)
-    return unlike >= like
+            votes -= 2
+        elif 2 * cells.nunique() <= len(cells) or times(cells.iloc[:3]).known().all():  # names and texts all differ
+            votes += 1  # it may be a rare category
+    return votes >= 0
 
 
 def _has_steps(rows: pd.DataFrame) -> bool:
