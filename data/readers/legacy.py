@@ -31,7 +31,9 @@ from decentralized.data.tasks.classification import Classification
 from decentralized.data.tasks.multilabel import Multilabel
 from decentralized.data.tasks.regression import Regression
 from decentralized.utils.errors import UsageError
+from decentralized.utils.stored.formats import Rules
 
+RULES = Rules.before("has_one_table_path")  # by which files are split into cells
 MOST_CATEGORIES = 50  # of a column; rarer ones have no feature of their own
 MOST_CLASSES = 20  # distinct whole numbers that are classes and not values
 TEST_SHARE = 0.2  # of the rows, where nothing says which are for testing
@@ -121,7 +123,7 @@ def read_rows(path: Path) -> Rows:
     files = [file for file in files if not SUBMISSION.match(file.name) and not is_about(file.name)] or files
     if not files:
         raise UsageError(f"table: {path} contains no tables: give a CSV, Excel or Parquet file, or a folder of them")
-    tables = [name_columns(read_table(file)) for file in files]
+    tables = [name_columns(read_table(file, rules=RULES)) for file in files]
     notes = [f"{one.file.name}: {note}" for one in tables for note in one.notes
              if not one.separator or "no names" in note]  # fmt: skip
     cells = pd.concat([one.cells for one in tables], ignore_index=True).fillna("")
@@ -322,7 +324,7 @@ def say_inputs(labels: Sequence[str], columns: Sequence[Mapping[str, Any]]) -> s
 def encode_table(file: Path, reading: Mapping[str, Any]) -> tuple[Table, Tensor, list[str]]:
     """Return a new table, the inputs [R, 1, F] of its rows as a model takes them, and notes on what it does not know.
     Raises UsageError where columns are missing."""
-    found = name_columns(read_table(file))
+    found = name_columns(read_table(file, rules=RULES))
     names = {plain_name(str(name)): str(name) for name in found.cells}
     missing = [one["name"] for one in reading["columns"] if plain_name(one["name"]) not in names]
     if missing:
