@@ -17,8 +17,10 @@ from decentralized.data.core.file_search import displayable, find_files, is_abou
 from decentralized.data.labelling.sample_list import PARTS
 from decentralized.data.tables.headers import name_table
 from decentralized.data.tables.table_files import (
+    RARE_SUFFIXES,
     SUFFIXES,
     Table,
+    choose_tables,
     find_types,
     one_line,
     plain_name,
@@ -48,7 +50,7 @@ class Source:
 
 def read_sources(path: Path, labels: Collection[str]) -> tuple[list[Source], list[str]]:
     """Return the tables of a file or a folder, and notes. ``labels``: what the column to predict may be called."""
-    files = [path] if path.is_file() else [Path(file) for file in find_files(path, frozenset(SUFFIXES))[0]]
+    files = [path] if path.is_file() else _find_tables(path)
     beside = [file for file in files if SUBMISSION.search(file.name) or is_about(file.name)]
     if not (files := [file for file in files if file not in beside] or files):
         raise UsageError(f"table: {path} contains no tables: give a CSV, Excel or Parquet file, or a folder of them")
@@ -67,6 +69,12 @@ def read_sources(path: Path, labels: Collection[str]) -> tuple[list[Source], lis
         sources.append(Source(table, f"{displayable(str(inside))}, line", part))
     notes = [f"files beside the tables are left out: {listed([file.name for file in beside], most=3)}"] * bool(beside)
     return sources, notes
+
+
+def _find_tables(folder: Path) -> list[Path]:
+    """Return the tables of a folder with the texts about them. ARFF and .data count where there are no others."""
+    files = find_files(folder, frozenset((*SUFFIXES, *RARE_SUFFIXES)))[0]
+    return choose_tables(Path(file) for file in files if not is_about(file)) + list(map(Path, filter(is_about, files)))
 
 
 def match_sources(sources: Sequence[Source], labels: Collection[str]) -> tuple[list[Source], list[str]]:
