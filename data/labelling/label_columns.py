@@ -6,26 +6,16 @@ import re
 import unicodedata
 from collections.abc import Collection, Iterable, Sequence
 
-import numpy as np
 import pandas as pd
 
 from decentralized.data.core.file_search import listed
 from decentralized.data.labelling.sample_list import PART_COLUMNS, PARTS
 from decentralized.data.tables.cell_values import MISSING
-from decentralized.data.tables.headers import MOSTLY
-from decentralized.data.tables.notation import (
-    NO_NUMBER,
-    UNKNOWN,
-    choose_marks,
-    name_alike,
-    parse_amounts,
-    read_categories,
-)
-from decentralized.data.tables.table_files import plain_name, shortened
-from decentralized.utils.errors import UsageError, unknown_name
+from decentralized.data.tables.notation import NO_NUMBER, UNKNOWN, name_alike, read_categories
+from decentralized.data.tables.table_files import plain_name
+from decentralized.utils.errors import unknown_name
 
 WHOLE = re.compile(r"([+-]?\d+)(?:[.,]0*)?")  # pandas writes 1 as 1.0 where another value of the column is missing
-MOST_CLASSES = 20  # distinct whole numbers that are classes and not values
 
 
 def read_classes(labels: Sequence[str], is_minus_missing: bool = True) -> tuple[list[str], list[str]]:
@@ -40,32 +30,6 @@ def read_classes(labels: Sequence[str], is_minus_missing: bool = True) -> tuple[
     words = listed(sorted(set(written_R[classes_R == ""]) - {""}), most=5)
     note = f"the label {words} means that a sample has no label: write another word where it is a class"
     return classes_R.tolist(), [note] if words else []
-
-
-def read_scores(
-    labels: Sequence[str], name: str, kind: str | None, separator: str = "", is_declared: bool = False
-) -> tuple[np.ndarray | None, str, list[str]]:
-    """Return the labels of the column ``name`` as values (NaN: none), their unit, and notes; None for classes. They are
-    values where ``kind`` says so, or where most are numbers, with fractions or more than 20 different ones."""
-    column = pd.Series(labels, dtype=object)
-    amounts = parse_amounts(column, separator, is_declared)
-    (mark, is_guess), unit = choose_marks({name: amounts.counts})[name], amounts.counts.unit
-    values_R = amounts.read(mark, unit)
-    distinct, words = np.unique(values_R[np.isfinite(values_R)]), column[np.isinf(values_R)]
-    is_numeric = len(distinct) > 0 and len(words) <= (1 - MOSTLY) * (~np.isnan(values_R)).sum()
-    if kind == "value" and not is_numeric:
-        example = f", such as {shortened(words.iloc[0])}" if len(words) else ""
-        raise UsageError(f"--label_kind value needs numbers, but the column {name!r} has other labels{example}")
-    has_values = is_numeric and (len(distinct) > MOST_CLASSES or (distinct != distinct.round()).any())
-    if kind == "classes" or not (kind or has_values):
-        return None, "", []
-    notes = [] if kind else [f"{name} has numbers, so a value is predicted; --label_kind classes makes each a class"]
-    if len(words):
-        notes.append(f"labels in {name} that are no numbers are missing: {len(words):,}, as {shortened(words.iloc[0])}")
-    if is_guess:
-        doubt = amounts.counts.doubt
-        notes.append(f"{doubt} in {name} can be a fraction or thousands: it is {values_R[column == doubt][0]:g}")
-    return np.where(np.isfinite(values_R), values_R, np.nan), unit, notes
 
 
 def read_owners(names: Sequence[str], missing: Collection[str] = UNKNOWN) -> tuple[list[str], list[str]]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import os
 import re
 import unicodedata
@@ -53,17 +52,18 @@ def label_by_tables(path: Path, found: Found, kind: Kind, rules: int, label_colu
     for file in found.others:
         if not is_table(Path(file)) and suffix_of(Path(file)) not in LINES:
             continue
-        with contextlib.suppress(UsageError):  # it may be about anything
+        table = None
+        try:
             table = read_table(Path(file), rules=rules)
-            try:
-                of_table = read_rows_of_files(table, stems, rules, label_column)
-            except UsageError as error:
-                errors.append(error)
-                continue
-            if of_table:
-                tables[file] = of_table
-                place = displayable(os.path.relpath(file, path))
-                notes += [f"{place}: {note}" for note in table.notes if not table.separator]
+            of_table = read_rows_of_files(table, stems, rules, label_column)
+        except UsageError as error:
+            is_meant = Rules(rules).has_one_table_path and "label" in os.path.basename(file).lower()
+            errors += [error] if table or is_meant else []  # else it may be about anything
+            continue
+        if of_table:
+            tables[file] = of_table
+            place = displayable(os.path.relpath(file, path))
+            notes += [f"{place}: {note}" for note in table.notes if not table.separator]
     named = [pair for table in tables.values() for pair in table.items()]
     rows = dict(sorted(named, key=lambda pair: bool(pair[1].label)))  # an empty label replaces none
     if 2 * len(rows) < len(stems) or len(stems) < len(found.samples):  # several files may have one name

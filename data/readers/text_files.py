@@ -14,6 +14,10 @@ from typing import Any
 import numpy as np
 import pandas as pd
 
+from decentralized.data.columns import guesses
+from decentralized.data.columns.cell_counts import add_summaries, summarize_table
+from decentralized.data.columns.description import Choice
+from decentralized.data.columns.targets import read_labels
 from decentralized.data.core.arrays import ReadOptions
 from decentralized.data.core.file_search import ABOUT, displayable, find_files, listed, say_skipped
 from decentralized.data.labelling.folder_layouts import divide, labelled_files
@@ -24,7 +28,6 @@ from decentralized.data.labelling.label_columns import (
     read_classes,
     read_owners,
     read_parts,
-    read_scores,
 )
 from decentralized.data.labelling.label_tables import read_label_columns
 from decentralized.data.labelling.label_targets import read_flags
@@ -115,7 +118,8 @@ def read_texts(path: Path, options: ReadOptions) -> Found:
         found = labelled_files(path, FILES, options.rules)
     found = _with_texts(path, found)
     if options.label_kind == "value" and not options.language:
-        _take_scores(found, "label", options.label_kind, [])
+        labels = pd.DataFrame({"label": [one.label for one in found.samples]}, dtype=object)
+        _take_scores(found, [Table(path, labels, np.arange(len(labels)), "")], options.label_kind)
     return found
 
 
@@ -178,7 +182,7 @@ def _of_tables(path: Path, tables: Iterable[tuple[Table, str]], options: ReadOpt
         others = [str(table.file) for table, _ in tables if table.file not in labelled]
         found.skipped += say_skipped(others, "without labels", "tables without labels")
         tables = [(table, part) for table, part in tables if table.file in labelled]
-    is_one_path, label = options.rules.has_one_table_path, None
+    is_one_path, of_labels = options.rules.has_one_table_path, []
     for table, part in tables:
         names = list(table.cells)
         text = find_column(table.cells, options.text_column, TEXT_COLUMNS, "text_column")
@@ -222,6 +226,8 @@ def _of_tables(path: Path, tables: Iterable[tuple[Table, str]], options: ReadOpt
                 f"{place}: the column {text!r} contains bytes, lists or objects, which are read as printed "
                 f"({shortened(filled.iloc[0])}): save it as plain text, or choose another column with --text_column"
             )
+        if label:
+            of_labels.append(replace(table, cells=table.cells[[label]]))
         parts_R = read_parts(table.cells, part)
         if not samples:
             samples = [Sample("", name) for name in _cells(table, label)]
@@ -235,8 +241,8 @@ def _of_tables(path: Path, tables: Iterable[tuple[Table, str]], options: ReadOpt
         found.samples = [replace(one, owner=owner) for one, owner in zip(texts, owners, strict=True)]
         found.notes += notes
     if not options.language:
-        if is_one_path and label and found.samples:
-            _take_scores(found, label, options.label_kind, [table for table, _ in tables])
+        if is_one_path and found.samples and len(of_labels) == len(tables):
+            _take_scores(found, of_labels, options.label_kind)
         if found.target is None:
             _take_classes(found, options.rules)
     if not found.samples:
@@ -248,17 +254,29 @@ def _of_tables(path: Path, tables: Iterable[tuple[Table, str]], options: ReadOpt
     return found
 
 
-def _take_scores(found: Found, name: str, kind: str | None, tables: list[Table]) -> None:
-    """Give the texts their labels as values, where these are such; all are then of one class for the test set."""
-    is_declared = all(table.types.get(name) == "number" for table in tables)
-    separator = tables[0].separator if tables else ""
-    values_R, unit, notes = read_scores([one.label for one in found.samples], name, kind, separator, is_declared)
-    if values_R is not None:
-        pairs = zip(found.samples, values_R.tolist(), strict=True)
-        found.samples = [replace(one, label=name if value == value else "", value=value) for one, value in pairs
-                         if isinstance(one, Text)]  # fmt: skip
-        found.target, found.notes = (name, unit), found.notes + notes
-        _leave_out_unlabelled(found)
+def _take_scores(found: Found, tables: list[Table], kind: str | None) -> None:
+    """Give the texts their labels as values, where a table of features would; all are then of one class for the test
+    set. ``tables``: each has nothing but its column of labels."""
+    [name] = tables[0].cells
+    tables = [replace(one, cells=one.cells.set_axis([name], axis=1), types={name: one.types.get(own, "")})
+              for one in tables for own in one.cells]  # fmt: skip
+    choices = {name: Choice(kind or guesses.LABEL)}
+    summary = add_summaries(summarize_table(one, choices) for one in tables)
+    [column], doubts = guesses.describe_columns(summary, choices)
+    if column.kind != "value":
+        return
+    values_R, notes = read_labels(tables, [column])
+    if not guesses.are_numbers(summary[name]):
+        word = next((one.label for one, value in zip(found.samples, values_R, strict=True) if np.isnan(value)), "")
+        raise UsageError(f"text: --label_kind value needs numbers, but {name!r} has labels such as {shortened(word)}")
+    pairs = zip(found.samples, values_R.tolist(), strict=True)
+    found.samples = [replace(one, label="" if np.isnan(value) else name, value=value) for one, value in pairs
+                     if isinstance(one, Text)]  # fmt: skip
+    found.target = name, column.unit
+    if kind is None:
+        found.notes.append(f"{name} has numbers, so a value is predicted; --label_kind classes makes each a class")
+    found.notes += [*notes, *(doubt.partition(": if")[0] for doubt in doubts)]  # texts have no flags for the mark
+    _leave_out_unlabelled(found)
 
 
 def _take_classes(found: Found, rules: Rules) -> None:

@@ -41,7 +41,7 @@ def test_none_is_a_class_and_na_is_said(tmp_path):
 
 
 def test_folds_compare_as_values(tmp_path):
-    folds = ["1", "1.0", "2,0", "2", "10.0", "10", "", "NaN", "1", "2", "10", "10"]
+    folds = ["1", "1.0", "2,0", "2", "10.0", "1.0e+01", "", "NaN", "1", "2", "10", "10"]
     data, found = read_images(tmp_path, "file;fold;label", [f"p{k:02};{f};{k % 2}.0" for k, f in enumerate(folds)])
     assert sorted(stem for stem, (_, part) in found.items() if part == "test") == ["p04", "p05", "p10", "p11"]
     assert data.task.names == ("0", "1") and any("without a part or a fold" in note for note in data.notes)
@@ -56,6 +56,11 @@ def test_paths_of_windows_and_a_first_row_without_a_file(tmp_path):
     rows = [f"C:\\Users\\me\\b\u00e4r{k}.png,{k // 4},{'xy'[k % 2]}" for k in range(-1, 12)]
     _, found = read_images(tmp_path, "path,batch,class", rows, stems=[f"ba\u0308r{k}" for k in range(12)])
     assert [found[f"ba\u0308r{k}"][0] for k in range(12)] == ["x", "y"] * 6
+
+
+def test_a_table_of_labels_that_cannot_be_read_is_named(tmp_path):
+    with pytest.raises(UsageError, match="labels.csv is not a valid CSV table"):
+        read_images(tmp_path, "file,label", ['p00,"a, b', "p01,b"])
 
 
 def test_a_manifest_compares_labels_and_owners(tmp_path):
@@ -95,7 +100,7 @@ def test_scores_of_texts_are_values(tmp_path):
     assert data.task.kind == "regression" and len(values) == 31 and len(data.test_targets_m) == 8
     assert all(value == int(source.split()[-1]) - 1.5 for source, value in values.items())
     assert data.test_targets_m[0, 1, 0] == pytest.approx(sum(values.values()) / 31)
-    assert any("no numbers are missing: 1, as 'pending'" in note for note in data.notes)
+    assert any("count as missing are 'pending' (1)" in note for note in data.notes)
 
 
 def test_the_kind_of_labels_can_be_chosen(tmp_path):
