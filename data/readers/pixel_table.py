@@ -13,12 +13,17 @@ import numpy as np
 import pandas as pd
 import torch
 
+from decentralized.data.columns.description import Column
+from decentralized.data.columns.row_parts import draw_test_rows, find_split, read_parts
+from decentralized.data.columns.row_sources import match_sources, read_sources
+from decentralized.data.columns.targets import encode_targets
 from decentralized.data.core.arrays import Arrays, ReadOptions
 from decentralized.data.core.file_search import displayable, files_under, say_skipped
-from decentralized.data.labelling.label_columns import find_column, normalize_labels
+from decentralized.data.labelling.label_columns import find_column, normalize_labels, read_classes
 from decentralized.data.labelling.sample_list import LABEL_COLUMNS
-from decentralized.data.readers.legacy import Rows, choose_parts, read_rows, read_targets
+from decentralized.data.readers import legacy
 from decentralized.data.tables.cell_values import numbers
+from decentralized.data.tables.notation import parse_amounts
 from decentralized.data.tables.table_files import is_table, plain_name
 from decentralized.data.tasks.classification import Classification
 from decentralized.utils.errors import UsageError
@@ -34,53 +39,83 @@ def read_pixel_tables(path: Path, options: ReadOptions) -> Arrays | None:
     tables = [file for file in files_under(path) if is_table(Path(file))] if path.is_dir() else [str(path)]
     if not tables or not is_table(Path(tables[0])):
         return None
-    rows = read_rows(path)
-    names = [str(name) for name in rows.cells]
-    label = find_column(rows.cells, options.label_column, LABELS, "label_column")
+    is_one_path = options.rules.has_one_table_path
+    if is_one_path:
+        cells, source_R, part_R, notes = _read_rows(path, options.label_column)
+    else:
+        rows = legacy.read_rows(path)
+        cells, source_R, part_R, notes = rows.cells, rows.source_R, rows.part_R, []
+    names = [str(name) for name in cells]
+    label = find_column(cells, options.label_column, LABELS, "label_column")
     whole = next((name for name in names if plain_name(name) == "pixels"), None)
     single = [name for name in names if name != label and PIXEL.fullmatch(plain_name(name))]
     if whole is None and len(single) < 16:
         return None
     if label is None:
         raise UsageError(f"imagefolder: {path} has no column 'label': set the label column with --label_column")
-    labels_R = np.array(normalize_labels(rows.cells[label].tolist(), is_minus_missing=False), dtype=object)
+    written = cells[label].tolist()
+    labels, of_labels = read_classes(written, False) if is_one_path else (normalize_labels(written, False), [])
+    labels_R = np.array(labels, dtype=object)
     is_known_R = labels_R != ""
-    skipped = say_skipped(rows.source_R[~is_known_R].tolist(), "without a label", "rows without a label")
-    rows, labels_R = rows.select(is_known_R), labels_R[is_known_R]
+    skipped = say_skipped(source_R[~is_known_R].tolist(), "without a label", "rows without a label")
+    if not is_known_R.any():
+        raise UsageError(f"imagefolder: no row of {path} has a label in the column {label!r}")
+    cells, source_R, part_R, labels_R = (one[is_known_R] for one in (cells, source_R, part_R, labels_R))
     if whole is None:
-        pixels_RP = rows.cells[single].to_numpy(dtype=object)
+        pixels_RP = cells[single].to_numpy(dtype=object)
     else:
-        lines = [cell.split() for cell in rows.cells[whole]]
+        lines = [cell.split() for cell in cells[whole]]
         if odd := next((i for i, line in enumerate(lines) if len(line) != len(lines[0])), None):
-            raise UsageError(f"imagefolder: {rows.source_R[odd]} has {len(lines[odd])} pixels, but others "
+            raise UsageError(f"imagefolder: {source_R[odd]} has {len(lines[odd])} pixels, but others "
                              f"{len(lines[0])}")  # fmt: skip
         pixels_RP = np.array(lines, dtype=object)
     side = math.isqrt(pixels_RP.shape[1])
     if side**2 != pixels_RP.shape[1]:
         raise UsageError(f"imagefolder: {path} has {pixels_RP.shape[1]} pixels for each image, which is not a square")
-    values, _ = numbers(pd.Series(pixels_RP.ravel(), dtype=object))
+    codes, texts_D = pd.factorize(pixels_RP.ravel())
+    distinct = pd.Series(texts_D, dtype=object)
+    values = (np.minimum(*map(parse_amounts(distinct).read, ".,")) if is_one_path else numbers(distinct)[0])[codes]
     if not np.isfinite(values).all():
         place = int(np.argmin(np.isfinite(values)))
-        source, cell = rows.source_R[place // side**2], pixels_RP.flat[place]
+        source, cell = source_R[place // side**2], pixels_RP.flat[place]
         raise UsageError(f"imagefolder: {source}: the pixel {cell!r} is not a number")
     images = torch.from_numpy(values).view(-1, 1, side, side)
     images = (images * (255 if images.max() <= 1 else 1)).round().clamp(0, 255).to(torch.uint8)
-    targets_R, task = read_targets(labels_R, label)
-    if not isinstance(task, Classification):
-        raise UsageError(f"imagefolder: the column {label!r} of {path} has too many values for classes")
-    part_R, notes = choose_parts(read_usage(rows), targets_R)
+    part_R = read_usage(cells, part_R)
+    if is_one_path:
+        targets_R, task, of_classes = encode_targets(labels_R, [Column(label, "classes")], part_R != "test")
+        notes += of_labels + of_classes
+        if "test" not in part_R:
+            part_R, drawn = draw_test_rows(part_R, targets_R, None)
+            notes.append(drawn)
+    else:
+        targets_R, task = legacy.read_targets(labels_R, label)
+        if not isinstance(task, Classification):
+            raise UsageError(f"imagefolder: the column {label!r} of {path} has too many values for classes")
+        part_R, notes = legacy.choose_parts(part_R, targets_R)
     train, test = torch.from_numpy(part_R != "test"), torch.from_numpy(part_R == "test")
     return Arrays(
         images[train], targets_R[train], images[test], targets_R[test], task, skipped=skipped,
         notes=(f"images are read from the pixels in {displayable(path.name)}", *notes),
-        sources=tuple(rows.source_R[train.numpy()]), test_sources=tuple(rows.source_R[test.numpy()]),
+        sources=tuple(source_R[train.numpy()]), test_sources=tuple(source_R[test.numpy()]),
     )  # fmt: skip
 
 
-def read_usage(rows: Rows) -> np.ndarray:
+def _read_rows(path: Path, label: str | None) -> tuple[pd.DataFrame, np.ndarray, np.ndarray, list[str]]:
+    """Return the cells of all tables, the place and the part of each row, and notes."""
+    labels = [label] if label else LABELS
+    sources, beside = read_sources(path, labels)
+    sources, notes = match_sources(sources, labels)
+    tables = [source.table for source in sources]
+    source_R = np.array([row for source in sources for row in source.name_rows()], dtype=object)
+    part_R = read_parts(sources, [Column(name, "split") for name in find_split(tables)])
+    return pd.concat([table.cells for table in tables], ignore_index=True), source_R, part_R, beside + notes
+
+
+def read_usage(cells: pd.DataFrame, part_R: np.ndarray) -> np.ndarray:
     """Return the part of each row: that of its file, or what the column Usage says."""
-    usage = next((name for name in rows.cells if plain_name(str(name)) == "usage"), None)
+    usage = next((name for name in cells if plain_name(str(name)) == "usage"), None)
     if usage is None:
-        return rows.part_R
-    parts = rows.cells[usage].str.lower().map(PARTS)
-    return rows.part_R if parts.isna().any() else parts.to_numpy(dtype=object)
+        return part_R
+    parts = cells[usage].str.lower().map(PARTS)
+    return part_R if parts.isna().any() else parts.to_numpy(dtype=object)

@@ -37,6 +37,16 @@ def test_a_column_for_each_pixel(tmp_path):
         load_dataset("imagefolder", tmp_path, cache_dir=tmp_path / "cache")
 
 
+def test_pixels_have_the_header_and_notation_of_other_tables(tmp_path):
+    """Numbered classes may be many."""
+    header = ";".join(["label", *(f"pixel{i}" for i in range(16))])
+    lines = [";".join([f"{i % 24},0" if i else "NA", *["0,200", "1"] * 8]) for i in range(120)]
+    (tmp_path / "signs.csv").write_text("\n".join(["Signs of 2024", header, *lines]))
+    data = load_dataset("imagefolder", tmp_path, cache_dir=tmp_path / "cache")
+    assert list(data.task.names) == [str(c) for c in range(24)] and data.inputs_n.unique().tolist() == [51, 255]
+    assert data.skipped == ("signs.csv, line 3 (without a label)",)
+
+
 def test_a_column_for_each_class(tmp_path):
     names = ("mole", "melanoma", "wart")
     rows = ["image,mole,melanoma,wart"]

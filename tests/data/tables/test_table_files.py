@@ -4,6 +4,8 @@ from pathlib import Path
 
 import pytest
 
+from decentralized.data.core.arrays import ReadOptions
+from decentralized.data.readers import feature_table
 from decentralized.data.tables import table_files
 from decentralized.data.tables.headers import name_table
 from decentralized.data.tables.table_files import choose_tables, read_table
@@ -60,6 +62,15 @@ def test_rare_endings_count_where_there_are_no_other_tables():
     assert choose_tables([csv, arff, data, names]) == [csv]
     assert choose_tables([arff, data, names]) == [arff]
     assert choose_tables([data, names]) == [data] and choose_tables([names]) == []
+
+
+def test_a_folder_with_arff_is_a_table_with_its_types(tmp_path):
+    rows = "".join(f"{k % 7}.125,{k % 3},{'ab'[k % 2]}\n" for k in range(30))
+    read(tmp_path, f"@attribute x real\n@attribute ward {{0,1,2}}\n@attribute class {{a,b}}\n@data\n{rows}", "a.arff")
+    (tmp_path / "README.txt").write_text("about it")
+    data = feature_table.table(tmp_path, ReadOptions())
+    assert [one["kind"] for one in data.reading["columns"]] == ["number", "category"]
+    assert data.inputs_n[:, 0, 0].max() == 6.125
 
 
 QUOTED = {
