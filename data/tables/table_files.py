@@ -46,7 +46,7 @@ from decentralized.utils.process.machine import free_memory
 from decentralized.utils.stored.formats import FORMAT, Rules
 
 MOST_ROWS = 5_000_000
-CELL_BYTES = 60  # that a cell takes at least as a text in memory
+CELL_BYTES = 40  # that reading a cell takes at least: that of one digit
 BEGINNING = 2**17  # bytes of a text
 SAVE = "save it in UTF-8 (in a spreadsheet: as CSV UTF-8)"
 PACKED: dict[str, Callable[..., Any]] = {".gz": gzip.open, ".xz": lzma.open}
