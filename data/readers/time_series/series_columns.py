@@ -18,7 +18,7 @@ from decentralized.data.core.file_search import listed
 from decentralized.data.tables.cell_values import MARKS, month_of, numbers
 from decentralized.data.tables.headers import MOSTLY
 from decentralized.data.tables.notation import Amounts, choose_marks, name_alike, parse_amounts
-from decentralized.data.tables.table_files import Table, plain_name, shortened
+from decentralized.data.tables.table_files import Table, plain_name
 from decentralized.data.tables.time_columns import WRITTEN, Timed
 from decentralized.utils.errors import UsageError
 
@@ -137,7 +137,7 @@ def _keep_notation(table: Table, name: str, amounts: Amounts, own: tuple[str, bo
     mark = then["mark"] or MARKS[known["decimal_mark"]]
     if mark not in counts.doubts:
         warnings.warn(
-            f"{table.file}: {shortened(counts.doubt)} in the column {name!r} is read as thousands, because the decimal "
+            f"{table.file}, column {name!r}: {counts.doubt} is read as thousands, because the decimal "
             f"mark of the training tables was a {WORDS[mark]}: if it is a fraction, write it with a {WORDS[mark]}",
             stacklevel=2,
         )

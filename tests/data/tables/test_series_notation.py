@@ -56,7 +56,7 @@ def test_amounts_as_accountants_write_them(tmp_path):
 def test_a_model_keeps_the_notation_of_each_column(tmp_path):
     reading = read(write(tmp_path, "date;sold;rate", ["3.570", "1.200,5"], ["0.5 %", "2.25 %"])).read
     new = write(tmp_path, "date;rate;sold", ["1.125 %", "2.250 %"], ["3.570", "1.200"], name="new.csv")
-    with pytest.warns(UserWarning, match="'3.570' in the column 'sold' is read as thousands"):
+    with pytest.warns(UserWarning, match="column 'sold': 3.570 is read as thousands"):
         assert list_first(_series(new, reading)) == [[3570, 1200], [1.125, 2.25]]
     other = write(tmp_path, "date,sold,rate", ["3.570", "1.200"], ["1", "2"], name="new.csv", separator=",")
     assert list_first(_series(other, reading))[0] == [3.57, 1.2]
