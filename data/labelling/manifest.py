@@ -33,7 +33,7 @@ from decentralized.utils.errors import UsageError
 
 def read_manifest(path: Path, options: ReadOptions, kind: Kind) -> Arrays:
     """The files that ``path``/manifest.csv names. Raises UsageError, in one line, for a row that cannot be right."""
-    table, of_cells, unlabelled = manifest_of(path / MANIFEST, options.rules), [], []
+    table, of_cells, unlabelled = manifest_of(path / MANIFEST, options.rules), list[str](), list[str]()
     if options.rules.has_one_table_path:
         table, unlabelled, of_cells = _compare_as_values(table)
     rows, further = checked_rows(table), [name for name in table.cells if name not in COLUMNS]

@@ -69,7 +69,7 @@ def write_columns_plainly(
     notes: dict[tuple[str, str], str] = {}  # one of each kind for a column, however many files there are
     plain = []
     for one, own, chosen in zip(found, parsed, marks, strict=True):
-        cells, units, has_commas = one.table.cells.copy(), {}, False
+        cells, units, has_commas = one.table.cells.copy(), dict[str, str](), False
         for name, amounts in own.items():
             (mark, is_guess), key, counts = chosen[name], plain_name(name), amounts.counts
             if known is not None:

@@ -93,7 +93,7 @@ def read_series(files: Sequence[Path], options: ReadOptions, known: Mapping[str,
         )
     order = order_of(found, options.date_order) if found[0].dated else None
     seconds = [seconds_by(one, order or order_of([one], options.date_order)) for one in found]
-    written, of_columns, kept = None, [], {}
+    written, of_columns, kept = None, list[str](), {}
     if is_one_path:
         naming = [*SITE_NAMES, *map(plain_name, (asked or "").split(","))]
         found, notation, of_columns = write_columns_plainly(found, naming, options.decimal_mark, known)
