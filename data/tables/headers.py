@@ -67,7 +67,8 @@ def find_header(upper: pd.DataFrame, wanted: Collection[str] = ()) -> tuple[int,
     begin = int(share_R.argmax())
     if share_R[begin] < 1:  # rows have gaps in different columns
         begin = int((share_R >= MOSTLY * share_R.max()).argmax())
-    for row in np.flatnonzero(share_R > 0.5)[: 2 * LAST] if wanted else ():
+    is_above_index_R = ~is_filled_RK[:, 0] & is_filled_RK[:, 1:].all(1)
+    for row in np.flatnonzero((share_R > 0.5) | is_above_index_R)[: 2 * LAST] if wanted else ():
         if _has_any(upper.iloc[row], wanted) and (row <= begin or not _has_any(upper.iloc[row + 1 :].stack(), wanted)):
             if row <= begin or names_columns(upper.iloc[row], upper.iloc[row + 1 :]):
                 return int(row), True
