@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import os
 import re
+import warnings
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -332,6 +333,8 @@ def rows_of_text(file: Path, known: str | None = None) -> list[tuple[str, str]]:
         raise UsageError(
             f"{file} has no column 'text' (its columns are {names}): rename the column with the texts to 'text'"
         )
+    for note in table.notes[len(whole.notes) :]:  # on rows that get no answer
+        warnings.warn(f"{displayable(str(file))}: {note}", stacklevel=2)
     rows = zip(table.line_R.tolist(), table.cells[column], strict=True)
     return [(f"{displayable(str(file))}, line {line}", text) for line, text in rows if text]
 

@@ -80,8 +80,9 @@ def _name_rows(raw: Table, header: int, first: int, names: list[str]) -> Table:
     if header < 0:
         return name_table(raw, known=names)
     rows = raw.select([header, *range(first, len(raw.cells))])
-    above = [f"the lines above line {raw.line_R[header]} are left out"] if header else []
-    return name_table(replace(rows, notes=(*raw.notes, *above)), wanted=names)
+    notes = [f"the lines above line {raw.line_R[header]} are left out"] * (header > 0)
+    notes += ["the lines between the names and the first time are left out as units"] * (first > header + 1)
+    return name_table(replace(rows, notes=(*raw.notes, *notes)), wanted=names)
 
 
 def _first_time(raw: Table, rules: int) -> tuple[bool, int, int]:

@@ -7,7 +7,7 @@ from decentralized import main
 from decentralized.data.core.arrays import ReadOptions
 from decentralized.data.readers.image_folders import imagefolder
 from decentralized.data.readers.text_dataset import text
-from decentralized.data.readers.text_files import read_texts
+from decentralized.data.readers.text_files import read_texts, rows_of_text
 from decentralized.training import predict
 from decentralized.utils.errors import UsageError
 from tests.command import arguments
@@ -82,6 +82,8 @@ def test_a_total_is_left_out_but_not_a_review_that_begins_like_one(tmp_path):
     rows = [f"a film of kind {k},{k % 2}" for k in range(11)]
     for last, count in (("Total rubbish,0", 12), ("Total,5", 11)):
         assert len(read_texts(write(tmp_path / "a.csv", "text,label", [*rows, last]), ReadOptions()).samples) == count
+    with pytest.warns(UserWarning, match="line 13 .'Total'. is left out as a total"):
+        assert len(rows_of_text(tmp_path / "a.csv")) == 11
 
 
 def test_a_second_column_of_texts_is_named(tmp_path):

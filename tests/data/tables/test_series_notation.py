@@ -108,6 +108,10 @@ def test_a_preamble_and_subtotals_are_left_out(tmp_path):
     assert "above line 3" in found.notes[0] and "line 7 ('Subtotal') is left out as a total" in found.notes[0]
 
 
+def test_a_series_of_pandas_keeps_its_name(tmp_path):
+    assert read(write(tmp_path, ";load", ["1", "2"])).columns == ["load"]
+
+
 def test_series_in_arff(tmp_path):
     rows = "".join(f"{k}.125,{day}\n" for k, day in enumerate(DAYS, start=1))
     (tmp_path / "a.arff").write_text(f"@relation a\n@attribute n real\n@attribute d date 'yyyy-MM-dd'\n@data\n{rows}")
