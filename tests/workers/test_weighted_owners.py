@@ -88,7 +88,6 @@ def test_owners_without_test_rows_are_valued(tmp_path):
     job = build(
         parse(ValuationConfig, [*write_clinics(tmp_path), "--partition=natural", "--num_workers=8"], "").training()
     )
-    object.__setattr__(job.dataset.owners, "test_owner_m", torch.zeros(1500, dtype=torch.int64))
     with pytest.warns(UserWarning, match="clinic 0 has no test samples of its own"):
         tests = institution_tests(job)
     assert job.config.worker_weights == "equal" and all(map(len, tests))

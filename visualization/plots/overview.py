@@ -84,6 +84,7 @@ def _draw_with_owners(run: Records, gains: OwnerGains) -> Figure:
     draw_curves(panels["curves"], run)
     for key in keys:
         draw_owner_gain(panels[key], gains, owners, run, is_own=key == "own")
+    figure.legend(*panels[keys[-1]].get_legend_handles_labels(), loc="outside lower center", ncols=2)
     if len(keys) > 1:  # one scale, so that the two gains can be compared
         ends = [end for key in keys for end in panels[key].get_xlim()]
         for key in keys:
@@ -206,18 +207,19 @@ def draw_owner_gain(axes: Axes, gains: OwnerGains, owners: Sequence[OwnerGain], 
     pairs: list[Pair] = [row.own if is_own else row.all for row in rows]
     (alone_N, together_N), height_N = np.array(pairs).T, np.arange(len(rows))
     axes.hlines(height_N, alone_N, together_N, color="0.8", linewidth=4 if is_named else 1)
+    totals = []
     for values_N, colour, words, size in ((alone_N, RED, "alone", 9), (together_N, BLUE, gains.model, 6)):
         if np.isfinite(values_N).any():
-            label = f"{words}: {metric.text(values_N[-1])}" if np.isfinite(values_N[-1]) else words
-            axes.plot(values_N, height_N, "o", color=colour, markersize=size / (1 if is_named else 3), label=label)
+            totals += [f"{words} {metric.text(values_N[-1])}"] if np.isfinite(values_N[-1]) else []
+            axes.plot(values_N, height_N, "o", color=colour, markersize=size / (1 if is_named else 3), label=words)
     numbers = {name: f"{k} " for k, name in enumerate(run.names) if MOST_NAMED_PIES < run.workers}
     labels = [numbers.get(row.name, "") + plain(row.name, LONGEST_OWNER) for row in rows]
     labels = [f"{label} ({row.samples:,})" for label, row in zip(labels, rows, strict=True)] if is_own else labels
     first = 0 if is_named else len(owners)
     axes.set_yticks(height_N[first:], labels[first:])
     axes.axhline(len(owners) - 0.5, color=GREY, linewidth=0.8)
-    title = "On its own test samples (number)" if is_own else f"On all {gains.samples:,} test samples"
-    axes.set(xlabel=metric.label("test"), ylim=(len(rows) - 0.3, -0.7), title=title)
+    title = "On its own test samples" if is_own else f"On all {gains.samples:,} test samples"
+    axes.set(xlabel=metric.label("test"), ylim=(len(rows) - 0.3, -0.7), title=f"{title}\n{', '.join(totals)}")
+    axes.set_ylabel("owner (samples)" if is_own else "")
+    axes.locator_params(axis="x", nbins=5)
     number_axis(axes.xaxis, metric)
-    if axes.get_legend_handles_labels()[1]:
-        axes.legend(loc="upper center", bbox_to_anchor=(0.5, 0), borderaxespad=3.8, ncols=2)

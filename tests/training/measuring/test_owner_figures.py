@@ -108,7 +108,9 @@ def test_an_owner_that_loses_by_joining_reads_that(tmp_path, capsys):
     figure = dl.open(run).plot("overview")
     assert [label.get_text() for label in figure.axes[2].get_yticklabels()][1::3] == ["north (40)", "visitor (20)"]
     assert [curve.get_xdata()[1] for curve in figure.axes[2].lines[:2]] == [own, joined]
-    assert figure.axes[3].get_title(loc="left") == "4  On all 100 test samples" and not list_cut_texts(figure)
+    assert figure.axes[3].get_title(loc="left").startswith("4  On all 100 test samples\n") and not list_cut_texts(
+        figure
+    )
     page = write_report(run).read_text(encoding="utf-8")
     assert HOSTILE not in page and r"&lt;b&gt;$\x$&lt;/b&gt;" in page and "rows of patients.csv" in page
     assert f"on its own test samples; together {100 * together['own_test_accuracy']:.1f} %" in page
