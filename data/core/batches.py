@@ -155,6 +155,7 @@ class Samples:
     channels_last: bool = False
     task: Task = Classification(())
     places: list[int] | None = None  # of sequences: the feature at each input of a network that has other columns
+    is_clipped: bool = False  # of sequences: scaled features are clipped smoothly
 
     def __post_init__(self) -> None:
         self._affine = normalization(self.mean_C, self.std_C, self.dtype)
@@ -199,7 +200,8 @@ class SequenceSamples(Samples):
     augmentations: ClassVar = ("none", "noise", "mask")
 
     def __post_init__(self) -> None:
-        self._stored = standardize(select_features(self.inputs_n, self.places), self.mean_C, self.std_C).to(self.dtype)
+        selected_nTF = select_features(self.inputs_n, self.places)
+        self._stored = standardize(selected_nTF, self.mean_C, self.std_C, self.is_clipped).to(self.dtype)
 
     @property
     def shape(self) -> tuple[int, ...]:

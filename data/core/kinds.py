@@ -147,7 +147,8 @@ class Images(SampleKind):
 class Sequences(SampleKind):
     """Sequences, stored as float32 [n, T, F] with NaN where nothing is known; a row of numbers has one step. Where the
     network comes from data with other columns, ``reading`` has the ``width`` F and, for each input of the network, its
-    name in ``inputs`` and its feature in ``places`` (-1: none)."""
+    name in ``inputs`` and its feature in ``places`` (-1: none). Where it says ``is_robust``, medians and interquartile
+    ranges stand for means and deviations, and scaled features are clipped smoothly."""
 
     name = "sequences"
     batches = SequenceSamples
@@ -186,7 +187,8 @@ class Sequences(SampleKind):
     def normalize(self, inputs: Tensor, mean_C: Tensor, std_C: Tensor) -> Tensor:
         """Return sequences [n, T, F + 1], whose last column says which steps are there."""
         sequences = self.fit_length(inputs[:, None] if inputs.dim() == 2 else inputs)
-        return standardize(select_features(sequences, self.reading.get("places")), mean_C, std_C)
+        selected = select_features(sequences, self.reading.get("places"))
+        return standardize(selected, mean_C, std_C, bool(self.reading.get("is_robust")))
 
     def fit_length(self, sequences: Tensor) -> Tensor:
         """Return audio clips with the steps that the network takes, cut or with NaN after their end; other sequences

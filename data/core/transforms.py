@@ -14,6 +14,8 @@ from torch import Tensor
 
 from decentralized.utils.random import integers, uniform
 
+CLIPPING_BOUND = 3.0
+
 
 def normalize(images_BCHW: Tensor, mean_C: Tensor, std_C: Tensor, dtype: torch.dtype = torch.float32) -> Tensor:
     """``(images / 255 - mean) / std`` for uint8 images, any leading dims ([N, B, C, H, W] as well).
@@ -43,12 +45,19 @@ def scale_and_shift(images_BCHW: Tensor, scale_C: Tensor, shift_C: Tensor, dtype
     return images_BCHW.to(scale_C.dtype).mul_(scale_C[:, None, None]).add_(shift_C[:, None, None]).to(dtype)
 
 
-def standardize(sequences_nTF: Tensor, mean_F: Tensor, std_F: Tensor) -> Tensor:
+def standardize(sequences_nTF: Tensor, mean_F: Tensor, std_F: Tensor, is_clipped: bool = False) -> Tensor:
     """Return sequences [n, T, F + 1]: standardized features, 0 where unknown, and a last column that is 1 at steps of
-    which anything is known."""
+    which anything is known. ``is_clipped``: the features pass through :func:`clip_smoothly`."""
     known_nTF = sequences_nTF.isfinite()
     scaled_nTF = ((sequences_nTF - mean_F) / std_F).where(known_nTF, 0.0)
-    return torch.cat([scaled_nTF, known_nTF.any(-1, keepdim=True)], -1)
+    return torch.cat([clip_smoothly(scaled_nTF) if is_clipped else scaled_nTF, known_nTF.any(-1, keepdim=True)], -1)
+
+
+def clip_smoothly(values: Tensor) -> Tensor:
+    """Return the values bent into (-3, 3), in their order; small ones hardly change (Holzmüller et al. 2024, arXiv
+    2407.04491)."""
+    values = values.clamp(-1e6, 1e6)  # squares stay finite
+    return values / (1 + (values / CLIPPING_BOUND).square()).sqrt()
 
 
 def select_features(sequences_nTF: Tensor, places: Sequence[int] | None) -> Tensor:
