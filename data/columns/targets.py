@@ -75,9 +75,10 @@ def encode_targets(
         return targets_RC, task, list(notes)
     if kind == "value":
         values_R1 = torch.from_numpy(labels_R.astype(np.float32))[:, None]
-        regression = Regression.of([name], values_R1[is_train_R], target=name)
+        regression = Regression.of([name], values_R1[is_train_R], target=name).bound_by(values_R1[is_train_R])
         mean_R1 = values_R1[is_train_R].double().mean(0).float().expand_as(values_R1)  # the forecast to beat
-        return torch.stack([values_R1, mean_R1], 1), regression, []
+        bound = [f"{name} is never negative in the training rows, so predictions below 0 become 0"]
+        return torch.stack([values_R1, mean_R1], 1), regression, bound * regression.is_nonnegative
     names = sorted(set(labels_R), key=None if is_in_text_order else rank_class)
     if len(names) > max(FEW, len(labels_R) / 2):
         raise UsageError(

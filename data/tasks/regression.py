@@ -15,6 +15,7 @@ from torch import Tensor
 from decentralized.data.tasks.task import Metric, Task, wide
 
 BINS = 10  # quantiles of the targets that splits and partitions take for classes
+NEAR_ZERO = 3.0  # deviations: of values with a mean below this, a network predicts some below 0
 
 
 class Regression(Task):
@@ -23,15 +24,16 @@ class Regression(Task):
     The data set's targets are float32 [m, 2, C] in the unit of the data: the values (NaN where unknown), and the
     forecast to beat ('the last value stays'; the training mean where there is no last value). ``mean_C`` and
     ``std_C`` are those of the training values; networks and losses see standardized ones. ``target``: what is
-    predicted, by its name in the user's tables.
+    predicted, by its name in the user's tables. ``is_nonnegative``: predictions below 0 become 0, also in metrics;
+    losses see them as they are.
     """
 
     kind = "regression"
 
     def __init__(self, names: Sequence[str], mean_C: Sequence[float], std_C: Sequence[float], unit: str = "",
-                 target: str = ""):  # fmt: skip
+                 target: str = "", is_nonnegative: bool = False):  # fmt: skip
         super().__init__(names)
-        self.target = target
+        self.target, self.is_nonnegative = target, is_nonnegative
         self.mean_C, self.std_C, self.unit = tuple(map(float, mean_C)), tuple(map(float, std_C)), unit
         self.metrics = (Metric("rmse", False, unit), Metric("mae", False, unit), Metric("skill", True))
 
@@ -44,9 +46,17 @@ class Regression(Task):
         std_C = (values_mC - mean_C).square().nanmean(0).sqrt()
         return cls(names, mean_C.tolist(), torch.where(std_C > 0, std_C, 1.0).tolist(), unit, target)
 
+    def bound_by(self, values_mC: Tensor) -> Regression:
+        """Return the task, without negative predictions where these training values come near 0 and none is below it,
+        as costs and counts do."""
+        is_near = any(mean < NEAR_ZERO * std for mean, std in zip(self.mean_C, self.std_C, strict=True))
+        is_nonnegative = is_near and not bool((values_mC < 0).any())
+        return Regression(self.names, self.mean_C, self.std_C, self.unit, self.target, is_nonnegative)
+
     def record(self) -> dict[str, Any]:
         """JSON-able."""
-        named = {"target": self.target} if self.target else {}  # older records have none
+        optional = {"target": self.target, "is_nonnegative": self.is_nonnegative}  # older records have neither
+        named = {name: value for name, value in optional.items() if value}
         return {**super().record(), "mean_C": list(self.mean_C), "std_C": list(self.std_C), "unit": self.unit, **named}
 
     def encoded(self, targets: Tensor) -> Tensor:
@@ -95,7 +105,8 @@ class Regression(Task):
         """Values in the unit of the data."""
         outputs = wide(outputs)
         mean_C, std_C = self._scale(outputs)
-        return outputs * std_C + mean_C
+        values = outputs * std_C + mean_C
+        return values.clamp(min=0) if self.is_nonnegative else values
 
     def _scale(self, like: Tensor) -> tuple[Tensor, Tensor]:
         return tuple(torch.tensor(v, dtype=like.dtype, device=like.device) for v in (self.mean_C, self.std_C))
@@ -108,7 +119,10 @@ class Regression(Task):
         """RMSE and MAE in the unit of the data; skill = 1 - MSE / MSE of the forecast to beat, where both are known."""
         std_C = torch.tensor(self.std_C, dtype=torch.float64)
         values_mC, forecast_mC = (targets_m.double().cpu() * std_C).unbind(1)
-        error_RmC = (outputs_RmC.double().cpu() * std_C - values_mC).flatten(1)
+        centred_RmC = outputs_RmC.double().cpu() * std_C
+        if self.is_nonnegative:
+            centred_RmC = centred_RmC.maximum(-torch.tensor(self.mean_C, dtype=torch.float64))
+        error_RmC = (centred_RmC - values_mC).flatten(1)
         against_m = (forecast_mC - values_mC).flatten()
         both_m = against_m.isfinite()
         better_R = error_RmC[:, both_m].square().mean(1) / against_m[both_m].square().mean()

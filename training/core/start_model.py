@@ -169,7 +169,8 @@ def keep_units(dataset: Dataset, start: Meaning) -> Dataset:
         if plain_name(then) != plain_name(now) and "value" not in (then, now):  # as values without a name are called
             warn_unmatched(f"it has learned {then}, whose scaling is kept for {now}")
         mean_K[k], std_K[k] = old.mean_C[place], old.std_C[place]
-    return dataclasses.replace(dataset, task=Regression(new.names, mean_K, std_K, new.unit, new.target))
+    task = Regression(new.names, mean_K, std_K, new.unit, new.target, new.is_nonnegative)
+    return dataclasses.replace(dataset, task=task)
 
 
 def keep_length(config: Config, dataset: Dataset, start: Meaning) -> Dataset:

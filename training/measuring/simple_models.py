@@ -14,6 +14,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from decentralized.data.core.transforms import standardize
 from decentralized.data.dataset_loader import Dataset
 from decentralized.data.display import texts_of
 from decentralized.data.tasks.classification import Classification
@@ -41,6 +42,9 @@ def predict_by_simple_models(data: Dataset, train_ids: Tensor) -> dict[str, np.n
         trees = 1 if is_classified and data.task.num_outputs == 2 else data.task.num_outputs
         if inputs_n.size * trees <= MOST_EXACT_WORK:
             models.append(("gradient boosting", make_exact_boosting(not is_value)))
+        if data.reading.get("is_robust"):
+            name, linear = models[0]
+            models.append((name, scale_robustly(linear[-1], data)))
     elif data.vocabulary and not is_value:
         inputs_n, inputs_m = (np.array(texts_of(data, part), dtype=object) for part in parts)
         models = [("logistic regression", make_text_model())]
@@ -56,6 +60,8 @@ def predict_by_simple_models(data: Dataset, train_ids: Tensor) -> dict[str, np.n
                 predicted_m = predict_findings(model, inputs_n, targets_n, inputs_m)
             else:
                 predicted_m = model.fit(inputs_n, targets_n[:, 0, 0] if is_value else targets_n).predict(inputs_m)
+        if isinstance(data.task, Regression) and data.task.is_nonnegative:  # as the network's predictions are
+            predicted_m = predicted_m.clip(min=0)
         found.setdefault(name, []).append(predicted_m[:, None] if is_value else predicted_m)
     targets_m = data.test_targets_m.numpy()
     return {name: max(each, key=lambda one: sign * data.task.score(one, targets_m)) for name, each in found.items()}
@@ -91,6 +97,18 @@ def make_table_models(is_classified: bool) -> dict[str, Any]:
         return {"logistic regression": make_pipeline(*prepare, linear), "gradient boosting": trees}
     linear, trees = RidgeCV(np.logspace(-3, 4, 15)), HistGradientBoostingRegressor(random_state=0)
     return {"linear regression": make_pipeline(*prepare, linear), "gradient boosting": trees}
+
+
+def scale_robustly(model: Any, data: Dataset) -> Any:
+    """Return a copy of a model that gets rows as the network does, so that a few extreme cells do not weaken it."""
+    from sklearn.base import clone
+    from sklearn.pipeline import make_pipeline
+    from sklearn.preprocessing import FunctionTransformer
+
+    def scale(inputs_nF: np.ndarray) -> np.ndarray:
+        return standardize(torch.tensor(inputs_nF), data.mean_C, data.std_C, is_clipped=True)[:, :-1].double().numpy()
+
+    return make_pipeline(FunctionTransformer(scale), clone(model))
 
 
 def make_exact_boosting(is_classified: bool) -> Any:
