@@ -34,6 +34,7 @@ DATASETS: dict[str, Any] = {  # a reader (path, options) -> Arrays: data/dataset
 
 RECOGNITION = {  # (path, column with texts) -> a name of DATASETS: what --dataset_path holds, where no name is given
     "data": "decentralized.data.recognition:recognize",
+    "weights": "decentralized.networks.model_files:read_metadata",  # (path) -> what a model file says of itself
 }
 
 OBSERVERS = {  # an Observer (training/measuring/observers.py): of a package above training, or what --log names
@@ -92,6 +93,7 @@ NETWORKS: dict[str, Any] = {  # (outputs, input shape) -> nn.Module: networks/__
     "mlp": "decentralized.networks.architectures.mlp:mlp",
     "mlp_smooth": "decentralized.networks.architectures.mlp:mlp_smooth",
     "mlp_deep": "decentralized.networks.architectures.mlp:mlp_deep",
+    "mlp_table": "decentralized.networks.architectures.mlp:mlp_table",
     "lstm": "decentralized.networks.architectures.recurrent:lstm",
     "lstm_ar": "decentralized.networks.architectures.recurrent:lstm_ar",
     "lstm_mean": "decentralized.networks.architectures.recurrent:lstm_mean",

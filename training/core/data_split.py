@@ -25,7 +25,7 @@ from decentralized.training.core.new_labels import read_new_labels, replace_labe
 from decentralized.training.core.start_model import choose_read_options, find_start
 from decentralized.utils.config import Config
 from decentralized.utils.config.data_flags import ReaderFlags, ShardFlags
-from decentralized.utils.config.defaults import models_language
+from decentralized.utils.config.defaults import choose_table_epochs, models_language
 from decentralized.utils.config.fields import select_group
 from decentralized.utils.errors import UsageError
 from decentralized.utils.files import read_lines
@@ -73,6 +73,24 @@ def split_ids(config: Config, dataset: Dataset) -> tuple[Tensor, Tensor]:
 
 
 def resolve_workers(config: C) -> C:
+    """Return the configuration with what it leaves to the data: its number of workers, and of tables the length of the
+    run and the smallest shard."""
+    config = count_workers(config)
+    if config.epochs is not None and config.min_shard is not None:
+        return config
+    dataset = load_data(config)
+    rows = len(split_ids(config, dataset)[0])
+    found: dict[str, Any] = {}
+    if config.epochs is None:
+        found["epochs"] = choose_table_epochs(rows, config.num_workers, config.batch_size)
+    if config.min_shard is None:
+        fitting = max(1, rows // (3 * config.num_workers))  # a third of the mean, which random shards soon reach
+        is_lower = config.partition_kind == "dirichlet" and fitting < Config.min_shard
+        found["min_shard"] = fitting if is_lower else Config.min_shard
+    return dataclasses.replace(config, **found)
+
+
+def count_workers(config: C) -> C:
     """Return the configuration with its number of workers. ``--partition natural`` without ``--num_workers`` means one
     for each owner of training samples."""
     if config.num_workers is not None:

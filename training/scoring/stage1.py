@@ -507,4 +507,5 @@ def use_settings_of_run(config: PruningCommand, given: Given) -> PruningCommand:
         found = recorded_fields(str(path), record, type(config))
     except UsageError:
         return config  # a damaged record is reported where the run is opened
-    return dataclasses.replace(config, **{name: found[name] for name in IMAGE_DEFAULTS if name in found})
+    taken = (name for name in (*IMAGE_DEFAULTS, "optimizer", "eps") if name in found and name not in given)
+    return dataclasses.replace(config, **{name: found[name] for name in taken})

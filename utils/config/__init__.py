@@ -110,7 +110,8 @@ class Config(RunFlags, TrainingFlags, AlgorithmFlags, NetworkFlags, DataFlags, I
 def may_weigh_owners(flags: Mapping[str, Any]) -> bool:
     """Return whether workers are the owners of the data under these flags, and can be weighted by their samples. Noise
     and robust rules are made for steps of equal size, and of a user's optimizer nothing is known."""
-    if flags.get("partition") != "natural" or not Rules(flags.get("rules") or FORMAT).has_weighted_owners:
+    is_wanted = flags.get("partition") == "natural" or flags.get("model") == "mlp_table"  # else it learns other shares
+    if not is_wanted or not Rules(flags.get("rules") or FORMAT).has_weighted_owners:
         return False
     if flags.get("dataset_name") in ("air", "timeseries"):  # sites gain nothing by it: docs/manual/algorithms.md
         return False

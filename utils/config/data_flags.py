@@ -284,7 +284,8 @@ class ShardFlags:
         marks="named", common=True, when=SKEWED,
     )
     min_shard: int = flag(
-        10, help="--partition dirichlet: minimum number of samples per worker", check=NOT_NEGATIVE, when=DIRICHLET,
+        10, help="--partition dirichlet: minimum number of samples per worker; for small tables the default is lower",
+        check=NOT_NEGATIVE, when=DIRICHLET,
     )
     self_balancing: bool = flag(
         False, help="--partition dirichlet: balance the sizes of shards: a worker with more than an equal share of "

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import contextlib
+import math
 from collections.abc import Mapping
+from pathlib import Path
 from typing import Any
 
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.command import compute_once
-from decentralized.utils.registry import BUILT_IN, NETWORKS, RECOGNITION, knows, load
+from decentralized.utils.registry import BUILT_IN, NETWORKS, RECOGNITION, is_table_data, knows, load
 from decentralized.utils.stored.formats import FORMAT, Rules, resolve_network
 
 SERIES = {
@@ -28,6 +30,9 @@ OF_NETWORKS: dict[str, dict[str, Any]] = {  # with which scores predict retraini
     "gpt_smooth": {"optimizer": "adamw", "lr": 0.02, "eps": 0.01},
 }
 SQUEEZENET = {"optimizer": "adamw", "lr": 0.002, "batch_size": 8}  # without BatchNorm it stays near chance under SGD
+TABLE_ADAM = {"optimizer": "adamw", "lr": 0.03, "eps": 0.03}  # of mlp_table; with this eps scores predict retraining
+TABLE_DECAY, TABLE_SGD_RATE = 0.1, 0.005  # of mlp_table, under AdamW and under SGD
+TABLE_EPOCHS, FEWEST_STEPS, MOST_STEPS = 100, 150, 2000  # measured in docs/measurements/networks-results.md
 TAKE_ADAMW = set(BUILT_IN) - {"qg", "fedprox", "scaffold"}  # algorithms; nothing is known of a user's own
 LORA = {"optimizer": "adamw", "lr": 0.01, "eps": 0.01}  # with which scores predict retraining
 RIDGE = {"trainable": "head", "mode": "base", "epochs": 1}  # one pass over the data, and averages that are exact
@@ -54,10 +59,17 @@ def find_defaults(given: Mapping[str, Any]) -> tuple[dict[str, Any], dict[str, A
 
     # What suits the data, the network and its trained part; later lines replace earlier ones.
     name, model = given.get("dataset_name", needed.get("dataset_name")), str(given.get("model"))
+    name = "table" if is_table_data(name) else name
     suitable = dict(OF_DATA.get(str(name), {})) if rules.has_defaults_by_data else {}
     if suitable and name == "table" and "owner_column" in given:
         suitable["partition"] = "natural"
     scored = given.get("model_A") if rules.has_head_on_map else None
+    if name == "table" and rules.has_table_defaults:
+        suitable |= choose_table_length({**needed, **given})
+        model = str(scored or given.get("model") or choose_table_network({**needed, **given}))
+        suitable["model"] = model if model == "mlp_table" else "mlp"
+    if model == "mlp_table" or scored == "mlp_table":
+        suitable |= choose_table_optimizer({**needed, **given})
     if suitable and name == "text" and (scored or "model" in given):
         with contextlib.suppress(UsageError):  # a file that is not there is an error where the network is built
             suitable |= {"partition": "natural"} if models_language(scored or model, rules) else {}
@@ -84,6 +96,46 @@ def may_use_adam(flags: Mapping[str, Any]) -> bool:
     if "optimizer" in flags:
         return flags["optimizer"] in ("adam", "adamw")
     return not flags.keys() & {"lr", "momentum"} and flags.get("protocol", "gossip") in TAKE_ADAMW
+
+
+def needs_sgd(flags: Mapping[str, Any]) -> bool:
+    """Return whether these flags ask for another optimizer than Adam, or were chosen for SGD."""
+    return not may_use_adam({name: value for name, value in flags.items() if name not in ("lr", "trainable")})
+
+
+def choose_table_network(flags: Mapping[str, Any]) -> str:
+    """Return the network for a table. It is ``mlp`` where ``--weights`` are those of one, and under SGD, at whose usual
+    rates ``mlp_table`` may diverge."""
+    stored = load(RECOGNITION, "weights", "recognition")(Path(flags["weights"])) if flags.get("weights") else None
+    if stored and stored["model"] in ("mlp", "mlp_table"):
+        return stored["model"]
+    return "mlp" if needs_sgd(flags) else "mlp_table"
+
+
+def choose_table_optimizer(flags: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the optimizer of ``mlp_table``. ``--lr`` alone keeps it; ``--optimizer`` with ``--lr`` means the usual
+    constants."""
+    if needs_sgd(flags):
+        return {"lr": TABLE_SGD_RATE}
+    if flags.keys() >= {"optimizer", "lr"}:
+        return {}
+    return TABLE_ADAM if flags.get("optimizer") == "adam" else TABLE_ADAM | {"wd": TABLE_DECAY}
+
+
+def choose_table_length(flags: Mapping[str, Any]) -> dict[str, Any]:
+    """Return None for the settings that follow from the number of rows. Epochs do not where other flags count in them,
+    or where each one costs privacy."""
+    has_usual_epochs = any(flags.get(name) for name in ("restarts", "milestones", "dp_noise"))
+    return {"min_shard": None} if has_usual_epochs else {"min_shard": None, "epochs": None}
+
+
+def choose_table_epochs(rows: int, workers: int, batch_size: int) -> int:
+    """Return the epochs for so many training rows: a hundred passes over them, within limits on the steps of a worker,
+    and one epoch at least."""
+    steps_per_pass = rows / (workers * batch_size)
+    steps = min(max(TABLE_EPOCHS * steps_per_pass, FEWEST_STEPS), MOST_STEPS)
+    epochs = math.ceil(steps / math.ceil(steps_per_pass))
+    return epochs if epochs < 20 else round(epochs, -1)  # a few more rows seldom change the name of a run
 
 
 def describe_recipe(given: Mapping[str, Any]) -> str | None:

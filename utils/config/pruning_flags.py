@@ -21,7 +21,7 @@ from decentralized.utils.config.fields import (
     where,
 )
 from decentralized.utils.errors import UsageError
-from decentralized.utils.registry import INFLUENCE, NETWORKS
+from decentralized.utils.registry import INFLUENCE, NETWORKS, is_table_data
 from decentralized.utils.stored.formats import FORMAT, Rules
 
 # How the command main_pruned.py trains on images: scores predict this training (docs/manual/influence.md). All of it,
@@ -311,7 +311,8 @@ class PruningCommand(PruningConfig):
         """Also the defaults for images, where no flag that they would not fit is ``given``."""
         rules, defaults = Rules(given.get("rules") or FORMAT), super().choose_defaults(given)
         recognized = defaults.get("dataset_name") if rules.has_defaults_of_recognized else None
-        is_other_data = given.get("dataset_name", recognized) in NOT_IMAGES
+        name = given.get("dataset_name", recognized)
+        is_other_data = name in NOT_IMAGES or is_table_data(name)
         if not rules.has_image_defaults_to_score or given.keys() & EXCLUDING or is_other_data:
             return defaults
         return defaults | IMAGE_DEFAULTS

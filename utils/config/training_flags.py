@@ -48,7 +48,10 @@ class OptimizerFlags:
 class ScheduleFlags:
     """The length of a run, and the schedule of its learning rate."""
 
-    epochs: float = flag(40, help="passes over the training data", check=POSITIVE, common=True)
+    epochs: float = flag(  # None until the data are read: training/core/data_split.py
+        40, help="passes over the training data; for tables the default follows from the number of rows",
+        check=POSITIVE, common=True,
+    )
     scheduler: str = flag("cosine", help="learning rate schedule", choices=SCHEDULERS, common=True)
     gamma: float = flag(
         0.1, help="factor by which the learning rate is multiplied, at each milestone (multistep) or every epoch "

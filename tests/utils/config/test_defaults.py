@@ -25,7 +25,7 @@ TABLE = ROOT / "tests" / "released" / "5cf48c2" / "data" / "table"
 
 
 @pytest.mark.parametrize(("path", "name", "model"), [
-    (TABLE, "table", "mlp"), (DATA / "text", "text", "transformer"), (DATA / "series", "timeseries", "lstm_ar"),
+    (TABLE, "table", "mlp_table"), (DATA / "text", "text", "transformer"), (DATA / "series", "timeseries", "lstm_ar"),
     (DATA / "sound", "audiofolder", "cnn"), (DATA / "pictures", "imagefolder", "cnn_smooth_stem"),
 ])  # fmt: skip
 def test_recognized_data_are_pruned_with_the_defaults_of_their_kind(path, name, model):
@@ -42,7 +42,7 @@ def test_a_recognized_table_is_pruned(tmp_path):
     assert main_pruned.main([*words, "--run_name", "a"]) == 0
     assert main.main([*words, "--run_name", "b", "--epochs", 3]) == main_pruned.main([*words, "--run_name", "b"]) == 0
     found = [load(tmp_path / name / "stage2_cascade_0.95" / "config.json")["config"] for name in "ab"]
-    assert [(one["model"], one["epochs"]) for one in found] == [("mlp", 40), ("mlp", 3)]
+    assert [(one["model"], one["epochs"]) for one in found] == [("mlp_table", found[0]["epochs"]), ("mlp_table", 3)]
 
 
 ADAMW, SGD = ("adamw", 0.002, 8), ("sgd", 0.05, 32)
