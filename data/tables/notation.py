@@ -45,7 +45,7 @@ PROOF = re.compile(r"^(?![+-]?[1-9]\d{0,2}\.\d{3}$).*\.", re.MULTILINE)  # a pla
 CLOCK = re.compile(r"(\d{1,2}):([0-5]\d)(?::([0-5]\d(?:\.\d+)?))?\s*(?:([ap])\.?m\.?)?", re.IGNORECASE)
 OFFSET = re.compile(r"(:\d\d(?:[.,]\d+)?)\s*(?:z|utc|gmt|[+-]\d\d(?::?\d\d)?)$", re.IGNORECASE)
 WHOLE = re.compile(r"([+-]?\d{1,30})(?:[.,]0{0,2})?", re.ASCII)
-FRACTION = re.compile(r"[+-]?\d{0,15}[.,]\d{1,30}(?:[eE][+-]\d\d)?", re.ASCII)
+FRACTION = re.compile(r"[+-]?(?:\d{0,15}[.,]\d{1,30}(?:[eE][+-]\d\d?)?|\d[eE][+-]\d\d?)", re.ASCII)
 PROTECTED = re.compile(r"^'(?=[=+@-])")  # the apostrophe that keeps a spreadsheet from computing a cell
 CLEARLY = 3.0  # times as many years does a wrong order of two-digit parts span
 
