@@ -219,6 +219,21 @@ def encode_values(values: Values, columns: Sequence[Column]) -> np.ndarray:
     return features_RF
 
 
+def encode_given(inputs: Tensor, reading: Mapping[str, Any]) -> Tensor:
+    """Return the features of an array that has the columns of the DataFrame of numbers which a model was trained on;
+    other inputs stay as they are."""
+    given = reading.get("given")
+    if not given or inputs.shape[-1] != len(given):
+        return inputs
+    places = {name: k for k, name in enumerate(given)}
+    parts = [
+        (places[one["name"]], is_gap) for one in reading["columns"] for is_gap in (False, True)[: 1 + one["missing"]]
+    ]
+    values = inputs[..., [place for place, _ in parts]]
+    is_gap_F = torch.tensor([is_gap for _, is_gap in parts], device=inputs.device)
+    return torch.where(is_gap_F, values.isnan().to(values.dtype), values)
+
+
 def place_categories(column: Column, values_R: np.ndarray) -> np.ndarray:
     """Return the feature [R] of each category, or -1. True, 1 and yes stand for each other."""
     places = {spell_category(value): k for k, value in enumerate(column.values)}

@@ -126,7 +126,7 @@ def tabulate_frame(frame: pd.DataFrame) -> Table:
         raise UsageError(f"the column {twice!r} of the DataFrame is duplicated: rename or delete one.")
     frame = frame.set_axis(names, axis=1).reset_index(drop=True)
     cells = pd.DataFrame({name: _convert_column(frame[name]) for name in names}, index=frame.index)
-    return Table(Path("DataFrame"), cells, np.arange(len(frame)), "", types=find_types(frame))
+    return Table(Path("the DataFrame"), cells, np.arange(len(frame)), "", types=find_types(frame))
 
 
 def _convert_column(column: pd.Series) -> pd.Series:

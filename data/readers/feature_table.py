@@ -248,15 +248,22 @@ def encode_table(file: Path, reading: Mapping[str, Any]) -> tuple[Table, Tensor,
     if not reading.get("is_described"):
         _, inputs_RF, notes = legacy.encode_table(file, reading)
         return legacy.find_rows(read_table(file)), inputs_RF, notes
-    whole, unnamed = read_table(file), reading.get("unnamed", [])
-    if len(unnamed) > whole.cells.shape[1]:
-        unnamed = [name for name in unnamed if name not in reading["label"].split(", ")]
-    found = name_table(whole, [one["name"] for one in reading["columns"]], unnamed)
+    whole = read_table(file)
+    found = name_table(whole, [one["name"] for one in reading["columns"]], list_unnamed(reading, whole.cells.shape[1]))
     inputs_RF, notes = encode_rows(found, reading)
     has_breaks = any("\n" in "".join(found.cells[name]) for name in found.cells)
     empty = 0 if has_breaks or not len(whole.line_R) else int(np.ptp(whole.line_R)) + 1 - len(whole.line_R)
     dropped = [note for note in found.notes if "left out" in note or "sheet" in note]
     return found, inputs_RF, [*dropped, *notes, *[f"empty rows left out: {empty:,}"] * bool(empty)]
+
+
+def list_unnamed(reading: Mapping[str, Any], count: int) -> list[str]:
+    """Return the names of so many columns without a header: those of a training without one, with its labels or
+    without them; else none."""
+    names = reading.get("unnamed", [])
+    if len(names) > count:
+        names = [name for name in names if name not in reading["label"].split(", ")]
+    return names if len(names) == count else []
 
 
 def encode_rows(found: Table, reading: Mapping[str, Any]) -> tuple[Tensor, list[str]]:

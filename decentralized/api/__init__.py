@@ -4,6 +4,7 @@ objects into flags and data, or a run into an object, belongs here."""
 from __future__ import annotations
 
 import os
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
@@ -15,18 +16,27 @@ from decentralized.api.keywords import make_arguments, name_keywords
 from decentralized.api.run_object import Run
 from decentralized.api.stored_answers import check_answers, find_first_stage, read_answers, write_answers
 from decentralized.api.user_data import GivenData, register_data
+from decentralized.api.user_frames import Frames, collect_frames
 from decentralized.api.user_graph import register_graph, reopen_graph
 from decentralized.api.user_network import keep_network, register_network, reopen_network, trim_start, write_start
+from decentralized.networks.model_files import read_metadata
 from decentralized.training.core.prepared_job import Job
+from decentralized.training.core.start_model import read_meaning_of_file
 from decentralized.training.runner import train_seeds
 from decentralized.training.storage.resolve import resolve_config
 from decentralized.training.storage.run_folder import find_run_folder, lock_run_folder
 from decentralized.utils.config import Config
+from decentralized.utils.config.data_flags import DescriptionFlags
+from decentralized.utils.config.fields import read_type_hints
 from decentralized.utils.config.parser import make_config, read_flags
 from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.utils.process.command import restore_settings
-from decentralized.utils.registry import DATASETS, NETWORKS, knows, spell_dataset
+from decentralized.utils.registry import DATASETS, NETWORKS, is_table_data, knows, spell_dataset
 from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.formats import FORMAT, Rules
+from decentralized.utils.user_code import is_own
+
+OF_TABLES = ("owner_column", "label_kind", *read_type_hints(DescriptionFlags))  # flags that arrays do not have
 
 
 def train(
@@ -51,13 +61,17 @@ def train(
         if graph is not None and not isinstance(graph, str | os.PathLike):
             graph, workers = register_graph(graph, workers)
         settings |= {name: value for name, value in (("num_workers", workers), ("mode", graph)) if value is not None}
-        given, found = name_data(data, settings)
-        settings |= found
-        if given is not None and model is None:
-            model = given.usual_model
         if model is not None:
             settings["model"] = model if isinstance(model, str) else register_network(model)
+        given, frames = None, collect_frames(data, find_reading(settings).get("given"))
+        if frames is not None and not takes_as_array(data, frames, settings):
+            settings["dataset_name"] = frames.register()
+        else:
+            frames, (given, found) = None, name_data(data, settings)
+            settings = {"model": given and given.usual_model, **settings, **found}
         config = choose_run(configure_run(settings), lambda name: configure_run(settings | {"run_name": name}))
+        if frames is not None:
+            given = frames.describe(config.to_json())
         folder = find_run_folder(config)
         with lock_run_folder(folder):
             if not isinstance(model, str | None):
@@ -70,6 +84,34 @@ def train(
             if config.plots:
                 Run(folder, given).report()
     return Run(folder, given)
+
+
+def find_reading(settings: dict[str, Any]) -> Mapping[str, Any]:
+    """Return how the data were read for the weights that a run starts from; nothing where nobody knows."""
+    start = getattr(NETWORKS.get(settings.get("model", "")), "meaning", None)
+    if settings.get("weights") and Path(settings["weights"]).is_file():
+        start = read_meaning_of_file(Path(settings["weights"])) or start
+    return start.reading if start else {}
+
+
+def takes_as_array(data: Any, frames: Frames, settings: dict[str, Any]) -> bool:
+    """Return whether each column of a DataFrame is one feature, as of an array: so a network of the program, or weights,
+    expect its numbers, and so formats 1 to 7 took them."""
+    if not Rules(settings.get("rules") or FORMAT).has_described_columns:
+        return True
+    if not frames.has_only_numbers(settings.get("label_column")):
+        return False
+    name = settings.get("model")
+    is_fixed = settings.get("weights") or (name and (is_own(name) or not isinstance(NETWORKS.get(name, ""), str)))
+    is_described = any(settings.get(flag) for flag in OF_TABLES) or find_reading(settings).get("kind") == "table"
+    if is_fixed and not is_described:
+        return True
+    try:
+        given, found = name_data(data, older := dict(settings))
+        config = configure_run({"model": given and given.usual_model, **older, **found})
+    except UsageError:  # then no older version has trained on it
+        return False
+    return not config.rules_in_force.has_described_columns
 
 
 def configure_run(settings: dict[str, Any]) -> Config:
@@ -102,13 +144,23 @@ def open_run(
             reopen_graph(run.config["mode"], stage)
         given = None
         if data is not None:
-            given, found = name_data(data, {"label_column": label_column})
             name = run.config["dataset_name"]
+            frames = collect_frames(data, read_given(run)) if is_table_data(name) else None
+            if frames is None:
+                given, found = name_data(data, {"label_column": label_column})
+            elif (found := {"dataset_name": frames.register()})["dataset_name"] == name:
+                given = frames.describe(run.config)
             if found.get("dataset_name", name) != name:
                 raise UsageError(f"{folder} was trained on different data ({name} instead of {found['dataset_name']}).")
         if model is not None and not isinstance(model, str):
             reopen_same_network(run, model)
     return Run(folder, given)
+
+
+def read_given(run: Run) -> list[str] | None:
+    """Return the columns of the DataFrame of numbers that the model of a run knows, if it has one."""
+    path = RunFolder((run.seeds or [run])[0].stage).model_path
+    return (read_metadata(path) or {}).get("reading", {}).get("given") if path.is_file() else None
 
 
 def reopen_same_network(run: Run, model: Any) -> None:

@@ -53,7 +53,7 @@ REGISTRIES: dict[str, dict[str, Any]] = {  # by the setting that names an entry
     "aggregation": registry.AGGREGATIONS,
     "chain_order": registry.CHAIN_ORDERS,
 }
-OF_CONTENT = re.compile("data-[0-9a-f]{6}|[0-9a-f]{6}-graph")  # names of arrays, which change with them
+OF_CONTENT = re.compile("(data|table)-[0-9a-f]{6}|[0-9a-f]{6}-graph")  # names of arrays, which change with them
 SUFFIX = "_code"  # of the folders of other code, before their number
 BEYOND_ROUNDING = 10  # times what a nudge of the weights changes
 WHATEVER_THE_START = ("the graph", "the inputs", "the targets", "the learning rates", "the plans of the algorithm")

@@ -118,7 +118,7 @@ class Run:
         """The test samples, as the program calls them; :meth:`explain` takes their numbers, from 0."""
         if self._data is None or len(self._data.rows) == len(self._data.index):  # given, and not drawn
             return pd.RangeIndex(self.summary["test_samples"])
-        return self._data.index.delete(self._data.rows)
+        return self._data.test_index
 
     # ---- models -----------------------------------------------------------------------------------
 

@@ -1,4 +1,4 @@
-"""Data that a program passes as objects: arrays, tables of pandas, data sets of PyTorch.
+"""Data that a program passes as objects: arrays, DataFrames that are taken as arrays, data sets of PyTorch.
 
 They are registered under a name of their own, by which the code of the commands finds them.
 
@@ -7,6 +7,7 @@ Legend: n given samples, C channels, H height, W width, T steps, F features.
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
@@ -17,11 +18,16 @@ import torch
 from torch import Tensor
 from torch.utils.data import Dataset as TorchDataset
 
+from decentralized.data.columns.cell_counts import counts_rows
+from decentralized.data.columns.encoding import encode_given
+from decentralized.data.columns.row_sources import tabulate_frame
 from decentralized.data.core.arrays import Arrays
 from decentralized.data.core.holdout import split_validation
 from decentralized.data.core.kinds import arrange_channels as arrange_channels, describe_samples, quantize_pixels
 from decentralized.data.core.user_arrays import given
+from decentralized.data.readers.feature_table import encode_rows, list_unnamed
 from decentralized.data.readers.image_files import Reading
+from decentralized.data.tables.table_files import plain_name
 from decentralized.data.tasks.classification import Classification
 from decentralized.data.tasks.multilabel import Multilabel
 from decentralized.data.tasks.regression import Regression
@@ -89,14 +95,7 @@ def _read(data: Any, label_column: str | None) -> tuple[Arrays, pd.Index, np.nda
     columns = {"columns": list(map(str, data[0].columns))} if isinstance(data[0], pd.DataFrame) else {}
     inputs = [_to_tensor(take_columns(part, columns)) for part in data[::2]]
     for table, labels in zip(data[::2], data[1::2], strict=True):
-        rows_of = [getattr(part, "index", None) for part in (table, labels)]
-        if all(isinstance(one, pd.Index) for one in rows_of) and _is_shuffled(*rows_of):
-            raise UsageError(
-                "X and y have the same index in a different order: pass y.loc[X.index], or reset both indexes."
-            )
-    for part, labels in zip(inputs, data[1::2], strict=True):
-        if len(part) != len(labels):
-            raise UsageError(f"X has {len(part):,} samples but y has {len(labels):,}: pass one label per sample.")
+        check_labels_fit(table, labels)
     shapes = [tuple(part.shape[1:]) for part in inputs]
     if shapes[0] != shapes[-1]:
         raise UsageError(
@@ -119,9 +118,25 @@ def _read(data: Any, label_column: str | None) -> tuple[Arrays, pd.Index, np.nda
     reading = {**reading, **columns, "labels": label_type}
     arrays = Arrays(
         inputs[0], targets[0], inputs[1], targets[1], task, sources=sources, reading=reading, test_sources=test_sources,
-        raw_test_inputs=raw_inputs[:RAW_SAMPLES].clone(),
+        raw_test_inputs=raw_inputs[:RAW_SAMPLES].clone(), notes=_say_row_numbers(data[0]),
     )  # fmt: skip
     return arrays, index, rows, test_index
+
+
+def check_labels_fit(inputs: Any, labels: Any) -> None:
+    """Raise UsageError unless there is a label for each input, in its order."""
+    rows_of = [getattr(part, "index", None) for part in (inputs, labels)]
+    if all(isinstance(one, pd.Index) for one in rows_of) and _is_shuffled(*rows_of):
+        raise UsageError("X and y have the same index in a different order: pass y.loc[X.index], or reset both indexes.")
+    if len(inputs) != len(labels):
+        raise UsageError(f"X has {len(inputs):,} samples but y has {len(labels):,}: pass one label per sample.")
+
+
+def _say_row_numbers(table: Any) -> tuple[str, ...]:
+    """Say which columns of a DataFrame count its rows, where each column is a feature."""
+    columns = table.items() if isinstance(table, pd.DataFrame) else ()
+    found = [str(name) for name, one in columns if counts_rows(one.to_numpy(np.float64, na_value=np.nan))]
+    return (f"columns that count the rows are features, which may give the labels away: {', '.join(found)}",) * bool(found)
 
 
 def _split_table(table: pd.DataFrame, label_column: str | None) -> tuple[pd.DataFrame, pd.Series]:
@@ -209,9 +224,27 @@ def _scale_images(parts: Sequence[Tensor]) -> tuple[list[Tensor], dict[str, Any]
 def store_inputs(values: Any, input_shape: tuple[int, ...], reading: Mapping[str, Any]) -> Tensor:
     """Return new inputs, one or several, as data sets hold them. ``input_shape`` and ``reading``: what the file of a
     model says of its samples. Raises UsageError for other inputs."""
-    if reading.get("kind") == "table" and isinstance(values, pd.DataFrame):
-        raise UsageError("this run was trained on a table file: save the new rows as a file, and pass its path.")
-    return describe_samples(input_shape, reading).store(_to_tensor(take_columns(values, reading)))
+    if reading.get("kind") == "table" and is_table_of(values, reading):
+        return encode_frame(values.to_frame().T.infer_objects() if isinstance(values, pd.Series) else values, reading)
+    inputs = encode_given(_to_tensor(take_columns(values, reading)), reading)
+    return describe_samples(input_shape, reading).store(inputs)
+
+
+def is_table_of(values: Any, reading: Mapping[str, Any]) -> bool:
+    """Return whether inputs are a DataFrame, or one row of it with the columns that a model knows."""
+    if isinstance(values, pd.Series):
+        return any(plain_name(one["name"]) in map(plain_name, map(str, values.index)) for one in reading["columns"])
+    return isinstance(values, pd.DataFrame)
+
+
+def encode_frame(frame: pd.DataFrame, reading: Mapping[str, Any]) -> Tensor:
+    """Return the inputs of new rows for the model of a table. Warn of cells that the model does not know."""
+    if frame.columns.dtype.kind in "iu" and (names := list_unnamed(reading, frame.shape[1])):
+        frame = frame.set_axis(names, axis=1)
+    inputs_RF, notes = encode_rows(tabulate_frame(frame), reading)
+    for note in notes:
+        warnings.warn(note, stacklevel=5)
+    return inputs_RF
 
 
 def _read_labels(parts: Sequence[Any]) -> tuple[list[Tensor], Task, str | None]:

@@ -49,7 +49,11 @@ def find_meaning_of_weights(config: Config) -> Meaning | None:
     """Return the meaning of ``--weights``: of the model file of a run, or the ``state_dict`` of ``run.model``."""
     if not config.weights or not config.rules_in_force.has_kept_meaning:
         return None
-    path = Path(config.weights)
+    return read_meaning_of_file(Path(config.weights))
+
+
+def read_meaning_of_file(path: Path) -> Meaning | None:
+    """Return the meaning of the weights in a file; None where they have none."""
 
     def read() -> Meaning | None:
         if (metadata := read_metadata(path)) is not None:

@@ -13,6 +13,7 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
+from decentralized.data.columns.encoding import encode_given
 from decentralized.data.core.kinds import Images, SampleKind, describe_samples
 from decentralized.networks import find_head
 from decentralized.training.core.meaning import IN_STATE, Meaning, decode_meaning
@@ -52,6 +53,7 @@ class Model(nn.Module):
 
     def normalize(self, inputs: Tensor) -> Tensor:
         """Return raw inputs as the network takes them."""
+        inputs = encode_given(inputs, self.reading)
         normalized = self.samples.normalize(inputs, self.mean.flatten(), self.std.flatten())
         return normalized.to(self.dtype) if normalized.is_floating_point() else normalized
 
