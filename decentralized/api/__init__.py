@@ -95,7 +95,7 @@ def find_reading(settings: dict[str, Any]) -> Mapping[str, Any]:
 
 
 def takes_as_array(data: Any, frames: Frames, settings: dict[str, Any]) -> bool:
-    """Return whether each column of a DataFrame is one feature, as of an array: so a network of the program, or weights,
+    """Return whether each column of a DataFrame is one feature, as of an array: so the program's network or weights
     expect its numbers, and so formats 1 to 7 took them."""
     if not Rules(settings.get("rules") or FORMAT).has_described_columns:
         return True

@@ -127,7 +127,9 @@ def check_labels_fit(inputs: Any, labels: Any) -> None:
     """Raise UsageError unless there is a label for each input, in its order."""
     rows_of = [getattr(part, "index", None) for part in (inputs, labels)]
     if all(isinstance(one, pd.Index) for one in rows_of) and _is_shuffled(*rows_of):
-        raise UsageError("X and y have the same index in a different order: pass y.loc[X.index], or reset both indexes.")
+        raise UsageError(
+            "X and y have the same index in a different order: pass y.loc[X.index], or reset both indexes."
+        )
     if len(inputs) != len(labels):
         raise UsageError(f"X has {len(inputs):,} samples but y has {len(labels):,}: pass one label per sample.")
 
@@ -136,7 +138,8 @@ def _say_row_numbers(table: Any) -> tuple[str, ...]:
     """Say which columns of a DataFrame count its rows, where each column is a feature."""
     columns = table.items() if isinstance(table, pd.DataFrame) else ()
     found = [str(name) for name, one in columns if counts_rows(one.to_numpy(np.float64, na_value=np.nan))]
-    return (f"columns that count the rows are features, which may give the labels away: {', '.join(found)}",) * bool(found)
+    note = f"columns that count the rows are features, which may give the labels away: {', '.join(found)}"
+    return (note,) if found else ()
 
 
 def _split_table(table: pd.DataFrame, label_column: str | None) -> tuple[pd.DataFrame, pd.Series]:

@@ -8,6 +8,7 @@ from typing import Any
 from decentralized.data.columns.description import name_parts
 from decentralized.data.readers.tokens import Tokenizer
 from decentralized.data.tables.cell_values import MISSING
+from decentralized.data.tables.notation import UNKNOWN
 from decentralized.training.prediction.trained_model import TrainedModel
 
 CALENDAR = ("sine of year", "cosine of year", "sine of day", "cosine of day")
@@ -33,9 +34,16 @@ def describe_inputs(trained: TrainedModel) -> dict[str, Any]:
         rules = reading["tokenizer"]
         return {"context": shape[0], "fill_token": Tokenizer(rules).size - 1, "tokenizer": rules}
     if "columns" in reading:
-        cells = {"categories": "lower case", "missing": sorted(MISSING)} if reading.get("kind") == "table" else {}
+        missing = sorted(UNKNOWN | {""} if reading.get("is_described") else MISSING)
+        cells = {"categories": "lower case", "missing": missing} if reading.get("kind") == "table" else {}
         return {"features": name_features(reading, shape[1]), **cells}
     return {key: reading[key] for key in ("sample_rate", "seconds") if key in reading}
+
+
+def describe_table(trained: TrainedModel) -> dict[str, Any]:
+    """Return how each column of a table is read, and the features that it becomes."""
+    columns = [{**one, "features": name_parts(one)} for one in trained.reading["columns"]]
+    return describe_outputs(trained) | describe_inputs(trained) | {"columns": columns}
 
 
 def read_pixel_range(trained: TrainedModel) -> tuple[float, float]:

@@ -18,7 +18,7 @@ import torch
 from torch import Tensor, nn
 
 from decentralized.training.exporting.draft import open_draft
-from decentralized.training.exporting.model_notes import describe_inputs, describe_outputs
+from decentralized.training.exporting.model_notes import describe_inputs, describe_outputs, describe_table
 from decentralized.training.exporting.trial import TOLERANCE, check_answers, make_inputs
 from decentralized.training.prediction.model_object import Model
 from decentralized.training.prediction.trained_model import TrainedModel, avoid_fused_attention
@@ -59,7 +59,8 @@ def keep_lengths_free() -> Iterator[None]:
 
 
 def export_onnx(trained: TrainedModel, path: Path) -> None:
-    """Write a model as an ONNX file; weights that do not fit into one go beside it, as NAME.onnx.data."""
+    """Write a model as an ONNX file; weights that do not fit into one go beside it, as NAME.onnx.data, and so does
+    the description of a table, as NAME.columns.json."""
     check_installed(PACKAGES, "requirements/export.txt", "the export to ONNX")
     if os.path.isdir(path):
         raise UsageError(f"{path} is a folder: choose another name for the file.")
@@ -84,6 +85,9 @@ def write_onnx(trained: TrainedModel, path: Path) -> None:
     for key, value in (describe_outputs(trained) | describe_inputs(trained)).items():
         program.model.metadata_props[key] = value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)
     program.save(path)
+    if trained.kind == "table":
+        text = json.dumps(describe_table(trained), ensure_ascii=False, indent=1)
+        path.with_suffix(".columns.json").write_text(f"{text}\n", encoding="utf-8")
     session, usual = open_session(path), trained.samples.raw_shape
     for count, shape in [(1, usual), (5, usual), *((3, shape) for shape in shapes[1:])]:
         inputs = make_inputs(trained, count, shape)
