@@ -25,6 +25,11 @@ from decentralized.utils.files import protect_cell
 
 HEADER = ("column", "kind", "notation", "unit", "missing", "example", "remark")
 BETWEEN = "|"  # the words that are missing
+ROLES = {  # by its flag, a kind and what messages call it
+    "owner_column": ("owner", "the owner"), "group_column": ("group", "the group"),
+    "ignore_columns": (LEFT_OUT, LEFT_OUT), "category_columns": ("category", "a category"),
+}  # fmt: skip
+MAY_BE_BOTH = {("owner", "group"), ("group", LEFT_OUT)}
 MOST_SHOWN, WIDEST = 24, 32  # columns that are printed, and letters of a cell
 
 
@@ -70,43 +75,53 @@ def collect_choices(
 ) -> dict[str, Choice]:
     """Return what flags say of each column, and else what the file has ``described``. The label has its kind, or LABEL.
     Raises UsageError where they name a column that is not there, or give one two roles."""
-    absent = tuple(word for word in options.missing_values if word) if options.missing_values else None
     choices = dict.fromkeys(names, Choice())
     for name, choice in described.items():
         if choice.kind != LEFT_OUT or plain_name(name) in map(plain_name, names):
             choices[match_name(name, names, "column in --columns")] = choice
-    choices = {name: replace(one, absent=one.absent if absent is None else absent) for name, one in choices.items()}
+    kinds = read_role_flags(names, options, choices, usual_labels)
+    replaced = {*LABELS, *({"owner", "group"} & set(kinds.values()))}  # a flag names another column for the role
+    for name, choice in choices.items():
+        absent = tuple(filter(None, options.missing_values)) if options.missing_values else choice.absent
+        choices[name] = replace(
+            choice, kind=kinds.get(name, "" if choice.kind in replaced else choice.kind), absent=absent
+        )
+    for kind in ("owner", "group", "split"):
+        if len(several := [name for name, choice in choices.items() if choice.kind == kind]) > 1:
+            raise UsageError(f"--columns {options.columns}: {' and '.join(several)} are both the {kind}: choose one")
+    return choices
+
+
+def read_role_flags(
+    names: Sequence[str], options: ReadOptions, choices: dict[str, Choice], usual_labels: Sequence[str]
+) -> dict[str, str]:
+    """Return the kind of the labels, and of each column that a flag names."""
     labels = [name for name, choice in choices.items() if choice.kind in LABELS]
     if options.label_column in names:
         labels = [str(options.label_column)]
     elif options.label_column is not None or not labels:
         labels = find_label_columns(pd.DataFrame(columns=list(names)), options.label_column, usual_labels)
-    said: dict[str, tuple[str, str]] = {}
-    for name in labels:
-        kind = choices[name].kind if choices[name].kind in ("classes", "value") else LABEL
-        said[name] = ("finding" if len(labels) > 1 else options.label_kind or kind, "label_column")
-    for flag, kind in (
-        ("owner_column", "owner"), ("group_column", "group"), ("ignore_columns", LEFT_OUT),
-        ("category_columns", "category"),
-    ):  # fmt: skip
-        asked = getattr(options, flag)
-        for word in [asked] if isinstance(asked, str) else asked or ():
-            is_list = isinstance(asked, Sequence) and plain_name(word) not in map(plain_name, names)
-            for part in word.split(",") if is_list and not isinstance(asked, str) else [word]:
-                name = match_name(part, names, f"--{flag}")
-                first = said.setdefault(name, (kind, flag))
-                if first[1] != flag and (first[0], kind) not in (("owner", "group"), ("group", LEFT_OUT)):
-                    roles = (one.removesuffix("_column").replace("_columns", " list") for one in (first[1], flag))
-                    raise UsageError("table: the column {!r} cannot be both the {} and the {}".format(name, *roles))
-    taken = {kind for kind, _ in said.values()} & {"owner", "group"} | set(LABELS)
-    choices = {
-        name: replace(one, kind="") if one.kind in taken and name not in said else one for name, one in choices.items()
-    }
-    choices |= {name: replace(choices[name], kind=kind) for name, (kind, _) in said.items()}
-    for kind in ("owner", "group", "split"):
-        if len(several := [name for name, choice in choices.items() if choice.kind == kind]) > 1:
-            raise UsageError(f"--columns {options.columns}: {' and '.join(several)} are both the {kind}: choose one")
-    return choices
+    kinds = dict.fromkeys(labels, "finding")
+    if len(labels) == 1:
+        said = choices[labels[0]].kind
+        kinds[labels[0]] = options.label_kind or (said if said in ("classes", "value") else LABEL)
+    for flag, (kind, _) in ROLES.items():
+        asked = getattr(options, flag) or ()
+        for word in [asked] if isinstance(asked, str) else asked:
+            is_one = isinstance(asked, str) or plain_name(word) in map(plain_name, names)
+            for name in (match_name(part, names, f"--{flag}") for part in ([word] if is_one else word.split(","))):
+                if (first := kinds.setdefault(name, kind)) != kind and (first, kind) not in MAY_BE_BOTH:
+                    role = dict(ROLES.values())
+                    raise UsageError(
+                        f"table: the column {name!r} cannot be both {role.get(first, 'the label')} and {role[kind]}"
+                    )
+    return kinds
+
+
+def find_flags(path: str) -> dict[str, str]:
+    """Return the flags that a file stands for, and from which defaults follow."""
+    owners = [name for name, choice in read_column_file(path).items() if choice.kind == "owner"]
+    return {"dataset_name": "table", **({"owner_column": owners[0]} if len(owners) == 1 else {})}
 
 
 def match_name(asked: str, names: Sequence[str], what: str) -> str:

@@ -9,7 +9,7 @@ Legend: R rows, F features.
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
@@ -23,6 +23,7 @@ from decentralized.data.columns.cell_counts import empty_cells
 from decentralized.data.columns.description import LEFT_OUT, Column, read_column
 from decentralized.data.columns.guesses import ONE_VALUE, WRITTEN
 from decentralized.data.columns.quantiles import measure_scale
+from decentralized.data.core.file_search import listed
 from decentralized.data.tables.notation import (
     OTHER,
     TRUTH,
@@ -62,17 +63,15 @@ def read_values(table: Table, columns: Sequence[Column]) -> tuple[Values, list[s
         )
         for one in numeric
     }
-    shown = [
-        amounts[one.name].counts.proven == one.mark for one in numeric if one.mark and amounts[one.name].counts.proofs
-    ]
-    own = choose_marks({name: one.counts for name, one in amounts.items()})
+    marks, of_marks = follow_marks(numeric, amounts)
+    notes += of_marks
     for column in columns:
         cells = table.cells[column.name]
         if column.kind == "category":
             values[column.name] = read_categories(cells, spell_absent(column)).to_numpy()
             continue
         if column.name in amounts:
-            values_R = read_numbers(column, amounts.pop(column.name), own[column.name][0], shown, notes)
+            values_R = read_numbers(column, amounts.pop(column.name), marks[column.name], notes)
         else:
             known = empty_cells(cells, column.absent or ())
             values_R = read_hours(known) if column.kind == "time" else read_days(column, known, notes)
@@ -88,36 +87,46 @@ def spell_absent(column: Column) -> frozenset[str]:
     return UNKNOWN if column.absent is None else frozenset(map(spell_category, column.absent))
 
 
-def read_numbers(column: Column, amounts: Amounts, own: str, shown: Sequence[bool], notes: list[str]) -> np.ndarray:
-    """Return numbers [R] in the notation of their column, unless this table proves to have the other one. ``own``: the
-    mark that the table would be given by itself; ``shown``: whether each column that proves a mark has its own."""
-    counts, mark = amounts.counts, column.mark or own or "."
-    if counts.doubts:
-        if counts.proven:
-            mark = counts.proven if counts.proofs[mark] == 0 else mark
-        elif shown and not any(shown) and column.mark:
-            mark = OTHER[mark]
-        elif column.scales and not (any(shown) and column.mark):
-            inside = {one: count_inside(amounts.read(one, column.unit), column) for one in ".,"}
-            mark = OTHER[mark] if inside[OTHER[mark]] - inside[mark] > counts.doubts.total() / 2 else mark
-        if mark != column.mark and (column.mark or not counts.proven and mark not in counts.doubt):
-            notes.append(f"{column.name} is read with a decimal {WRITTEN[mark]} here, as in {shortened(counts.doubt)}")
-    values_R = amounts.read(mark, column.unit)
-    if not column.scales or "%" not in (column.unit, counts.unit) or counts.unit == column.unit:
+def follow_marks(columns: Sequence[Column], amounts: Mapping[str, Amounts]) -> tuple[dict[str, str], list[str]]:
+    """Return the decimal mark of each column in a table, and notes where that is not the one of its description: its own
+    cells prove the other one, or all columns that prove any do, or only the other one gives numbers of the known size."""
+    counts = {name: one.counts for name, one in amounts.items()}
+    are_as_described = [
+        counts[one.name].proofs[one.mark] > 0 for one in columns if one.mark and counts[one.name].proofs
+    ]
+    by_itself, marks, changed = choose_marks(counts), {}, defaultdict(list)
+    for column in columns:
+        own, (mark, is_guess) = counts[column.name], by_itself[column.name]
+        mark = column.mark or mark or "."
+        if own.proofs:
+            mark = mark if own.proofs[mark] else own.proven
+        elif own.doubts and column.mark and are_as_described:
+            mark = mark if any(are_as_described) else OTHER[mark]
+        elif own.doubts and column.scales:
+            inside = {one: count_inside(amounts[column.name].read(one, column.unit), column) for one in ".,"}
+            mark = OTHER[mark] if inside[OTHER[mark]] - inside[mark] > own.doubts.total() / 2 else mark
+        marks[column.name] = mark
+        if mark != column.mark and (column.mark or is_guess or own.doubts and mark not in own.doubt):
+            changed[mark].append(column.name)
+    return marks, [
+        f"{listed(names, most=5)}: read with a decimal {WRITTEN[mark]} here" for mark, names in changed.items()
+    ]
+
+
+def read_numbers(column: Column, amounts: Amounts, mark: str, notes: list[str]) -> np.ndarray:
+    """Return numbers [R] in the unit of their column. Spreadsheets show 0.15 as 15%, and save either."""
+    values_R, unit = amounts.read(mark, column.unit), amounts.counts.unit
+    if not column.scales or {column.unit, unit} != {"", "%"}:
         return values_R
     are_shares = max(column.scales[0].high, -column.scales[0].low) <= 1.5
-    if counts.unit == "%" and not column.unit:
+    if unit:
         notes.append(f"{column.name} had no % in training: 15% is read as {0.15 if are_shares else 15}")
-        return amounts.read(mark, "%") / np.where(are_shares & (amounts.unit_R == "%"), 100, 1)
-    if (
-        counts.units[""]
-        and not counts.unit
-        and not are_shares
-        and not (np.abs(values_R[np.isfinite(values_R)]) > 1).any()
-    ):
-        notes.append(f"{column.name} had % in training: 0.15 is read as 15%")
-        return values_R * 100
-    return values_R
+        return amounts.read(mark, unit) / np.where(are_shares & (amounts.unit_R == unit), 100, 1)
+    sizes = np.abs(values_R[np.isfinite(values_R)])
+    if are_shares or not 0 < sizes.max(initial=0) <= 1:
+        return values_R
+    notes.append(f"{column.name} had % in training: 0.15 is read as 15%")
+    return values_R * 100
 
 
 def read_days(column: Column, cells: pd.Series, notes: list[str]) -> np.ndarray:

@@ -124,7 +124,9 @@ def choose_label_kind(column: Column, counts: CellCounts) -> Column:
     if column.kind == LABEL and is_value and not is_declared and not counts.padded:
         is_dense = counts.rows >= 10 * counts.distinct and not has_fractions
         return replace(column, kind="value", remark="classes? see --label_kind" if is_dense else "")
-    if column.absent is None and are_plain and counts.distinct > 1:  # among numbers None and - are no classes
+    if (
+        column.absent is None and are_plain and counts.distinct > 1 and counts.types["text"] < counts.rows
+    ):  # among numbers None and - are no classes
         column = replace(column, absent=tuple(sorted({*UNKNOWN, *counts.words})))
     return replace(column, kind="classes")
 

@@ -1,4 +1,4 @@
-"""Say of each row of a table whether it is for training, validation or testing, and who owns it.
+"""Say of each row of a table what its target is, whether it is for training, validation or testing, and who owns it.
 
 Legend: R rows, n training rows, m test rows, G owners.
 """
@@ -6,25 +6,89 @@ Legend: R rows, n training rows, m test rows, G owners.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 
 import numpy as np
 import pandas as pd
 import torch
 from torch import Tensor
 
-from decentralized.data.columns.description import Column
+from decentralized.data.columns.description import LABELS, Column
 from decentralized.data.columns.encoding import spell_absent
-from decentralized.data.columns.row_sources import Source
+from decentralized.data.columns.leaks import count_shared, number_groups
+from decentralized.data.columns.row_sources import Source, join_cells
+from decentralized.data.columns.targets import encode_targets, read_labels
 from decentralized.data.core.arrays import Owners
-from decentralized.data.core.file_search import displayable, listed
+from decentralized.data.core.file_search import displayable, listed, say_skipped
 from decentralized.data.core.holdout import split_groups, split_validation
 from decentralized.data.labelling.sample_list import PART_COLUMNS, PARTS
-from decentralized.data.tables.notation import name_alike, write_cells
+from decentralized.data.tables.notation import name_alike, read_categories, write_cells
 from decentralized.data.tables.table_files import Table, plain_name, shortened
+from decentralized.data.tasks.task import Task
 from decentralized.utils.errors import UsageError
 
 TEST_SHARE = 0.2  # of the rows, where nothing says which are for testing
 NOBODY = "unknown"  # the owner of rows that name none
+
+
+@dataclass(frozen=True)
+class LabelledRows:
+    """The rows that have a label. ``kept_R``: their places among the rows of all tables; ``label``: the names of the
+    columns to predict; ``part_R``: train, val or test; ``group_R``: which stay together."""
+
+    kept_R: np.ndarray
+    source_R: np.ndarray
+    label: str
+    labels_R: np.ndarray
+    targets_R: Tensor
+    task: Task
+    part_R: np.ndarray
+    group_R: np.ndarray | None
+    owners: Owners | None
+    test_owners: tuple[str, ...]
+    skipped: tuple[str, ...]
+    notes: list[str]
+
+
+def label_rows(sources: Sequence[Source], columns: Sequence[Column], group: str | None, where: str) -> LabelledRows:
+    """Return the rows with a label. ``group``: what --group_column says, which may be the owner. Raises UsageError
+    where too few remain for training."""
+    tables, labels = [source.table for source in sources], [one for one in columns if one.kind in LABELS]
+    label, (labels_R, notes) = ", ".join(one.name for one in labels), read_labels(tables, labels)
+    kept_R = np.flatnonzero(~pd.isna(labels_R))
+    source_R = np.array([row for source in sources for row in source.name_rows()], dtype=object)
+    skipped = say_skipped(np.delete(source_R, kept_R).tolist(), f"without {label}", f"rows without {label}")
+    if len(kept_R) < 2:
+        what = "a number" if labels[0].kind == "value" else "a value"
+        raise UsageError(f"table: {where} has {len(kept_R)} rows with {what} in the column {label!r}: add more")
+    labels_R, source_R = labels_R[kept_R], source_R[kept_R]
+
+    grouping = [one for one in columns if one.kind == "group" or plain_name(one.name) == plain_name(group or "")][:1]
+    group_R = None
+    for column in grouping:
+        cells_R = join_cells(tables, column).iloc[kept_R]
+        group_R = number_groups(read_categories(cells_R, spell_absent(column)).to_numpy())
+    is_in_text_order = sources[0].names is not None and tables[0].types.get(label) == "text"  # as programs sort
+    part_R = read_parts(sources, [one for one in columns if one.kind == "split"])[kept_R]
+    if "train" not in part_R:
+        raise UsageError(f"table: no row of {where} with a label is for training: add such rows")
+    if "test" not in part_R:
+        targets_R, task, _ = encode_targets(labels_R, labels, part_R != "test", is_in_text_order)
+        part_R, drawn = draw_test_rows(part_R, task.strata(targets_R), group_R)
+        notes.append(drawn)
+    is_test_R = part_R == "test"
+    targets_R, task, of_targets = encode_targets(labels_R, labels, ~is_test_R, is_in_text_order)
+    if group_R is not None and (shared := count_shared(group_R, is_test_R)):
+        notes.append(
+            f"{shared:,} test rows have the same {grouping[0].name} as a training row: results may be too good"
+        )
+    owners, test_owners, of_owners = None, tuple[str, ...](), list[str]()
+    for column in (one for one in columns if one.kind == "owner"):
+        owners, test_owners, of_owners = read_owners(column, join_cells(tables, column).iloc[kept_R], is_test_R)
+    return LabelledRows(
+        kept_R, source_R, label, labels_R, targets_R, task, part_R, group_R, owners, test_owners, skipped,
+        [*of_targets, *of_owners, *notes],
+    )  # fmt: skip
 
 
 def find_split(tables: Sequence[Table]) -> list[str]:

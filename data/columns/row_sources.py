@@ -13,9 +13,11 @@ from pathlib import Path
 import numpy as np
 import pandas as pd
 
+from decentralized.data.columns.description import Column
 from decentralized.data.core.file_search import displayable, find_files, is_about, listed
 from decentralized.data.labelling.sample_list import PARTS
 from decentralized.data.tables.headers import name_table
+from decentralized.data.tables.notation import write_cells
 from decentralized.data.tables.table_files import (
     RARE_SUFFIXES,
     SUFFIXES,
@@ -78,19 +80,21 @@ def _find_tables(folder: Path) -> list[Path]:
 
 
 def match_sources(sources: Sequence[Source], labels: Collection[str]) -> tuple[list[Source], list[str]]:
-    """Return the tables that have the columns of the largest one with a label, under its names, and notes on the files
+    """Return the tables that have the columns of the widest one with a label, under its names, and notes on the files
     and columns that are left out. A table that only lacks labels gets empty ones."""
     wanted = set(map(plain_name, labels))
-    main = max(
-        sources, key=lambda one: (any(plain_name(name) in wanted for name in one.table.cells), one.table.cells.size)
-    )
+
+    def has_label(source: Source) -> bool:
+        return any(plain_name(name) in wanted for name in source.table.cells)
+
+    main = max(sources, key=lambda one: (has_label(one), *reversed(one.table.cells.shape)))
     names = list(main.table.cells)
     features = [name for name in names if plain_name(name) not in wanted]
     renamed = [replace(one, table=rename_columns(one.table, names)) for one in sources]
     is_alike = [2 * len(set(features) & set(one.table.cells)) >= len(features) for one in renamed]
     others = [one.table.file.name for one, alike in zip(renamed, is_alike, strict=True) if not alike]
     kept = [one for one, alike in zip(renamed, is_alike, strict=True) if alike]
-    labelled = [one for one in kept if any(plain_name(name) in wanted for name in one.table.cells)] or kept
+    labelled = [one for one in kept if has_label(one)] or kept
     shared = [name for name in names if all(name in one.table.cells for one in labelled)]
     partial = list(dict.fromkeys(name for one in labelled for name in one.table.cells if name not in shared))
     notes = [f"{one.table.file.name}: {note}" for one in kept for note in one.table.notes
@@ -115,6 +119,12 @@ def select_columns(table: Table, names: Sequence[str]) -> Table:
         return table
     empty = pd.Series("", index=table.cells.index, dtype=object)
     return replace(table, cells=pd.DataFrame({name: table.cells.get(name, empty) for name in names}))
+
+
+def join_cells(tables: Sequence[Table], column: Column) -> pd.Series:
+    """Return the cells of a column in all tables."""
+    parts = [table.cells[column.name] for table in tables]
+    return pd.concat(map(write_cells, parts) if len({part.dtype for part in parts}) > 1 else parts, ignore_index=True)
 
 
 def tabulate_frame(frame: pd.DataFrame) -> Table:

@@ -16,7 +16,6 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
-import pandas as pd
 import torch
 from torch import Tensor
 
@@ -31,20 +30,19 @@ from decentralized.data.columns.encoding import (
     measure_scales,
     read_values,
     say_surprises,
-    spell_absent,
 )
-from decentralized.data.columns.leaks import count_shared, number_groups, say_given_away, suggest_group
-from decentralized.data.columns.row_parts import draw_test_rows, find_split, read_owners, read_parts
-from decentralized.data.columns.row_sources import Source, match_sources, read_sources, rename_columns
-from decentralized.data.columns.targets import encode_targets, read_labels
+from decentralized.data.columns.leaks import say_given_away, suggest_group
+from decentralized.data.columns.row_parts import LabelledRows, find_split, label_rows
+from decentralized.data.columns.row_sources import Source, join_cells, match_sources, read_sources, rename_columns
+from decentralized.data.columns.targets import read_labels
 from decentralized.data.core.arrays import Arrays, ReadOptions
-from decentralized.data.core.file_search import displayable, listed, say_skipped
+from decentralized.data.core.file_search import displayable, listed
 from decentralized.data.core.kinds import SampleKind
 from decentralized.data.labelling.sample_list import OUTCOMES
 from decentralized.data.readers import legacy
 from decentralized.data.tables.cell_values import MARKS
 from decentralized.data.tables.headers import name_table
-from decentralized.data.tables.notation import read_categories, write_cells
+from decentralized.data.tables.notation import read_categories
 from decentralized.data.tables.table_files import Table, plain_name, read_table
 from decentralized.utils.errors import UsageError
 
@@ -84,80 +82,51 @@ def make_samples(
     sources, notes = match_sources(sources, list_named_labels(options, described) or find_label(sources, usual_labels))
     tables = [source.table for source in sources]
     columns, of_guesses = describe_tables(tables, options, described, usual_labels, where)
-    of_kind = {kind: [one for one in columns if one.kind == kind] for kind in ("owner", "group", "split")}
     labels = [one for one in columns if one.kind in LABELS]
-    label = ", ".join(one.name for one in labels)
-
-    labels_R, of_labels = read_labels(tables, labels)
-    kept = np.flatnonzero(~pd.isna(labels_R))
-    source_R = np.array([row for source in sources for row in source.name_rows()], dtype=object)
-    skipped = say_skipped(np.delete(source_R, kept).tolist(), f"without {label}", f"rows without {label}")
-    if len(kept) < 2:
-        raise UsageError(f"table: {where} has {len(kept)} rows with a value in the column {label!r}: add more")
-    labels_R, source_R = labels_R[kept], source_R[kept]
-
-    def join_cells(column: Column) -> pd.Series:
-        parts = [one.cells[column.name] for one in tables]
-        is_mixed = len({part.dtype for part in parts}) > 1
-        return pd.concat(map(write_cells, parts) if is_mixed else parts, ignore_index=True)
-
-    grouping = next((one for one in of_kind["group"] or of_kind["owner"] if one.kind == "group" or
-                     plain_name(one.name) == plain_name(options.group_column or "")), None)  # fmt: skip
-    group_R = None
-    if grouping is not None:
-        group_R = number_groups(read_categories(join_cells(grouping).iloc[kept], spell_absent(grouping)).to_numpy())
-    is_text = labels[0].kind == "classes" and sources[0].names is not None and tables[0].types[label] == "text"
-    part_R = read_parts(sources, of_kind["split"])[kept]
-    if "test" not in part_R:
-        targets_R, task, _ = encode_targets(labels_R, labels, part_R != "test", is_text)
-        part_R, drawn = draw_test_rows(part_R, task.strata(targets_R), group_R)
-        of_labels.append(drawn)
-    is_test_R = part_R == "test"
-    if is_test_R.all():
-        raise UsageError(f"table: all rows of {where} are for testing: add training rows")
-    targets_R, task, of_targets = encode_targets(labels_R, labels, ~is_test_R, is_text)
+    rows = label_rows(sources, columns, options.group_column, where)
+    is_test_R = rows.part_R == "test"
 
     found = [read_values(one, [column for column in columns if column.kind in FEATURES]) for one in tables]
     all_values = {name: np.concatenate([values[name] for values, _ in found]) for name in found[0][0]}
-    values = {name: values_R[kept] for name, values_R in all_values.items()}
-    columns, of_known = fit_features(columns, values, ~is_test_R, options.known_columns)
-    features = order_features(columns, options.known_columns)
-    left_out = say_left_out(columns)
+    values = {name: values_R[rows.kept_R] for name, values_R in all_values.items()}
+    columns, of_features = fit_features(columns, values, ~is_test_R, options.known_columns)
+    features, left_out = order_features(columns, options.known_columns), say_left_out(columns)
     if not features:
-        raise UsageError(f"table: no column of {where} beside {label!r} can be used: {'; '.join(notes + left_out)}")
+        why = "; ".join(notes + left_out) or "there is none"
+        raise UsageError(f"table: no column of {where} beside {rows.label!r} can be used: {why}")
     values = {one.name: values[one.name] for one in features}
-    inputs_RF = torch.from_numpy(encode_values(values, features))
-
-    leaks = [] if labels[0].kind == "finding" else say_given_away(values, label, labels_R, labels[0].kind == "value")
-    if group_R is None:
-        persons = [one for one in columns if one.remark == guesses.IDENTIFIER]
-        candidates = {one.name: read_categories(join_cells(one).iloc[kept]).to_numpy() for one in persons}
-        candidates |= {name: one for name, one in values.items() if one.dtype == object or not np.nansum(one % 1)}
-        leaks += suggest_group(candidates, values, is_test_R)
-    elif grouping and (shared := count_shared(group_R, is_test_R)):
-        leaks.append(f"{shared:,} test rows have the same {grouping.name} as a training row: results may be too good")
-    owners, test_owners, of_owners = None, (), []
-    for owner in of_kind["owner"]:
-        owners, test_owners, of_owners = read_owners(owner, join_cells(owner).iloc[kept], is_test_R)
+    inputs_R1F = torch.from_numpy(encode_values(values, features))[:, None]
 
     notes += [say_features(labels, features), *of_guesses, *dict.fromkeys(note for _, own in found for note in own)]
-    notes += [*left_out, *of_known, *of_targets, *of_owners, *of_labels, *leaks]
-    reading = {"kind": "table", "columns": [one.record() for one in features], "label": label}
+    notes += [*left_out, *of_features, *rows.notes, *say_leaks(tables, columns, values, rows)]
+    reading = {"kind": "table", "columns": [one.record() for one in features], "label": rows.label}
     reading |= {"is_described": True, "is_robust": True}
     if any("has no names" in note for note in tables[0].notes):
         reading["unnamed"] = [one.name for one in columns]
     if labels[0].kind == "value":
-        all_values[label] = np.full(len(all_values[features[0].name]), np.nan)
-        all_values[label][kept] = labels_R
-    train, test, is_val_n = torch.from_numpy(~is_test_R), torch.from_numpy(is_test_R), part_R[~is_test_R] == "val"
+        all_values[rows.label] = read_labels(tables, labels)[0]
+    train, test, is_val_n = torch.from_numpy(~is_test_R), torch.from_numpy(is_test_R), rows.part_R[~is_test_R] == "val"
     arrays = Arrays(
-        inputs_RF[train][:, None], targets_R[train], inputs_RF[test][:, None], targets_R[test], task, skipped=skipped,
-        notes=tuple(notes), sources=tuple(source_R[~is_test_R]), test_sources=tuple(source_R[is_test_R]), owners=owners,
-        test_owners=test_owners, val_n=torch.from_numpy(is_val_n) if is_val_n.any() else None, reading=reading,
-        group_n=None if group_R is None else torch.from_numpy(group_R[~is_test_R]),
-        description=tuple(tabulate_column(one, join_cells(one), all_values.get(one.name)) for one in columns),
+        inputs_R1F[train], rows.targets_R[train], inputs_R1F[test], rows.targets_R[test], rows.task,
+        skipped=rows.skipped, notes=tuple(notes), reading=reading,
+        sources=tuple(rows.source_R[~is_test_R]), test_sources=tuple(rows.source_R[is_test_R]),
+        owners=rows.owners, test_owners=rows.test_owners, val_n=torch.from_numpy(is_val_n) if is_val_n.any() else None,
+        group_n=None if rows.group_R is None else torch.from_numpy(rows.group_R[~is_test_R]),
+        description=tuple(tabulate_column(one, join_cells(tables, one), all_values.get(one.name)) for one in columns),
     )  # fmt: skip
-    return TableData(arrays, kept[~is_test_R], kept[is_test_R])
+    return TableData(arrays, rows.kept_R[~is_test_R], rows.kept_R[is_test_R])
+
+
+def say_leaks(tables: Sequence[Table], columns: Sequence[Column], values: Values, rows: LabelledRows) -> list[str]:
+    """Say which columns give the label away, and which seems to name persons that are on both sides."""
+    kind = rows.task.kind
+    notes = [] if kind == "multilabel" else say_given_away(values, rows.label, rows.labels_R, kind == "regression")
+    if rows.group_R is not None:
+        return notes
+    persons = [one for one in columns if one.remark == guesses.IDENTIFIER]
+    candidates = {one.name: read_categories(join_cells(tables, one).iloc[rows.kept_R]).to_numpy() for one in persons}
+    candidates |= {name: one for name, one in values.items() if one.dtype == object or not np.nansum(one % 1)}
+    return notes + suggest_group(candidates, values, rows.part_R == "test")
 
 
 def find_label(sources: Sequence[Source], usual: Sequence[str]) -> list[str]:

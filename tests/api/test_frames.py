@@ -10,7 +10,6 @@ import decentralized as dl
 from decentralized.api.user_frames import collect_frames
 from decentralized.data.core.arrays import ReadOptions
 from decentralized.utils.errors import UsageError
-from tests.command import says
 from tests.data.columns.made_up import ROWS, make_people, read
 
 QUICK = {"epochs": 2, "quiet": True, "threads": 1, "compare_alone": False}
@@ -84,9 +83,9 @@ def test_the_model_of_a_frame_of_numbers_takes_its_array(tmp_path):
     np.testing.assert_allclose(later.predict_proba(X), expected, atol=1e-5)
 
 
-def test_a_module_gets_each_column_of_numbers_and_row_numbers_are_named(tmp_path):
-    with says("columns that count the rows are features.*: id"):
-        run = dl.train(make_numbers(), nn.Linear(3, 2), results_dir=tmp_path, **FEW)
+def test_a_module_gets_each_column_of_numbers_and_row_numbers_are_named(tmp_path, capsys):
+    run = dl.train(make_numbers(), nn.Linear(3, 2), results_dir=tmp_path, **FEW)
+    assert "columns that count the rows are features, which may give the labels away: id" in capsys.readouterr().err
     assert run.model.reading["columns"] == ["id", "age", "weight"]
 
 

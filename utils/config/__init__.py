@@ -15,7 +15,7 @@ from decentralized.utils.config.fields import check_fields, check_groups, fix_or
 from decentralized.utils.config.network_flags import NetworkFlags
 from decentralized.utils.config.run_flags import RunFlags
 from decentralized.utils.config.training_flags import TrainingFlags
-from decentralized.utils.registry import SERVERLESS, find_built_in, spell_dataset
+from decentralized.utils.registry import RECOGNITION, SERVERLESS, find_built_in, is_table_data, load, spell_dataset
 from decentralized.utils.stored.formats import FORMAT, Rules
 
 # The order of the released flags is that of the parts of a run's name, and of positional arguments. New flags need no
@@ -62,6 +62,10 @@ class Config(RunFlags, TrainingFlags, AlgorithmFlags, NetworkFlags, DataFlags, I
     @classmethod
     def choose_defaults(cls, given: Mapping[str, Any]) -> dict[str, Any]:
         """Return the defaults that follow from the ``given`` flags. A command with defaults of its own keeps them."""
+        if given.get("columns") and (given.get("dataset_path") or is_table_data(given.get("dataset_name"))):
+            implied = load(RECOGNITION, "columns", "recognition")(given["columns"])
+            if implied := {name: value for name, value in implied.items() if name not in given}:
+                return implied | cls.choose_defaults({**given, **implied})
         needed, suitable = find_defaults(given)
         if any(getattr(cls, name) != getattr(Config, name) for name in suitable):
             suitable = {}

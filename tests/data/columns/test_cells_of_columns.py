@@ -206,13 +206,15 @@ def test_new_numbers_are_read_as_those_of_the_training(tmp_path, trained, new, v
     data = read(tmp_path, make_people(x=trained), ";")
     found, notes = read_new(tmp_path, data, pd.DataFrame({"X": new, "age": 50}), ";")
     np.testing.assert_allclose(found.x, values, rtol=1e-6)
-    assert any(" x " in f" {note} " for note in notes) == is_said, notes
+    assert any("x" in note.replace(":", "").split() for note in notes) == is_said, notes
 
 
 def test_new_dates_and_categories_are_read_as_those_of_the_training(tmp_path):
     contracts = ["2 year", "monthly", "weekly"]
     data = read(tmp_path, make_people(seen=["12/24/21", "03/04/21"], contract=contracts, pays=["yes", "no"]))
-    found, notes = read_new(tmp_path, data, pd.DataFrame([{"age": 50, "seen": "05/06/21", "contract": "2 Year", "pays": 1}]))
+    found, notes = read_new(
+        tmp_path, data, pd.DataFrame([{"age": 50, "seen": "05/06/21", "contract": "2 Year", "pays": 1}])
+    )
     assert found.loc[0, ["seen: month", "contract = 2 year", "pays = yes"]].tolist() == [5, 1, 1] and not notes
     new = pd.DataFrame({"age": 50, "seen": ["24/12/21", "05/06/21"], "contract": "daily", "pays": "?"})
     found, notes = read_new(tmp_path, data, new)

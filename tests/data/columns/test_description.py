@@ -114,7 +114,9 @@ def test_the_cache_follows_the_file(tmp_path):
     for kind in ("number", "category"):
         path.write_text(f"column,kind\nzip,{kind}\n")
         for _ in range(2):
-            assert get_kinds(load_dataset("table", rows, cache_dir=tmp_path / "cache", columns=str(path)))["zip"] == kind
+            assert (
+                get_kinds(load_dataset("table", rows, cache_dir=tmp_path / "cache", columns=str(path)))["zip"] == kind
+            )
 
 
 @pytest.mark.parametrize(("text", "message"), [
@@ -144,7 +146,17 @@ def test_flags_override_the_guesses(tmp_path):
 @pytest.mark.slow
 def test_a_run_writes_the_file_and_takes_it_back(tmp_path, capsys):
     rows = save(tmp_path / "t.csv", make_people(site=["north", "south", "west"], zip=["10115", "80331"]))
-    words = ["--dataset_path", str(rows), "--results_dir", str(tmp_path), "--run_name", "a", "--epochs", "2", "--no-plots"]
+    words = [
+        "--dataset_path",
+        str(rows),
+        "--results_dir",
+        str(tmp_path),
+        "--run_name",
+        "a",
+        "--epochs",
+        "2",
+        "--no-plots",
+    ]
     assert main.main([*words, "--owner_column", "site"]) == 0
     assert "  site     owner" in capsys.readouterr().err
     path = tmp_path / "a" / "columns.csv"
@@ -164,7 +176,11 @@ def test_predict_returns_the_cells_as_they_were(tmp_path, capsys, rules):
     assert predict.main([str(tmp_path / "a"), str(save(tmp_path / "new.csv", pd.DataFrame([new] * 2), ";"))]) == 0
     header, row, _ = csv.reader(io.StringIO(capsys.readouterr().out))
     assert row[:5] == ["1001.10", "+4930123456", "-2,50", "050", "'=SUM(A1)"] and header[4] == "'@note"
-    assert header[5:] == ["predicted outcome", "probability", *(f"probability of {one}" for one in ("+ve", "=1+1", "other"))]
+    assert header[5:] == [
+        "predicted outcome",
+        "probability",
+        *(f"probability of {one}" for one in ("+ve", "=1+1", "other")),
+    ]
     assert row[5] in ("'+ve", "'=1+1", "other") and sum(map(float, row[7:])) == pytest.approx(1, abs=1e-3)
     assert row[6] == max(row[7:])
 
@@ -174,7 +190,9 @@ def test_predict_returns_the_cells_as_they_were(tmp_path, capsys, rules):
 
 def make_visits(name):
     draw, who = np.random.default_rng(0), np.repeat(np.arange(60), 5)
-    visits = pd.DataFrame((draw.normal(size=(60, 4))[who] + draw.normal(0, 0.1, (300, 4))).round(2), columns=list("abcd"))
+    visits = pd.DataFrame(
+        (draw.normal(size=(60, 4))[who] + draw.normal(0, 0.1, (300, 4))).round(2), columns=list("abcd")
+    )
     return visits.assign(**{name: [f"P{k}" for k in who]}, outcome=draw.integers(0, 2, 60)[who])
 
 
@@ -206,7 +224,9 @@ def test_groups_across_a_given_split_are_named(tmp_path):
 ], ids=["flag", "ward", "gaps"])  # fmt: skip
 def test_a_column_that_gives_the_class_away_is_named(tmp_path, make_copy):
     people = make_people()
-    assert has_note(read(tmp_path, people.assign(later=make_copy(people.outcome == "ill"))), "later alone tells outcome")
+    assert has_note(
+        read(tmp_path, people.assign(later=make_copy(people.outcome == "ill"))), "later alone tells outcome"
+    )
 
 
 def test_a_column_that_gives_the_value_away_is_named_and_good_ones_are_not(tmp_path):
