@@ -88,8 +88,8 @@ def spell_absent(column: Column) -> frozenset[str]:
 
 
 def follow_marks(columns: Sequence[Column], amounts: Mapping[str, Amounts]) -> tuple[dict[str, str], list[str]]:
-    """Return the decimal mark of each column in a table, and notes where that is not the one of its description: its own
-    cells prove the other one, or all columns that prove any do, or only the other one gives numbers of the known size."""
+    """Return the decimal mark of each column in a table, and notes where that is not the one of its description: its
+    own cells prove the other one, or all columns that prove any do, or only the other one gives the known size."""
     counts = {name: one.counts for name, one in amounts.items()}
     are_as_described = [
         counts[one.name].proofs[one.mark] > 0 for one in columns if one.mark and counts[one.name].proofs
