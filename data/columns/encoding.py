@@ -77,7 +77,8 @@ def read_values(table: Table, columns: Sequence[Column]) -> tuple[Values, list[s
             values_R = read_hours(known) if column.kind == "time" else read_days(column, known, notes)
         if (is_odd_R := np.isinf(values_R)).any():
             example = shortened(write_cells(cells[is_odd_R]).iloc[0])
-            notes.append(f"{int(is_odd_R.sum()):,} cells of {column.name} are read as missing, such as {example}")
+            many = f"{int(is_odd_R.sum()):,} cells of {column.name} are read as missing, such as {example}"
+            notes.append(many if is_odd_R.sum() > 1 else f"{example} in {column.name} is read as missing")
         values[column.name] = np.where(is_odd_R, np.nan, values_R)
     return values, notes
 
@@ -116,6 +117,9 @@ def follow_marks(columns: Sequence[Column], amounts: Mapping[str, Amounts]) -> t
 def read_numbers(column: Column, amounts: Amounts, mark: str, notes: list[str]) -> np.ndarray:
     """Return numbers [R] in the unit of their column. Spreadsheets show 0.15 as 15%, and save either."""
     values_R, unit = amounts.read(mark, column.unit), amounts.counts.unit
+    if column.scales and not column.unit and unit not in ("", "%"):
+        notes.append(f"{column.name} had no unit in training: {unit} is ignored")
+        return amounts.read(mark, unit)
     if not column.scales or {column.unit, unit} != {"", "%"}:
         return values_R
     are_shares = max(column.scales[0].high, -column.scales[0].low) <= 1.5

@@ -25,7 +25,7 @@ TOTAL = re.compile(
     r"|.{1,30} (?:total|ergebnis)",
     re.IGNORECASE,
 )
-FOOTNOTE = re.compile(r"[*#©]|(?:sources?|notes?|quelle|stand)\b|(?:\S+ ){3}", re.IGNORECASE)
+FOOTNOTE = re.compile(r"[*#©`]|(?:sources?|notes?|quelle|stand)\b|(?:\S+ ){3}", re.IGNORECASE)
 
 
 def name_table(table: Table, wanted: Collection[str] = (), known: Sequence[str] = ()) -> Table:
@@ -149,11 +149,11 @@ def _is_numeric(column: pd.Series) -> bool:
 
 
 def _has_units(cells: pd.DataFrame, numeric: Sequence[str]) -> bool:
-    """Return whether the first row has words, and no number, above several columns of numbers."""
+    """Return whether the first row has words, and no number, above columns of numbers."""
     first = parse_amounts(cells.iloc[0][list(numeric)].astype(object)).by_mark["."] if numeric else np.zeros(0)
     others = [name for name in cells if name not in numeric and cells[name].iloc[0].lower() not in NO_NUMBER]
     is_like_data = any((cells[name].iloc[1:SAMPLE] == cells[name].iloc[0]).any() for name in others)
-    return np.isinf(first).sum() >= 2 and not np.isfinite(first).any() and not is_like_data
+    return np.isinf(first).sum() >= 1 + bool(others) and not np.isfinite(first).any() and not is_like_data
 
 
 def _find_footnotes(cells: pd.DataFrame, numeric: Sequence[str]) -> list[int]:

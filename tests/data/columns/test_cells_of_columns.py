@@ -200,6 +200,7 @@ def test_files_of_a_folder_have_their_own_spelling_and_notation(tmp_path):
     (["15%", "80%"], ["15", "16 %"], [15, 16], False),
     (["0.15", "0.8"], ["15%"], [0.15], True),
     (["TRUE", "FALSE"], ["1", "0"], [1, 0], False),
+    (["80.5", "1200"], ["$1,200.50"], [1200.5], True),
     (["5 kg", "7 kg"], ["6", "6 lb"], [6, NAN], True),
 ])  # fmt: skip
 def test_new_numbers_are_read_as_those_of_the_training(tmp_path, trained, new, values, is_said):
