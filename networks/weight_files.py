@@ -111,6 +111,11 @@ def resize_head(model: nn.Module, outputs: int) -> None:
                 module.config.num_labels = outputs  # type: ignore[assignment, union-attr]
 
 
+def has_table_network(path: Path) -> bool:
+    """Return whether a file has the weights of ``mlp_table``."""
+    return any(name.removeprefix("network.") == "gate_F" for name in read_state(path))
+
+
 def read_state(path: Path) -> dict[str, Tensor]:
     """The tensors of a file by their names. Nothing but tensors and plain containers is unpickled."""
     if not path.is_file():

@@ -35,7 +35,7 @@ DATASETS: dict[str, Any] = {  # a reader (path, options) -> Arrays: data/dataset
 RECOGNITION = {  # (path, column with texts) -> a name of DATASETS: what --dataset_path holds, where no name is given
     "columns": "decentralized.data.columns.column_file:find_flags",  # (path) -> the flags that --columns stands for
     "data": "decentralized.data.recognition:recognize",
-    "weights": "decentralized.networks.model_files:read_metadata",  # (path) -> what a model file says of itself
+    "weights": "decentralized.networks.weight_files:has_table_network",  # (path) -> whether they are of mlp_table
 }
 
 OBSERVERS = {  # an Observer (training/measuring/observers.py): of a package above training, or what --log names

@@ -131,10 +131,12 @@ def read_owners(column: Column, cells_R: pd.Series, is_test_R: np.ndarray) -> tu
     """Return the owners of the training rows in alphabetical order, the name of each test row's owner, and notes."""
     name_R, rarer = name_alike(cells_R, spell_absent(column))
     notes = [f"spellings of {column.name} are taken for one owner: {listed(rarer, most=3)}"] * bool(rarer)
-    if nameless := int((name_R == "").sum()):
-        notes.append(f"{nameless:,} rows without {column.name} belong to an owner called {NOBODY}")
-    name_R = name_R.map({name: displayable(name) or NOBODY for name in name_R.unique()})
+    if nameless := int((name_R[~is_test_R] == "").sum()):
+        notes.append(f"{nameless:,} training rows without {column.name} belong to an owner called {NOBODY}")
+    nobody = NOBODY if (name_R[~is_test_R] == "").any() else ""
+    name_R = name_R.map({name: displayable(name) or nobody for name in name_R.unique()})
     names_G = pd.Index(sorted(set(name_R[~is_test_R])), dtype=object)
-    owner_R = torch.from_numpy(names_G.get_indexer(name_R).astype(np.int64))  # -1: an owner of test rows alone
-    owners = Owners(owner_R[~is_test_R], tuple(names_G), test_owner_m=owner_R[is_test_R])
+    owner_R = torch.from_numpy(names_G.get_indexer(name_R).astype(np.int64))
+    test_owner_m = owner_R[is_test_R] if bool((owner_R >= 0).all()) else None  # an owner may have test rows alone
+    owners = Owners(owner_R[~is_test_R], tuple(names_G), test_owner_m=test_owner_m)
     return owners, tuple(name_R[is_test_R]), notes

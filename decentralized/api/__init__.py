@@ -20,6 +20,7 @@ from decentralized.api.user_frames import Frames, collect_frames
 from decentralized.api.user_graph import register_graph, reopen_graph
 from decentralized.api.user_network import keep_network, register_network, reopen_network, trim_start, write_start
 from decentralized.networks.model_files import read_metadata
+from decentralized.networks.weight_files import has_table_network
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.core.start_model import read_meaning_of_file
 from decentralized.training.runner import train_seeds
@@ -102,7 +103,8 @@ def takes_as_array(data: Any, frames: Frames, settings: dict[str, Any]) -> bool:
     if not frames.has_only_numbers(settings.get("label_column")):
         return False
     name = settings.get("model")
-    is_fixed = settings.get("weights") or (name and (is_own(name) or not isinstance(NETWORKS.get(name, ""), str)))
+    is_fixed = name and (is_own(name) or not isinstance(NETWORKS.get(name, ""), str))
+    is_fixed = is_fixed or (settings.get("weights") and not has_table_network(Path(settings["weights"])))
     is_described = any(settings.get(flag) for flag in OF_TABLES) or find_reading(settings).get("kind") == "table"
     if is_fixed and not is_described:
         return True

@@ -97,9 +97,11 @@ def count_workers(config: C) -> C:
         return config
     dataset = load_data(config)
     if dataset.owners is None:
+        remedies = dict.fromkeys(("imagefolder", "audiofolder"), ", or name the owners in a manifest.csv")
+        remedies |= dict.fromkeys(("text", "table"), ", or name the --owner_column")
         raise UsageError(
             f"--partition natural needs data with owners, and {config.dataset_name} has none: add --num_workers N to "
-            f"divide the samples{', or name the --owner_column' if config.dataset_name == 'text' else ''}"
+            f"divide the samples{remedies.get(config.dataset_name, '')}"
         )
     train_ids, _ = split_ids(config, dataset)
     found = set(owners_by_size(dataset.owners.owner_n[train_ids].numpy()))

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
 import glob
+import io
 import warnings
 from collections.abc import Callable
 from pathlib import Path
@@ -38,7 +40,11 @@ def use_stored_defaults(config: C, given: Given, find_folder: Callable[[C], Path
         return config  # there are no runs
     flags = as_flags(type(config), given)
     for rules in range(FORMAT - 1, 1, -1):
-        older = make_config(type(config), {**flags, "rules": rules}, varied=True)
+        try:
+            with contextlib.redirect_stderr(io.StringIO()):  # what an older version took the data for is no news
+                older = make_config(type(config), {**flags, "rules": rules}, varied=True)
+        except UsageError:  # it has begun no run on them
+            continue
         if older.dataset_name != config.dataset_name and not config.resume:
             continue  # it was not what the user meant
         folder = glob.escape(str(find_folder(older)))

@@ -69,8 +69,9 @@ class Config(RunFlags, TrainingFlags, AlgorithmFlags, NetworkFlags, DataFlags, I
         needed, suitable = find_defaults(given)
         if any(getattr(cls, name) != getattr(Config, name) for name in suitable):
             suitable = {}
-        is_text = {**needed, **given}.get("dataset_name") == "text" and cls.partition is None
-        if is_text and given.get("owner_column") and Rules(given.get("rules") or FORMAT).has_weighted_owners:
+        has_column = {**needed, **given}.get("dataset_name") in ("text", "imagefolder", "audiofolder")
+        has_column = has_column and cls.partition is None
+        if has_column and given.get("owner_column") and Rules(given.get("rules") or FORMAT).has_weighted_owners:
             suitable["partition"] = "natural"
         if given.keys() & {"partition", "dirichlet", "nonIID", "num_workers"}:
             suitable.pop("partition", None)

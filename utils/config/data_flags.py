@@ -144,9 +144,9 @@ class ColumnFlags:
         "columns (default: label, or similar); NAME,NAME: several columns of 1 and 0", metavar="NAME", common=True,
     )
     owner_column: str | None = flag(
-        None, help="text, table: column with the owner of each sample, such as an author or a hospital, which becomes "
-        "a worker with --partition natural (default for texts: owner, author, or similar)", metavar="NAME",
-        common=True,
+        None, help="column of a table or a manifest.csv with the owner of each sample, such as an author or a "
+        "hospital, which becomes a worker (default for texts: owner, author, or similar, with --partition natural)",
+        metavar="NAME", common=True,
     )
 
 

@@ -52,7 +52,7 @@ def find_defaults(given: Mapping[str, Any]) -> tuple[dict[str, Any], dict[str, A
     if rules.has_recognized_data and given.get("dataset_path") is not None and "dataset_name" not in given:
         recognize, asked = load(RECOGNITION, "data", "recognition"), [given.get(name) for name in RECOGNIZED_BY]
         asked.append(max(rules, Rules.before("has_one_table_path")))  # older formats recognize data alike
-        needed["dataset_name"] = compute_once("kind of data", asked, lambda: recognize(*asked))
+        needed["dataset_name"] = compute_once(f"kind of data in format {asked[-1]}", asked, lambda: recognize(*asked))
     needed |= RECIPES.get(str(given.get("recipe")), {})
     if given.get("protocol") == "ridge":
         needed |= RIDGE
@@ -106,9 +106,8 @@ def needs_sgd(flags: Mapping[str, Any]) -> bool:
 def choose_table_network(flags: Mapping[str, Any]) -> str:
     """Return the network for a table. It is ``mlp`` where ``--weights`` are those of one, and under SGD, at whose usual
     rates ``mlp_table`` may diverge."""
-    stored = load(RECOGNITION, "weights", "recognition")(Path(flags["weights"])) if flags.get("weights") else None
-    if stored and stored["model"] in ("mlp", "mlp_table"):
-        return stored["model"]
+    if flags.get("weights") and Path(flags["weights"]).is_file():
+        return "mlp_table" if load(RECOGNITION, "weights", "recognition")(Path(flags["weights"])) else "mlp"
     return "mlp" if needs_sgd(flags) else "mlp_table"
 
 

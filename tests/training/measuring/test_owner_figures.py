@@ -166,12 +166,12 @@ def write_texts(folder: Path) -> tuple[Path, tuple[str, ...]]:
 
 def write_images(folder: Path) -> tuple[Path, tuple[str, ...]]:
     (folder / "images").mkdir()
-    rng, lines = np.random.default_rng(0), ["file,labels,group,split"]
+    rng, lines = np.random.default_rng(0), ["file,labels,clinic,split"]
     for k in range(72):
         Image.fromarray(rng.integers(0, 100 + 150 * (k % 2), (8, 8), np.uint8)).save(folder / "images" / f"{k}.png")
         lines.append(f"{k}.png,{'ab'[k % 2]},{('anna', 'ben', 'anna')[k % 3]},{'test' if k < 12 else 'train'}")
     (folder / "images" / "manifest.csv").write_text("\n".join(lines))
-    return folder / "images", ("--partition", "natural", "--model", "mlp")
+    return folder / "images", ("--owner_column", "clinic", "--model", "mlp")
 
 
 @pytest.mark.slow

@@ -81,9 +81,10 @@ def test_columns_that_do_not_match_are_named(tmp_path, wine, way):
     X, y = wine
     first = train(tmp_path, (X, y))
     other = X.drop(columns=["ash", "hue"]).assign(price=np.arange(len(X)))
-    with says("lack ash, hue", "no input for price"):
+    with says("lack ash, hue"):
         second = continue_run(way, first, (other, y))
         assert np.isfinite(second.scores("if").iloc[second.workers[0].samples]).all()
+    assert "price,left out,,,,0,not known to the model" in (second.folder / "columns.csv").read_text()
     expected = first.predict_proba(X.assign(ash=np.nan, hue=np.nan))
     np.testing.assert_allclose(second.predict_proba(other), expected, atol=2e-5)
 
@@ -94,7 +95,7 @@ def test_inputs_in_other_units_are_scaled_anew_and_distant_ones_cause_a_warning(
     for name, other in (("large", (1000 * X).add_prefix("raw ")), ("small", X / 16)):
         with says("other units, so they are scaled anew"):
             second = continue_run("module", first, (other, y), name=name)
-        np.testing.assert_allclose(second.predict_proba(other), first.predict_proba(X), atol=1e-4)
+        np.testing.assert_allclose(second.predict_proba(other), first.predict_proba(X), atol=5e-3)  # quartiles: 2 %
     with says("keep its scaling: check their units"):
         assert_same(continue_run("module", first, (X.assign(ash=1000 * X.ash), y)), first, X)
 
@@ -255,7 +256,7 @@ def test_a_continued_model_opens_in_another_process(tmp_path, wine):
 
 def test_a_model_with_replaced_layers_trains_as_it_is(tmp_path, wine):
     X, y = wine
-    model = train(tmp_path, (X, y)).model
+    model = train(tmp_path, (X, y), "mlp").model
     place = next(name for name, module in model.named_modules() if isinstance(module, nn.ReLU))
     model.set_submodule(place, nn.Tanh())
     inputs = torch.tensor(X.to_numpy())
@@ -301,7 +302,7 @@ def test_a_plain_state_dict_is_scaled_by_the_data(tmp_path, wine):
 
 def test_older_rules_scale_anew(tmp_path, wine):
     X, y = wine
-    first = train(tmp_path, (X, y))
+    first = train(tmp_path, (X.to_numpy(), y))
     second = continue_run("file", first, (X + 1, y), rules=7)
     torch.testing.assert_close(open_model(second.folder).mean_C, first.model.mean + 1)
 

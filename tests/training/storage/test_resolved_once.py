@@ -38,9 +38,17 @@ def test_a_table_with_owners_beside_another_run(command, calls, tmp_path, monkey
     words = ["--dataset_path", tmp_path / "rows.csv", "--owner_column", "clinic", "--results_dir", tmp_path / "results",
              "--epochs", "1", "--no-plots", "--no-compare_alone", "--quiet"]  # fmt: skip
     assert command(words) == 0
-    assert calls == {"make_parser": 1, "recognize": 1, "load_dataset": 1}
+    assert calls == {"make_parser": 1, "recognize": 2, "load_dataset": 1}  # also as older formats did
     write_table(tmp_path / "rows.csv", 91)
     assert command([*words, "--resume"]) == 2 and "the data differ" in capsys.readouterr().err
+
+
+def test_data_that_older_formats_did_not_know_train_beside_another_run(tmp_path):
+    (tmp_path / "results" / "another").mkdir(parents=True)
+    header = "@relation r\n@attribute a numeric\n@attribute class {x,y}\n@data\n"
+    (tmp_path / "rows.arff").write_text(header + "".join(f"{k % 7},{'xy'[k % 2]}\n" for k in range(90)))
+    words = ["--dataset_path", tmp_path / "rows.arff", "--results_dir", tmp_path / "results", "--epochs", "1"]
+    assert main.main([*words, "--no-plots", "--no-compare_alone", "--quiet"]) == 0
 
 
 def test_only_the_last_result_is_kept_and_only_during_a_command():
