@@ -99,7 +99,7 @@ def make_samples(
 
     notes += [say_features(labels, features), *of_guesses, *dict.fromkeys(note for _, own in found for note in own)]
     notes += [*left_out, *of_features, *rows.notes, *say_leaks(tables, columns, values, rows)]
-    reading = {"kind": "table", "columns": [one.record() for one in features], "label": rows.label}
+    reading: dict[str, Any] = {"kind": "table", "columns": [one.record() for one in features], "label": rows.label}
     reading |= {"is_described": True, "is_robust": True}
     if any("has no names" in note for note in tables[0].notes):
         reading["unnamed"] = [one.name for one in columns]

@@ -49,7 +49,7 @@ def name_table(table: Table, wanted: Collection[str] = (), known: Sequence[str] 
         names = [name or f"column {k + 1}" for k, name in enumerate(names)]
     types = dict(table.types)
     if table.is_number_RK is not None:
-        has_numbers_K = table.is_number_RK[header + 1 :].any(0)
+        has_numbers_K = list(np.atleast_1d(table.is_number_RK[header + 1 :].any(0)))
         types = {name: "number" if has else "text" for name, has in zip(names, has_numbers_K, strict=True)}
     below = replace(table.below(header, names), notes=(*table.notes, *notes), types=types, is_number_RK=None)
     return below if table.types else leave_out_summaries(below)
@@ -125,7 +125,7 @@ def leave_out_summaries(table: Table) -> Table:
     numeric = [name for name in cells.columns[:SAMPLE] if _is_numeric(cells[name])]
     repeated = np.flatnonzero(cells.iloc[:, -1].to_numpy() == cells.columns[-1])
     found: dict[str, list[int]] = {
-        "the names again": [row for row in repeated if (cells.iloc[row, 1:] == cells.columns[1:]).all()],
+        "the names again": [int(row) for row in repeated if (cells.iloc[row, 1:] == cells.columns[1:]).all()],
         "units": [0] if _has_units(cells, numeric) else [],
         "a footnote": _find_footnotes(cells, numeric),
     }

@@ -93,7 +93,7 @@ class Frames:
 
     def describe(self, config: Mapping[str, Any]) -> GivenData:
         """Return them as the run with these flags has read them."""
-        flags = {name: tuple(one) if isinstance(one, list) else one for name, one in config.items()}
+        flags: dict[str, Any] = {name: tuple(one) if isinstance(one, list) else one for name, one in config.items()}
         data = self.read(ReadOptions(**{name: flags[name] for name in read_type_hints(ReaderFlags) if name in flags}))
         first, last = self.parts[0].index, self.parts[-1].index
         test_index = last[data.rows_m - len(first) * (len(self.parts) - 1)]
