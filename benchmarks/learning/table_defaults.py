@@ -70,7 +70,7 @@ def measure_split(name: str, cells: pd.DataFrame, split: int, options: Options) 
         variance = float(cells[label][is_test].astype(float).var(ddof=0))
         found = {model: 1 - rmse**2 / variance for model, rmse in found.items()}
     if options.audit:
-        run_quietly(main_pruned.main, [*words, "--audit", "--methods", "cascade"])
+        run_quietly(main_pruned.main, [*words, "--audit", "--methods", "cascade", "--audit_queries", "0"])
         found["lds"] = read_json(folder.path / "audit.json")["methods"]["cascade"]["lds"]
     return found | {"rounds": summary["rounds"], "seconds": seconds}
 
