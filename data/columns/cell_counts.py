@@ -28,6 +28,7 @@ from decentralized.data.tables.notation import (
 from decentralized.data.tables.table_files import SAMPLE, Table
 
 FEW = 20  # distinct whole numbers that are classes and not values
+SHORT = 100  # rows, below which the values of a category are seldom repeated either
 PADDED = re.compile(r"^0\d{3,}$", re.MULTILINE)
 DIGITS = re.compile(r"[\d.\n]*")
 COLLISIONS = 5.0  # that measured whole numbers would have, where counted ones have none
@@ -38,6 +39,7 @@ class CellCounts:
     """Counts of a column. ``words``: cells such as NA and None; ``known``: all others that are not empty, of which
     ``distinct`` differ and ``odd`` of these are no numbers (in a sum, upper bounds); ``few``: these, if they are few.
     ``fractions``, ``padded`` (01234) and ``hours`` count cells. ``counting``: rows of tables that it numbers;
+    ``differing``: rows of tables in most of whose rows it differs;
     ``types``: rows by what their file declares, where 'code' is text that has only digits."""
 
     rows: int = 0
@@ -48,6 +50,7 @@ class CellCounts:
     padded: int = 0
     hours: int = 0
     counting: int = 0
+    differing: int = 0
     words: Counter[str] = field(default_factory=Counter)
     types: Counter[str] = field(default_factory=Counter)
     amounts: NumberCounts = field(default_factory=NumberCounts)
@@ -96,6 +99,7 @@ def summarize_column(column: pd.Series, separator: str, declared: str, choice: C
     few = frozenset(map(spell_category, write_cells(known_D))) if len(known_D) <= 2 * FEW else None
     counts = CellCounts(
         len(column), int(count_D[~is_word_D].sum()), len(known_D) if few is None else len(few), odd=len(known_D),
+        differing=len(column) * (len(known_D) > len(column) * (0.5 if len(column) >= SHORT else 0.8)),
         words=words, types=Counter({declared: len(column)}), few=few if few is None or len(few) <= FEW else None,
     )  # fmt: skip
     sample = known_D.iloc[:: len(known_D) // SAMPLE + 1]
@@ -116,9 +120,7 @@ def summarize_column(column: pd.Series, separator: str, declared: str, choice: C
         if choice.kind == "time" or np.isfinite(read_hours(sample)).any():
             counts = replace(counts, hours=int(np.isfinite(read_hours(column)).sum()))
         dated = sample[[any(map(str.isdigit, cell)) for cell in write_cells(sample)]]
-        if choice.kind == "date" or (
-            len(dated) and 2 * max(parse_dates(dated)[1].fits.values(), default=0) >= len(dated)
-        ):
+        if choice.kind == "date" or (len(dated) and 2 * parse_dates(dated)[1].dates >= len(dated)):
             counts = replace(counts, dates=parse_dates(column)[1])
     return counts
 

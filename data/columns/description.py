@@ -26,6 +26,7 @@ class Scale(NamedTuple):
 class Column:
     """How a column is read. ``mark``, ``unit`` and ``order``: its notation ('': none was seen). ``absent``: the words
     that stand for a missing value (None: the usual ones). ``remark``: why it is left out, or what else to know of it.
+    ``is_stated``: the user has said its mark.
 
     The training rows add its categories (``values``), whether a feature says that it is missing (``has_gaps``), and a
     scale for each of its quantities."""
@@ -37,6 +38,7 @@ class Column:
     order: str = ""
     absent: tuple[str, ...] | None = None
     remark: str = ""
+    is_stated: bool = False
     values: tuple[str, ...] = ()
     has_gaps: bool = False
     scales: tuple[Scale, ...] = ()

@@ -89,29 +89,34 @@ def spell_absent(column: Column) -> frozenset[str]:
 
 
 def follow_marks(columns: Sequence[Column], amounts: Mapping[str, Amounts]) -> tuple[dict[str, str], list[str]]:
-    """Return the decimal mark of each column in a table, and notes where that is not the one of its description: its
-    own cells prove the other one, or all columns that prove any do, or only the other one gives the known size."""
+    """Return the decimal mark of each column in a table, and notes where that is not the one of its description."""
     counts = {name: one.counts for name, one in amounts.items()}
-    are_as_described = [
-        counts[one.name].proofs[one.mark] > 0 for one in columns if one.mark and counts[one.name].proofs
-    ]
+    proven = [counts[one.name].proven == one.mark for one in columns if one.mark and counts[one.name].proven]
     by_itself, marks, changed = choose_marks(counts), {}, defaultdict(list)
     for column in columns:
         own, (mark, is_guess) = counts[column.name], by_itself[column.name]
-        mark = column.mark or mark or "."
-        if own.proofs:
-            mark = mark if own.proofs[mark] else own.proven
-        elif own.doubts and column.mark and are_as_described:
-            mark = mark if any(are_as_described) else OTHER[mark]
-        elif own.doubts and column.scales:
-            inside = {one: count_inside(amounts[column.name].read(one, column.unit), column) for one in ".,"}
-            mark = OTHER[mark] if inside[OTHER[mark]] - inside[mark] > own.doubts.total() / 2 else mark
-        marks[column.name] = mark
-        if mark != column.mark and (column.mark or is_guess or own.doubts and mark not in own.doubt):
+        if column.scales:
+            mark = follow_mark(column, amounts[column.name], mark, is_foreign=bool(proven) and not any(proven))
+        elif column.is_stated or (is_guess and column.mark):
+            mark = column.mark
+        marks[column.name] = mark = mark or "."
+        is_shown = own.doubts or own.proofs
+        if is_shown and mark != column.mark and (column.mark or is_guess or own.doubts and mark not in own.doubt):
             changed[mark].append(column.name)
-    return marks, [
-        f"{listed(names, most=5)}: read with a decimal {WRITTEN[mark]} here" for mark, names in changed.items()
-    ]
+    notes = [f"{listed(names, most=5)}: read with a decimal {WRITTEN[mark]} here" for mark, names in changed.items()]
+    return marks, notes
+
+
+def follow_mark(column: Column, amounts: Amounts, by_itself: str, is_foreign: bool) -> str:
+    """Return the mark of new cells. It is the described one, unless only the other gives numbers of the known size, or
+    the cells prove that, or the table ``is_foreign``: all columns that prove a mark have changed theirs."""
+    counts = amounts.counts
+    gain = count_inside(amounts.read(".", column.unit), column) - count_inside(amounts.read(",", column.unit), column)
+    if abs(gain) > counts.doubts.total() / 2:
+        return "." if gain > 0 else ","
+    if counts.proven or not column.mark:
+        return by_itself
+    return OTHER[column.mark] if is_foreign else column.mark
 
 
 def read_numbers(column: Column, amounts: Amounts, mark: str, notes: list[str]) -> np.ndarray:
@@ -134,20 +139,21 @@ def read_numbers(column: Column, amounts: Amounts, mark: str, notes: list[str]) 
 
 
 def read_days(column: Column, cells: pd.Series, notes: list[str]) -> np.ndarray:
-    """Return days since 1970 [R] in the order of their column, unless most dates of this table do not fit it."""
+    """Return days since 1970 [R] in the order of their column, unless far more dates of this table fit another."""
     by_order, counts = parse_dates(cells)
-    if column.order in by_order or not counts.fits:
-        return by_order.get(column.order, next(iter(by_order.values())))
     orders = counts.orders
-    if column.order:
-        as_described_R = parse_dates(cells, column.order)[0][column.order]
-        if np.isfinite(as_described_R).sum() >= 0.9 * counts.fits[orders[0]]:
-            return as_described_R
-        notes.append(f"dates of {column.name} do not fit the order {column.order}, and are read as {orders[0]}")
-    elif len(orders) > 1 and counts.doubt:
+    if not orders or counts.fits[column.order] > 0.6 * counts.dates:
+        return by_order[column.order or "ymd"]
+    if column.scales and counts.doubt:  # as near as can be to the dates of the training
+        away = {one: np.abs(by_order[one] - column.scales[0].median) for one in orders}
+        years = {one: np.median(days_R[np.isfinite(days_R)]) // (5 * 365) for one, days_R in away.items()}
+        orders = [one for one in orders if years[one] == min(years.values())]
+    if len(orders) > 1 and counts.doubt:
         raise UsageError(
             f"{shortened(counts.doubt)} in {column.name} can be read in more than one way: write dates as 2003-12-24"
         )
+    if column.order:
+        notes.append(f"dates of {column.name} do not fit the order {column.order} here, and are read as {orders[0]}")
     return by_order[orders[0]]
 
 

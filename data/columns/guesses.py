@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from decentralized.data.columns.cell_counts import FEW, CellCounts
 from decentralized.data.columns.description import LEFT_OUT, Choice, Column
 from decentralized.data.tables.headers import MOSTLY
-from decentralized.data.tables.notation import UNKNOWN, choose_marks
+from decentralized.data.tables.notation import CURRENCY, UNKNOWN, NumberCounts, choose_marks
 from decentralized.data.tables.table_files import plain_name, shortened
 from decentralized.utils.errors import UsageError
 
@@ -17,10 +17,12 @@ LABEL = "label"  # the kind of a choice that leaves open whether it has classes 
 WRITTEN = {".": "point", ",": "comma"}
 ONE_VALUE, IDENTIFIER, ROW_NUMBER, EMPTY = "one value", "an identifier", "row numbers", "almost empty"
 PERSONS = "patient subject person participant customer client user member employee student case pat animal speaker"
-THINGS = "order record row serial sample account ticket invoice phone telephone policy transaction"
-NUMBER_WORDS = {"no", "nr", "num", "number", "nummer", "code", "key", "#"}
-ID_WORDS = {"id", "uuid", "guid", "mrn", "ssn", "identifier"}
+THINGS = "order record row serial sample account ticket invoice policy transaction"
+NUMBER_WORDS = {"no", "nr", "nbr", "num", "number", "nummer", "code", "key", "#"}
+ID_WORDS = {"id", "uuid", "guid", "mrn", "ssn", "identifier", "phone", "telephone"}
 CODES = re.compile(r"\b(zip|zipcode|postal|postcode|plz|code|icd\d*)\b")
+FAR_AHEAD = 71 * 365  # days since 1970
+FEWEST_PERSONS = 4  # fewer values of 'patient' or 'member' say whether somebody is one
 CALENDAR = {"year", "jahr", "month", "week", "day", "age"}
 
 
@@ -36,18 +38,37 @@ def describe_columns(
     marks = choose_marks(
         {one.name: summary[one.name].amounts for one in columns if one.kind in ("number", "value")}, mark
     )
-    certain = {found[0] for one in columns if one.kind == "date" and len(found := summary[one.name].dates.orders) == 1
-               and summary[one.name].dates.fits.total() < 3 * summary[one.name].dates.fits[found[0]]}  # fmt: skip
+    dates = [summary[one.name].dates for one in columns if one.kind == "date"]
+    certain = {one.orders[0] for one in dates if len(one.orders) == 1}
     notes = []
     for k, column in enumerate(columns):
         counts, choice = summary[column.name], chosen[column.name]
         if column.name in marks:
-            own, is_guess = (choice.mark, False) if choice.mark else marks[column.name]
-            columns[k] = replace(column, mark=own, unit=counts.amounts.unit if choice.unit is None else choice.unit)
-            notes += [say_doubt(column.name, counts.amounts.doubt, own)] if is_guess else []
+            columns[k], own = choose_notation(column, counts.amounts, choice, marks[column.name], mark)
+            notes += own
         elif column.kind == "date":
-            columns[k] = replace(column, order=choose_order(column.name, counts, choice.order or order, certain))
+            columns[k] = replace(column, order=choose_order(column.name, counts, (order, choice.order), certain))
+            if counts.dates.spans.get(columns[k].order, (0, 0))[1] > FAR_AHEAD:
+                notes.append(f"{column.name} has dates after 2040: years of two digits below 69 are read as 20xx")
+        elif column.kind == "classes" and counts.types["code"] and counts.fractions:
+            notes.append(f"{column.name} is stored as text, so its numbers are classes: see --label_kind value")
     return columns, notes
+
+
+def choose_notation(
+    column: Column, counts: NumberCounts, choice: Choice, guess: tuple[str, bool], asked: str
+) -> tuple[Column, list[str]]:
+    """Return a column of numbers with its mark and its unit, and notes. Where its tables differ it has no mark."""
+    (mark, is_guess), unit = guess, counts.unit if choice.unit is None else choice.unit
+    is_asked = bool(asked and counts.doubts and not counts.proven)
+    if is_stated := is_asked or bool(choice.mark):
+        mark, is_guess = asked if is_asked else choice.mark, False
+    elif counts.doubts and counts.proven and (len(counts.proofs) > 1 or 0 < counts.separated < counts.units.total()):
+        mark, is_guess = "", len(counts.proofs) > 1 and counts.separated in (0, counts.units.total())
+    notes = [say_doubt(column.name, counts.doubt, mark or counts.proven)] if is_guess else []
+    if unit and counts.units[""] and not re.fullmatch(CURRENCY, unit):
+        notes.append(f"{column.name} has numbers with and without {unit}, which are read alike")
+    return replace(column, mark=mark, unit=unit, is_stated=is_stated), notes
 
 
 def say_doubt(name: str, cell: str, mark: str) -> str:
@@ -59,11 +80,12 @@ def say_doubt(name: str, cell: str, mark: str) -> str:
     )
 
 
-def choose_order(name: str, counts: CellCounts, asked: str, beside: set[str]) -> str:
-    """Return the order of day, month and year; '' where no cell depends on it. ``beside``: those of other columns."""
+def choose_order(name: str, counts: CellCounts, asked: Sequence[str], beside: set[str]) -> str:
+    """Return the order of day, month and year; '' where no cell depends on it. ``asked``: what the user says, of which
+    the first that fits counts; ``beside``: the orders of other columns."""
     fits, orders = counts.dates.fits, counts.dates.orders
-    if asked and fits[asked] >= MOSTLY * max(fits.values(), default=0):
-        return asked
+    if fitting := [order for order in asked if order and fits[order] >= MOSTLY * max(fits.values(), default=0)]:
+        return fitting[0]
     if not counts.dates.doubt:
         return orders[0] if 0 < len(orders) < 3 else ""
     if len(orders := [order for order in orders if order in beside] or orders) == 1:
@@ -77,6 +99,8 @@ def choose_order(name: str, counts: CellCounts, asked: str, beside: set[str]) ->
 def choose_kind(name: str, counts: CellCounts, choice: Choice) -> Column:
     """Return a column with its kind."""
     column = Column(name, choice.kind, absent=choice.absent)
+    if choice.absent is None and counts.types["category"]:  # NA is among the values that its file lists
+        column = replace(column, absent=("?",))
     if choice.kind in (LABEL, "classes"):
         return choose_label_kind(column, counts)
     if choice.kind:
@@ -97,17 +121,17 @@ def guess_kind(counts: CellCounts) -> tuple[str, str]:
     if counts.types["category"]:
         return "category", ""
     are_repeated = 2 * counts.distinct <= counts.rows
-    if counts.types["code"] == counts.rows and (are_repeated or not counts.fractions):
+    if counts.types["code"] == counts.rows and are_repeated:
         return "category", "declared as text"
     if counts.padded and are_repeated and not counts.fractions:
         return "category", "codes with leading zeros"
     inexact = counts.known - counts.numbers + counts.amounts.bounds
-    if are_numbers(counts) and not (counts.distinct <= FEW / 2 and inexact > 0.02 * counts.known):
+    are_grades = counts.distinct <= FEW and inexact > (0.02 if counts.distinct <= FEW / 2 else 0.2) * counts.known
+    if are_numbers(counts) and not are_grades:
         return "number", ""
     if counts.hours >= MOSTLY * counts.known > 0:
         return "time", ""
-    is_date = max(counts.dates.fits.values(), default=0) >= MOSTLY * counts.known > 0
-    return "date" if is_date else "category", ""
+    return "date" if counts.dates.dates >= MOSTLY * counts.known > 0 else "category", ""
 
 
 def are_numbers(counts: CellCounts) -> bool:
@@ -120,25 +144,28 @@ def choose_label_kind(column: Column, counts: CellCounts) -> Column:
     are_plain = counts.numbers == counts.known > 0 and not counts.amounts.bounds
     is_declared = counts.types["category"] or counts.types["code"] == counts.rows and 2 * counts.distinct <= counts.rows
     has_fractions = counts.fractions or counts.amounts.doubts["."] and counts.amounts.separated
-    is_value = are_numbers(counts) and (counts.distinct - counts.odd > FEW or has_fractions and are_plain)
+    are_distinct = counts.distinct > max(FEW / 2, 0.8 * counts.rows)
+    is_value = are_numbers(counts) and (
+        counts.distinct - counts.odd > FEW or are_plain and (has_fractions or are_distinct)
+    )
     if column.kind == LABEL and is_value and not is_declared and not counts.padded:
         is_dense = counts.rows >= 10 * counts.distinct and not has_fractions
         return replace(column, kind="value", remark="classes? see --label_kind" if is_dense else "")
-    if (
-        column.absent is None and are_plain and counts.distinct > 1 and counts.types["text"] < counts.rows
-    ):  # among numbers None and - are no classes
+    are_numbered = are_plain and counts.distinct > 1 and counts.types["text"] < counts.rows
+    if column.absent is None and are_numbered:  # then None and - are no classes
         column = replace(column, absent=tuple(sorted({*UNKNOWN, *counts.words})))
     return replace(column, kind="classes")
 
 
 def find_identifier(name: str, kind: str, counts: CellCounts) -> str:
     """Return why a column only says which row or person it is; '' where it says more."""
-    are_distinct = 2 * counts.distinct > counts.rows
+    are_named = counts.few is not None and not any(map(str.isdigit, "".join(counts.few)))  # species, school subjects
+    is_person = names_person(name) and counts.distinct > FEWEST_PERSONS and not are_named
     if kind == "category":
-        return IDENTIFIER if are_distinct or names_person(name) and counts.distinct > FEW / 2 else ""
+        return IDENTIFIER if 2 * counts.differing > counts.rows or is_person else ""
     if kind != "number" or counts.fractions or counts.amounts.doubts or counts.amounts.unit:
         return ""
-    if is_identifier_name(name) and (are_distinct or names_person(name) and counts.distinct > FEW / 2):
+    if is_person or (is_identifier_name(name) and 2 * counts.distinct > counts.rows):
         return IDENTIFIER
     return ROW_NUMBER if counts.counting == counts.rows and not CALENDAR & set(split_words(name)) else ""
 
@@ -151,7 +178,8 @@ def split_words(name: str) -> list[str]:
 def names_person(name: str) -> bool:
     """Return whether a name is such as patient, subject_id or Customer No."""
     first, *others = split_words(name) or [""]
-    is_person = first.removesuffix("id") in PERSONS.split()
+    stem = re.sub(r"(en)?(id|nr|nummer)$", "", first)
+    is_person = first in PERSONS.split() or stem in PERSONS.split() or first in ("pid", "subjid", "usubjid")
     return is_person and set(others) <= ID_WORDS | NUMBER_WORDS | {"name"} and (first != "case" or bool(others))
 
 

@@ -12,7 +12,7 @@ import numpy as np
 import pandas as pd
 
 from decentralized.data.columns.encoding import Values
-from decentralized.data.columns.guesses import is_identifier_name
+from decentralized.data.columns.guesses import FEWEST_PERSONS, is_identifier_name, names_person
 from decentralized.data.core.file_search import listed
 
 MOST_ROWS, MOST_COLUMNS = 20_000, 50  # that are looked at
@@ -62,10 +62,12 @@ def suggest_group(candidates: Mapping[str, np.ndarray], values: Values, is_test_
         group_R = number_groups(cells_R)
         size_G = np.bincount(group_R)
         shared = count_shared(group_R, is_test_R)
-        if (size_G > 1).sum() < FEWEST_GROUPS or size_G.max() > R / 4 or shared < 0.05 * is_test_R.sum():
+        fewest = FEWEST_PERSONS + 1 if names_person(name) else FEWEST_GROUPS
+        if (size_G > 1).sum() < fewest or size_G.max() > R / 3 or shared < 0.05 * is_test_R.sum():
             continue
         others = [one for other, one in values.items() if other != name][:MOST_COLUMNS]
-        if is_identifier_name(name) or (len(size_G) >= 2 * FEWEST_GROUPS and are_alike_within(group_R, others)):
+        is_named = is_identifier_name(name) and (name not in values or not names_person(name))  # else it is no id
+        if is_named or (len(size_G) >= 2 * FEWEST_GROUPS and are_alike_within(group_R, others)):
             found.append((not is_identifier_name(name), -len(size_G), name, shared))
     if not found:
         return []

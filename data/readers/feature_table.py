@@ -218,7 +218,8 @@ def encode_table(file: Path, reading: Mapping[str, Any]) -> tuple[Table, Tensor,
         _, inputs_RF, notes = legacy.encode_table(file, reading)
         return legacy.find_rows(read_table(file)), inputs_RF, notes
     whole = read_table(file)
-    found = name_table(whole, [one["name"] for one in reading["columns"]], list_unnamed(reading, whole.cells.shape[1]))
+    wanted, unnamed = [one["name"] for one in reading["columns"]], list_unnamed(reading, whole.cells.shape[1])
+    found = name_table(whole, wanted, unnamed, is_new=True)
     inputs_RF, notes = encode_rows(found, reading)
     has_breaks = any("\n" in "".join(found.cells[name]) for name in found.cells)
     empty = 0 if has_breaks or not len(whole.line_R) else int(np.ptp(whole.line_R)) + 1 - len(whole.line_R)

@@ -162,13 +162,14 @@ class Times:
         return np.isfinite(next(iter(self.by_order.values())))
 
 
-def times(column: pd.Series, rules: int = FORMAT, orders: Iterable[str] = ORDERS) -> Times:
-    """All that the cells can mean. ``rules``: the format whose rules the run follows."""
+def times(column: pd.Series, rules: int = FORMAT, has_all_orders: bool = False) -> Times:
+    """All that the cells can mean. ``rules``: the format whose rules the run follows. ``has_all_orders``: also
+    those that fit fewer cells."""
     plain_R = column.str.fullmatch(r"\d{1,7}(\.\d*)?").to_numpy(dtype=bool)
     iso_R = _seconds(pd.to_datetime(column.mask(plain_R, ""), format="ISO8601", errors="coerce", utc=True))
     rest_R = np.isnan(iso_R) & ~plain_R
     if not rest_R.any():
-        return Times(dict.fromkeys(orders, iso_R))
+        return Times(dict.fromkeys(ORDERS, iso_R))
     texts = column[rest_R].str.lower()
     for pattern, begin in PERIODS:
         texts = texts.str.replace(pattern, begin, regex=True)
@@ -178,10 +179,12 @@ def times(column: pd.Series, rules: int = FORMAT, orders: Iterable[str] = ORDERS
     clock_codes, clocks = pd.factorize(parts["time"].fillna(""))
     clock_R = np.array([_clock(text) for text in clocks])[clock_codes]
     by_order = {}
-    for order in orders:
+    for order in ORDERS:
         seconds_R = iso_R.copy()
         seconds_R[rest_R] = np.array([_date(text, order) for text in dates])[day_codes] + clock_R
         by_order[order] = seconds_R
+    if has_all_orders:
+        return Times(by_order)
     fewest = min(int(np.isnan(seconds_R).sum()) for seconds_R in by_order.values())
     return Times({order: part_R for order, part_R in by_order.items() if np.isnan(part_R).sum() == fewest})
 

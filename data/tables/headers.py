@@ -25,14 +25,17 @@ TOTAL = re.compile(
     r"|.{1,30} (?:total|ergebnis)",
     re.IGNORECASE,
 )
+SUBTOTAL = re.compile(r".total|zwischensumme", re.IGNORECASE)
+STATISTIC = re.compile(r"sd|std\.?|st\.? ?dev\.?|standard deviation|min(?:imum)?|max(?:imum)?|count|n", re.IGNORECASE)
 FOOTNOTE = re.compile(r"[*#©`]|(?:sources?|notes?|quelle|stand)\b|(?:\S+ ){3}", re.IGNORECASE)
 
 
-def name_table(table: Table, wanted: Collection[str] = (), known: Sequence[str] = ()) -> Table:
+def name_table(table: Table, wanted: Collection[str] = (), known: Sequence[str] = (), is_new: bool = False) -> Table:
     """Return the rows of data with the names of their columns, and with notes on the rows that are left out.
 
     ``wanted``: names of which the header has some, if there is one. ``known``: the columns of a table without a header
-    that this one is like. Raises UsageError where the table is empty, or has a name twice."""
+    that this one is like. ``is_new``: its rows are to be predicted, so one in doubt stays. Raises UsageError where the
+    table is empty, or has a name twice."""
     if not len(table.cells):
         raise UsageError(f"{table.file} is empty")
     header, has_names = (0, True) if table.types else find_header(table.cells.iloc[:SAMPLE], wanted)
@@ -52,7 +55,7 @@ def name_table(table: Table, wanted: Collection[str] = (), known: Sequence[str] 
         has_numbers_K = list(np.atleast_1d(table.is_number_RK[header + 1 :].any(0)))
         types = {name: "number" if has else "text" for name, has in zip(names, has_numbers_K, strict=True)}
     below = replace(table.below(header, names), notes=(*table.notes, *notes), types=types, is_number_RK=None)
-    return below if table.types else leave_out_summaries(below)
+    return below if table.types else leave_out_summaries(below, is_new)
 
 
 def find_header(upper: pd.DataFrame, wanted: Collection[str] = ()) -> tuple[int, bool]:
@@ -68,7 +71,7 @@ def find_header(upper: pd.DataFrame, wanted: Collection[str] = ()) -> tuple[int,
     if share_R[begin] < 1:  # rows have gaps in different columns
         begin = int((share_R >= MOSTLY * share_R.max()).argmax())
     is_above_index_R = ~is_filled_RK[:, 0] & is_filled_RK[:, 1:].all(1)
-    for row in np.flatnonzero((share_R > 0.5) | is_above_index_R)[: 2 * LAST] if wanted else ():
+    for row in np.flatnonzero((share_R >= 0.5) | is_above_index_R)[: 2 * LAST] if wanted else ():
         if _has_any(upper.iloc[row], wanted) and (row <= begin or not _has_any(upper.iloc[row + 1 :].stack(), wanted)):
             if row <= begin or names_columns(upper.iloc[row], upper.iloc[row + 1 :]):
                 return int(row), True
@@ -117,7 +120,7 @@ def _has_steps(rows: pd.DataFrame) -> bool:
 # ---- rows that are no data ---------------------------------------------------------------------------------------
 
 
-def leave_out_summaries(table: Table) -> Table:
+def leave_out_summaries(table: Table, is_new: bool = False) -> Table:
     """Return a table with names, without a row of units, repeated headers, totals and footnotes; its notes say so."""
     cells = table.cells
     if len(cells) < 3 or cells.shape[1] < 2:
@@ -126,10 +129,10 @@ def leave_out_summaries(table: Table) -> Table:
     repeated = np.flatnonzero(cells.iloc[:, -1].to_numpy() == cells.columns[-1])
     found: dict[str, list[int]] = {
         "the names again": [int(row) for row in repeated if (cells.iloc[row, 1:] == cells.columns[1:]).all()],
-        "units": [0] if _has_units(cells, numeric) else [],
+        "units": [0] if _has_units(cells, numeric, is_new) else [],
         "a footnote": _find_footnotes(cells, numeric),
     }
-    found["a total"] = find_totals(cells.drop(index=[row for rows in found.values() for row in rows]), numeric)
+    found["a total"] = find_totals(cells.drop(index=[row for rows in found.values() for row in rows]), numeric, is_new)
     is_kept_R, notes = np.ones(len(cells), dtype=bool), list(table.notes)
     for what, rows in found.items():
         if len(rows):
@@ -148,11 +151,11 @@ def _is_numeric(column: pd.Series) -> bool:
     return bool(np.isfinite(values).any() and np.isinf(values).sum() <= max(1, (1 - MOSTLY) * len(values)))
 
 
-def _has_units(cells: pd.DataFrame, numeric: Sequence[str]) -> bool:
+def _has_units(cells: pd.DataFrame, numeric: Sequence[str], is_new: bool) -> bool:
     """Return whether the first row has words, and no number, above columns of numbers."""
     first = parse_amounts(cells.iloc[0][list(numeric)].astype(object)).by_mark["."] if numeric else np.zeros(0)
     others = [name for name in cells if name not in numeric and cells[name].iloc[0].lower() not in NO_NUMBER]
-    is_like_data = any((cells[name].iloc[1:SAMPLE] == cells[name].iloc[0]).any() for name in others)
+    is_like_data = any(is_new or (cells[name].iloc[1:SAMPLE] == cells[name].iloc[0]).any() for name in others)
     return np.isinf(first).sum() >= 1 + bool(others) and not np.isfinite(first).any() and not is_like_data
 
 
@@ -169,40 +172,53 @@ def _find_footnotes(cells: pd.DataFrame, numeric: Sequence[str]) -> list[int]:
     return rows
 
 
-def find_totals(cells: pd.DataFrame, numeric: Sequence[str]) -> list[int]:
+def find_totals(cells: pd.DataFrame, numeric: Sequence[str], is_new: bool = False) -> list[int]:
     """Return the index of rows that sum up others. At the end a word such as Total says it, or sums do; elsewhere it
     takes both."""
     if not numeric or len(cells) < 3:
         return []
-    R = len(cells)
-    named: dict[int, bool] = {}  # by its place, whether the word of a row stands nowhere else
-    for name in cells.columns[:3]:
-        if parse_amounts(cells[name].iloc[-SAMPLE:]).counts.units.total() < min(R, SAMPLE):
-            codes_R, texts_D = pd.factorize(cells[name].to_numpy())
-            count_D = np.bincount(codes_R)
-            is_total_D = np.array([TOTAL.fullmatch(text) is not None for text in texts_D]) & (3 * count_D <= R)
-            has_texts = np.mean([text.count(" ") for text in texts_D[:SAMPLE]]) >= 2  # 'Total rubbish' is a review
-            for row in np.flatnonzero(is_total_D[codes_R]).tolist():
-                named[row] = count_D[codes_R[row]] == 1 and not (has_texts and " " in texts_D[codes_R[row]])
-    words = [name for name in cells if name not in numeric]
-    is_bare = not any(cells[name].iloc[-1] for name in words)
-    if not named and not is_bare:
-        return []
-    values_RK = np.stack([_read_summands(cells[name]) for name in numeric[:20]], 1)
+    R, words = len(cells), [name for name in cells if name not in numeric]
+    named = _find_named_totals(cells)
+    ends = {name: np.abs(np.nan_to_num(_read_summands(cells[name].iloc[-SAMPLE:]))) for name in numeric[:20]}
+    if not named and not any(end.argmax() == len(end) - 1 for end in ends.values()):
+        return []  # a sum is the largest number of its column, as a rule
+    values_RK = np.stack([_read_summands(cells[name]) for name in ends], 1)
     totals: list[int] = []
     for row in sorted(named):
-        is_at_end = all(later in named for later in range(row, R)) if row >= R - LAST else False
-        has_gap = (cells.iloc[row] == "").any() or len(words) <= 1
+        is_at_end = row >= R - LAST and all(later in named for later in range(row, R))
+        has_gap = cells.iloc[row].str.lower().isin(NO_NUMBER).any() or (len(words) <= 1 and not is_new)
         above_RK = values_RK[(totals[-1] + 1 if totals else 0) : row]
-        if (is_at_end and named[row] and has_gap) or _count_sums(above_RK, values_RK[row]):
+        may_be_chance = len(above_RK) < 5 and not any(map(SUBTOTAL.search, cells.iloc[row]))  # 5, 7, 12: 'average'
+        if (is_at_end and named[row] and has_gap) or _count_sums(above_RK, values_RK[row]) > may_be_chance:
             totals.append(row)
-        elif row in (0, R - 1) and _count_sums(np.delete(values_RK, [*totals, row], 0), values_RK[row]):
+        elif row in (0, R - 1) and R > LAST and _count_sums(np.delete(values_RK, [*totals, row], 0), values_RK[row]):
             totals.append(row)
-    if is_bare and R - 1 not in totals and R > LAST:
-        filled = int(np.count_nonzero(np.nan_to_num(values_RK[-1])))
-        if _count_sums(np.delete(values_RK, [*totals, R - 1], 0), values_RK[-1]) >= max(2, filled / 2):
+    if R - 1 not in totals and R > LAST:
+        filled, is_bare = np.count_nonzero(np.nan_to_num(values_RK[-1])), not any(cells[words].iloc[-1])
+        least = 1 if is_bare and (cells.iloc[-1] == "").any() and filled == 1 else max(2, filled / 2)
+        if _count_sums(np.delete(values_RK, [*totals, R - 1], 0), values_RK[-1]) >= least:
             totals.append(R - 1)
     return cells.index[totals].tolist()
+
+
+def _find_named_totals(cells: pd.DataFrame) -> dict[int, bool]:
+    """Return the places of rows with a word such as Total, and whether that stands nowhere else in its column."""
+    R, named = len(cells), dict[int, bool]()
+    upper = cells.iloc[-LAST:, :SAMPLE]
+    at_end = [name for name in upper if any(map(TOTAL.fullmatch, upper[name]))]
+    for name in dict.fromkeys([*cells.columns[:3], *at_end]):
+        if parse_amounts(cells[name].iloc[-SAMPLE:]).counts.units.total() == min(R, SAMPLE):
+            continue
+        codes_R, texts_D = pd.factorize(cells[name].to_numpy())
+        count_D = np.bincount(codes_R)
+        is_total_D = np.array([TOTAL.fullmatch(text) is not None for text in texts_D]) & (3 * count_D <= R)
+        if name in at_end:  # Mean, then SD
+            for code in codes_R[-LAST:]:
+                is_total_D[code] |= count_D[code] == 1 and STATISTIC.fullmatch(texts_D[code]) is not None
+        has_texts = np.mean([text.count(" ") for text in texts_D[:SAMPLE]]) >= 2  # 'Total rubbish' is a review
+        for row in np.flatnonzero(is_total_D[codes_R]).tolist():
+            named[row] = count_D[codes_R[row]] == 1 and not (has_texts and " " in texts_D[codes_R[row]])
+    return named
 
 
 def _read_summands(column: pd.Series) -> np.ndarray:

@@ -38,8 +38,11 @@ OTHER = {".": ",", ",": "."}
 CURRENCY = r"[A-Z]{0,2}[$€£¥₹₩₽]|(?:USD|EUR|GBP|CHF|JPY|INR)\s?"
 AMOUNT = re.compile(
     rf"(?P<bound>[<>]=?|[≤≥~])?\s*(?P<sign>[+-])?\s*(?P<before>{CURRENCY})?\s*(?P<inner>-)?"
-    r"(?P<digits>[.,]?\d(?:[\d.,' ’]*\d)?\.?(?:[eE][+-]?\d+)?)(?P<end>[+-])?\s*(?P<after>[^\d\s.,;:/+()-][^\d]{0,9})?"
+    r"(?P<digits>[.,]?\d(?:[\d.,' ’]*\d)?\.?(?:[eE][+-]?\d+)?)(?P<end>\+|-(?![^\W\d]))?"
+    r"[\s-]*(?P<after>[^\d\s.,;:/+()-](?:[^\d]{0,9}|[^\d]{0,8}(?<=m)[23]))?"
 )
+SIGNS = {"EUR": "€", "USD": "$", "GBP": "£"}
+DURATION = re.compile(r"P(\d{1,6})DT(\d\d?)H(\d\d?)M(\d\d?(?:\.\d+)?)S")  # as pandas writes one
 LAKHS = re.compile(r"\d{1,2}(,\d\d)+,\d{3}(\.\d+)?")
 PROOF = re.compile(r"^(?![+-]?[1-9]\d{0,2}\.\d{3}$).*\.", re.MULTILINE)  # a plain number whose point is a decimal one
 CLOCK = re.compile(r"(\d{1,2}):([0-5]\d)(?::([0-5]\d(?:\.\d+)?))?\s*(?:([ap])\.?m\.?)?", re.IGNORECASE)
@@ -47,7 +50,8 @@ OFFSET = re.compile(r"(:\d\d(?:[.,]\d+)?)\s*(?:z|utc|gmt|[+-]\d\d(?::?\d\d)?)$",
 WHOLE = re.compile(r"([+-]?\d{1,30})(?:[.,]0{0,2})?", re.ASCII)
 FRACTION = re.compile(r"[+-]?(?:\d{0,15}[.,]\d{1,30}(?:[eE][+-]\d\d?)?|\d[eE][+-]\d\d?)", re.ASCII)
 PROTECTED = re.compile(r"^'(?=[=+@-])")  # the apostrophe that keeps a spreadsheet from computing a cell
-CLEARLY = 3.0  # times as many years does a wrong order of two-digit parts span
+NEARLY = 0.9  # of the dates fit an order that is right but for slips of the pen
+WRONG_SPAN, CLEARLY = 20 * 365, 3.0  # days that are taken for years span more, and so many times the right span
 
 
 # ---- numbers -----------------------------------------------------------------------------------------------------
@@ -81,8 +85,10 @@ class NumberCounts:
 
     @property
     def proven(self) -> str:
-        """Return the decimal mark that most telling cells have; '' where there are none."""
-        return max(".,", key=self.proofs.__getitem__) if self.proofs.total() else ""
+        """Return the decimal mark that most telling cells have; '' where there are none, or where a few would turn many
+        fractions into thousands."""
+        mark = max(".,", key=self.proofs.__getitem__)
+        return mark if 10 * self.proofs[mark] > self.doubts[OTHER[mark]] else ""
 
 
 @dataclass(frozen=True)
@@ -124,8 +130,8 @@ def parse_amounts(column: pd.Series, separator: str = "", is_declared: bool = Fa
     is_doubt_D = np.array([EITHER.fullmatch(text) is not None for text in digits_D], dtype=bool)
     only_D = np.fmin(point_D, comma_D)  # 0.345 has no thousands
     is_number_D, count_D = np.isfinite(only_D), np.bincount(codes_R, minlength=len(texts_D))
-    if is_declared:
-        comma_D, is_doubt_D = point_D, np.zeros_like(is_doubt_D)
+    if is_declared:  # a cell with a comma is a text among them
+        is_doubt_D &= comma_D < point_D
     by_mark = {mark: (sign_D.astype(float) * np.where(is_doubt_D, own_D, only_D))[codes_R]
                for mark, own_D in ((".", point_D), (",", comma_D))}  # fmt: skip
 
@@ -164,6 +170,9 @@ def _split_amount(text: str) -> tuple[str, int, str, bool]:
     text = unicodedata.normalize("NFKC", text).replace("\u2212", "-").replace("\u2013", "-").removeprefix("'")
     if text.lower() in TRUTH:
         return f"{TRUTH[text.lower()]:.0f}", 1, "", False
+    if span := DURATION.fullmatch(text):
+        seconds = np.dot([float(part) for part in span.groups()], [DAY, 3600, 60, 1])
+        return f"{seconds:.6f}", 1, "", False
     is_in_brackets = text.startswith("(") and text.endswith(")")
     found = AMOUNT.fullmatch(text[1:-1] if is_in_brackets else text) if len(text) <= 60 else None
     if found is None or (found["before"] and found["after"]):
@@ -171,7 +180,9 @@ def _split_amount(text: str) -> tuple[str, int, str, bool]:
     digits = found["digits"].replace(",", "") if LAKHS.fullmatch(found["digits"]) else found["digits"]
     is_negative = is_in_brackets or "-" in (found["sign"], found["inner"], found["end"])
     unit = re.sub(r"(?<=[a-z]{3})s$", "", (found["before"] or found["after"] or "").strip())  # 1 year, 2 years
-    return digits, -1 if is_negative else 1, unit, bool(found["bound"]) or found["end"] == "+"
+    unit = SIGNS.get(unit, unit.lower() if unit.lower() in ("kg", "km", "cm") else unit)
+    is_bound = found["bound"] or (found["end"] and (found["end"] == "+" or len(digits) == 1))  # 2- is a grade
+    return digits, -1 if is_negative else 1, unit, bool(is_bound)
 
 
 def choose_marks(counts: Mapping[str, NumberCounts], asked: str = "") -> dict[str, tuple[str, bool]]:
@@ -190,10 +201,11 @@ def _choose_mark(own: NumberCounts, asked: str, beside: str) -> tuple[str, bool]
     if asked:
         return asked, False
     written = max(".,", key=own.doubts.__getitem__)
+    is_odd = bool(own.proofs) or 20 * own.short >= own.doubts.total()  # fractions of three digits are seldom whole
     if own.separated and written == "." and not (beside == "," and own.short):  # as programs write tables
-        return ".", beside == ","
+        return ".", is_odd or beside == ","
     if beside:
-        return beside, beside != written or own.short > own.doubts.total()
+        return beside, is_odd or beside != written
     return OTHER[written] if own.short or own.separated else written, True  # 3.570 beside 850 is thousands
 
 
@@ -217,43 +229,50 @@ def read_hours(column: pd.Series) -> np.ndarray:
 class DateCounts:
     """What the cells of a column say of its dates; counts of several tables add up. By each order of day, month and
     year: how many cells it ``fits``, the first and the last day that it gives (``spans``), and how many of these are
-    ``firsts`` of a month. ``doubt``: a cell that depends on the order."""
+    ``firsts`` of a month. ``doubt``: a cell that depends on the order. ``dates``: cells that fit the best order of
+    their own table."""
 
     fits: Counter[str] = field(default_factory=Counter)
     firsts: Counter[str] = field(default_factory=Counter)
     spans: Mapping[str, tuple[float, float]] = field(default_factory=dict)
     doubt: str = ""
+    dates: int = 0
 
     def __add__(self, other: DateCounts) -> DateCounts:
         ends = {order: [*self.spans.get(order, ()), *other.spans.get(order, ())] for order in ORDERS}
         spans = {order: (min(days), max(days)) for order, days in ends.items() if days}
-        return DateCounts(self.fits + other.fits, self.firsts + other.firsts, spans, self.doubt or other.doubt)
+        doubt, dates = self.doubt or other.doubt, self.dates + other.dates
+        return DateCounts(self.fits + other.fits, self.firsts + other.firsts, spans, doubt, dates)
 
     @property
     def orders(self) -> list[str]:
-        """Return the orders that fit most cells, without those that spread them over far more years."""
-        best = [order for order in ORDERS if self.fits[order] == max(self.fits.values(), default=0) > 0]
-        days = {order: self.spans[order][1] - self.spans[order][0] + 365 for order in best}
-        near = [order for order in best if days[order] < CLEARLY * min(days.values())]
-        return [order for order in near if self.firsts[order] == self.fits[order] > 2] or near
+        """Return the orders that the cells leave open."""
+        near = [order for order in ORDERS if self.fits[order] >= NEARLY * max(self.fits.values(), default=0) > 0]
+        near = [order for order in near if self.firsts[order] == self.fits[order] > 2] or near
+        days = {order: self.spans[order][1] - self.spans[order][0] + 365 for order in near}
+        near = [order for order in near if days[order] < max(WRONG_SPAN, CLEARLY * min(days.values()))]
+        best = [order for order in near if self.fits[order] == max(self.fits[one] for one in near)]
+        return near if best == ["ymd"] else best  # almost any day is a year, so one slip proves nothing for that order
 
 
-def parse_dates(column: pd.Series, order: str = "") -> tuple[dict[str, np.ndarray], DateCounts]:
-    """Return the days since 1970 [R] by each order that fits best, or by this one, as the clock on the wall has them:
-    NaN where a cell is missing, infinite where it is no date."""
+def parse_dates(column: pd.Series) -> tuple[dict[str, np.ndarray], DateCounts]:
+    """Return the days since 1970 [R] by each order, as the clock on the wall has them: NaN where a cell is missing,
+    infinite where it is no date."""
     codes_R, texts_D = pd.factorize(write_cells(column).to_numpy())
     is_missing_D = np.array([text.lower() in NO_NUMBER for text in texts_D], dtype=bool)
     local = pd.Series([OFFSET.sub(r"\1", text) for text in texts_D], dtype=object).mask(is_missing_D, "")
-    by_order = times(local, orders=(order,) if order else ORDERS).by_order
-    found = {order: seconds_D / DAY for order, seconds_D in by_order.items()}
-    count_D, stacked = np.bincount(codes_R, minlength=len(texts_D)), np.stack(list(found.values()))
+    found = {order: seconds_D / DAY for order, seconds_D in times(local, has_all_orders=True).by_order.items()}
+    count_D = np.bincount(codes_R, minlength=len(texts_D))
     known = {order: days_D for order, days_D in found.items() if np.isfinite(days_D).any()}
+    fits = Counter({order: int(count_D[np.isfinite(days_D)].sum()) for order, days_D in known.items()})
     counts = DateCounts(
-        Counter({order: int(count_D[np.isfinite(days_D)].sum()) for order, days_D in known.items()}),
+        fits,
         Counter({order: int(count_D[split_days(days_D)[0] == 1].sum()) for order, days_D in known.items()}),
         {order: (float(np.nanmin(days_D)), float(np.nanmax(days_D))) for order, days_D in known.items()},
-        next(iter(texts_D[np.fmax.reduce(stacked) > np.fmin.reduce(stacked)]), ""),
+        dates=max(fits.values(), default=0),
     )
+    stacked = np.stack([found[order] for order in counts.orders or ORDERS])
+    counts = replace(counts, doubt=next(iter(texts_D[np.fmax.reduce(stacked) > np.fmin.reduce(stacked)]), ""))
     unread_D = np.where(is_missing_D, np.nan, np.inf)
     return {order: np.where(np.isnan(days_D), unread_D, days_D)[codes_R] for order, days_D in found.items()}, counts
 

@@ -23,6 +23,10 @@ MANY = [str(number) for number in range(100, 130)]
     (",", ["1 year", "2 years", "?", "None", "-"], [1, 2, NAN, NAN, NAN]),
     (",", ["<0.5", "unknown", *MANY], [0.5, NAN, 100]),
     (",", ["5 lb", *(f"{number} kg" for number in MANY)], [NAN, 100]),
+    (",", ["36-month", "60-month"], [36, 60]),
+    (",", ["41 m²", "52 m2", "63 m²"], [41, 52, 63]),
+    (",", ["41 kg", "52 Kg", "63 KG"], [41, 52, 63]),
+    (",", ["2,5", *(f"{1.001 + k / 7:.3f}" for k in range(60))], [2.5, 1.001]),
     (",", ["TRUE", "false", ""], [1, 0, NAN]),
     (",", ["13:30", "1:15 pm", "00:45:00"], [13.5, 13.25, 0.75]),
 ])  # fmt: skip
@@ -144,6 +148,9 @@ def test_owners_compare_as_values(tmp_path):
     ("", "Total,{age},{cost},\n", "a total"),
     ("", ",{age},{cost},\n", "a total"),
     ("", "Mean,55,3.5,\nSource: the ward's own records,,,\n", "a footnote"),
+    ("", "Mean,55,3.5,\nSD,19,0.5,\n", "a total"),
+    ("", "All,{age},{cost},ill\n", "a total"),
+    ("", ",,{cost},\n", "a total"),
     ("", "ward,age,cost,outcome\n", "the names again"),
 ])  # fmt: skip
 def test_rows_that_are_no_data_are_left_out_and_said(tmp_path, above, below, said):
@@ -227,3 +234,57 @@ def test_values_far_outside_are_said(tmp_path):
     assert read_new(tmp_path, data, pd.DataFrame({"age": [18, 95]}))[1] == []
     [note] = read_new(tmp_path, data, pd.DataFrame({"age": [50, 50 * 365]}))[1]
     assert "values of age far outside" in note and "1 of 2, such as 18250" in note
+
+
+# ---- slips, and doubts
+
+
+def test_an_impossible_date_is_missing_and_changes_no_order(tmp_path):
+    dates = pd.date_range("2021-01-01", periods=ROWS, freq="5D").strftime("%d/%m/%y").tolist()
+    data = read(tmp_path, make_people(seen=["31/04/21", *dates[1:]]))
+    assert get_features(data)["seen: days"][1] == count_days(["2021-01-06"])[0] and has_note(data, "'31/04/21'")
+    found, _ = read_new(tmp_path, data, pd.DataFrame({"age": 50, "seen": ["03/04/21", "05/06/21", "31/04/21"]}))
+    np.testing.assert_array_equal(found["seen: month"], [4, 6, NAN])
+
+
+def test_dates_with_one_day_of_the_month_are_not_taken_for_one_year(tmp_path):
+    months = pd.date_range("2015-01-01", periods=100, freq="MS")
+    found = get_features(read(tmp_path, make_people(seen=months.strftime("%d/%m/%y"))))
+    assert (found["seen: days"][:100] == count_days(months)).all()
+    with pytest.raises(UsageError, match="--date_order to ymd or dmy"):
+        read(tmp_path, make_people(seen=months.strftime("15/%m/%y")))
+
+
+def test_a_stated_mark_wins(tmp_path):
+    (tmp_path / "columns.csv").write_text("column,kind,notation\nx,number,point\n")
+    people = make_people(x=["6.096", "2,5"])
+    assert get_features(read(tmp_path, people, ";")).x[0] == 6096
+    assert get_features(read(tmp_path, people, ";", columns=str(tmp_path / "columns.csv"))).x[0] == pytest.approx(6.096)
+
+
+def test_each_file_keeps_its_mark_and_order(tmp_path):
+    dates = pd.date_range("2021-01-01", periods=ROWS, freq="5D")
+    make_people(x=["3,75", "4,5"], seen=dates.strftime("%d/%m/%Y")).to_csv(tmp_path / "a.csv", sep=";", index=False)
+    make_people(x=["3.754", "4.125"], seen=dates.strftime("%m/%d/%Y")).to_csv(tmp_path / "b.csv", index=False)
+    data = table(tmp_path, ReadOptions(date_order="dmy"))
+    assert data.inputs_n[:, 0, 1].max() == 4.5 and set(data.inputs_n[:, 0, 2].tolist()) <= set(count_days(dates))
+
+
+def test_texts_among_the_numbers_of_a_sheet_have_thousands(tmp_path):
+    data = read(tmp_path, make_people(x=["1,234", *range(100, 9000, 100)]), name="rows.xlsx")
+    assert get_features(data).x[0] == 1234 and has_note(data, "'1,234' in x")
+
+
+def test_new_rows_that_look_like_summaries_are_predicted(tmp_path):
+    data = read(tmp_path, make_people(rating=["good", "poor", "average"]))
+    assert (
+        len(read_new(tmp_path, data, pd.DataFrame({"rating": ["good", "poor", "average"], "age": [25, 29, 54]}))[0])
+        == 3
+    )
+
+
+def test_grades_subjects_and_declared_values_are_categories(tmp_path):
+    subjects = [f"subject {letter}" for letter in "abcdefghijkl"]
+    people = make_people(grade=[f"{k}{end}" for k in range(1, 6) for end in ("+", "", "-")], subject=subjects)
+    data = read(tmp_path, people.assign(region=pd.Categorical(np.resize(["NA", "EU"], ROWS))), name="rows.parquet")
+    assert {"grade = 1-", "subject = subject a", "region = na"} <= set(get_features(data))

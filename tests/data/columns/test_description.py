@@ -196,7 +196,7 @@ def make_visits(name):
     return visits.assign(**{name: [f"P{k}" for k in who]}, outcome=draw.integers(0, 2, 60)[who])
 
 
-@pytest.mark.parametrize("name", ["patient_id", "Subject", "kennung"])
+@pytest.mark.parametrize("name", ["patient_id", "Subject", "USUBJID", "kennung"])
 def test_persons_on_both_sides_are_named_and_can_be_kept_together(tmp_path, name):
     visits = make_visits(name)
     assert has_note(read(tmp_path, visits), "60 of 60 test rows", f"--group_column {name}")
