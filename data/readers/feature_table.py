@@ -81,7 +81,9 @@ def make_samples(
     described = read_column_file(options.columns) if options.columns else {}
     sources, notes = match_sources(sources, list_named_labels(options, described) or find_label(sources, usual_labels))
     tables = [source.table for source in sources]
-    columns, of_guesses = describe_tables(tables, options, described, usual_labels, where)
+    known = match_known(list(tables[0].cells), options.known_columns)
+    choices = choose_columns(sources, options, described, usual_labels, where)
+    columns, of_guesses = describe_tables(tables, options, choices, known)
     labels = [one for one in columns if one.kind in LABELS]
     rows = label_rows(sources, columns, options.group_column, where)
     is_test_R = rows.part_R == "test"
@@ -89,8 +91,8 @@ def make_samples(
     found = [read_values(one, [column for column in columns if column.kind in FEATURES]) for one in tables]
     all_values = {name: np.concatenate([values[name] for values, _ in found]) for name in found[0][0]}
     values = {name: values_R[rows.kept_R] for name, values_R in all_values.items()}
-    columns, of_features = fit_features(columns, values, ~is_test_R, options.known_columns)
-    features, left_out = order_features(columns, options.known_columns), say_left_out(columns)
+    columns, of_features = fit_features(columns, values, ~is_test_R, known)
+    features, left_out = order_features(columns, known), say_left_out(columns)
     if not features:
         why = "; ".join(notes + left_out) or "there is none"
         raise UsageError(f"table: no column of {where} beside {rows.label!r} can be used: {why}")
@@ -135,42 +137,56 @@ def find_label(sources: Sequence[Source], usual: Sequence[str]) -> list[str]:
     return [name for name in usual if name in names][:1]
 
 
-def describe_tables(
-    tables: Sequence[Table], options: ReadOptions, described: dict[str, Choice], usual_labels: Sequence[str], where: str
-) -> tuple[list[Column], list[str]]:
-    """Return all columns with their kinds and notations, and notes on guesses that change values."""
-    names = list(tables[0].cells)
-    choices = collect_choices(names, options, described, usual_labels)
-    if not any(choice.kind in (*LABELS, guesses.LABEL) for choice in choices.values()):
-        raise UsageError(
-            f"table: {where} has the columns {listed(names, most=8)}: choose the one to predict with --label_column"
-        )
+def match_known(names: Sequence[str], records: Sequence[Mapping[str, Any]]) -> dict[str, Column]:
+    """Return the columns that the model knows which is trained further, in its order, by their names in the table."""
+    known = [read_column(record) for record in records]
+    exact = {one.name for one in known}
+    free = {plain_name(name): name for name in names if name not in exact}
+    here = (one.name if one.name in names else free.pop(plain_name(one.name), None) for one in known)
+    return {name: one for name, one in zip(here, known, strict=True) if name is not None}
+
+
+def choose_columns(
+    sources: Sequence[Source], options: ReadOptions, described: dict[str, Choice], usual: Sequence[str], where: str
+) -> dict[str, Choice]:
+    """Return what the user says of each column, with the label and the split. Raises UsageError without a label."""
+    tables = [source.table for source in sources]
+    choices = collect_choices(list(tables[0].cells), options, described, usual)
+    if not (labels := [name for name, choice in choices.items() if choice.kind in (*LABELS, guesses.LABEL)]):
+        names = listed(list(choices), most=8)
+        raise UsageError(f"table: {where} has the columns {names}: choose the one to predict with --label_column")
+    if sources[0].names is not None and choices[labels[0]].absent is None and len(labels) == 1:
+        choices[labels[0]] = replace(choices[labels[0]], absent=("?",))  # a DataFrame has NaN, so NA is meant
     if not any(choice.kind == "split" for choice in choices.values()):
         choices |= {name: Choice("split") for name in find_split(tables) if not choices[name].kind}
-    known = {plain_name(one.name): one for one in map(read_column, options.known_columns)}
+    return choices
+
+
+def describe_tables(
+    tables: Sequence[Table], options: ReadOptions, choices: dict[str, Choice], known: Mapping[str, Column]
+) -> tuple[list[Column], list[str]]:
+    """Return all columns with their kinds and notations, and notes on guesses that change values. A model that is
+    trained further reads those that it knows as it did, and no others."""
     free = [name for name, choice in choices.items() if choice.kind in ("", *FEATURES)]
-    new = [name for name in free if plain_name(name) not in known]
-    if len(new) < len(free):  # a model is trained further, and reads the columns that it knows as it did
-        for name in free:
-            then, choice = known.get(plain_name(name), Column(name, LEFT_OUT)), choices[name]
-            absent = then.absent if choice.absent is None else choice.absent
-            choices[name] = replace(choice, kind=then.kind, order=choice.order or then.order, absent=absent)
-    else:
-        new = []
+    free, choices = free if known.keys() & set(free) else [], dict(choices)
+    for name in free:
+        then, choice = known.get(name, Column(name, LEFT_OUT)), choices[name]
+        absent = then.absent if choice.absent is None else choice.absent
+        choices[name] = replace(choice, kind=then.kind, order=choice.order or then.order, absent=absent)
     summary = add_summaries(summarize_table(one, choices) for one in tables)
     mark, order = MARKS.get(options.decimal_mark or "", ""), options.date_order or ""
     columns, notes = guesses.describe_columns(summary, choices, mark, order)
+    new = set(free) - known.keys()
     return [replace(one, remark=NOT_KNOWN) if one.name in new else one for one in columns], notes
 
 
 def fit_features(
-    columns: Sequence[Column], values: Values, is_train_R: np.ndarray, known: Sequence[Mapping[str, Any]]
+    columns: Sequence[Column], values: Values, is_train_R: np.ndarray, known: Mapping[str, Column]
 ) -> tuple[list[Column], list[str]]:
     """Return the columns with what the training rows add, and notes. Those that a model knows keep their features."""
-    before = {plain_name(one.name): one for one in map(read_column, known)}
     fitted, notes = [], list[str]()
     for column in columns:
-        then = before.get(plain_name(column.name))
+        then = known.get(column.name)
         if column.kind not in FEATURES:
             fitted.append(column)
         elif then is None:
@@ -187,10 +203,10 @@ def fit_features(
     return fitted, notes
 
 
-def order_features(columns: Sequence[Column], known: Sequence[Mapping[str, Any]]) -> list[Column]:
+def order_features(columns: Sequence[Column], known: Mapping[str, Column]) -> list[Column]:
     """Return the columns that become features, in the order in which a model knows them."""
-    places = {plain_name(one["name"]): k for k, one in enumerate(known)}
-    return sorted((one for one in columns if one.kind in FEATURES), key=lambda one: places.get(plain_name(one.name), 0))
+    places = {name: k for k, name in enumerate(known)}
+    return sorted((one for one in columns if one.kind in FEATURES), key=lambda one: places.get(one.name, 0))
 
 
 def say_left_out(columns: Sequence[Column]) -> list[str]:

@@ -3,7 +3,10 @@ objects into flags and data, or a run into an object, belongs here."""
 
 from __future__ import annotations
 
+import contextlib
+import io
 import os
+import warnings
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
@@ -64,12 +67,16 @@ def train(
         settings |= {name: value for name, value in (("num_workers", workers), ("mode", graph)) if value is not None}
         if model is not None:
             settings["model"] = model if isinstance(model, str) else register_network(model)
+        if isinstance(settings.get("label_column"), list | tuple):
+            settings["label_column"] = ",".join(map(str, settings["label_column"]))
+        if isinstance(data, tuple | list):  # y is the label
+            settings.pop("label_column", None)
         given, frames = None, collect_frames(data, find_reading(settings).get("given"))
         if frames is not None and not takes_as_array(data, frames, settings):
             settings["dataset_name"] = frames.register()
         else:
             frames, (given, found) = None, name_data(data, settings)
-            settings = {"model": given and given.usual_model, **settings, **found}
+            settings = {"model": choose_network(given, settings), **settings, **found}
         config = choose_run(configure_run(settings), lambda name: configure_run(settings | {"run_name": name}))
         if frames is not None:
             given = frames.describe(config.to_json())
@@ -85,6 +92,12 @@ def train(
             if config.plots:
                 Run(folder, given).report()
     return Run(folder, given)
+
+
+def choose_network(given: GivenData | None, settings: dict[str, Any]) -> str | None:
+    """Return the network for arrays, unless the command line has one: that of the weights, or the usual one."""
+    usual = given.usual_model if given else None
+    return "mlp_table" if usual and settings.get("weights") and has_table_network(Path(settings["weights"])) else usual
 
 
 def find_reading(settings: dict[str, Any]) -> Mapping[str, Any]:
@@ -110,7 +123,8 @@ def takes_as_array(data: Any, frames: Frames, settings: dict[str, Any]) -> bool:
         return True
     try:
         given, found = name_data(data, older := dict(settings))
-        config = configure_run({"model": given and given.usual_model, **older, **found})
+        with warnings.catch_warnings(action="ignore"), contextlib.redirect_stderr(io.StringIO()):  # only a trial
+            config = configure_run({"model": choose_network(given, older), **older, **found})
     except UsageError:  # then no older version has trained on it
         return False
     return not config.rules_in_force.has_described_columns

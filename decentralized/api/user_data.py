@@ -291,8 +291,11 @@ def _find_type(classes: Sequence[Any]) -> str:
     return found.pop() if found in ({"int"}, {"bool"}) else "str"
 
 
-def read_names(names: Sequence[str], label_type: str | None) -> np.ndarray:
-    """Return the names of classes as the program had them; as numbers, where they are and nobody knows."""
+def read_names(names: Sequence[str], label_type: str | list[Any] | None) -> np.ndarray:
+    """Return the names of classes as the program had them; as numbers, where they are and nobody knows. ``label_type``
+    may be the labels themselves."""
+    if isinstance(label_type, list) and len(label_type) == len(names):
+        return np.array(label_type)
     if label_type == "bool":
         return np.array([name == "True" for name in names])
     is_number = label_type == "int" or label_type is None and all(map(str.isdecimal, names))

@@ -10,6 +10,7 @@ from typing import Any
 
 import numpy as np
 import pandas as pd
+from pandas.api.types import infer_dtype
 from torch import Tensor
 
 from decentralized.api.user_data import LABELS, GivenData, check_labels_fit
@@ -24,8 +25,6 @@ from decentralized.utils.config.fields import read_type_hints
 from decentralized.utils.errors import UsageError
 from decentralized.utils.files import read_bytes
 from decentralized.utils.registry import DATASETS
-
-TYPES = {"boolean": "bool", "integer": "int", "floating": "int", "mixed-integer-float": "int"}  # of labels, by pandas
 
 
 @dataclass(eq=False)
@@ -55,7 +54,8 @@ class Frames:
         for table in (source.table for source in self._sources):
             digest.update(repr([self.label, *table.types.items()]).encode())
             digest.update(pd.util.hash_pandas_object(table.cells, index=False).to_numpy().astype("<u8").tobytes())
-        self._first = self.parts[0].set_axis(list(self._sources[0].table.cells), axis=1).copy()  # the program may go on
+        names = list(self._sources[0].table.cells)
+        self._frames = [part.set_axis(names, axis=1).copy() for part in self.parts]  # the program may change its own
         self.name = f"table-{digest.hexdigest()[:6]}"
         DATASETS[self.name] = lambda path, options: self.read(options).arrays
         return self.name
@@ -72,24 +72,35 @@ class Frames:
         if options.label_column is None and self.label and not options.columns:
             options = dataclasses.replace(options, label_column=one_line(self.label))
         asked, notes = plain_name(options.label_column or ""), []
-        whole = [one for name, one in self._first.items() if plain_name(str(name)) == asked and one.dtype.kind in "iu"]
-        if whole and not options.label_kind and not options.columns and FEW < whole[0].nunique() <= len(whole[0]) / 2:
+        named = (one.dropna().astype(object) for name, one in self._frames[0].items() if plain_name(str(name)) == asked)
+        whole = [one for one in named if infer_dtype(one) == "integer" and FEW < one.nunique() <= len(one) / 2]
+        if whole and not options.label_kind and not options.columns:
             options = dataclasses.replace(options, label_kind="classes")
             notes.append(f"the whole numbers in {whole[0].name} are classes: label_kind='value' predicts a value")
         data = make_samples(self._sources, options, "the DataFrame", usual)
-        arrays, reading = data.arrays, dict(data.arrays.reading)
-        if arrays.task.one_class:
-            found = TYPES.get(pd.api.types.infer_dtype(self._first[reading["label"]].dropna().astype(object)), "str")
-            is_whole = all(name.removeprefix("-").isdecimal() for name in arrays.task.names)
-            reading["labels"] = "str" if found == "int" and not is_whole else found
-        given = self._first.drop(columns=reading["label"], errors="ignore")
-        if all(kind.kind in "biuf" for kind in given.dtypes) and all(
-            one["kind"] == "number" for one in reading["columns"]
-        ):
+        reading = dict(data.arrays.reading)
+        if data.arrays.task.one_class:
+            reading["labels"] = self._spell_classes(data)
+        given = self._frames[0].drop(columns=reading["label"], errors="ignore")
+        are_numbers = all(one["kind"] == "number" for one in reading["columns"])
+        if are_numbers and all(kind.kind in "biuf" for kind in given.dtypes):
             reading["given"] = list(given.columns)
-        return dataclasses.replace(
-            data, arrays=dataclasses.replace(arrays, reading=reading, notes=(*arrays.notes, *notes))
-        )
+        arrays = dataclasses.replace(data.arrays, reading=reading, notes=(*data.arrays.notes, *notes))
+        return dataclasses.replace(data, arrays=arrays)
+
+    def _spell_classes(self, data: TableData) -> str | list[Any]:
+        """Return the type of the labels; or the label of each class, where its name and a type do not give it."""
+        arrays = data.arrays
+        labels = pd.concat([frame[arrays.reading["label"]].astype(object) for frame in self._frames], ignore_index=True)
+        labels = labels.iloc[np.concatenate([data.rows_n, data.rows_m])]
+        firsts = labels.groupby(np.concatenate([arrays.targets_n, arrays.test_targets_m])).first().tolist()
+        firsts = [one.item() if isinstance(one, np.generic) else one for one in firsts]
+        if all(isinstance(one, bool) for one in firsts):
+            return "bool"
+        if all(name.removeprefix("-").isdecimal() for name in arrays.task.names) and str not in map(type, firsts):
+            return "int"
+        is_plain = len(set(map(type, firsts))) == 1 and isinstance(firsts[0], str | float)
+        return firsts if is_plain and firsts != list(arrays.task.names) else "str"
 
     def describe(self, config: Mapping[str, Any]) -> GivenData:
         """Return them as the run with these flags has read them."""
@@ -103,7 +114,7 @@ class Frames:
 def collect_frames(data: Any, given: list[str] | None = None) -> Frames | None:
     """Return the DataFrames of a program with their labels; None for other data. ``given``: the columns of the
     DataFrame that a model was trained on, which an array of this width has too."""
-    if isinstance(data, pd.DataFrame):
+    if isinstance(data, pd.DataFrame) and has_own_names(data):
         usual = [str(name) for name in data.columns if str(name).lower() in LABELS]
         return Frames([data], usual[0] if len(usual) == 1 else None)
     if not isinstance(data, tuple | list) or len(data) not in (2, 4):
@@ -111,7 +122,7 @@ def collect_frames(data: Any, given: list[str] | None = None) -> Frames | None:
     first = data[0]
     if given and not isinstance(first, pd.DataFrame) and np.shape(first)[1:] == (len(given),):
         first = pd.DataFrame(np.asarray(first), columns=given)
-    if not isinstance(first, pd.DataFrame) or not first.columns.is_unique:
+    if not isinstance(first, pd.DataFrame) or not has_own_names(first):
         return None
     labels = [np.asarray(one.numpy(force=True) if isinstance(one, Tensor) else one) for one in data[1::2]]
     if labels[0].ndim != 1 and labels[0].shape[1:] != (1,):  # several values or findings
@@ -129,5 +140,10 @@ def collect_frames(data: Any, given: list[str] | None = None) -> Frames | None:
         elif missing := [str(column) for column in first.columns if column not in inputs]:
             raise UsageError(f"X lacks columns that the training samples have: {', '.join(missing[:5])}.")
         column = named.array if isinstance(named, pd.Series) else values.ravel()
-        parts.append(inputs[first.columns].assign(**{name: column}))
+        parts.append(inputs[first.columns].set_axis(list(map(str, first.columns)), axis=1).assign(**{name: column}))
     return Frames(parts, name)
+
+
+def has_own_names(frame: pd.DataFrame) -> bool:
+    """Return whether the names of all columns differ; else the DataFrame can only be an array."""
+    return len({one_line(str(name)) for name in frame.columns}) == frame.shape[1]

@@ -103,3 +103,28 @@ def test_a_test_frame_is_matched_by_name():
     frame = make_frame()[["age", "sex"]]
     found = read_frame((frame[:100], np.arange(100) % 2, frame[100:].iloc[:, ::-1], np.arange(20) % 2))
     assert found.test_inputs_m[:, 0, 0].tolist() == frame.age[100:].tolist() and found.test_sources[0] == "test row 100"
+
+
+@pytest.mark.parametrize("labels", [[" <=50K", " >50K"], ["NA", "EU"], pd.Categorical([0.5, 1.5])], ids=str)
+def test_predictions_are_the_labels_of_the_program(tmp_path, labels):
+    X = make_frame()[["age", "weight"]].set_axis(pd.MultiIndex.from_tuples([("a", "mean"), ("a", "max")]), axis=1)
+    y = pd.Series(labels).iloc[(X.iloc[:, 0] > 55).astype(int)].reset_index(drop=True)
+    run = dl.train((X, y), label_column="ignored", results_dir=tmp_path, **FEW)
+    assert np.mean(run.predict(X)[run.test_samples] == y[run.test_samples]) == pytest.approx(
+        run.summary["test_accuracy"]
+    )
+    assert run.summary["test_samples"] == 24
+
+
+def test_columns_that_differ_in_letter_case_train_on(tmp_path):
+    frame = make_people(B=["u", "v"]).assign(b=np.linspace(0, 1, ROWS))
+    first = dl.train(frame, results_dir=tmp_path, **FEW)
+    later = dl.train(frame, first.model, lr=1e-12, results_dir=tmp_path, **FEW)
+    np.testing.assert_allclose(later.predict_proba(frame), first.predict_proba(frame), atol=1e-5)
+
+
+def test_flags_of_tables_apply_to_numbers_without_a_warning(tmp_path, capsys):
+    run = dl.train(make_numbers(), ignore_columns=["weight"], stages=2, results_dir=tmp_path, **FEW)
+    assert [one["name"] for one in run.model.reading["columns"]] == [
+        "age"
+    ] and "no effect" not in capsys.readouterr().err

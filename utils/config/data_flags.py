@@ -31,6 +31,7 @@ SERIES = When(lambda c: c.dataset_name in ("air", "timeseries"), "it applies to 
 OWN_SERIES = When(lambda c: c.dataset_name == "timeseries", "it needs --dataset_name timeseries")
 TEXT = When(lambda c: c.dataset_name == "text", "it applies to texts")
 TABLE = When(lambda c: is_table_data(c.dataset_name), "it applies to tables")
+DESCRIBED = When(lambda c: c.rules_in_force.has_described_columns, "the run follows older rules (add --rules 8)")
 CELLS = When(lambda c: TABLE.counts(c) or OWN_SERIES.counts(c), "it applies to your own tables and time series")
 TABLE_OR_TEXT = When(lambda c: TABLE.counts(c) or TEXT.counts(c), "it applies to tables and texts")
 LABELLED = When(
@@ -156,7 +157,7 @@ class TargetFlags:
 
     label_kind: str | None = flag(
         None, help="table, text: whether the label column has classes to predict, or a value (default: a value where "
-        "there are fractions or over 20 numbers)", choices=("classes", "value"),
+        "there are fractions or over 20 numbers)", choices=("classes", "value"), when=DESCRIBED,
     )
 
 
@@ -166,17 +167,17 @@ class DescriptionFlags:
 
     columns: str | None = flag(
         None, help="table: file that says the kind and the notation of columns, such as an edited columns.csv of a run",
-        metavar="FILE", marks="file",
+        metavar="FILE", marks="file", when=DESCRIBED,
     )
-    ignore_columns: tuple[str, ...] = flag((), help="table: columns to leave out")
-    category_columns: tuple[str, ...] = flag((), help="table: columns of categories, such as postal codes")
+    ignore_columns: tuple[str, ...] = flag((), help="table: columns to leave out", when=DESCRIBED)
+    category_columns: tuple[str, ...] = flag((), help="table: columns of categories, such as postal codes", when=DESCRIBED)
     group_column: str | None = flag(
         None, help="table: column that names a person or the like, whose rows stay together when test and validation "
-        "rows are drawn", metavar="NAME",
+        "rows are drawn", metavar="NAME", when=DESCRIBED,
     )
     missing_values: tuple[str, ...] = flag(
         (), help="table: what stands for a missing value, instead of ?, NA, NaN, null and the like ('': only empty "
-        "cells)",
+        "cells)", when=DESCRIBED,
     )
 
 

@@ -104,11 +104,11 @@ def needs_sgd(flags: Mapping[str, Any]) -> bool:
 
 
 def choose_table_network(flags: Mapping[str, Any]) -> str:
-    """Return the network for a table. It is ``mlp`` where ``--weights`` are those of one, and under SGD, at whose usual
-    rates ``mlp_table`` may diverge."""
+    """Return the network for a table. It is ``mlp`` where ``--weights`` are those of one, under SGD, at whose usual
+    rates ``mlp_table`` may diverge, and where it is split into stages."""
     if flags.get("weights") and Path(flags["weights"]).is_file():
         return "mlp_table" if load(RECOGNITION, "weights", "recognition")(Path(flags["weights"])) else "mlp"
-    return "mlp" if needs_sgd(flags) else "mlp_table"
+    return "mlp" if needs_sgd(flags) or flags.get("stages", 1) > 1 else "mlp_table"
 
 
 def choose_table_optimizer(flags: Mapping[str, Any]) -> dict[str, Any]:

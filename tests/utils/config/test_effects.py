@@ -54,7 +54,10 @@ EXAMPLES: dict[str, list[tuple[str, str]]] = {
     "text_column": [("--text_column words", "--text_column words --dataset_name text")],
     "label_column": [("--label_column kind", "--label_column kind --dataset_name text")],
     "label_kind": [("--label_kind value", "--label_kind value --dataset_name table")],
-    "group_column": [("--group_column who", "--group_column who --dataset_name table")],
+    "group_column": [
+        ("--group_column who", "--group_column who --dataset_name table"),
+        ("--group_column who --dataset_name table --rules 7", "--group_column who --dataset_name table --rules 8"),
+    ],
     "owner_column": [("--owner_column who", "--owner_column who --dataset_name text")],
     "layers": [("--layers 2", "--layers 2 --model gpt")],
     "heads": [("--heads 2 --model cnn", "--heads 2 --model transformer")],
