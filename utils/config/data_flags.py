@@ -170,7 +170,9 @@ class DescriptionFlags:
         metavar="FILE", marks="file", when=DESCRIBED,
     )
     ignore_columns: tuple[str, ...] = flag((), help="table: columns to leave out", when=DESCRIBED)
-    category_columns: tuple[str, ...] = flag((), help="table: columns of categories, such as postal codes", when=DESCRIBED)
+    category_columns: tuple[str, ...] = flag(
+        (), help="table: columns of categories, such as postal codes", when=DESCRIBED,
+    )
     group_column: str | None = flag(
         None, help="table: column that names a person or the like, whose rows stay together when test and validation "
         "rows are drawn", metavar="NAME", when=DESCRIBED,
