@@ -36,13 +36,14 @@ def describe_inputs(trained: TrainedModel) -> dict[str, Any]:
     if "columns" in reading:
         missing = sorted(UNKNOWN | {""} if reading.get("is_described") else MISSING)
         cells = {"categories": "lower case", "missing": missing} if reading.get("kind") == "table" else {}
-        return {"features": name_features(reading, shape[1]), **cells}
+        return {"features": reading.get("given") or name_features(reading, shape[1]), **cells}
     return {key: reading[key] for key in ("sample_rate", "seconds") if key in reading}
 
 
 def describe_table(trained: TrainedModel) -> dict[str, Any]:
     """Return how each column of a table is read, and the features that it becomes."""
-    columns = [{**one, "features": name_parts(one)} for one in trained.reading["columns"]]
+    parts = 1 if trained.reading.get("given") else None  # then the export itself notes what is missing
+    columns = [{**one, "features": name_parts(one)[:parts]} for one in trained.reading["columns"]]
     return describe_outputs(trained) | describe_inputs(trained) | {"columns": columns}
 
 

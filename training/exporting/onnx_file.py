@@ -35,7 +35,6 @@ class Answers(nn.Module):
     def __init__(self, trained: TrainedModel):
         super().__init__()
         self.model, self.task = Model(copy.deepcopy(trained)), trained.task
-        self.model.reading = {**trained.reading, "given": None}  # an export takes the features that it names
         by_task = {"regression": ["values"], "language": ["logits"]}
         self.names = by_task.get(self.task.kind, ["logits", "probabilities"])
 

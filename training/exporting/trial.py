@@ -8,7 +8,7 @@ from __future__ import annotations
 import torch
 from torch import Tensor, nn
 
-from decentralized.training.exporting.model_notes import describe_inputs, read_pixel_range
+from decentralized.training.exporting.model_notes import describe_inputs, name_features, read_pixel_range
 from decentralized.training.prediction.trained_model import TrainedModel
 from decentralized.utils.errors import UsageError
 
@@ -33,6 +33,9 @@ def make_inputs(trained: TrainedModel, count: int, shape: tuple[int, ...]) -> Te
     for place, mean, std in zip(trained.reading.get("places", range(F)), trained.mean_C, trained.std_C, strict=True):
         if place >= 0:
             values_BTF[..., place] = mean + std * values_BTF[..., place]
+    if given := trained.reading.get("given"):  # the columns of a DataFrame of numbers, some of which may be unused
+        features = name_features(trained.reading, F)
+        values_BTF = values_BTF[..., [features.index(name) if name in features else 0 for name in given]]
     values_BTF[1::2, 0, 0] = torch.nan
     values_BTF[2::3, (T + 1) // 2 :] = torch.nan
     return values_BTF[:, 0] if T == 1 else values_BTF

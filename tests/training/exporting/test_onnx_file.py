@@ -19,6 +19,7 @@ from decentralized.data.tasks.classification import Classification
 from decentralized.training import export
 from decentralized.training.export import export_model
 from decentralized.training.exporting.model_notes import describe_inputs, name_features
+from decentralized.training.exporting.onnx_file import open_session
 from decentralized.training.prediction.model_object import Model
 from decentralized.training.prediction.trained_model import TrainedModel, open_model
 from decentralized.utils.errors import UsageError
@@ -149,6 +150,19 @@ def test_files_stand_alone_and_say_nothing_of_this_machine(exported):
         content = (folder / f"{name}.onnx").read_bytes()
         assert not [word for word in (ROOT, folder.parent, "site-packages", ".py\"") if os.fsencode(word) in content]
         assert (folder / f"{name}.onnx").stat().st_mode == (folder / f"{name}.npz").stat().st_mode
+
+
+@pytest.mark.slow
+def test_the_description_of_a_table_lies_beside_its_model(tmp_path):
+    table = pd.DataFrame({"fee": np.resize(["1,5 €", "?", "20 €"], 60), "sex": np.resize(["F", "m"], 60)})
+    flags = dict(workers=2, epochs=2, partition="iid", quiet=True, results_dir=tmp_path)
+    run = dl.train((table, np.arange(60) % 2), **flags)
+    session = open_session(run.export(tmp_path / "model.onnx"))
+    notes = json.loads((tmp_path / "model.columns.json").read_text())
+    assert notes["features"] == ["fee", "fee is missing", "sex = f", "sex = m"]
+    assert [notes["columns"][0][key] for key in ("kind", "mark", "unit")] == ["number", ",", "€"]
+    found = session.run(None, {"inputs": np.array([[1.5, 0, 1, 0], [np.nan, 1, 0, 1]], np.float32)})[1]
+    np.testing.assert_allclose(found, run.predict_proba(table[:2]), atol=1e-5)
 
 
 def test_features_of_tables_and_series_are_named_in_their_order():
