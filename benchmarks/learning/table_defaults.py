@@ -21,6 +21,7 @@ from decentralized import main as main_command, main_pruned
 from decentralized.benchmarks.harness import POSITIVE, FurtherOptions, Report, benchmark, option
 from decentralized.benchmarks.settings import run_quietly
 from decentralized.benchmarks.tables import Table
+from decentralized.utils.config import Config
 from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_json
@@ -78,6 +79,7 @@ def measure_split(name: str, cells: pd.DataFrame, split: int, options: Options) 
 @benchmark(Options, __doc__)
 def main(options: Options) -> Report:
     """Train on each split of each table."""
+    options.parse_further(Config)
     if options.first_split < 0:
         raise UsageError(f"--first_split is {options.first_split}: it must not be negative.")
     tables = {name: read_cells(name, Path(options.tables_dir)) for name in options.tables}
