@@ -70,7 +70,8 @@ def check_replay(config: Config, data: Mapping[str, Any]) -> None:
     record = read_json(config.config)
     try:
         what = data_differences(record["identity"]["data"], dict(data))
-        others = any(record["config"].get(name) != getattr(config, name) for name in OF_DATA)
+        then, asked = Config().to_json() | record["config"], config.to_json()  # older records lack newer flags
+        others = any(then[name] != asked[name] for name in OF_DATA)
         recorded_files = dict(record["files"])
     except (KeyError, TypeError, ValueError, AttributeError):  # settings alone, or the record of an older version
         return
