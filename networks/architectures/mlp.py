@@ -97,6 +97,5 @@ def mlp_table(num_classes: int, input_shape: tuple[int, ...]) -> TableNetwork:
     return TableNetwork(num_classes, math.prod(input_shape))
 
 
-mlp_deep.takes = mlp_smooth.takes = "anything"
-mlp_table.takes = "sequences"
+mlp_deep.takes = mlp_smooth.takes = mlp_table.takes = "anything"
 mlp.takes_short = "anything"  # tables, say; stored models take longer sequences as images

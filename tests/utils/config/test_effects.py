@@ -366,7 +366,7 @@ def test_only_the_first_process_warns(monkeypatch):
 NUMERIC = {f.name for f in dataclasses.fields(Config) if f.metadata["changes_results"]}
 HARMLESS = [
     words for name in EXAMPLES.keys() & NUMERIC for words, _ in EXAMPLES[name]
-    if "no effect" in said(words)[-1] and not re.search("topology_file|cuda|model|imagefolder|name text", words)
+    if "no effect" in said(words)[-1] and not re.search("topology_file|cuda|model|imagefolder|name t[ea]", words)
 ]  # fmt: skip
 
 
