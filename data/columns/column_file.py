@@ -120,7 +120,8 @@ def read_role_flags(
 
 def find_flags(path: str) -> dict[str, str]:
     """Return the flags that a file stands for, and from which defaults follow."""
-    owners = [name for name, choice in read_column_file(path).items() if choice.kind == "owner"]
+    described = read_column_file(path) if Path(path).expanduser().is_file() else {}  # else the reader refuses it
+    owners = [name for name, choice in described.items() if choice.kind == "owner"]
     return {"dataset_name": "table", **({"owner_column": owners[0]} if len(owners) == 1 else {})}
 
 

@@ -24,7 +24,8 @@ TABLE = "--dataset_name table --owner_column site"
     ("--dataset_name imagefolder --partition natural", "samples"), (f"{TABLE} --worker_weights equal", "equal"),
     (f"{TABLE} --dp_noise 1", "equal"), (f"{TABLE} --protocol fedavg", "equal"), (f"{TABLE} --rules 7", "equal"),
     (f"{TABLE} --protocol local", "equal"), (f"{TABLE} --aggregation median", "equal"), ("--dataset_name air", "equal"),
-    (f"{TABLE} --partition iid", "equal"), ("--dataset_name table", "equal"),
+    (f"{TABLE} --partition iid --model mlp", "equal"), ("--dataset_name table --model mlp", "equal"),
+    ("--dataset_name table", "samples"),
 ])  # fmt: skip
 def test_the_default(flags, weights):
     assert parse(Config, flags.split(), "").worker_weights == weights
