@@ -24,7 +24,7 @@ class Scale(NamedTuple):
 
 @dataclass(frozen=True)
 class Column:
-    """How a column is read. ``mark``, ``unit`` and ``order``: its notation ('': none was seen). ``absent``: the words
+    """Say how a column is read. ``mark``, ``unit`` and ``order``: its notation ('': none was seen). ``absent``: words
     that stand for a missing value (None: the usual ones). ``remark``: why it is left out, or what else to know of it.
     ``is_stated``: the user has said its mark.
 
@@ -86,7 +86,7 @@ def name_parts(record: Mapping[str, Any] | str) -> list[str]:
 
 @dataclass(frozen=True)
 class Choice:
-    """What a user says of a column; '' and None leave it to its cells."""
+    """Hold what a user says of a column; '' and None leave it to its cells."""
 
     kind: str = ""
     mark: str = ""

@@ -108,7 +108,7 @@ def read_parts(sources: Sequence[Source], split: Sequence[Column]) -> np.ndarray
         if split and not source.part:
             words = write_cells(source.table.cells[split[0].name]).str.lower()
         if odd := sorted(set(words) - PARTS.keys() - {""}):
-            raise UsageError(f"table: {shortened(odd[0])} in {split[0].name} is no part: write train, val or test")
+            raise UsageError(f"table: {shortened(odd[0])} in {split[0].name} is not train, val or test: correct it")
         parts.append(words.map(PARTS | {"": "train"}).to_numpy(dtype=object))
     return np.concatenate(parts)
 

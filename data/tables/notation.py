@@ -1,4 +1,4 @@
-"""How each column writes its numbers, dates and categories, decided by its own cells.
+"""Decide by its own cells how each column writes its numbers, dates and categories.
 
 A cell that can be read in one way only is read so. The notation of its column decides the others: whether 3.570 is a
 fraction, and whether 03/04/21 is in March. Other columns have a say only where a column's own cells leave a doubt.
@@ -59,7 +59,7 @@ WRONG_SPAN, CLEARLY = 20 * 365, 3.0  # days that are taken for years span more, 
 
 @dataclass(frozen=True)
 class NumberCounts:
-    """What the cells of a column say of its numbers; counts of several tables add up. ``proofs``: cells that show
+    """Count how a column writes its numbers; counts of several tables add up. ``proofs``: cells that show
     either decimal mark; ``doubts``: those that fit both, by the mark that they have, with an example in ``doubt``;
     ``short``: whole numbers below 1000; ``units``: numbers by their unit ('': none); ``bounds``: such as <0.5;
     ``separated``: numbers in files with commas between the columns."""
@@ -227,7 +227,7 @@ def read_hours(column: pd.Series) -> np.ndarray:
 
 @dataclass(frozen=True)
 class DateCounts:
-    """What the cells of a column say of its dates; counts of several tables add up. By each order of day, month and
+    """Count how a column writes its dates; counts of several tables add up. By each order of day, month and
     year: how many cells it ``fits``, the first and the last day that it gives (``spans``), and how many of these are
     ``firsts`` of a month. ``doubt``: a cell that depends on the order. ``dates``: cells that fit the best order of
     their own table."""
