@@ -114,7 +114,7 @@ MOVED = {  # since version 0.1, inside the package; modules of a package that mo
     "data.transforms": "data.core.transforms",
     "federated.identity": "federated.node_keys",
     "federated.rounds": "federated.exchange",
-    "given_data": "api.user_data",
+    "given_data": "api.inputs.user_data",
     "given_graph": "api.user_graph",
     "given_network": "api.user_network",
     "homogeneous.evaluation": "homogeneous.policy_comparison",

@@ -15,11 +15,13 @@ from torch import nn
 
 from decentralized.api.behaviour import record_behaviour
 from decentralized.api.changed_code import check_same_code, choose_run, has_own_code, is_own_code
+from decentralized.api.inputs.user_data import GivenData, register_data
+from decentralized.api.inputs.user_frames import Frames, collect_frames
 from decentralized.api.keywords import make_arguments, name_keywords
+from decentralized.api.module_inputs import fit_inputs
+from decentralized.api.own_ideas import register_ideas, reopen_ideas
 from decentralized.api.run_object import Run
 from decentralized.api.stored_answers import check_answers, find_first_stage, read_answers, write_answers
-from decentralized.api.user_data import GivenData, register_data
-from decentralized.api.user_frames import Frames, collect_frames
 from decentralized.api.user_graph import register_graph, reopen_graph
 from decentralized.api.user_network import keep_network, register_network, reopen_network, trim_start, write_start
 from decentralized.networks.model_files import read_metadata
@@ -62,6 +64,7 @@ def train(
         settings["results_dir"] = Path(settings["results_dir"]).expanduser()
     settings.setdefault("resume", not settings.get("overwrite"))
     with restore_settings(), name_keywords():
+        settings = register_ideas(settings)
         if graph is not None and not isinstance(graph, str | os.PathLike):
             graph, workers = register_graph(graph, workers)
         settings |= {name: value for name, value in (("num_workers", workers), ("mode", graph)) if value is not None}
@@ -77,6 +80,7 @@ def train(
         else:
             frames, (given, found) = None, name_data(data, settings)
             settings = {"model": choose_network(given, settings), **settings, **found}
+        settings = fit_inputs(model, settings)
         config = choose_run(configure_run(settings), lambda name: configure_run(settings | {"run_name": name}))
         if frames is not None:
             given = frames.describe(config.to_json())
@@ -150,14 +154,16 @@ def train_with_records(config: Config) -> None:
 
 
 def open_run(
-    folder: str | os.PathLike[str], *, data: Any = None, model: Any = None, label_column: str | None = None
-) -> Run:
+    folder: str | os.PathLike[str], *, data: Any = None, model: Any = None, label_column: str | None = None,
+    **ideas: Any,
+) -> Run:  # fmt: skip
     """Open a run that was trained before. ``data``, with its ``label_column``, and ``model``: the objects that it was
     made from, if it was."""
     with restore_settings(), name_keywords():
         run = Run(folder := Path(folder).expanduser())
         for stage in [seed.stage for seed in run.seeds] or [run.stage]:
             reopen_graph(run.config["mode"], stage)
+        reopen_ideas(run.config, ideas)
         given = None
         if data is not None:
             name = run.config["dataset_name"]

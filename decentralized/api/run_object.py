@@ -20,10 +20,11 @@ import torch
 from torch import Tensor
 
 from decentralized.api.changed_code import check_same_code, has_own_code
+from decentralized.api.inputs.user_data import GivenData, read_names, store_inputs
 from decentralized.api.keywords import make_arguments, name_keywords
 from decentralized.api.label_results import write_results
+from decentralized.api.own_ideas import name_method, register_ideas
 from decentralized.api.stored_answers import check_answers
-from decentralized.api.user_data import GivenData, read_names, store_inputs
 from decentralized.api.user_network import restore_network
 from decentralized.networks import find_head
 from decentralized.training.core.frozen_features import take_raw_features
@@ -192,9 +193,10 @@ class Run:
 
     # ---- scores -----------------------------------------------------------------------------------
 
-    def scores(self, method: str = "cascade", **flags: Any) -> pd.Series:
+    def scores(self, method: Any = "cascade", **flags: Any) -> pd.Series:
         """Return how much each training sample helped the model (NaN for others). ``method``: cascade, dice,
         delete, if or random; ``flags``: those of ``main_pruned.py``."""
+        method = name_method(method)
         with self._opened(flags) as stage1:
             scores_n = stage1.scores(method)[0].numpy()
             ids = stage1.job.train_ids.numpy()
@@ -217,9 +219,10 @@ class Run:
             **list_values(record)
         )
 
-    def prune(self, method: str = "cascade", *, keep: float = 0.85, **flags: Any) -> Run:
+    def prune(self, method: Any = "cascade", *, keep: float = 0.85, **flags: Any) -> Run:
         """Train again on the share ``keep`` of the samples, and return that run; ``verdict`` compares it with this one
         and with random pruning. They cover each worker's data, or with ``selection="top"`` have the highest scores."""
+        method = name_method(method)
         with self._opened({**flags, "pruning_algorithm": method, "train_ratio": keep}) as stage1:
             check_ratios(stage1)
             record = prune(stage1, method, keep, reuse=True)
@@ -242,7 +245,7 @@ class Run:
     @contextlib.contextmanager
     def _configured(self, flags: dict[str, Any]) -> Iterator[PruningConfig]:
         """Lock the run, and yield its configuration with these flags."""
-        words = make_arguments({"stage1_dir": self.stage, **flags}, PruningConfig)
+        words = make_arguments(register_ideas({"stage1_dir": self.stage, **flags}), PruningConfig)
         for key, field, registry in (("data", "dataset_name", DATASETS), ("model", "model", NETWORKS)):
             if self.config[field] not in registry and OF_OBJECT.search(self.config[field]):
                 raise UsageError(

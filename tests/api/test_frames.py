@@ -7,7 +7,7 @@ import torch
 from torch import nn
 
 import decentralized as dl
-from decentralized.api.user_frames import collect_frames
+from decentralized.api.inputs.user_frames import collect_frames
 from decentralized.data.core.arrays import ReadOptions
 from decentralized.utils.errors import UsageError
 from tests.data.columns.made_up import ROWS, make_people, read

@@ -9,7 +9,7 @@ import pytest
 import torch
 from PIL import Image
 
-from decentralized.api.user_data import GivenData, register_data
+from decentralized.api.inputs.user_data import GivenData, register_data
 from decentralized.data import dataset_loader
 from decentralized.data.core.arrays import Arrays, Owners
 from decentralized.data.dataset_loader import load_dataset

@@ -13,7 +13,7 @@ import pandas as pd
 from pandas.api.types import infer_dtype
 from torch import Tensor
 
-from decentralized.api.user_data import LABELS, GivenData, check_labels_fit
+from decentralized.api.inputs.user_data import LABELS, GivenData, check_labels_fit
 from decentralized.data.columns.cell_counts import FEW
 from decentralized.data.columns.row_sources import Source, tabulate_frame
 from decentralized.data.core.arrays import ReadOptions
