@@ -19,8 +19,8 @@ if TYPE_CHECKING:  # these take longer to load than the rest of the package
 
 PACKAGE = "decentralized"
 TOP_LEVEL = {
-    "benchmarks", "data", "federated", "homogeneous", "ledger", "main", "main_pruned", "networks", "training", "utils",
-    "valuation", "visualization", "workers",
+    "benchmarks", "data", "federated", "homogeneous", "ledger", "main", "main_pruned", "networks", "peers", "training",
+    "utils", "valuation", "visualization", "workers",
 }  # fmt: skip
 MOVED = {  # since version 0.1, inside the package; modules of a package that moved are found there
     "api.model_object": "training.prediction.model_object",

@@ -25,7 +25,7 @@ FOLDERS = """
     training/measuring training/remote training training/scoring training/labels training/stage2
     visualization/drawing visualization/reading visualization/plots visualization/report
     visualization valuation homogeneous/report homogeneous ledger/signing ledger/checking ledger/payment ledger
-    federated federated/app
+    federated federated/app peers/links peers
     decentralized/api/inputs decentralized/api decentralized
     benchmarks benchmarks/learning benchmarks/scores benchmarks/speed benchmarks/device benchmarks/simulators
     benchmarks/applications benchmarks/labels benchmarks/pruning
@@ -37,7 +37,7 @@ SEES_ONLY = {  # packages that see less than all that is below them
     "networks": ("utils/",),
     "visualization": ("utils/",),
 }
-APPLICATIONS = ("valuation", "homogeneous", "ledger", "federated")  # they do not import each other
+APPLICATIONS = ("valuation", "homogeneous", "ledger", "federated", "peers")  # they do not import each other
 SIGNPOSTS = {"utils/args.py", "utils/influence.py", "workers/worker_vision.py"}  # for readers; former names come first
 # Of these names the folder says which file is meant.
 MAY_REPEAT = {"__init__", "__main__", "legacy", "args", "commands", "demo", "server", "plots", "page"}
