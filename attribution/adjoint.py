@@ -88,16 +88,16 @@ def multiply_transposed(coefficient: Coefficient | None, adjoint_ND: Tensor) -> 
 def backpropagate_round_end(step: Step, adjoint: Adjoint, P: int, arrived: Products | None = None) -> Adjoint:
     """Return mu and nu, the adjoints before what follows the last local step of a round. ``adjoint`` stays as it is.
     ``arrived`` is filled with the adjoint that each matrix multiplies."""
-    around = step.round
+    around, multiply_back = step.round, step.multiply_back or multiply_transposed
     if not step.last:
         return adjoint
     if around.end is None and not around.mix_momentum and arrived is None:  # parameters and statistics at once
-        return Adjoint(multiply_transposed(around.mixing, adjoint.rows_ND), adjoint.momentum_NS, adjoint.others)
+        return Adjoint(multiply_back(around.mixing, adjoint.rows_ND), adjoint.momentum_NS, adjoint.others)
 
     def multiply(line: Line, source: str, adjoint_NP: Tensor) -> Tensor:
         if arrived is not None and isinstance(line.sources[source], sparse.csr_array):
             arrived[around.lines.index(line), source] = adjoint_NP
-        return multiply_transposed(line.sources[source], adjoint_NP)
+        return multiply_back(line.sources[source], adjoint_NP)
 
     after = {"rows": adjoint.rows_ND[..., :P], "momentum": adjoint.momentum_NS, **adjoint.others}
     before = transposed(around.lines, after, multiply)
@@ -106,7 +106,7 @@ def backpropagate_round_end(step: Step, adjoint: Adjoint, P: int, arrived: Produ
     )
     if P == adjoint.rows_ND.shape[-1]:
         return Adjoint(mu_NP, nu_NS, before)
-    rows_ND = multiply_transposed(around.mixing, adjoint.rows_ND).clone()  # statistics are averaged whatever lines do
+    rows_ND = multiply_back(around.mixing, adjoint.rows_ND).clone()  # statistics are averaged whatever lines do
     rows_ND[..., :P] = mu_NP
     return Adjoint(rows_ND, nu_NS, before)
 
@@ -168,9 +168,8 @@ def backpropagate_step(
         for name, source in KEPT.items():
             if name in before:
                 before[source] = before[source] + before.pop(name)
-        others = transposed(
-            step.round.begin, before, lambda line, source, one_NP: multiply_transposed(line.sources[source], one_NP)
-        )
+        multiply = step.multiply_back or multiply_transposed
+        others = transposed(step.round.begin, before, lambda line, name, one_NP: multiply(line.sources[name], one_NP))
         lambda_NP.copy_(others.pop("rows"))
         nu_NS = others.pop("momentum")
     return Adjoint(lambda_ND, nu_NS, others), back

@@ -107,7 +107,13 @@ def score_by_cascade(trajectory: Trajectory, options: Options, progress: Progres
     slopes_n = differentiate_run(trajectory, gradient_ND, progress, trajectory.unfinished)
     found = torch.cat([slopes_n, value.detach().double().reshape(1)]).cpu()  # waits for the device once
     scores_n, loss = -found[:-1] * trajectory.sample_weights_n, found[-1].item()
-    change = (REMOVED * (1 - REMOVED)) ** 0.5 * scores_n.norm().item()  # the standard deviation
+    warn_of_chaos(scores_n.norm().item(), loss)
+    return scores_n
+
+
+def warn_of_chaos(norm: float, loss: float) -> None:
+    """Warn where scores of this norm predict changes that the loss cannot have."""
+    change = (REMOVED * (1 - REMOVED)) ** 0.5 * norm  # the standard deviation
     if loss > 0 and not change <= loss:
         warnings.warn(
             f"cascade scores are unreliable for this run: they predict a loss change of {change:.2g} for removing "
@@ -116,7 +122,6 @@ def score_by_cascade(trajectory: Trajectory, options: Options, progress: Progres
             "(docs/manual/influence.md)",
             stacklevel=2,
         )
-    return scores_n
 
 
 METHOD = Method(

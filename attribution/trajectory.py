@@ -9,14 +9,14 @@ n samples of the data set, T local steps of the run, Q objectives, R models.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import Protocol
 
 from scipy import sparse
 from torch import Tensor, nn
 
-from decentralized.communication.linear_round import LinearRound
+from decentralized.communication.linear_round import Coefficient, LinearRound
 from decentralized.utils.process.progress import Progress, ignored
 from decentralized.utils.stored.tensor_files import Unfinished
 
@@ -30,6 +30,7 @@ class Step:
     (Nesterov: x_k <- x_k - lr (g_k + beta m_k); Adam: :mod:`attribution.adjoint`). ``numbers_N`` counts each worker's
     own steps, which selects its batch. ``active`` workers train (None: all). The momentum of the workers in ``reset``
     is set to zero before the step. The step is the ``first`` or ``last`` of its ``round``, both, or neither.
+    ``multiply_back``: what multiplies adjoints by its transposed coefficients, where other rows lie elsewhere.
     """
 
     lr: float
@@ -39,6 +40,7 @@ class Step:
     round: LinearRound = field(default_factory=LinearRound)
     first: bool = True
     last: bool = True
+    multiply_back: Callable[[Coefficient | None, Tensor], Tensor] | None = None
 
     @property
     def mixing(self) -> sparse.csr_array | None:

@@ -9,7 +9,8 @@ Legend: R values, G points of the grid.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from typing import Any
 
 import numpy as np
 
@@ -31,13 +32,13 @@ def count_on_grid(values_R: np.ndarray) -> np.ndarray:
     return np.bincount(ZERO + signed_R, minlength=len(GRID_G))
 
 
-def measure_scale(parts: Sequence[np.ndarray]) -> Scale:
+def measure_scale(parts: Sequence[np.ndarray], add: Callable[[list[np.ndarray]], Any] = sum) -> Scale:
     """Return the scale of the values of all owners, as float32 holds them. Where the quartiles are equal, the spread is
-    the usual distance of the other values; that of a constant is 1."""
+    the usual distance of the other values; that of a constant is 1. ``add``: what sums their histograms."""
     parts = [part.astype(np.float32).astype(np.float64) for part in parts]
     median = 0.0
     for rounds_left in reversed(range(MOST_ROUNDS)):
-        count_G = np.sum([count_on_grid(part - median) for part in parts], axis=0)
+        count_G = add([count_on_grid(part - median) for part in parts])
         low, first, middle, third, high = find_quantiles(count_G, (0, 0.25, 0.5, 0.75, 1))
         if middle == 0 or not rounds_left:
             break

@@ -90,11 +90,20 @@ class Images(SampleKind):
     @staticmethod
     def measure_scaling(inputs_n: Tensor) -> tuple[Tensor, Tensor]:
         """Return them by channel, of pixels from 0 to 1. Histograms make them independent of the order of sums."""
+        return Images.scale_by_counts(Images.count_pixels(inputs_n))
+
+    @staticmethod
+    def count_pixels(inputs_n: Tensor) -> Tensor:
+        """Return how often each channel has each of the 256 levels."""
+        parts = [[one.flatten().bincount(minlength=256) for one in part.unbind(1)] for part in inputs_n.split(4096)]
+        return torch.stack([torch.stack(counts) for counts in parts]).sum(0)
+
+    @staticmethod
+    def scale_by_counts(counts: Tensor) -> tuple[Tensor, Tensor]:
+        """Return the means and the deviations of pixels from the counts of :meth:`count_pixels`."""
         value = torch.arange(256, dtype=torch.float64)
         mean_C, std_C = [], []
-        for channel in range(inputs_n.shape[1]):
-            counts = [part[:, channel].flatten().bincount(minlength=256) for part in inputs_n.split(4096)]
-            count = torch.stack(counts).sum(0)
+        for count in counts:
             weight = count.double() / count.sum()
             mean = float((weight * value).sum())
             std = float((weight * (value - mean) ** 2).sum().sqrt())

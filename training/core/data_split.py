@@ -8,6 +8,7 @@ from __future__ import annotations
 import dataclasses
 import reprlib
 import warnings
+from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, TypeVar
@@ -38,7 +39,10 @@ C = TypeVar("C", bound=Config)
 @dataclass(frozen=True)
 class DataSplit:
     """A data set (with wrong labels where the configuration asks for them), the ids for training and validation, the
-    shard of each worker, the owner that each worker is (``--partition natural``), and what was corrupted."""
+    shard of each worker, the owner that each worker is (``--partition natural``), and what was corrupted.
+
+    Where other shards lie with other owners, these say what all of them add up to: the labels that ``--class_weights``
+    counts, and a function that returns the mean and the deviation of a frozen network's features [n, F]."""
 
     dataset: Dataset
     train_ids: Tensor
@@ -46,6 +50,8 @@ class DataSplit:
     shards: list[Tensor]
     owners: list[int] | None
     corruption: dict[str, Any]
+    all_labels: Tensor | None = None
+    measure_features: Callable[[Tensor], tuple[Tensor, Tensor]] | None = None
 
 
 def load_data(config: Config) -> Dataset:

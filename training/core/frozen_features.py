@@ -14,7 +14,7 @@ import dataclasses
 import os
 import time
 import warnings
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 
@@ -105,10 +105,12 @@ def freeze_network(
     quiet: bool,
     device: torch.device | None = None,
     rules: int = FORMAT,
+    measure: Callable[[Tensor], tuple[Tensor, Tensor]] | None = None,
 ) -> tuple[FrozenNetwork, FeatureSamples, FeatureSamples]:
     """Return the frozen part of a network, and the features of the ``used_ids`` and of the test samples in the place of
-    the samples. ``device``: that of the run. Raises UsageError where the last layer is not the end of the network, or
-    where the features do not fit into the memory."""
+    the samples. ``device``: that of the run. ``measure``: what finds their mean and deviation, if not these samples
+    alone. Raises UsageError where the last layer is not the end of the network, or where the features do not fit into
+    the memory."""
     if samples.augmentation != "none":
         warnings.warn("--trainable head computes features once, so it does not augment samples", stacklevel=2)
         samples = dataclasses.replace(samples, augmentation="none")
@@ -120,7 +122,7 @@ def freeze_network(
     wanted = {"train": used_ids, "test": torch.arange(len(test_samples.targets_n))}
     features = collect_features(frozen, parts, wanted, threads, quiet)
     used_mF = features["train"][used_ids]
-    frozen.mean_F, frozen.std_F = used_mF.mean(0), used_mF.std(0)
+    frozen.mean_F, frozen.std_F = measure(features["train"]) if measure else (used_mF.mean(0), used_mF.std(0))
     frozen.std_F[frozen.std_F < 1e-6] = 1.0  # of a constant feature
     found = [
         FeatureSamples(

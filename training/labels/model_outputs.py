@@ -31,6 +31,7 @@ from decentralized.workers.fleet import Fleet
 MOST_MODELS = 16  # of workers that never average theirs, whose mean output stands for the run
 COPIES = 5  # of all outputs, at most, while labels are judged
 SHARE_OF_MEMORY = 0.6
+OTHER_SUMS = "sums of other owners"  # under which a job keeps them, where it has only one owner's samples
 PIECE = 8192  # samples whose features are in float64 at once
 
 
@@ -117,7 +118,7 @@ def leave_one_out(job: Job, trust_m: np.ndarray | None = None, has_test: bool = 
                 targets_bC = targets_bC.double().cpu()
                 yield features_bF.double().cpu(), targets_bC.nan_to_num(), weights_b * targets_bC.isfinite().all(1)
 
-    total_S = torch.zeros((), dtype=torch.float64)
+    total_S = job.once(OTHER_SUMS, lambda: torch.zeros((), dtype=torch.float64))
     for piece in read_pieces():
         total_S = total_S + Sums.of_samples(*piece).flatten()
     sums = Sums.from_vector(total_S, job.samples.shape[0] + 1, C)

@@ -183,6 +183,20 @@ def estimate_error(residual_C: Tensor, share: Tensor) -> Tensor:
     return residual_C.clamp(min=1e-12) / (1 - share).square()
 
 
+def differentiate_layer(job: Job, layer: dict[str, Tensor], sums_S: Tensor, gradient_D: Tensor) -> Tensor:
+    """Return the gradient of F with respect to the sums that a layer was solved from, given that for the layer."""
+    total = torch.stack([(entry.view(gradient_D) * layer[entry.name]).sum() for entry in job.engine.layout.entries])
+    return torch.autograd.grad(total.sum(), sums_S, retain_graph=True)[0]
+
+
+def differentiate_sums(back_S: Tensor, features_mF: Tensor, targets_mC: Tensor) -> Tensor:
+    """Return dF/dw [m] of the samples of a shard, from the gradient of F with respect to its sums."""
+    inputs_mG = add_ones(features_mF)
+    back = Sums.from_vector(back_S, inputs_mG.shape[1], targets_mC.shape[1])
+    of_targets_mC = inputs_mG @ back.products_GC + targets_mC * back.squares_C
+    return ((inputs_mG @ back.gram_GG) * inputs_mG).sum(1) + (of_targets_mC * targets_mC).sum(1)
+
+
 class Ridge(Protocol):
     """Average the sums of all workers, and solve the regression of the last layer after each round."""
 
@@ -316,14 +330,9 @@ class Ridge(Protocol):
         for slopes_n, of_query_ND in zip(slopes_Qn, gradient_QND, strict=True):
             back_US = []
             for same, averaged_S, layer, _ in solved:
-                gradient_D = of_query_ND[same].sum(0)
-                total = torch.stack([(e.view(gradient_D) * layer[e.name]).sum() for e in job.engine.layout.entries])
-                back_US.append(torch.autograd.grad(total.sum(), averaged_S, retain_graph=True)[0])
-            for ids, (features_mF, targets_mC), mixed_U in zip(job.shards, shards, mixed_UN.T, strict=True):
-                inputs_mG = add_ones(features_mF)
-                back = Sums.from_vector(mixed_U @ torch.stack(back_US), inputs_mG.shape[1], targets_mC.shape[1])
-                of_targets_mC = inputs_mG @ back.products_GC + targets_mC * back.squares_C
-                slopes_n[ids] = ((inputs_mG @ back.gram_GG) * inputs_mG).sum(1) + (of_targets_mC * targets_mC).sum(1)
+                back_US.append(differentiate_layer(job, layer, averaged_S, of_query_ND[same].sum(0)))
+            for ids, shard, mixed_U in zip(job.shards, shards, mixed_UN.T, strict=True):
+                slopes_n[ids] = differentiate_sums(mixed_U @ torch.stack(back_US), *shard)
         slopes_Qn = send(slopes_Qn * self.weigh_classes(job), gradient_ND.device)
         return slopes_Qn if gradient_ND.dim() == 3 else slopes_Qn[0]
 

@@ -66,7 +66,7 @@ class RecordedRun:
         least = int(self._protocol.has_steps)  # a round in which all workers are absent still has its beginning and end
         self._first_step = [0, *accumulate(max(least, self._plan(r).num_steps) for r in range(rounds))]
         self.num_steps = self._first_step[-1]
-        state_floats = self.fleet.rows_RD.numel() + (3 * self.num_workers * self.P if self._adam else 0)
+        state_floats = self.fleet.rows_RD.numel() + (3 * self.fleet.num_rows * self.P if self._adam else 0)
         state_bytes = state_floats * self.fleet.rows_RD.element_size()
         self.states_in_memory = max(2, int(min(memory_limit / state_bytes, 1e12)))
         self._protocol.start(self.fleet, job)
@@ -140,13 +140,12 @@ class RecordedRun:
         before_NP = self.fleet.state_RS[:, : self.P].clone()
         self._train(step)
         (first_NP, second_NP), steps_N1 = moments_of(adam, self.P, self.fleet.state_RS)
-        trained_N = torch.ones(self.num_workers, dtype=torch.bool)
-        if step.active is not None:
-            trained_N = torch.isin(torch.arange(self.num_workers), torch.tensor(step.active))
+        active = set(self.fleet.owned if step.active is None else step.active)
+        trained_N = torch.tensor([k in active for k in self.fleet.owned])
         return differentiate_adam_step(
             before_NP, first_NP, second_NP, steps_N1, send(trained_N, before_NP.device), lr=step.lr,
             beta1=adam.momentum, beta2=adam.beta2, eps=adam.eps, decay=adam.weight_decay if adam.decoupled else 0.0,
-            weights_N=self.fleet.step_weights_N,
+            weights_N=self.fleet.list_step_weights(self.fleet.rows_of()),
         )  # fmt: skip
 
     def _go(self, t: int, held: dict[int, State] | None = None) -> None:

@@ -73,8 +73,14 @@ def build(config: Config, execution: Execution | None = None, kept_ids: Tensor |
     """
     rules = execution.rules if execution else config.rules_in_force
     config = resolve_workers(dataclasses.replace(config, rules=int(rules)))
+    return build_on_split(config, split_data(config), execution, kept_ids)
 
-    split, scaling = split_data(config), None
+
+def build_on_split(
+    config: Config, split: DataSplit, execution: Execution | None = None, kept_ids: Tensor | None = None
+) -> Job:
+    """Build a run as :func:`build` does, of data that are read and split already."""
+    rules, scaling = config.rules_in_force, None
     if (start := find_start(config)) is not None:
         adapted, *scaling = adapt_data(config, split.dataset, start)
         split = dataclasses.replace(split, dataset=adapted)
@@ -111,10 +117,10 @@ def build(config: Config, execution: Execution | None = None, kept_ids: Tensor |
     blueprint = describe_blueprint(config, models[0], plan, start_of(config.seed), samples.shape)
     frozen, shared_digest, published = None, None, getattr(models[0], "published", None)
     if config.trainable == "head":
-        threads, used_ids = config.threads or cores(), torch.cat([*split.shards, split.val_ids]).sort().values
+        threads, used_ids = config.threads or cores(), torch.cat([*split.shards, split.val_ids]).unique()
         frozen, samples, test_samples = freeze_network(
             models[0], samples, test_samples, used_ids, threads, config.quiet,
-            find_device(execution.device if execution else config.device), rules,
+            find_device(execution.device if execution else config.device), rules, split.measure_features,
         )  # fmt: skip
         models = [make_last_layer(model, frozen) for model in models]
         inputs_4 = samples.plain(used_ids[:4])[0].to(next(models[0].parameters()).dtype)
@@ -187,7 +193,8 @@ def make_samples(config: Config, split: DataSplit, scaling: Sequence[Tensor] | N
     means and the deviations of their inputs (default: those of the data)."""
     dataset, task = split.dataset, split.dataset.task
     if config.class_weights:
-        task = task.balanced(dataset.targets_n[torch.cat(split.shards)])
+        labels = dataset.targets_n[torch.cat(split.shards)] if split.all_labels is None else split.all_labels
+        task = task.balanced(labels)
     sample_kind = find_kind(dataset.inputs_n.shape[1:])
     kind, what = sample_kind.batches, sample_kind.name
     augmentation = config.augment

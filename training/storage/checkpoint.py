@@ -74,7 +74,7 @@ def restore(fleet: Fleet, tensors: dict[str, Tensor]) -> None:
         return fleet.layout.from_canonical(tensor).to(fleet.device)
 
     def here(tensor: Tensor) -> Tensor:
-        if len(fleet.owned) == fleet.num_workers:
+        if len(fleet.owned) == fleet.num_workers or fleet.part == (0, 1):  # it has no rows of others
             return tensor
         block = fleet.block_of(len(tensor))
         return tensor[block.start : block.stop]

@@ -1,0 +1,220 @@
+"""Agree on the features of the owners' tables. Each owner reads numbers and dates in its own notation.
+
+All see the names, kinds and notations of an owner's columns, and the categories that it has often. Everything else is
+a masked sum of counts.
+
+Legend: R rows with a label.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+
+import numpy as np
+import pandas as pd
+import torch
+
+from decentralized.data.columns import guesses
+from decentralized.data.columns.column_file import tabulate_column
+from decentralized.data.columns.description import FEATURES, LABELS, LEFT_OUT, Column
+from decentralized.data.columns.encoding import (
+    CATEGORY_CELLS,
+    FEWEST_CATEGORIES,
+    MOST_CATEGORIES,
+    Values,
+    encode_values,
+    read_values,
+    split_quantities,
+    write_value,
+)
+from decentralized.data.columns.quantiles import measure_scale
+from decentralized.data.columns.row_sources import join_cells
+from decentralized.data.core.arrays import Arrays
+from decentralized.data.core.file_search import listed
+from decentralized.data.readers.feature_table import say_leaks, say_left_out
+from decentralized.data.tables.table_files import plain_name
+from decentralized.peers.agreement.own_samples import OwnSamples, OwnTable
+from decentralized.peers.exchange.pools import Disagreement, Pool, show_text
+
+OFTEN = 5  # times that an owner has a category before it names it to the others
+FAR = 3.0  # interquartile ranges between an owner's median and the team's
+NAMING = (guesses.IDENTIFIER, guesses.ROW_NUMBER)
+NEW_TEAM = "make a new team file with"
+
+
+@dataclass(frozen=True)
+class Heading:
+    """Say of a column what its owner has decided. ``kind``: that of a feature, or why a guess leaves it out."""
+
+    name: str
+    kind: str
+    mark: str
+    unit: str
+    order: str
+    absent: list[str] | None
+
+
+@dataclass(frozen=True)
+class Headings:
+    """List the columns of an owner that may become features, and name its label."""
+
+    label: str
+    columns: list[Heading]
+
+
+@dataclass(frozen=True)
+class Categories:
+    """List the values that an owner has often, for each column of categories."""
+
+    values: dict[str, list[str]]
+
+
+def agree_on_columns(parts: Sequence[OwnSamples], pool: Pool) -> list[Arrays]:
+    """Return the samples of each owner here with the team's features."""
+    tables = [part.table for part in parts if part.table is not None]
+    headings = pool.share([list_headings(table) for table in tables])
+    labels = {k: plain_name(one.label) for k, one in headings.items()}
+    pool.require_equal(labels, "the column to predict", f"rename it, or {NEW_TEAM} --label_column")
+    by_name: dict[str, dict[int, Heading]] = {}
+    for k, one in headings.items():
+        for heading in one.columns:
+            by_name.setdefault(plain_name(heading.name), {})[k] = heading
+    columns = [agree_on_kind(of_owners, pool) for of_owners in by_name.values()]
+    features = [column for column in columns if column.kind in FEATURES]
+    values, notes = zip(*(read_own_values(table, features) for table in tables), strict=True)
+    trained = [
+        {name: values_R[table.rows.part_R != "test"] for name, values_R in own.items()}
+        for table, own in zip(tables, values, strict=True)
+    ]
+    often = pool.share([list_categories(own, features) for own in trained])
+    fitted = {one.name: fit_together(one, [own[one.name] for own in trained], often, pool) for one in features}
+    columns = [fitted.get(column.name, column) for column in columns]
+    if not any(column.kind in FEATURES for column in columns):
+        raise Disagreement(f"the owners' tables have no column to learn from: {'; '.join(say_left_out(columns))}.")
+    label, of_team = next(iter(headings.values())).label, say_other_categories(often, pool)
+    return [
+        encode_own_table(part.arrays, table, own, columns, label, [*own_notes, *of_team])
+        for part, table, own, own_notes in zip(parts, tables, values, notes, strict=True)
+    ]
+
+
+def list_headings(table: OwnTable) -> Headings:
+    """Return what an owner tells the others of its columns. Those that flags leave out are not named."""
+    named = [one for one in table.columns if one.kind in FEATURES or one.remark in (guesses.EMPTY, *NAMING)]
+    return Headings(table.rows.label, [
+        Heading(one.name, one.remark if one.kind == LEFT_OUT else one.kind, one.mark, one.unit, one.order,
+                None if one.absent is None else list(one.absent))
+        for one in named
+    ])  # fmt: skip
+
+
+def agree_on_kind(headings: Mapping[int, Heading], pool: Pool) -> Column:
+    """Return a column as the team's model knows it. One that names rows at any owner is left out by all."""
+    first = next(iter(headings.values()))
+    filled, shown = {k: one for k, one in headings.items() if one.kind in FEATURES}, show_text(first.name)
+    if not filled or any(one.kind in NAMING for one in headings.values()):
+        why = next((one.kind for one in headings.values() if one.kind in NAMING), guesses.EMPTY)
+        return Column(first.name, LEFT_OUT, remark=why)
+    if lacking := [k for k in pool.present if k not in headings]:
+        raise Disagreement(
+            f"the column {shown} is at {pool.name_owners(list(headings))}, but not at {pool.name_owners(lacking)}: "
+            f"rename or add it (it may be empty), or {NEW_TEAM} --ignore_columns."
+        )
+    remedy = f"correct its cells, or {NEW_TEAM} --category_columns or --columns"
+    kind = pool.require_equal({k: one.kind for k, one in filled.items()}, f"the kind of the column {shown}", remedy)
+    units = {k: one.unit for k, one in filled.items() if one.unit}
+    unit = pool.require_equal(units, f"the unit of the column {shown}", "convert it") if units else ""
+    marks, orders = ({getattr(one, key) for one in filled.values()} - {""} for key in ("mark", "order"))
+    mark, order = (found.pop() if len(found) == 1 else "" for found in (marks, orders))  # else new rows must show it
+    return Column(first.name, kind, mark, unit, order, None if first.absent is None else tuple(first.absent))
+
+
+def read_own_values(table: OwnTable, features: Sequence[Column]) -> tuple[Values, list[str]]:
+    """Return the values [R] of the features by the team's names, and notes on cells that cannot be read."""
+    own = {plain_name(column.name): column for column in table.columns}
+    columns = [replace(own[plain_name(one.name)], kind=one.kind) for one in features]
+    found = [read_values(one, columns) for one in table.tables]
+    values = {
+        feature.name: np.concatenate([of_table[column.name] for of_table, _ in found])[table.rows.kept_R]
+        for feature, column in zip(features, columns, strict=True)
+    }
+    return values, list(dict.fromkeys(note for _, notes in found for note in notes))
+
+
+def list_categories(values: Values, features: Sequence[Column]) -> Categories:
+    """Return the categories that an owner names to the others."""
+    counts = {one.name: pd.Series(values[one.name]).value_counts() for one in features if one.kind == "category"}
+    often = {name: count[(count >= OFTEN) & (count.index != "")] for name, count in counts.items()}
+    return Categories({name: sorted(count.index[:MOST_CATEGORIES]) for name, count in often.items()})
+
+
+def fit_together(column: Column, parts: Sequence[np.ndarray], often: Mapping[int, Categories], pool: Pool) -> Column:
+    """Return a column with the categories or the scales of all owners' training rows; left out where it is constant."""
+    constant = replace(column, kind=LEFT_OUT, remark=guesses.ONE_VALUE)
+    if column.kind == "category":
+        named = sorted({value for one in often.values() for value in one.values.get(column.name, ())})
+        counted = [[len(part), *pd.Series(part).value_counts().reindex(named, fill_value=0)] for part in parts]
+        rows, *counts = pool.count(counted).tolist()
+        if not named or max(counts) == rows:
+            return constant if named else replace(constant, remark=f"no owner has a value {OFTEN} times")
+        most = max(FEWEST_CATEGORIES, min(MOST_CATEGORIES, CATEGORY_CELLS // rows))
+        ranked = sorted(zip(named, counts, strict=True), key=lambda pair: -pair[1])[:most]
+        return replace(column, values=tuple(sorted(value for value, _ in ranked)))
+    is_date = column.kind == "date"
+    rows, gaps, timed = pool.count(
+        [[len(part), np.isnan(part).sum(), is_date and (part[np.isfinite(part)] % 1).any()] for part in parts]
+    ).tolist()
+    quantities = zip(*(split_quantities(column, part)[: 3 + bool(timed)] for part in parts), strict=True)
+    scales = tuple(measure_scale(one, pool.count) for one in quantities)
+    is_constant = scales[0].low == scales[0].high and gaps in (0, rows)
+    return constant if is_constant else replace(column, scales=scales, has_gaps=gaps > 0)
+
+
+def say_other_categories(often: Mapping[int, Categories], pool: Pool) -> list[str]:
+    """Say where an owner seems to spell the categories of a column in its own way."""
+    notes = []
+    for name in next(iter(often.values())).values:
+        found = {k: set(one.values.get(name, ())) for k, one in often.items()}
+        for k, own in found.items():
+            others = set().union(*(values for j, values in found.items() if j != k))
+            if len(own) > 1 and len(others) > 1 and not own & others:
+                theirs, usual = (show_text(", ".join(sorted(values))) for values in (own, others))
+                notes.append(f"{show_text(name)} is {theirs} at {pool.names[k]}, but {usual} elsewhere: are they the same?")
+    return notes
+
+
+def encode_own_table(
+    arrays: Arrays, table: OwnTable, values: Values, columns: Sequence[Column], label: str, notes: Sequence[str]
+) -> Arrays:
+    """Return an owner's samples with the features of these columns, their description, and notes."""
+    features, is_test_R = [one for one in columns if one.kind in FEATURES], table.rows.part_R == "test"
+    values = {one.name: values[one.name] for one in features}
+    inputs_R1F = torch.from_numpy(encode_values(values, features))[:, None]
+    agreed, described = {plain_name(one.name): one for one in columns}, []
+    for own in table.columns:
+        common = own if own.kind in LABELS else agreed.get(plain_name(own.name), own)
+        described.append(replace(own, kind=common.kind, values=common.values, remark=common.remark))
+    notes = [*notes, *say_left_out(columns), *say_oddities(values, features)]
+    notes += say_leaks(table.tables, described, values, table.rows)
+    reading = {"kind": "table", "columns": [one.record() for one in features], "label": label}
+    return replace(
+        arrays, inputs_n=inputs_R1F[~is_test_R], test_inputs_m=inputs_R1F[is_test_R], notes=(*arrays.notes, *notes),
+        reading=reading | {"is_described": True, "is_robust": True},
+        description=tuple(tabulate_column(one, join_cells(table.tables, one), None) for one in described),
+    )  # fmt: skip
+
+
+def say_oddities(values: Values, features: Sequence[Column]) -> list[str]:
+    """Say which own categories have no feature, and which own numbers are far from the team's."""
+    notes, rare = [], []
+    for column in features:
+        values_R = values[column.name]
+        if column.kind == "category":
+            rare += [column.name] * (not set(values_R) <= {*column.values, ""})
+        elif column.kind == "number" and np.isfinite(values_R).any():
+            own, scale = float(np.nanmedian(values_R)), column.scales[0]
+            if abs(own - scale.median) > FAR * scale.spread:
+                here, there = (write_value(column, value, 3) for value in (own, scale.median))
+                notes.append(f"the median of {column.name} is {here} here and {there} in the team: check its unit")
+    return notes + [f"values that no owner has {OFTEN} times have no feature, in {listed(rare, most=5)}"] * bool(rare)

@@ -1,0 +1,177 @@
+"""Agree on what samples are: their shape, their scaling and their labels.
+
+Legend: n training and validation samples, m test samples, C channels, K classes, findings or values, T tokens.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+
+import numpy as np
+import torch
+from torch import Tensor
+
+from decentralized.data.columns.encoding import find_scaling
+from decentralized.data.columns.targets import rank_class
+from decentralized.data.core.arrays import Arrays
+from decentralized.data.core.kinds import Images, Tokens
+from decentralized.data.labelling.folder_layouts import say_alike
+from decentralized.data.tasks.classification import Classification
+from decentralized.data.tasks.multilabel import UNKNOWN, Multilabel
+from decentralized.data.tasks.regression import Regression
+from decentralized.peers.agreement.common_columns import NEW_TEAM, agree_on_columns
+from decentralized.peers.agreement.own_samples import OwnSamples
+from decentralized.peers.exchange.pools import Disagreement, Pool, show_text
+from decentralized.utils.digest import digest_json
+from decentralized.utils.stored.checked_json import Count, Positive
+
+TASKS = {"classification": "classes", "regression": "values", "multilabel": "findings"}
+
+
+@dataclass(frozen=True)
+class Outline:
+    """Say what an owner's samples are like. ``names``: of its classes, findings or values, unless the team file lists
+    them; ``reading``: how its files became samples."""
+
+    train: Positive
+    val: Positive
+    test: Positive
+    shape: list[Count]
+    task: str
+    names: list[str]
+    unit: str
+    reading: str
+
+
+@dataclass(frozen=True)
+class Agreement:
+    """Hold the samples of each owner here in the team's terms, their scaling, and the outlines of all owners."""
+
+    parts: list[Arrays]
+    mean_C: Tensor
+    std_C: Tensor
+    outlines: dict[int, Outline]
+
+
+def agree_on_samples(own: Sequence[OwnSamples], pool: Pool, classes: Sequence[str] | None = None) -> Agreement:
+    """Return the samples as all owners have them. ``classes``: as the team file lists them. Raise Disagreement."""
+    outlines = pool.share([outline_samples(part, has_names=classes is None) for part in own])
+    kinds = {k: TASKS.get(one.task, one.task) for k, one in outlines.items()}
+    pool.require_equal(kinds, "the kind of the labels", f"correct them, or {NEW_TEAM} --label_kind")
+    parts, is_table = [part.arrays for part in own], own[0].table is not None
+    if is_table:
+        parts = agree_on_columns(own, pool)
+        mean_C, std_C = find_scaling(parts[0].reading)
+    elif parts[0].pictures:
+        parts, mean_C, std_C = agree_on_images(parts, outlines, pool)
+    else:
+        parts = agree_on_texts(parts, outlines, pool)
+        mean_C, std_C = Tokens.measure_scaling(parts[0].inputs_n)
+    if isinstance(parts[0].task, Regression):
+        parts = agree_on_values(parts, outlines, pool, is_table)
+    else:
+        found = {name for one in outlines.values() for name in one.names}
+        names = list(classes or sorted(found, key=rank_class if is_table else None))
+        if parts[0].task.one_class and len(names) < 2:
+            raise Disagreement("all owners have the same single class, so there is nothing to learn: add others.")
+        notes = [*say_alike(names), *say_other_classes(outlines, pool)]
+        parts = [rename_labels(replace(part, notes=(*part.notes, *notes)), names) for part in parts]
+    return Agreement(parts, mean_C, std_C, outlines)
+
+
+def outline_samples(own: OwnSamples, has_names: bool) -> Outline:
+    """Return what an owner tells the others of its samples."""
+    data = own.arrays
+    reading = digest_json(dict(data.reading))[:8]
+    if data.pictures:
+        depth = "pixels from {:g} to {:g}".format(*data.reading["levels"]) if data.reading.get("levels") else "8 bits"
+        reading = f"{depth}, {data.reading.get('fit')}" + ", on black" * (data.reading.get("ground") == 0)
+    return Outline(
+        len(own.train_ids), len(own.val_ids), len(data.test_targets_m), list(data.inputs_n.shape[1:]), data.task.kind,
+        list(data.task.names) if has_names else [], getattr(data.task, "unit", ""), reading,
+    )  # fmt: skip
+
+
+def agree_on_images(
+    parts: Sequence[Arrays], outlines: Mapping[int, Outline], pool: Pool
+) -> tuple[list[Arrays], Tensor, Tensor]:
+    """Return images that have colour if any owner's have, and the scaling of all owners' pixels."""
+    sizes = {k: "x".join(map(str, one.shape[:0:-1])) for k, one in outlines.items()}
+    pool.require_equal(sizes, "the size of images", f"{NEW_TEAM} --image_size")
+    readings = {k: one.reading for k, one in outlines.items()}
+    pool.require_equal(readings, "how pixels are read", "convert all images to 8 bits without transparency, alike")
+    C = 3 if any(one.shape[0] > 1 for one in outlines.values()) else 1
+
+    def add_colours(images: Tensor) -> Tensor:
+        return images.expand(-1, C, -1, -1).contiguous()
+
+    parts = [replace(one, inputs_n=add_colours(one.inputs_n), test_inputs_m=add_colours(one.test_inputs_m)) for one in parts]
+    counts = pool.count([Images.count_pixels(part.inputs_n).flatten() for part in parts])
+    return parts, *Images.scale_by_counts(torch.from_numpy(counts).view(C, -1))
+
+
+def agree_on_texts(parts: Sequence[Arrays], outlines: Mapping[int, Outline], pool: Pool) -> list[Arrays]:
+    """Return texts that are filled up to the length of the team's longest."""
+    tokenizers = {k: one.reading for k, one in outlines.items()}
+    pool.require_equal(tokenizers, "the tokenizer", "download the same version of it")
+    T = max(one.shape[0] for one in outlines.values())
+
+    def fill_up(tokens: Tensor) -> Tensor:
+        return torch.nn.functional.pad(tokens, (0, T - tokens.shape[1]), value=parts[0].vocabulary - 1)
+
+    return [replace(one, inputs_n=fill_up(one.inputs_n), test_inputs_m=fill_up(one.test_inputs_m)) for one in parts]
+
+
+def agree_on_values(
+    parts: Sequence[Arrays], outlines: Mapping[int, Outline], pool: Pool, is_bounded: bool
+) -> list[Arrays]:
+    """Return samples whose values are standardized by those of all owners, and have their mean as the forecast to beat.
+    ``is_bounded``: predictions stay at 0 or above where all values do."""
+    unit = pool.require_equal({k: one.unit for k, one in outlines.items()}, "the unit of the labels", "convert them")
+    values = [part.targets_n[:, 0].double() for part in parts]
+    mean_K, std_K = measure_moments(values, pool)
+    names = next(iter(outlines.values())).names
+    task = Regression(names, mean_K.tolist(), std_K.where(std_K > 0, 1.0).tolist(), unit, names[0])
+    if is_bounded and not pool.count([[int((values_nK < 0).sum())] for values_nK in values])[0]:
+        task = task.bound_by(torch.zeros(1))
+
+    def forecast_mean(targets: Tensor) -> Tensor:
+        return torch.stack([targets[:, 0], mean_K.float().expand_as(targets[:, 0])], 1)
+
+    return [
+        replace(one, task=task, targets_n=forecast_mean(one.targets_n), test_targets_m=forecast_mean(one.test_targets_m))
+        for one in parts
+    ]
+
+
+def measure_moments(parts: Sequence[Tensor], pool: Pool) -> tuple[Tensor, Tensor]:
+    """Return the mean [K] and the standard deviation [K] of the rows [n, K] of all owners, in float64."""
+    count, *sums = pool.add([np.append(len(part), part.sum(0, dtype=torch.float64).numpy()) for part in parts])
+    mean_K = torch.tensor(sums) / count
+    squares = [torch.stack([(rows - mean_K).square().sum(0) for rows in part.split(4096)]).sum(0) for part in parts]
+    return mean_K, torch.from_numpy(np.sqrt(pool.add([part.numpy() for part in squares]) / count))
+
+
+def rename_labels(data: Arrays, names: Sequence[str]) -> Arrays:
+    """Return samples with the team's classes or findings. A finding that the owner does not have is unknown."""
+    number = {name: k for k, name in enumerate(names)}
+    places = torch.tensor([number[name] for name in data.task.names])
+    if data.task.one_class:
+        task = Classification(names)
+        return replace(data, task=task, targets_n=places[data.targets_n], test_targets_m=places[data.test_targets_m])
+    targets_n, test_targets_m = (
+        part.new_full((len(part), len(names)), UNKNOWN).index_copy(1, places, part)
+        for part in (data.targets_n, data.test_targets_m)
+    )
+    return replace(data, task=Multilabel(names), targets_n=targets_n, test_targets_m=test_targets_m)
+
+
+def say_other_classes(outlines: Mapping[int, Outline], pool: Pool) -> list[str]:
+    """Say where an owner has several classes, and shares none with the others."""
+    notes = []
+    for k, own in outlines.items():
+        others = {name for j, one in outlines.items() if j != k for name in one.names}
+        if len(own.names) > 1 and not others & set(own.names):
+            notes.append(f"no other owner has a class of {pool.names[k]} ({show_text(', '.join(own.names))})")
+    return notes

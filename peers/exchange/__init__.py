@@ -1,0 +1,1 @@
+"""What owners exchange over their links: rows, records and masked sums, and the journal of the results."""
