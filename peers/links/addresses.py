@@ -1,0 +1,80 @@
+"""Addresses of owners, HOST:PORT or [IPv6]:PORT, and which of them this machine can listen at."""
+
+from __future__ import annotations
+
+import errno
+import ipaddress
+import os
+import re
+import reprlib
+import socket
+
+from decentralized.utils.errors import UsageError
+
+LABEL = r"[A-Za-z0-9_](?:[A-Za-z0-9_-]{0,61}[A-Za-z0-9_])?"
+ADDRESS = re.compile(rf"(?:\[([0-9A-Fa-f:.]{{2,45}})\]|({LABEL}(?:\.{LABEL})*)):([0-9]{{1,5}})")
+LONGEST = 260  # characters
+
+
+def split_address(address: object, where: str, may_be_wildcard: bool = False) -> tuple[str, int]:
+    """Return the host, without brackets, and the port. ``where`` names the address in errors."""
+    found = ADDRESS.fullmatch(address) if isinstance(address, str) and len(address) <= LONGEST else None
+    host = (found[1] or found[2]) if found else ""
+    number = _parse_number(host)
+    if found and found[1]:
+        is_host = isinstance(number, ipaddress.IPv6Address)
+    else:
+        is_host = number is not None or not host.rpartition(".")[2].isdigit()
+    if not (found and is_host and 0 < int(found[3]) < 65536):
+        raise UsageError(
+            f"{where} is {reprlib.repr(address)}: write HOST:PORT or [IPv6]:PORT with a port from 1 to 65535, as in "
+            "bonn.example.org:7400."
+        )
+    if number is not None and number.is_unspecified and not may_be_wildcard:
+        raise UsageError(f"{where} is {address}, which nobody can dial: give the name or the number of the machine.")
+    return host, int(found[3])
+
+
+def is_loopback(address: str) -> bool:
+    """Return whether an address, as it is written, means the machine that uses it."""
+    host = address.rpartition(":")[0].strip("[]").lower()
+    number = _parse_number(host)
+    return number.is_loopback if number is not None else host.rpartition(".")[2] == "localhost"
+
+
+def find_own_addresses(address: str, may_be_wildcard: bool) -> list[str]:
+    """Return an address in numbers, as far as they are this machine's. Raise UsageError where none is, or where the
+    port is taken: gRPC would not tell why it cannot listen."""
+    host, port = split_address(address, "the address to listen at", may_be_wildcard)
+    advice = "behind a forwarded port, give this machine's own address by --listen HOST:PORT"
+    try:
+        candidates = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+    except OSError as error:
+        raise UsageError(f"cannot listen at {address}: the name {host} is not known here; {advice}.") from error
+    own = []
+    for family, kind, _, _, target in candidates:
+        number = str(target[0])
+        if ipaddress.ip_address(number).is_unspecified and not may_be_wildcard:
+            continue
+        try:
+            with socket.socket(family, kind) as probe:
+                if os.name == "posix":  # as gRPC does, so that a restart need not wait for old connections
+                    probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+                probe.bind(target)
+        except OSError as error:
+            if error.errno in (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT):
+                continue
+            is_taken = error.errno == errno.EADDRINUSE
+            reason = "the port is in use; end the program that has it" if is_taken else f"{error.strerror}; allow it"
+            raise UsageError(f"cannot listen at {address}: {reason}, or choose another port.") from error
+        own.append(f"[{number}]:{port}" if family == socket.AF_INET6 else f"{number}:{port}")
+    if not own:
+        raise UsageError(f"cannot listen at {address}: it is not an address of this machine; {advice}.")
+    return list(dict.fromkeys(own))
+
+
+def _parse_number(host: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
+    try:
+        return ipaddress.ip_address(host)
+    except ValueError:
+        return None
