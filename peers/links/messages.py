@@ -11,7 +11,7 @@ class Place(NamedTuple):
 
     phase: int
     step: int
-    index: int
+    index: int  # type: ignore[assignment]  # it hides a method of tuples
 
 
 class Links(Protocol):
