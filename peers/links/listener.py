@@ -1,0 +1,124 @@
+"""The end of a connection that is dialled: it serves each caller the mailboxes that are the caller's own."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Iterable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+
+from decentralized.peers.links.mailboxes import Outcome
+from decentralized.peers.links.owner_keys import Key
+from decentralized.peers.links.presence import Presence
+from decentralized.peers.links.seals import Label
+from decentralized.peers.links.wire import LONGEST_WAIT, OPTIONS, SERVICE, Head, Traffic, grpc, read_frame, write_frames
+from decentralized.utils.errors import UsageError
+
+
+class Listener:
+    """Answer the calls of the team's owners, each of which is known by its whole certificate."""
+
+    GRACE = 1.0  # seconds in which answers that are under way may arrive, at the end
+
+    def __init__(self, addresses: Sequence[str], key: Key, presence: Presence, traffic: Traffic) -> None:
+        self._presence, self._traffic = presence, traffic
+        self._routes, self._mailboxes = routes, _ = presence.routes, presence.mailboxes
+        self._owners = {card.certificate.encode(): k for k, card in enumerate(routes.cards) if k != routes.me}
+        self._connections: dict[int, str] = {}  # where each caller last called from
+        handlers = {
+            "Status": grpc.unary_unary_rpc_method_handler(self._answer_status),
+            "Room": grpc.unary_unary_rpc_method_handler(self._answer_room),
+            "Put": grpc.stream_unary_rpc_method_handler(self._answer_put),
+            "Get": grpc.unary_stream_rpc_method_handler(self._answer_get),
+        }
+        # A caller has a Status open, and a Put and a Get for each mailbox. The calls of broken connections stay for a
+        # while. Threads are made only when they are needed.
+        calls = sum(3 + 2 * len(routes.list_guests(k)) for k in routes.callers)
+        self._threads = ThreadPoolExecutor(4 * calls + len(routes.cards), "listener")
+        self._server = grpc.server(
+            self._threads,
+            [grpc.method_handlers_generic_handler(SERVICE, handlers)],
+            options=[*OPTIONS, ("grpc.so_reuseport", 0)],
+        )
+        own = [(key.tls_key, key.card.certificate.encode())]
+        credentials = grpc.ssl_server_credentials(own, b"".join(self._owners), require_client_auth=True)
+        for address in addresses:
+            try:
+                self._server.add_secure_port(address, credentials)
+            except RuntimeError as error:
+                raise UsageError(f"cannot listen at {address}: the port is in use; choose another port.") from error
+        self._server.start()
+
+    def close(self) -> None:
+        """Stop listening, and close the mailboxes so that no call waits any longer."""
+        stopped = self._server.stop(self.GRACE)
+        self._mailboxes.close()
+        stopped.wait()
+        self._threads.shutdown()
+
+    def _answer_status(self, frame: bytes, context: grpc.ServicerContext) -> bytes:
+        caller, _, _, is_accepted = self._admit_call(frame, context)
+        if not is_accepted:
+            return next(self._write_answer(caller, Outcome.LATER))
+        return next(self._write_answer(caller, Outcome.DONE, guests=self._presence.describe_guests(caller)))
+
+    def _answer_room(self, frame: bytes, context: grpc.ServicerContext) -> bytes:
+        caller, head, _, is_accepted = self._admit_call(frame, context)
+        outcome = Outcome.LATER
+        if is_accepted:
+            label = self._make_label(head, caller, head.other, context)
+            outcome = self._mailboxes.ask_room(label, head.size, LONGEST_WAIT * head.may_wait)
+        return next(self._write_answer(caller, outcome))
+
+    def _answer_put(self, frames: Iterator[bytes], context: grpc.ServicerContext) -> bytes:
+        caller, head, piece, is_accepted = self._admit_call(next(frames, b""), context)
+        outcome = Outcome.LATER
+        if is_accepted:
+            label = self._make_label(head, caller, head.other, context)
+            outcome = self._mailboxes.put(label, head.size, itertools.chain([piece], self._receive(caller, frames)))
+        return next(self._write_answer(caller, outcome))
+
+    def _answer_get(self, frame: bytes, context: grpc.ServicerContext) -> Iterator[bytes]:
+        caller, head, _, is_accepted = self._admit_call(frame, context)
+        if not is_accepted:
+            yield from self._write_answer(caller, Outcome.LATER)
+            return
+        label = self._make_label(head, head.other, caller, context)
+        try:
+            yield from self._write_answer(caller, *self._mailboxes.get(label, head.size, LONGEST_WAIT * head.may_wait))
+        except OSError:
+            context.abort(grpc.StatusCode.DATA_LOSS, "the message cannot be read")
+
+    def _admit_call(self, frame: bytes, context: grpc.ServicerContext) -> tuple[int, Head, bytes, bool]:
+        """Return who calls, its head, the first piece, and whether it may use mailboxes."""
+        certificate = next(iter(context.auth_context().get("x509_pem_cert", ())), b"")
+        if certificate not in self._owners:
+            context.abort(grpc.StatusCode.PERMISSION_DENIED, "not an owner of this team")
+        caller, connection = self._owners[certificate], context.peer()
+        is_new, self._connections[caller] = self._connections.get(caller) != connection, connection
+        self._traffic.count_bytes(received=len(frame), both=Traffic.CALL + is_new * Traffic.HANDSHAKE)
+        try:
+            head, piece = read_frame(frame, self._presence.team, len(self._routes.cards))
+        except ValueError:
+            context.abort(grpc.StatusCode.INVALID_ARGUMENT, "the head cannot be read")
+        return caller, head, piece, self._presence.accept_head(caller, head)
+
+    def _make_label(self, head: Head, sender: int, receiver: int, context: grpc.ServicerContext) -> Label:
+        """Name the message that a call means, of which the caller is one end, if its mailbox lies here."""
+        routes = self._routes
+        is_here = sender != receiver and routes.find_keeper(sender, receiver) == routes.me
+        if head.place is None or head.other in routes.without or not is_here:
+            context.abort(grpc.StatusCode.PERMISSION_DENIED, "no such mailbox")
+        assert head.place is not None
+        return Label(head.place, sender, receiver)
+
+    def _receive(self, caller: int, frames: Iterator[bytes]) -> Iterator[bytes]:
+        for frame in frames:
+            self._presence.hear(caller)
+            self._traffic.count_bytes(received=len(frame))
+            yield frame
+
+    def _write_answer(
+        self, caller: int, outcome: Outcome, pieces: Iterable[bytes] = (), **parts: object
+    ) -> Iterator[bytes]:
+        head = self._presence.make_head(caller, outcome=outcome, **parts)
+        return self._traffic.count_frames(write_frames(head, pieces))

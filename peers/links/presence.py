@@ -1,0 +1,102 @@
+"""What an owner knows of the others: when it heard them, what is wrong with them, and who counts as absent.
+
+Both ends of a connection send the same head, and both read it here. Each end judges only itself to be behind, by what
+the other one has seen of it, and then says so. Calls overtake each other, so an earlier position in one proves nothing.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from typing import Any
+
+from decentralized.peers.links.mailboxes import Mailboxes
+from decentralized.peers.links.routes import Routes
+from decentralized.peers.links.wire import Guest, Head
+from decentralized.utils.errors import UsageError
+
+NEW_RUN = "continue with the run's original folder, or let all owners start a new run"
+
+
+class Presence:
+    """Collect what the threads of an owner hear. Times are those of ``time.monotonic``."""
+
+    def __init__(self, routes: Routes, team: str, mailboxes: Mailboxes, skip_after: float | None) -> None:
+        self.routes, self.team, self.mailboxes, self.skip_after = routes, team, mailboxes, skip_after
+        self.heard = dict.fromkeys(routes.others, -math.inf)
+        self.withouts = dict.fromkeys(routes.others, routes.without)  # as each owner last named them
+        self.troubles: dict[int, str] = {}  # why an owner cannot be talked to
+        self.failure: str | None = None  # what ends the command
+        self.is_behind = False
+        self._hearing_since = math.inf  # since when somebody has been heard, without a long break
+
+    def make_head(self, owner: int, **parts: Any) -> Head:
+        """Return the head of a call or an answer to an owner."""
+        positions = self.mailboxes.positions
+        own = positions[self.routes.me]
+        return Head(self.team, self.routes.without, own, positions[owner], self.is_behind, **parts)
+
+    def accept_head(self, owner: int, head: Head) -> bool:
+        """Note what an owner says of itself, and return whether messages may be exchanged with it."""
+        routes, own = self.routes, self.mailboxes.positions[self.routes.me]
+        name = routes.cards[owner].name
+        if owner in routes.without:
+            return False
+        if head.team != self.team:
+            self.troubles[owner] = "it has another team file now: compare the fingerprints"
+            if self.mailboxes.positions[owner] is None:  # otherwise it had this one before, and may come back with it
+                self.failure = f"{name} has another team file: compare the fingerprints, and use the same file."
+            return False
+        self.troubles.pop(owner, None)
+        self.withouts[owner] = head.without
+        self.hear(owner)
+        if head.seen is not None and own is not None and head.seen > own:
+            self.is_behind = True
+            self.failure = f"{name} has seen this owner further in the run than its folder is now: {NEW_RUN}."
+        elif head.is_behind and not self.is_behind:
+            self.failure = f"{name} has lost steps of the run that it had confirmed: it must {NEW_RUN}."
+        if self.is_behind or head.is_behind or head.without != routes.without:
+            return False
+        if head.position is not None:
+            self.mailboxes.note_position(owner, head.position)
+        for guest in head.guests:
+            if routes.keepers.get(guest.owner) == owner != guest.owner:
+                self.withouts[guest.owner] = guest.without
+                self.hear(guest.owner, guest.silence / 1000)
+                if guest.position is not None:
+                    self.mailboxes.note_position(guest.owner, guest.position)
+        return True
+
+    def describe_guests(self, caller: int) -> tuple[Guest, ...]:
+        """Return what a caller needs to know of its partners that also dial this owner."""
+        return tuple(
+            Guest(k, self.mailboxes.positions[k], round(1000 * self.measure_silence(k)), self.withouts[k])
+            for k in self.routes.list_guests(caller)
+            if self.heard[k] > -math.inf
+        )
+
+    def hear(self, owner: int, silence: float = 0) -> None:
+        """Note that an owner was alive so many seconds ago."""
+        now = time.monotonic()
+        if not self._hears_anybody():
+            self._hearing_since = now
+        self.heard[owner] = max(self.heard[owner], now - silence)
+
+    def measure_silence(self, owner: int) -> float:
+        """Return the seconds since an owner was heard: infinite if this process never heard it."""
+        return max(0, time.monotonic() - self.heard[owner])
+
+    def is_absent(self, owner: int) -> bool:
+        """Return whether an owner has been silent for ``skip_after`` seconds in which others were heard. An owner that
+        was itself cut off so gives all the others that time to be heard again."""
+        if self.skip_after is None or not self._hears_anybody():
+            return False
+        return time.monotonic() - max(self.heard[owner], self._hearing_since) >= self.skip_after
+
+    def raise_failure(self) -> None:
+        """Raise what another thread has found to be wrong."""
+        if self.failure is not None:
+            raise UsageError(self.failure)
+
+    def _hears_anybody(self) -> bool:
+        return self.skip_after is not None and time.monotonic() - max(self.heard.values()) <= self.skip_after / 2

@@ -1,0 +1,103 @@
+"""The lines that tell for whom an owner waits, since when and why, and when the wait is over."""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Callable
+
+from decentralized.peers.links.mailboxes import Outcome
+from decentralized.peers.links.presence import Presence
+
+SLOW = "it is connected, but at an earlier step or still transferring"
+
+
+class Waiting:
+    """Tell of waits that are long, and seldom of the same one. Only the thread that exchanges uses it."""
+
+    FIRST = 5.0  # seconds before the first line; a silence of this length is a reason, too
+    CHANGED = 30.0  # between lines with different reasons
+    REPEATED = 600.0  # between lines with the same reason
+
+    def __init__(self, presence: Presence, tell: Callable[[str], None]) -> None:
+        self._presence, self._routes, self._tell = presence, presence.routes, tell
+        self._lines: dict[int, tuple[float, str]] = {}  # when the last line on an owner was told, and its reason
+        self._awaited: set[int] = set()  # owners whose return is still to be told
+        self._skipped: set[int] = set()  # likewise
+
+    def tell_wait(self, owner: int, seconds: float, outcomes: list[Outcome]) -> None:
+        """Say that an owner has been awaited for so long, if a line is due. ``outcomes``: of its open messages."""
+        if seconds < self.FIRST:
+            return
+        reason, now = self._find_reason(owner, outcomes), time.monotonic()
+        told, former = self._lines.get(owner, (-math.inf, ""))
+        if now - told >= (self.REPEATED if reason == former else self.CHANGED if owner in self._awaited else 0):
+            self._lines[owner] = now, reason
+            self._awaited.add(owner)
+            self._tell(f"waiting for {self._routes.cards[owner].name} since {_format_time(seconds)}: {reason}")
+
+    def tell_end(self, owner: int) -> None:
+        """Say that an owner has done its part, if a line said that it was awaited."""
+        if owner in self._awaited:
+            self._awaited.remove(owner)
+            name = self._routes.cards[owner].name
+            if self._lines[owner][1] == SLOW:  # which may happen in every round, so its last line is remembered
+                self._tell(f"{name} has caught up")
+            else:
+                del self._lines[owner]
+                self._tell(f"{name} is back")
+
+    def tell_skip(self, owner: int) -> None:
+        """Say that an absent owner is left out, once for each absence."""
+        if owner not in self._skipped:
+            self._skipped.add(owner)
+            self._awaited.discard(owner)
+            self._lines.pop(owner, None)
+            name, seconds = self._routes.cards[owner].name, self._presence.skip_after
+            self._tell(f"going on without {name}, which has been silent for {seconds:g} s")
+
+    def tell_returns(self) -> None:
+        """Name the owners that were left out and are heard again."""
+        for owner in sorted(self._skipped):
+            if self._presence.measure_silence(owner) < (self._presence.skip_after or 0) / 2:
+                self._skipped.remove(owner)
+                self._tell(f"{self._routes.cards[owner].name} is back")
+
+    def _find_reason(self, owner: int, outcomes: list[Outcome]) -> str:
+        presence, routes = self._presence, self._routes
+        keeper = routes.keepers[owner]
+        name, mailboxes = routes.cards[keeper].name, presence.mailboxes
+        if Outcome.DISK in outcomes and keeper == routes.me:
+            return f"the message for it cannot be written to {mailboxes.folder} ({mailboxes.disk_error}): make room"
+        if keeper not in (routes.me, owner) and (trouble := self._find_trouble(keeper)):
+            return f"its messages go through {name}, and {trouble}"
+        if trouble := self._find_trouble(owner):
+            return trouble
+        if Outcome.DISK in outcomes:
+            return f"the disk of {name} is full or cannot be written"
+        if Outcome.LARGE in outcomes:
+            return f"{name} does not yet take a message of this size"
+        if keeper == routes.me and mailboxes.disk_error:
+            return f"its message cannot be written to {mailboxes.folder} ({mailboxes.disk_error}): make room"
+        return SLOW
+
+    def _find_trouble(self, owner: int) -> str | None:
+        presence, routes = self._presence, self._routes
+        if trouble := presence.troubles.get(owner):
+            return trouble
+        if presence.measure_silence(owner) >= self.FIRST:
+            keeper = routes.cards[routes.keepers[owner]]
+            if routes.keepers[owner] == owner:
+                return f"it is not reachable at {keeper.address}"
+            if presence.heard[owner] == -math.inf:
+                return f"it has not dialled {keeper.address}: if it is running, check that port and compare team files"
+            return f"it no longer dials {keeper.address}"
+        if presence.withouts[owner] != routes.without:
+            theirs, ours = routes.join_names(presence.withouts[owner]), routes.join_names(routes.without)
+            return f"it goes on without {theirs}, and this owner without {ours}: all must name the same owners"
+        return None
+
+
+def _format_time(seconds_ago: float) -> str:
+    pattern = "%H:%M:%S" if seconds_ago < 12 * 3600 else "%Y-%m-%d %H:%M"
+    return time.strftime(pattern, time.localtime(time.time() - seconds_ago))
