@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import threading
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from typing import Any
 
 from decentralized.peers.links.addresses import is_loopback
@@ -87,7 +87,7 @@ class Caller:
                 return self._read_answer(errand.watch(self._room.future(frame)).result())[0].outcome
         return Outcome.LATER
 
-    def put(self, label: Label, size: int, pieces: Sequence[bytes], errand: Errand) -> Outcome:
+    def put(self, label: Label, size: int, pieces: Iterable[bytes], errand: Errand) -> Outcome:
         """Send a message."""
         if self._is_up.wait(self.RETRY):
             with self._survive_failure(errand):
@@ -141,7 +141,7 @@ class Caller:
             if not self._is_closed:
                 self._is_due.wait(pause)
 
-    def _write_call(self, pieces: Sequence[bytes] = (), **parts: object) -> Iterator[bytes]:
+    def _write_call(self, pieces: Iterable[bytes] = (), **parts: object) -> Iterator[bytes]:
         self._traffic.count_bytes(both=Traffic.CALL)
         return self._traffic.count_frames(write_frames(self._presence.make_head(self._listener, **parts), pieces))
 
@@ -168,8 +168,8 @@ class Caller:
         except grpc.RpcError as error:
             if self._is_closed or (errand is not None and errand.stopped.is_set()):
                 return
-            if error.code() in REFUSALS:
-                raise UsageError(f"{name} refused a call: use the same team file and the same version.") from error
+            if error.code() in REFUSALS or "larger than max" in (error.details() or ""):
+                raise UsageError(f"a call to {name} was refused: use the same team file and the same version.") from error
             if error.code() is grpc.StatusCode.DATA_LOSS:
                 raise UsageError(f"{name} cannot read a message in its mailboxes: it must check its disk.") from error
             self._is_up.clear()

@@ -20,7 +20,7 @@ from decentralized.peers.links.messages import Place
 from decentralized.peers.links.owner_keys import Card, Key
 from decentralized.peers.links.presence import NEW_RUN, Presence
 from decentralized.peers.links.routes import Routes, describe_routes
-from decentralized.peers.links.seals import Label, count_sealed_bytes, open_message, seal_message
+from decentralized.peers.links.seals import PIECE, Label, count_sealed_bytes, open_message, seal_message
 from decentralized.peers.links.waiting import Waiting
 from decentralized.peers.links.wire import Traffic
 from decentralized.utils.errors import UsageError
@@ -171,18 +171,18 @@ class NetworkLinks:
         if self._mailboxes.has_passed(label.receiver, label.place):
             return
         caller = self._callers.get(self._routes.keepers[label.receiver])
-        pieces, attempt = seal_message(self._secrets[label.receiver], label, message), 0
-        size = count_sealed_bytes(len(message))
+        size, attempt = count_sealed_bytes(len(message)), 0
         while self._may_try(errand, may_skip, attempt) and not self._mailboxes.has_passed(label.receiver, label.place):
             if caller is None:
                 outcome = self._mailboxes.ask_room(label, size, self.TICK if attempt else 0)
-            elif attempt or len(pieces) > 1:
+            elif attempt or size > PIECE:
                 outcome = caller.ask_room(label, size, attempt > 0, errand)
             else:
                 outcome = Outcome.FREE
             if outcome is Outcome.FREE:
-                errand.outcome = outcome if errand.outcome is not Outcome.DISK else errand.outcome
-                sealed = label, size, pieces
+                if errand.outcome is not Outcome.DISK:  # which only a message that is written disproves
+                    errand.outcome = outcome
+                sealed = label, size, seal_message(self._secrets[label.receiver], label, message)
                 outcome = caller.put(*sealed, errand) if caller else self._mailboxes.put(*sealed)
             errand.outcome, attempt = outcome, attempt + 1
             if outcome is Outcome.DONE:
@@ -232,6 +232,7 @@ class NetworkLinks:
                 has_told, names = True, routes.join_names(late)
                 self._tell(f"this owner is done, and keeps its mailboxes open for {names}; Ctrl-C ends that safely")
             time.sleep(min(self.TICK, 0.002 + seconds / 4))
+        self._tell(self._presence.failure)  # the own result is complete, so it is no error here
 
     def _confess_loss(self) -> None:
         """Stay until the others can have heard that this owner is behind, so that they do not wait for it."""

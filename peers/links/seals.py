@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 import struct
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from cryptography.exceptions import InvalidTag
@@ -33,13 +33,12 @@ def count_sealed_bytes(size: int) -> int:
     return size + _count_pieces(size) * (NONCE + TAG)
 
 
-def seal_message(secret: bytes, label: Label, message: bytes) -> list[bytes]:
-    """Return the pieces of a message. An empty one has one piece."""
-    cipher, count, view, pieces = ChaCha20Poly1305(secret), _count_pieces(len(message)), memoryview(message), []
+def seal_message(secret: bytes, label: Label, message: bytes) -> Iterator[bytes]:
+    """Yield the pieces of a message, so that one travels while the next is sealed. An empty message has one piece."""
+    cipher, count, view = ChaCha20Poly1305(secret), _count_pieces(len(message)), memoryview(message)
     for number in range(count):
         nonce, content = os.urandom(NONCE), view[number * CONTENT : (number + 1) * CONTENT]
-        pieces.append(nonce + cipher.encrypt(nonce, content, _name_piece(label, number, count)))
-    return pieces
+        yield nonce + cipher.encrypt(nonce, content, _name_piece(label, number, count))
 
 
 def open_message(secret: bytes, label: Label, pieces: Sequence[bytes]) -> bytes | None:

@@ -15,8 +15,9 @@ SLOW = "it is connected, but at an earlier step or still transferring"
 class Waiting:
     """Tell of waits that are long, and seldom of the same one. Only the thread that exchanges uses it."""
 
-    FIRST = 5.0  # seconds before the first line; a silence of this length is a reason, too
-    CHANGED = 30.0  # between lines with different reasons
+    FIRST = 5.0  # seconds before the first line, and before one that says that an owner has gone or come
+    SILENCE = 3.0  # after which an owner no longer counts as connected
+    CHANGED = 30.0  # between lines with different troubles
     REPEATED = 600.0  # between lines with the same reason
 
     def __init__(self, presence: Presence, tell: Callable[[str], None]) -> None:
@@ -31,7 +32,8 @@ class Waiting:
             return
         reason, now = self._find_reason(owner, outcomes), time.monotonic()
         told, former = self._lines.get(owner, (-math.inf, ""))
-        if now - told >= (self.REPEATED if reason == former else self.CHANGED if owner in self._awaited else 0):
+        pause = self.REPEATED if reason == former else self.FIRST if SLOW in (reason, former) else self.CHANGED
+        if now - told >= pause:
             self._lines[owner] = now, reason
             self._awaited.add(owner)
             self._tell(f"waiting for {self._routes.cards[owner].name} since {_format_time(seconds)}: {reason}")
@@ -85,7 +87,7 @@ class Waiting:
         presence, routes = self._presence, self._routes
         if trouble := presence.troubles.get(owner):
             return trouble
-        if presence.measure_silence(owner) >= self.FIRST:
+        if presence.measure_silence(owner) >= self.SILENCE:
             keeper = routes.cards[routes.keepers[owner]]
             if routes.keepers[owner] == owner:
                 return f"it is not reachable at {keeper.address}"
