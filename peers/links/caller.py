@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 import threading
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
 from decentralized.peers.links.addresses import is_loopback
@@ -95,22 +96,19 @@ class Caller:
                 return self._read_answer(errand.watch(self._put.future(frames)).result())[0].outcome
         return Outcome.LATER
 
-    def get(self, label: Label, limit: int, may_wait: bool, errand: Errand) -> tuple[Outcome, list[bytes]]:
-        """Fetch a message, and never more bytes than the limit and one piece."""
+    def get(
+        self, label: Label, limit: int, may_wait: bool, read: Callable[[Iterable[bytes]], bytes | None], errand: Errand
+    ) -> tuple[Outcome, bytes | None]:
+        """Fetch a message, and return what ``read`` makes of its pieces."""
         if self._is_up.wait(self.RETRY):
             with self._survive_failure(errand):
                 [frame] = self._write_call(other=label.sender, place=label.place, size=limit, may_wait=may_wait)
                 frames = errand.watch(self._get(frame))
                 head, piece = self._read_answer(next(frames, b""))
-                pieces, size = [piece], len(piece)
-                for piece in frames:
-                    self._presence.hear(self._listener)
-                    self._traffic.count_bytes(received=len(piece))
-                    pieces.append(piece)
-                    if (size := size + max(1, len(piece))) > limit:
-                        break
-                return (Outcome.LARGE, []) if size > limit else (head.outcome, pieces)
-        return Outcome.LATER, []
+                if head.outcome is not Outcome.DONE:
+                    return head.outcome, None
+                return head.outcome, read(itertools.chain([piece], self._receive(frames)))
+        return Outcome.LATER, None
 
     def hasten_status(self) -> None:
         """Tell the listener the own position now."""
@@ -145,6 +143,12 @@ class Caller:
         self._traffic.count_bytes(both=Traffic.CALL)
         return self._traffic.count_frames(write_frames(self._presence.make_head(self._listener, **parts), pieces))
 
+    def _receive(self, frames: Iterator[bytes]) -> Iterator[bytes]:
+        for frame in frames:
+            self._presence.hear(self._listener)
+            self._traffic.count_bytes(received=len(frame))
+            yield frame
+
     def _read_answer(self, frame: bytes) -> tuple[Head, bytes]:
         self._traffic.count_bytes(received=len(frame))
         try:
@@ -169,7 +173,7 @@ class Caller:
             if self._is_closed or (errand is not None and errand.stopped.is_set()):
                 return
             if error.code() in REFUSALS or "larger than max" in (error.details() or ""):
-                raise UsageError(f"a call to {name} was refused: use the same team file and the same version.") from error
+                raise UsageError(f"a call to {name} was refused: use the same team file and version.") from error
             if error.code() is grpc.StatusCode.DATA_LOSS:
                 raise UsageError(f"{name} cannot read a message in its mailboxes: it must check its disk.") from error
             self._is_up.clear()

@@ -7,6 +7,7 @@ and they stay there until their receiver has the exchange in its journal. So eve
 from __future__ import annotations
 
 import contextlib
+import functools
 import time
 from collections.abc import Callable, Mapping, Sequence
 from concurrent import futures
@@ -193,14 +194,16 @@ class NetworkLinks:
     def _fetch(self, label: Label, limit: int, may_skip: bool, errand: Errand) -> bytes | None:
         caller, name = self._callers.get(self._routes.keepers[label.sender]), self._routes.cards[label.sender].name
         most, attempt = min(count_sealed_bytes(limit), 2**62), 0
+        read = functools.partial(open_message, self._secrets[label.sender], label, limit=limit)
         while self._may_try(errand, may_skip, attempt):
             may_wait, attempt = not (may_skip and self._presence.is_absent(label.sender)), attempt + 1
             if caller is None:
                 outcome, pieces = self._mailboxes.get(label, most, self.TICK * may_wait)
+                message = read(pieces)
             else:
-                outcome, pieces = caller.get(label, most, may_wait, errand)
+                outcome, message = caller.get(label, most, may_wait, read, errand)
             if outcome is Outcome.DONE:
-                if (message := open_message(self._secrets[label.sender], label, list(pieces))) is None:
+                if message is None:
                     raise UsageError(f"the message of {name} is cut short, damaged or forged: start a new run.")
                 return message
             if outcome is Outcome.LARGE:

@@ -6,9 +6,10 @@ short, damaged on a disk, or filed under another name.
 
 from __future__ import annotations
 
+import io
 import os
 import struct
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from cryptography.exceptions import InvalidTag
@@ -16,7 +17,7 @@ from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 
 from decentralized.peers.links.messages import Place
 
-CONTENT, NONCE, TAG = 2**20, 12, 16  # bytes in a piece; the last one may have less content
+CONTENT, NONCE, TAG = 2**20, 12, 16  # bytes in a piece; the last one has less content, or none
 PIECE = NONCE + CONTENT + TAG
 
 
@@ -30,33 +31,31 @@ class Label(NamedTuple):
 
 def count_sealed_bytes(size: int) -> int:
     """Return the bytes of all pieces of a message of this size."""
-    return size + _count_pieces(size) * (NONCE + TAG)
+    return size + (size // CONTENT + 1) * (NONCE + TAG)
 
 
 def seal_message(secret: bytes, label: Label, message: bytes) -> Iterator[bytes]:
-    """Yield the pieces of a message, so that one travels while the next is sealed. An empty message has one piece."""
-    cipher, count, view = ChaCha20Poly1305(secret), _count_pieces(len(message)), memoryview(message)
-    for number in range(count):
-        nonce, content = os.urandom(NONCE), view[number * CONTENT : (number + 1) * CONTENT]
-        yield nonce + cipher.encrypt(nonce, content, _name_piece(label, number, count))
+    """Yield the pieces of a message, so that one travels while the next is sealed."""
+    cipher, view = ChaCha20Poly1305(secret), memoryview(message)
+    for start in range(0, len(message) + 1, CONTENT):
+        nonce = os.urandom(NONCE)
+        yield nonce + cipher.encrypt(nonce, view[start : start + CONTENT], _name_piece(label, start))
 
 
-def open_message(secret: bytes, label: Label, pieces: Sequence[bytes]) -> bytes | None:
-    """Return the message, or None unless these are exactly the pieces that were sealed under this label."""
-    cipher = ChaCha20Poly1305(secret)
-    try:
-        contents = [
-            cipher.decrypt(piece[:NONCE], memoryview(piece)[NONCE:], _name_piece(label, number, len(pieces)))
-            for number, piece in enumerate(pieces)
-        ]
-    except (InvalidTag, ValueError):  # ValueError: not even a whole nonce
-        return None
-    return b"".join(contents) if contents else None
+def open_message(secret: bytes, label: Label, pieces: Iterable[bytes], limit: int) -> bytes | None:
+    """Return a message, opened while it arrives. Return None unless these are exactly the pieces that were sealed under
+    this label, with at most ``limit`` bytes of content."""
+    cipher, message, is_whole = ChaCha20Poly1305(secret), io.BytesIO(), False
+    for piece in pieces:
+        if is_whole or len(piece) < NONCE + TAG or message.tell() + len(piece) - NONCE - TAG > limit:
+            return None
+        try:
+            message.write(cipher.decrypt(piece[:NONCE], memoryview(piece)[NONCE:], _name_piece(label, message.tell())))
+        except InvalidTag:
+            return None
+        is_whole = len(piece) < PIECE
+    return message.getvalue() if is_whole else None
 
 
-def _count_pieces(size: int) -> int:
-    return max(1, -(-size // CONTENT))
-
-
-def _name_piece(label: Label, number: int, count: int) -> bytes:
-    return struct.pack("<7q", *label.place, label.sender, label.receiver, number, count)
+def _name_piece(label: Label, start: int) -> bytes:
+    return struct.pack("<6q", *label.place, label.sender, label.receiver, start)
