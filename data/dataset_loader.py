@@ -83,7 +83,7 @@ def load_dataset(
     # Digits come with scikit-learn, and read faster than a cache; arrays of a program without files may change unseen.
     if name == "digits" or is_own(name) or (not isinstance(DATASETS[name], str) and not path.exists()):
         arrays = _decoded(name, reader(path, options), options)
-        return _dataset(name, arrays, _fingerprint(arrays))
+        return _dataset(name, arrays, take_fingerprint(arrays))
 
     shape = {key: value for key, value in vars(options).items() if key not in ("download", "progress")}
     key = hashlib.sha256(json.dumps([name, str(path), shape]).encode()).hexdigest()[:16]
@@ -92,13 +92,13 @@ def load_dataset(
     found = read_cache(cache_file, files)
     if found is not None:
         arrays, written = found
-        fingerprint = _fingerprint(arrays)
+        fingerprint = take_fingerprint(arrays)
         if fingerprint == written:
             return _dataset(name, arrays, fingerprint)
         warn_damaged(cache_file, "its content has changed since it was written")
         del found, arrays  # they lie in the file, and Windows replaces none that is in use
     arrays = _decoded(name, reader(path, options), options)
-    fingerprint = _fingerprint(arrays)
+    fingerprint = take_fingerprint(arrays)
     write_cache(cache_file, arrays, fingerprint, digest_of_files(path) if options.download else files)
     return _dataset(name, arrays, fingerprint)
 
@@ -186,7 +186,7 @@ def _dataset(name: str, arrays: Arrays, fingerprint: dict[str, Any]) -> Dataset:
     return Dataset(**vars(arrays), name=name, mean_C=mean_C, std_C=std_C, fingerprint=fingerprint)
 
 
-def _fingerprint(arrays: Arrays) -> dict[str, Any]:
+def take_fingerprint(arrays: Arrays) -> dict[str, Any]:
     task, owners = arrays.task, arrays.owners
     inputs_n, targets_n, test_inputs_m, test_targets_m = (getattr(arrays, key) for key in TENSORS)
     fingerprint = {

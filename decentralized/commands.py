@@ -26,6 +26,7 @@ COMMANDS = {  # the module whose ``main`` it is, and what it does
     "resize": ("data.resize", "make a smaller copy of a folder of images"),
     "cache": ("data.cache_command", "show the size of the cache of data and features, or empty it"),
     "job": ("training.job", "compute job files on another machine"),
+    "peers": ("peers.__main__", "train with other owners, each on its own machine and with its own data"),
     "valuation": ("valuation.__main__", "estimate what the data of each institution are worth"),
     "homogeneous": ("homogeneous.__main__", "learn which node should train a model next"),
     "ledger": ("ledger.__main__", "make keys, verify a signed ledger, settle disputes and pay rewards"),

@@ -39,6 +39,12 @@ def in_short(error: Exception, most: int = 300) -> str:
     return " ".join(str(error).split())[:most] or type(error).__name__
 
 
+def show_text(text: str, most: int = 60) -> str:
+    """Return text from elsewhere as a terminal may print it."""
+    plain = "".join(letter if letter.isprintable() else "?" for letter in text[:most])
+    return plain + "..." * (len(text) > most)
+
+
 def nearest(name: str, names: Iterable[str], alike: float = 0.5) -> str | None:
     """The name that ``name`` is most likely a misspelling of, whatever its case; None where none is ``alike`` enough
     (0: nothing in common, 1: equal)."""

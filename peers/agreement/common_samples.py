@@ -12,6 +12,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from decentralized.utils.errors import show_text
 from decentralized.data.columns.encoding import find_scaling
 from decentralized.data.columns.targets import rank_class
 from decentralized.data.core.arrays import Arrays
@@ -22,7 +23,7 @@ from decentralized.data.tasks.multilabel import UNKNOWN, Multilabel
 from decentralized.data.tasks.regression import Regression
 from decentralized.peers.agreement.common_columns import NEW_TEAM, agree_on_columns
 from decentralized.peers.agreement.own_samples import OwnSamples
-from decentralized.peers.exchange.pools import Disagreement, Pool, show_text
+from decentralized.peers.exchange.pools import Disagreement, Pool
 from decentralized.utils.digest import digest_json
 from decentralized.utils.stored.checked_json import Count, Positive
 

@@ -19,7 +19,7 @@ import numpy as np
 
 from decentralized.peers.exchange.masks import COUNTS, STATISTICS, FixedPoint
 from decentralized.peers.exchange.post import Post
-from decentralized.utils.errors import UsageError
+from decentralized.utils.errors import UsageError, show_text
 from decentralized.utils.files import parse_json
 from decentralized.utils.stored.checked_json import Record
 
@@ -72,12 +72,6 @@ class Pool(ABC):
     def name_owners(self, owners: Sequence[int]) -> str:
         """Return the names of some owners."""
         return ", ".join(self.names[k] for k in owners)
-
-
-def show_text(text: str, most: int = 60) -> str:
-    """Return text of another owner as a terminal may print it."""
-    plain = "".join(letter if letter.isprintable() else "?" for letter in text[:most])
-    return plain + "..." * (len(text) > most)
 
 
 class LocalPool(Pool):

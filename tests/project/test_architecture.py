@@ -25,8 +25,10 @@ FOLDERS = """
     training/measuring training/remote training training/scoring training/labels training/stage2
     visualization/drawing visualization/reading visualization/plots visualization/report
     visualization valuation homogeneous/report homogeneous ledger/signing ledger/checking ledger/payment ledger
-    federated federated/app peers/links peers
-    decentralized/api/inputs decentralized/api decentralized
+    federated federated/app
+    decentralized/api/inputs decentralized/api
+    peers/links peers/exchange peers/agreement peers/learning peers
+    decentralized
     benchmarks benchmarks/learning benchmarks/scores benchmarks/speed benchmarks/device benchmarks/simulators
     benchmarks/applications benchmarks/labels benchmarks/pruning
 """.split()

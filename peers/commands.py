@@ -1,0 +1,192 @@
+"""What the commands of ``python -m peers`` do and print. ``key`` and ``team`` load no PyTorch."""
+
+from __future__ import annotations
+
+import dataclasses
+import shlex
+from argparse import Namespace
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from decentralized.peers.links.owner_keys import Key, make_key, read_card, read_key
+from decentralized.peers.team_file import Team, describe_team, list_files, make_team, read_team
+from decentralized.utils.config import Config
+from decentralized.utils.config.fields import check_run_name
+from decentralized.utils.errors import UsageError
+from decentralized.utils.process.command import explain_interrupt
+from decentralized.utils.process.progress import say
+from decentralized.utils.registry import spell_dataset
+from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.user_code import allow, is_own
+
+if TYPE_CHECKING:
+    from decentralized.peers.owner_run import Choices
+
+KEYS = Path("keys")
+AGAIN = "nothing is lost: the same command continues"
+SHOWN = 5  # samples with the lowest scores
+
+
+def write_key(asked: Namespace) -> None:
+    """Make an owner's key and card."""
+    key, path = make_key(asked.name, asked.address, asked.out), asked.out / asked.name
+    print(f"{path}.key stays on this machine")
+    reached = f"the others reach you at {key.card.address}" if key.card.address else "you only dial out"
+    print(f"{path}.card holds no secret: send it to the owner who makes the team's file ({reached})")
+
+
+def write_team(asked: Namespace) -> None:
+    """Make the team's file."""
+    given = select_main_flags(asked)
+    if "dataset_name" in given:
+        given["dataset_name"] = spell_dataset(given["dataset_name"])
+    for value in filter(is_own, given.values()):
+        allow(value)
+    if asked.out.exists():
+        raise UsageError(f"{asked.out} exists, and its run cannot continue without it: choose --out, or delete it.")
+    cards = [read_card(path) for path in asked.cards]
+    team = make_team(asked.out, cards, given, asked.classes, asked.skip_after, not asked.no_scores)
+    files = [str(value).rpartition(":")[0] if is_own(value) else value for value in list_files(team.terms.config).values()]
+    print("\n".join(describe_team(team)))
+    print(f"send {', '.join([str(asked.out), *dict.fromkeys(files)])} to all owners")
+
+
+def check_owner(asked: Namespace) -> None:
+    """Read, greet and agree."""
+    team, choices = open_team(asked)
+    from decentralized.peers import disclosure
+    from decentralized.peers.owner_run import join_team, read_owner
+
+    if asked.offline:
+        config, own = read_owner(team, choices)
+        say("\n".join(disclosure.describe_reading(config, own) + disclosure.describe_leaving(config, own, team)))
+        return
+    key = find_key(team, asked.key)
+    with explain_interrupt(AGAIN), join_team(team, key, find_folder(team, key.name, asked), choices) as owner:
+        owner.say_agreement()
+        print(f"all owners agree, and nothing was trained; next: {spell_command('train', asked)}")
+
+
+def train_owner(asked: Namespace) -> None:
+    """Train with the others, and print the result."""
+    team, choices = open_team(asked)
+    key = find_key(team, asked.key)
+    from decentralized.peers.owner_run import join_team
+    from decentralized.peers.page import describe_result
+
+    with explain_interrupt(AGAIN), join_team(team, key, find_folder(team, key.name, asked), choices) as owner:
+        owner.train()
+        lines, absences = describe_result(owner.run)
+        lines += [f"for the scores of your samples, all owners run: {spell_command('score', asked)}"] * owner.is_scored
+        print("\n".join([*lines, publish_report(owner.run, owner.job.config), *absences]), flush=True)
+
+
+def score_owner(asked: Namespace) -> None:
+    """Score the own samples with the others, and print the lowest."""
+    team, choices = open_team(asked)
+    key = find_key(team, asked.key)
+    run = RunFolder(find_folder(team, key.name, asked))
+    if not team.terms.has_scores:
+        raise UsageError(f"{team.path} was made with --no_scores, so the owners have not kept what scores need.")
+    if not run.stage1.is_finished:
+        raise UsageError(f"there is no finished run in {run}: first run {spell_command('train', asked)}.")
+    from decentralized.peers.owner_run import join_team
+    from decentralized.peers.page import describe_result, describe_scores
+    from decentralized.visualization import samples
+
+    with explain_interrupt(AGAIN), join_team(team, key, run.path, choices) as owner:
+        owner.score()
+        lowest = samples.choose(samples.load_rows(run.path, "cascade"), SHOWN, None)
+        lines = [describe_scores(run), samples.table([dataclasses.replace(row, text="") for row in lowest])]
+        lines.append(f"all scores: python -m decentralized samples {shlex.quote(str(run))} --all --csv scores.csv")
+        print("\n".join([*lines, publish_report(run, owner.job.config), *describe_result(run)[1]]), flush=True)
+
+
+def simulate_owners(asked: Namespace) -> None:
+    """Train and score in one process."""
+    team, choices = open_team(asked)
+    paths = {}
+    for word in asked.data:
+        name, _, path = word.partition("=")
+        paths[team.find_owner(name, "the data of")] = path
+    if len(asked.data) != len(team.names) or not all(paths.get(k) for k in range(len(team.names))):
+        raise UsageError(f"give the data of each owner once: {' '.join(f'{name}=PATH' for name in team.names)}")
+    from decentralized.peers.learning.own_results import digest_model
+    from decentralized.peers.simulation import SCORES, simulate_team, write_simulation
+
+    found, folder = simulate_team(team, [paths[k] for k in sorted(paths)], choices), find_folder(team, "", asked)
+    if any(path.name not in (SCORES, RunFolder.model_path.name) for path in folder.glob("*")):
+        raise UsageError(f"{folder} holds something else than a simulation: choose another --run_name.")
+    write_simulation(team, found, folder)
+    metric, ending = found.job.dataset.task.metric, found.ending
+    values = ", ".join(f"{name} {metric.format(one)}" for name, one in zip(team.names, ending.own_values, strict=True))
+    print(f"test {metric.words}: {metric.format(ending.team_value)} ({values})")
+    print(f"model {digest_model(RunFolder(folder))}: {RunFolder(folder).model_path}")
+    if found.scores_n is not None:
+        print(f"scores: {folder / SCORES}")
+
+
+def show_demo(asked: Namespace) -> None:
+    """Run three owners on this machine."""
+    from decentralized.peers.demo import run_demo
+
+    run_demo(asked.results_dir)
+
+
+def select_main_flags(asked: Namespace) -> dict[str, Any]:
+    """Return the flags of main.py that a command line gives."""
+    return {field.name: getattr(asked, field.name) for field in dataclasses.fields(Config) if field.name in asked}
+
+
+def open_team(asked: Namespace) -> tuple[Team, Choices]:
+    """Read the team's file, say what it says, and return it with the owner's own choices."""
+    team, flags = read_team(asked.team), select_main_flags(asked)
+    if odd := [word for word in asked.code if not is_own(word)]:
+        raise UsageError(f"--code {odd[0]}: use FILE.py:FUNCTION.")
+    say("\n".join(describe_team(team)))
+    from decentralized.peers.owner_run import Choices
+
+    path, listen, without = flags.pop("dataset_path", None), getattr(asked, "listen", None), getattr(asked, "without", ())
+    return team, Choices(path, asked.code, listen, without, flags)
+
+
+def find_key(team: Team, path: Path | None) -> Key:
+    """Return the key that a flag names, or else the only one in keys/ that is of this team."""
+    paths = [path] if path else [file for name in team.names if (file := KEYS / f"{name}.key").exists()]
+    certificates = {card.certificate for card in team.cards}
+    keys = [key for key in map(read_key, paths) if key.card.certificate in certificates]
+    if len(keys) > 1:
+        raise UsageError(f"{KEYS} has the keys of {', '.join(key.name for key in keys)}: say who you are with --key.")
+    if not keys and paths:
+        raise UsageError(f"the card of {paths[0]} is not in {team.path}: send it to the owner who makes that file.")
+    if not keys:
+        raise UsageError(f"{KEYS.resolve()} has no key of {', '.join(team.names)}: name yours with --key FILE.")
+    return keys[0]
+
+
+def find_folder(team: Team, owner: str, asked: Namespace) -> Path:
+    """Return the run folder of an owner, or of a simulation."""
+    name = getattr(asked, "run_name", f"team-{team.digest[:8]}-{owner or 'simulated'}")
+    check_run_name(name)
+    return Path(getattr(asked, "results_dir", Config.results_dir)).expanduser() / name
+
+
+def spell_command(name: str, asked: Namespace) -> str:
+    """Return another command of the same owner, with the flags that it has to repeat."""
+    words = [name, str(asked.team), *(["--code", *asked.code] if asked.code else [])]
+    for flag in ("key", "listen", "results_dir", "run_name"):
+        words += [f"--{flag}", str(value)] if (value := getattr(asked, flag, None)) else []
+    return f"python -m decentralized peers {shlex.join(words)}"
+
+
+def publish_report(run: RunFolder, config: Config) -> str:
+    """Write the report unless plots are off, and return where the results are."""
+    from decentralized.visualization.report import write_report
+
+    return f"report: {write_report(run.path)}" if config.plots else f"results: {run}"
+
+
+COMMANDS = {
+    "key": write_key, "team": write_team, "check": check_owner, "train": train_owner, "score": score_owner,
+    "simulate": simulate_owners, "demo": show_demo,
+}  # fmt: skip

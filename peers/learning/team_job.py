@@ -1,0 +1,171 @@
+"""Build the job of a team from the samples of the owners that are here. Of the others only the sizes are known, which
+is all that batches, weights and the length of a run depend on.
+
+Legend: N owners, H owners here, n samples here, F features of a frozen network.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import itertools
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+
+import torch
+from torch import Tensor
+
+import decentralized
+from decentralized.communication.graph_files import ROW_SUM_TOLERANCE
+from decentralized.data.core.batches import Batches
+from decentralized.data.dataset_loader import Dataset, take_fingerprint
+from decentralized.peers.agreement.common_samples import Agreement, Outline, agree_on_samples, measure_moments
+from decentralized.peers.agreement.own_samples import KINDS, OwnSamples
+from decentralized.peers.exchange.pools import Pool
+from decentralized.training.core.data_split import DataSplit
+from decentralized.training.core.prepared_job import Job
+from decentralized.training.core.run_identity import list_changed_settings
+from decentralized.training.protocols import check_algorithm
+from decentralized.training.setup.build import build_on_split, make_topology
+from decentralized.training.setup.execution import make_optimizer
+from decentralized.utils.config import Config
+from decentralized.utils.config.defaults import choose_table_epochs
+from decentralized.utils.digest import digest_json
+from decentralized.utils.errors import UsageError, show_text
+from decentralized.workers.fleet import Fleet
+
+SAME_VERSION = "install the same version of the project"
+
+
+@dataclass(frozen=True)
+class Settings:
+    """Say how an owner has read the team file: the kind of its data, and the flags with the defaults for these."""
+
+    version: str
+    kind: str
+    flags: dict[str, str]
+
+
+@dataclass(frozen=True)
+class Digests:
+    """Say what an owner has built: the meaning of the model, and the published weights that it starts from."""
+
+    meaning: str
+    published: str
+
+
+@dataclass(frozen=True)
+class Share:
+    """Say which of a job's samples are an owner's: their ids, those for training and validation, and the test ones."""
+
+    owner: int
+    ids: range
+    train_ids: Tensor
+    val_ids: Tensor
+    test_ids: range
+
+
+@dataclass
+class TeamJob(Job):
+    """Hold the run of a team. ``shares``: of the owners here; ``outlines``: of all; ``fleet_kind``: what makes its
+    fleets. The shards of other owners have their lengths, but only repeat a validation sample."""
+
+    shares: list[Share] = field(default_factory=list)
+    outlines: dict[int, Outline] = field(default_factory=dict)
+    fleet_kind: Callable[..., Fleet] = Fleet
+
+    def _kind(self, whole: bool) -> Callable[..., Fleet]:
+        return self.fleet_kind
+
+
+def build_team_job(config: Config, own: Sequence[OwnSamples], pool: Pool, classes: Sequence[str] | None) -> TeamJob:
+    """Agree with the other owners, and return the job. Raise Disagreement where that fails."""
+    compare_settings(config, pool)
+    agreement = agree_on_samples(own, pool, classes)
+    if config.epochs is None:
+        rows = sum(one.train for one in agreement.outlines.values())
+        config = dataclasses.replace(config, epochs=choose_table_epochs(rows, len(pool.names), config.batch_size))
+    shares = locate_shares(own, pool)
+    job = build_on_split(config, split_samples(config, agreement, shares, pool))
+    job.train_ids = torch.cat([share.train_ids for share in shares])
+    job.objective = "error" if job.dataset.task.one_class else "loss"
+    check_algorithm(job)
+    data, published = job.dataset, (job.published or {}).get("digest", "")
+    meaning = digest_json([data.task.record(), dict(data.reading), job.blueprint, job.engine.layout.D])
+    found = pool.share([Digests(meaning[:12], published[:12])] * len(own))
+    pool.require_equal({k: one.published for k, one in found.items()}, "the published weights", "download them again")
+    pool.require_equal({k: one.meaning for k, one in found.items()}, "the network", SAME_VERSION)
+    fields = {one.name: getattr(job, one.name) for one in dataclasses.fields(job)}
+    return TeamJob(**fields, shares=shares, outlines=agreement.outlines)
+
+
+def compare_settings(config: Config, pool: Pool) -> None:
+    """Raise Disagreement unless all owners have the same version, kind of data and flags."""
+    flags = {name: str(value) for name, value in list_changed_settings(config).items()}
+    found = pool.share([Settings(decentralized.__version__, KINDS[config.dataset_name], flags)] * len(pool.here))
+    pool.require_equal({k: one.version for k, one in found.items()}, "the version", SAME_VERSION)
+    pool.require_equal({k: one.kind for k, one in found.items()}, "the kind of data", "check --dataset_path")
+    for name in sorted({name for one in found.values() for name in one.flags}):
+        values = {k: one.flags.get(name, "the default") for k, one in found.items()}
+        pool.require_equal(values, f"--{show_text(name)}", SAME_VERSION)
+
+
+def locate_shares(own: Sequence[OwnSamples], pool: Pool) -> list[Share]:
+    """Return where the samples of each owner here lie when they follow each other."""
+    ends = itertools.accumulate((len(part.arrays.targets_n) for part in own), initial=0)
+    test_ends = itertools.accumulate((len(part.arrays.test_targets_m) for part in own), initial=0)
+    places = zip(pool.here, own, itertools.pairwise(ends), itertools.pairwise(test_ends), strict=True)
+    return [
+        Share(k, range(*ids), part.train_ids + ids[0], part.val_ids + ids[0], range(*test_ids))
+        for k, part, ids, test_ids in places
+    ]
+
+
+def split_samples(config: Config, agreement: Agreement, shares: Sequence[Share], pool: Pool) -> DataSplit:
+    """Return the samples of the owners here as one data set, with a shard for every owner."""
+    parts, task = agreement.parts, agreement.parts[0].task
+    arrays = dataclasses.replace(parts[0], owners=None, test_owners=(), val_n=None, group_n=None)
+    if len(parts) > 1:
+        tensors = ("inputs_n", "targets_n", "test_inputs_m", "test_targets_m")
+        joined = {name: torch.cat([getattr(part, name) for part in parts]) for name in tensors}
+        sources = {name: sum((getattr(part, name) for part in parts), ()) for name in ("sources", "test_sources")}
+        arrays = dataclasses.replace(arrays, **joined, **sources)  # type: ignore[arg-type]
+    dataset = Dataset(
+        **vars(arrays), name=config.dataset_name, mean_C=agreement.mean_C, std_C=agreement.std_C,
+        fingerprint=take_fingerprint(arrays),
+    )  # fmt: skip
+    val_ids = torch.cat([share.val_ids for share in shares])
+    own_ids = {share.owner: share.train_ids for share in shares}
+    shards = [own_ids.get(k, val_ids[:1].expand(one.train)) for k, one in agreement.outlines.items()]
+    all_labels = None
+    if config.class_weights and task.one_class:
+        counts = pool.count([dataset.targets_n[ids].bincount(minlength=task.num_outputs) for ids in own_ids.values()])
+        all_labels = torch.repeat_interleave(torch.from_numpy(counts))
+
+    def measure_features(features_nF: Tensor) -> tuple[Tensor, Tensor]:
+        mean_F, std_F = measure_moments([features_nF[share.ids.start : share.ids.stop] for share in shares], pool)
+        return mean_F.float(), std_F.float()
+
+    train_ids = torch.cat(list(own_ids.values()))
+    return DataSplit(dataset, train_ids, val_ids, shards, None, {}, all_labels, measure_features)
+
+
+def check_undirected(job: Job, why: str) -> None:
+    """Raise UsageError unless an owner can be left out of an average. ``why``: the flag that asks for that."""
+    if any(abs(matrix - matrix.T).max() > ROW_SUM_TOLERANCE for matrix in job.topology.matrices):
+        raise UsageError(f"{why} needs an undirected graph, unlike --mode {job.config.mode}: use ring, grid or all.")
+
+
+def isolate_job(job: TeamJob) -> Job:
+    """Return the job of a real owner that is all by itself, with the same samples, network and settings."""
+    config = dataclasses.replace(
+        job.config, num_workers=1, protocol="ridge" if job.config.protocol == "ridge" else "local", mode="ring",
+        order="atc", worker_weights="equal", final_average=False, absent_workers=0.0, lost_messages=0.0, restarts=(),
+        max_rounds=None, quiet=True, log=(), tensorboard=False,
+    )  # fmt: skip
+    fields = {one.name: getattr(job, one.name) for one in dataclasses.fields(Job)}
+    return dataclasses.replace(
+        Job(**fields), config=config, shards=[job.train_ids], whole_N=torch.tensor([len(job.train_ids)]),
+        dataset=dataclasses.replace(job.dataset, notes=(), skipped=()),
+        batches=Batches([job.train_ids], config.batch_size, job.batches.seed), optimizer=make_optimizer(config),
+        topology=make_topology(config, job.dataset, None), restarts=[], decisions={}, _kept={},
+    )  # fmt: skip

@@ -1,0 +1,139 @@
+"""The ``cascade`` scores of the samples of the owners here. The recursion (:mod:`attribution.cascade`) goes backwards
+over the links of the training, and each owner replays only itself, from its journal.
+
+F is the mean over the owners' final models of their loss (of classes: their error) on all validation samples. Its
+gradient would give these samples away, so it is a masked sum, and each owner gets only the part for its own model.
+
+Legend: N owners, H owners here, n samples here, D floats of a row, T local steps.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from bisect import bisect_right
+from collections.abc import Iterator
+from functools import partial
+from pathlib import Path
+from typing import Any, cast
+
+import numpy as np
+import torch
+from torch import Tensor
+
+from decentralized.attribution.cascade import count_ticks, differentiate_run, warn_of_chaos
+from decentralized.attribution.trajectory import Step, StepAdjoint, Trajectory
+from decentralized.peers.exchange.masks import TENSORS
+from decentralized.peers.exchange.peer_fleet import PeerFleet
+from decentralized.peers.exchange.pools import Pool
+from decentralized.peers.exchange.post import SCORE
+from decentralized.peers.learning.own_rounds import count_rounds
+from decentralized.peers.learning.team_job import TeamJob
+from decentralized.peers.learning.team_ridge import add_sums, differentiate_together
+from decentralized.training.protocols import load_protocol
+from decentralized.training.scoring.recorded_run import RecordedRun
+from decentralized.utils.errors import UsageError
+from decentralized.utils.process.progress import Progress, bar, ignored
+from decentralized.utils.stored.tensor_files import Unfinished
+from decentralized.workers.derivatives import Derivatives
+from decentralized.workers.fleet import Fleet
+
+
+class JournalRun(RecordedRun):
+    """Replay the run of a real owner. The results of its exchanges come from its journal."""
+
+    fleet: PeerFleet
+
+    def find_round(self, t: int) -> int:
+        """Return the round of a local step."""
+        return bisect_right(self._first_step, t) - 1
+
+    def _advance(self) -> None:
+        self.fleet.enter_round(self.find_round(self._now))
+        super()._advance()
+
+    def _train(self, step: Step) -> None:
+        super()._train(step)
+        self.fleet.enter_round(self.find_round(self._now), is_end=True)
+
+
+class OwnTrajectory:
+    """Show the run of a real owner to the recursion as that of one worker, whose transposed products are exchanges."""
+
+    def __init__(self, run: JournalRun):
+        self.run, self.me = run, run.fleet.post.me
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.run, name)
+
+    def step(self, t: int) -> Step:
+        """Return the plan of local step t, in which the owner is worker 0."""
+        step = self.run.step(t)
+        return dataclasses.replace(
+            step, active=None if step.active is None else (0,) * (self.me in step.active),
+            reset=(0,) * (self.me in step.reset),
+            multiply_back=partial(self.run.fleet.multiply_back, self.run.find_round(t)),
+        )  # fmt: skip
+
+    def backwards(
+        self, first: int = 0, progress: Progress = ignored, stop: int | None = None
+    ) -> Iterator[tuple[int, Tensor]]:
+        """Yield the row before each step, the last one first, and name the exchanges of that step back."""
+        for t, row_1D in self.run.backwards(first, progress, stop):
+            self.run.fleet.post.enter(SCORE, self.run.num_steps - t)
+            yield t, row_1D
+
+    def step_adjoint(self, t: int, row_1D: Tensor, rho_1P: Tensor, statistics_1S: Tensor) -> StepAdjoint:
+        """Return the transposed derivative of the owner's local step t."""
+        step = self.step(t)
+        active = None if step.active is None else list(step.active)
+        back_1D, products_NB, ids_NB = self.run.derivatives.transposed_step(
+            row_1D, rho_1P, statistics_1S, step.numbers_N, active
+        )
+        return StepAdjoint(back_1D, products_NB[:1], ids_NB[self.me][None])  # by row, and by worker
+
+
+def score_own_samples(
+    job: TeamJob, fleet: Fleet, pool: Pool, stage: Path | None = None, unfinished: Unfinished | None = None
+) -> Tensor:
+    """Return the scores [n], float64 and zero outside training. ``fleet``: at the end of the run; ``stage``: the folder
+    with states to replay from; ``unfinished``: where the recursion keeps how far it is."""
+    has_steps = load_protocol(job.config.protocol).has_steps
+    total_S = None if has_steps else add_sums(job, pool)
+    pool.enter(SCORE)
+    value, gradient_HD = differentiate_objective(job, fleet, pool)
+    if total_S is not None:  # all models are one, and each owner has the gradient of its part of F
+        slopes_n = differentiate_together(job, total_S, gradient_HD[0].double() * len(pool.present))
+        pool.enter(SCORE, 1)
+    else:
+        trajectory = open_trajectory(job, fleet, stage)
+        with bar(count_ticks(trajectory), "scoring with cascade", "step", job.config.quiet) as ticks:
+            slopes_n = differentiate_run(trajectory, gradient_HD, ticks.update, unfinished).cpu()
+        pool.enter(SCORE, trajectory.num_steps + 1)
+    scores_n = -slopes_n * job.sample_weights_n.double()
+    if not bool(scores_n.isfinite().all()):
+        raise UsageError("the scores are not finite: make a team file with a lower --lr.")
+    squares = [scores_n[share.train_ids].square().sum()[None].clamp(max=1e40).numpy() for share in job.shares]
+    warn_of_chaos(float(pool.add(squares)[0]) ** 0.5, value)
+    return scores_n
+
+
+def differentiate_objective(job: TeamJob, fleet: Fleet, pool: Pool) -> tuple[float, Tensor]:
+    """Return F, and its gradient [H, D] with respect to the final rows of the owners here."""
+    rows_ND, derivatives, present = fleet.all_rows(), Derivatives(fleet), list(pool.present)
+    values, gradients = [], []
+    for share in job.shares:
+        value_N, gradient_ND = derivatives.validation_gradient(rows_ND, job.judges, share.val_ids)
+        values.append(np.array([len(share.val_ids) * value_N[present].double().sum().item()]))
+        gradients.append(len(share.val_ids) * gradient_ND.double().cpu().numpy())
+    terms = len(present) * sum(job.outlines[k].val for k in present)
+    gradient_HD = torch.from_numpy(pool.add_for_each(gradients, TENSORS) / terms)
+    return float(pool.add(values)[0]) / terms, gradient_HD.to(rows_ND)
+
+
+def open_trajectory(job: TeamJob, fleet: Fleet, stage: Path | None) -> Trajectory:
+    """Return the run as the recursion sees it."""
+    if not isinstance(fleet, PeerFleet):
+        return RecordedRun(job, count_rounds(job), stage)
+    run = JournalRun(job, count_rounds(job), stage)
+    run.fleet.left_out = fleet.left_out
+    return cast(Trajectory, OwnTrajectory(run))

@@ -1,0 +1,243 @@
+"""The run of one real owner: read, greet, agree, train, finish and score.
+
+Every command goes through the earlier states again. What is done comes from the journal, so the same command always
+continues.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import shutil
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import Any, cast
+
+from decentralized.peers import disclosure
+from decentralized.peers.agreement.own_samples import OwnSamples, read_own_samples
+from decentralized.peers.exchange.journal import Journal
+from decentralized.peers.exchange.peer_fleet import PeerFleet
+from decentralized.peers.exchange.pools import LARGEST_RECORD, Disagreement, LinkedPool
+from decentralized.peers.exchange.post import AGREE, FINISH, SCORE, Post
+from decentralized.peers.learning import own_results
+from decentralized.peers.learning.own_rounds import count_rounds, measure_own_model, train_rounds
+from decentralized.peers.learning.team_job import TeamJob, build_team_job, check_undirected
+from decentralized.peers.learning.team_result import finish_run
+from decentralized.peers.learning.team_ridge import add_sums, solve_together
+from decentralized.peers.learning.team_scores import score_own_samples
+from decentralized.peers.links.network_links import NetworkLinks, describe_routes
+from decentralized.peers.links.owner_keys import Key
+from decentralized.peers.owner_state import AGREED, OwnerState, read_state
+from decentralized.peers.team_file import Team, check_gossip, configure_owner, describe_team
+from decentralized.training.protocols import check_differentiable, find_derivative_obstacle, load_protocol
+from decentralized.training.storage.described_columns import say_columns, write_columns
+from decentralized.utils.config import Config
+from decentralized.utils.digest import digest_json
+from decentralized.utils.errors import UsageError
+from decentralized.utils.process.lock import locked
+from decentralized.utils.process.progress import say
+from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.run_files import MetricsLog, read_result, write_json
+from decentralized.utils.stored.tensor_files import Unfinished
+
+
+@dataclass(frozen=True)
+class Choices:
+    """Hold what an owner chooses for itself. ``code``: functions that may run; ``listen``: the address to bind, if not
+    that of its card; ``without``: owners that are gone for good; ``flags``: of main.py, which change no result."""
+
+    dataset_path: str | None = None
+    code: Sequence[str] = ()
+    listen: str | None = None
+    without: Sequence[str] = ()
+    flags: dict[str, Any] = dataclasses.field(default_factory=dict)
+
+
+@dataclass(frozen=True)
+class Greeting:
+    """Contribute to the name of a run, from which its masks are drawn."""
+
+    nonce: str
+
+
+def read_owner(team: Team, choices: Choices) -> tuple[Config, OwnSamples]:
+    """Return the configuration and the samples of an owner, and say what they are and what will be sent."""
+    if choices.dataset_path is None:
+        raise UsageError("give your own data with --dataset_path: a folder of images, a table, or texts.")
+    config = configure_owner(team, choices.code, dataset_path=choices.dataset_path, **choices.flags)
+    return config, read_own_samples(config, team.terms.classes)
+
+
+@contextlib.contextmanager
+def join_team(
+    team: Team, key: Key, folder: Path, choices: Choices, open_links: Callable[..., Any] = NetworkLinks
+) -> Iterator[OwnerRun]:
+    """Yield the run of an owner that has agreed with the others. Afterwards serve those that still need messages."""
+    me = team.names.index(key.name)
+    with locked(folder):
+        state, journal = read_state(folder, team.digest, key.name), Journal(folder / "journal")
+        is_new = not RunFolder(folder).stage1.has_run
+        choices = dataclasses.replace(choices, dataset_path=choices.dataset_path or state.dataset_path or None)
+        config, own = read_owner(team, choices)
+        if state.data not in ("", own.digest):
+            raise UsageError(
+                f"the data in {choices.dataset_path} have changed since the owners agreed on them: restore them, or "
+                "start a new run with a new team file."
+            )
+        state.dataset_path = str(Path(str(choices.dataset_path)).expanduser().resolve())
+        state.leave_out(find_absent(team, me, choices.without, folder), journal.position)
+        without = frozenset(state.without)
+        lines = disclosure.describe_reading(config, own) + disclosure.describe_leaving(config, own, team)
+        say("\n".join([*(lines if is_new else lines[:1]), *describe_routes(team.cards, me, without)]))
+        state.save(folder)
+        links = open_links(
+            team.cards, key, team.digest, folder / "mailboxes", journal.position, listen=choices.listen,
+            skip_after=team.terms.skip_after, without=without, largest=2 * LARGEST_RECORD, tell=say,
+        )  # fmt: skip
+        is_served = False
+        try:
+            run = OwnerRun(team, key, RunFolder(folder), state, links, journal, config, own)
+            yield run
+            is_served = True
+        except UsageError as error:  # while owners agree, the others may be about to find the same
+            is_served = journal.position.phase == AGREE and journal.position.index > 1
+            if isinstance(error, Disagreement):
+                state.begin_attempt()
+            raise
+        finally:
+            state.sent_bytes += links.sent_bytes
+            state.received_bytes += links.received_bytes
+            try:
+                state.save(folder)
+            finally:
+                links.close(linger=is_served)
+
+
+def find_absent(team: Team, me: int, names: Sequence[str], folder: Path) -> frozenset[int]:
+    """Return the owners of ``--without``. Raise UsageError where the run cannot go on without them."""
+    absent = frozenset(team.find_owner(name, "--without") for name in names)
+    if not absent:
+        return absent
+    check_gossip(team.terms, "--without")
+    if not (folder / AGREED).is_file():
+        raise UsageError("the owners have not agreed yet, so --without saves nothing: make a new team file.")
+    if me in absent or len(team.cards) - len(absent) < 2:
+        raise UsageError("--without must leave you and another owner. Your own model is in the last checkpoint.")
+    if not any(card.address for k, card in enumerate(team.cards) if k not in absent):
+        raise UsageError("--without would leave no owner with an address: start a new run with a new team file.")
+    return absent
+
+
+class OwnerRun:
+    """Greet and agree, and then train or score. ``job``: what was agreed."""
+
+    def __init__(
+        self, team: Team, key: Key, run: RunFolder, state: OwnerState, links: Any, journal: Journal, config: Config,
+        own: OwnSamples,
+    ):  # fmt: skip
+        self.team, self.run, self.state, self.links = team, run, state, links
+        names, me, without = team.names, team.names.index(key.name), frozenset(state.without)
+
+        def derive_secret(k: int, name: bytes) -> bytes:
+            return key.derive_secret(team.cards[k], b"masks " + name)
+
+        all_owners = LinkedPool(Post(names, me, links, journal), derive_secret)
+        self.job = self._agree(all_owners, config, own)
+        self.post = Post(names, me, links, journal, without)
+        self.pool = LinkedPool(self.post, derive_secret)
+        self.pool.run = all_owners.run
+        may_skip = bool(without or team.terms.skip_after)
+        if may_skip:
+            check_undirected(self.job, "--without" if without else "--skip_after")
+        self.job.fleet_kind = partial(PeerFleet, post=self.post, may_skip=may_skip)
+        self.fleet = cast(PeerFleet, self.job.make_fleet())
+        self.has_steps = load_protocol(config.protocol).has_steps
+        self.is_scored = team.terms.has_scores and find_derivative_obstacle(self.job.config) is None
+        features = 0 if self.has_steps else self.job.samples.shape[0] + 1
+        links.largest = max(links.largest, 2 * len(names) * self.fleet.rows_RD.nbytes + 8 * features**2)
+        self._own, self._is_said = own, False
+        if not (run.path / AGREED).is_file():
+            self.say_agreement()
+
+    def _agree(self, pool: LinkedPool, config: Config, own: OwnSamples) -> TeamJob:
+        pool.enter(AGREE, self.state.attempt)
+        nonces = [greeting.nonce for greeting in pool.share([Greeting(self.state.nonce)]).values()]
+        pool.run = digest_json([self.team.digest, nonces]).encode()
+        if not self.state.data:
+            self.state.data = own.digest
+            self.state.save(self.run.path)
+        return build_team_job(config, [own], pool, self.team.terms.classes)
+
+    def say_agreement(self) -> None:
+        """Say once what was agreed, and write it down unless the disk is too small for the run."""
+        if self._is_said:
+            return
+        own, self._is_said = self._own, True
+        job, traffic = self.job, disclosure.estimate_traffic(self.job, self.fleet, self.is_scored)
+        lines = disclosure.describe_agreement(job, self.team, traffic)
+        notes = [note for note in job.dataset.notes if note not in own.arrays.notes]
+        say("\n".join(lines))
+        say_columns(job)
+        for note in notes:
+            say(note)
+        if not self.run.stage1.has_run and traffic.stored > (free := shutil.disk_usage(self.run).free):
+            needed, there = map(disclosure.format_bytes, (traffic.stored, free))
+            raise UsageError(
+                f"the run needs about {needed} in {self.run}, but {there} are free: free some space, or make a team "
+                "file with more --local_steps or with --no_scores."
+            )
+        write_columns(job, self.run.stage1.path)
+        leaving = disclosure.describe_leaving(job.config, own, self.team)
+        write_json(self.run.path / AGREED, {
+            "team": describe_team(self.team), "agreed": lines, "notes": [*own.arrays.notes, *notes],
+            "leaving": leaving, "task": job.dataset.task.record(), "columns": job.dataset.reading.get("columns"),
+        })  # fmt: skip
+
+    def train(self) -> None:
+        """Make the remaining rounds, finish with the others, and write the results, unless all that is done."""
+        job, stage, absent = self.job, self.run.stage1, [self.team.names[k] for k in self.state.without]
+        self.post.enter(FINISH)
+        is_past = self.post.journal.position.phase > self.post.place.phase
+        if stage.is_finished and (is_past or read_result(stage)["team"]["without"] == absent):
+            return
+        if not stage.has_run:
+            own_results.write_record(job, self.run, self.team.names, self.team.fingerprint)
+        seconds = self._reach_end()
+        ending = finish_run(job, self.fleet, self.pool)
+        own_results.check_own_labels(job, self.run, ending.model_1D, None if self.has_steps else add_sums(job, self.pool))
+        record = {
+            "owner": self.state.owner, "owners": self.team.names, "without": absent, "absences": ending.absences,
+            "is_common": load_protocol(job.config.protocol).has_consensus(job), "is_scored": self.is_scored,
+            "value": ending.team_value, "test_samples": sum(job.outlines[k].test for k in self.pool.present),
+            "sent_bytes": self.state.sent_bytes + self.links.sent_bytes,
+            "received_bytes": self.state.received_bytes + self.links.received_bytes,
+        }  # fmt: skip
+        if job.config.compare_alone is not False:
+            record |= own_results.train_alone(job, self.run, ending.model_1D)
+        own_results.write_result(job, self.run, ending, seconds, record)
+
+    def _reach_end(self) -> float:
+        """Bring the fleet to the end of the training, and return the seconds that this has taken."""
+        if self.has_steps:
+            return train_rounds(self.job, self.fleet, self.run.stage1, self.is_scored)
+        self.fleet.rows_RD.copy_(solve_together(self.job, self.pool))
+        log = MetricsLog(self.run.stage1.metrics_path)
+        log.cut_after(-1)
+        log.append(measure_own_model(self.job, self.fleet, 1, count_rounds(self.job), []))
+        return 0.0
+
+    def score(self) -> None:
+        """Compute the scores of the own samples with the others, unless they are there."""
+        check_differentiable(self.job.config)
+        self.post.enter(SCORE)
+        phase, path = self.post.place.phase, self.run.locate_scores("cascade")
+        if path.is_dir() and self.post.journal.position.phase == phase and not self.post.journal.list_places(phase)[1:]:
+            return
+        self._reach_end()
+        unfinished = Unfinished(path.with_name(f"cascade-{phase}.unfinished"))
+        scores_n = score_own_samples(self.job, self.fleet, self.pool, self.run.stage1.path, unfinished)
+        own_results.write_own_scores(self.job, self.run, scores_n, [self.team.names[k] for k in self.state.without])
+        self.post.journal.delete_before(self.post.journal.position)
+        unfinished.remove()

@@ -1,0 +1,63 @@
+"""What an owner remembers between its commands, beside its journal: owner.json in its run folder."""
+
+from __future__ import annotations
+
+import dataclasses
+import secrets
+from dataclasses import dataclass
+from pathlib import Path
+
+from decentralized.peers.exchange.journal import NEW_RUN
+from decentralized.peers.links.messages import Place
+from decentralized.utils.errors import UsageError
+from decentralized.utils.stored.checked_json import Count, Ids, Record, read_json
+from decentralized.utils.stored.formats import FORMAT
+from decentralized.utils.stored.run_files import write_json
+
+FILE, AGREED = "owner.json", "agreed.json"
+
+
+@dataclass
+class OwnerState:
+    """Hold the digest of the ``team`` and the name of the ``owner``; the ``attempt`` to agree, with its ``nonce`` and,
+    once all have greeted, the digest of the own ``data``; the owners that the run goes on ``without``, the position
+    ``since`` which it does, and those ``before`` it; and the bytes of earlier commands."""
+
+    team: str
+    owner: str
+    attempt: Count
+    nonce: str
+    data: str
+    dataset_path: str
+    without: Ids
+    since: Ids
+    before: Ids
+    sent_bytes: Count
+    received_bytes: Count
+
+    def save(self, folder: Path) -> None:
+        """Write the file."""
+        write_json(folder / FILE, {"format": FORMAT, **dataclasses.asdict(self)})
+
+    def begin_attempt(self) -> None:
+        """Let the owners greet and agree anew, with data that may have changed."""
+        self.attempt, self.nonce, self.data = self.attempt + 1, secrets.token_hex(16), ""
+
+    def leave_out(self, owners: frozenset[int], position: Place) -> None:
+        """Go on without these owners too. A choice under which no exchange was made yet is taken back first."""
+        if self.since == list(position):
+            self.without = self.before
+        if not owners.issubset(self.without):
+            self.since, self.before, self.without = list(position), self.without, sorted({*self.without, *owners})
+
+
+def read_state(folder: Path, team: str, owner: str) -> OwnerState:
+    """Return the state in a folder, or that of a run which begins. Raise UsageError where it is another run's."""
+    if not (folder / FILE).is_file():
+        if any(not path.name.startswith(".") for path in folder.glob("*")):
+            raise UsageError(f"{folder} has files, but no {FILE}: choose another --run_name, or {NEW_RUN}.")
+        return OwnerState(team, owner, 0, secrets.token_hex(16), "", "", [], [], [], 0, 0)
+    state = Record(folder / FILE, read_json(folder / FILE)).convert(OwnerState)
+    if (state.team, state.owner) != (team, owner):
+        raise UsageError(f"{folder} is the run of another team file or owner: choose another --run_name.")
+    return state

@@ -1,0 +1,163 @@
+"""The result of one owner, as the lines that its commands print and as its report. Both are made from records alone."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+
+from decentralized.peers.disclosure import format_bytes
+from decentralized.peers.learning.own_results import digest_model
+from decentralized.peers.owner_state import AGREED
+from decentralized.utils.errors import UsageError
+from decentralized.utils.stored.checked_json import Count, Estimate, Number, Record, read_json
+from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.run_files import read_metrics
+from decentralized.utils.stored.run_result import Result
+from decentralized.utils.stored.score_files import read_scores
+from decentralized.visualization.reading.sample_scores import load_rows
+from decentralized.visualization.report.checked_labels import list_check_parts, make_sentence, summarize_check
+from decentralized.visualization.report.curves import Line, Panel
+from decentralized.visualization.report.html_page import Headline, Report, Section, Table, Text, number
+
+SHOWN = 20  # samples at each end of the scores
+
+
+@dataclass(frozen=True)
+class TeamResult:
+    """Hold what summary.json says under ``team``. ``value``: the first metric on the test samples of all owners;
+    ``alone``: that of this owner's own training on its own; ``lead``: of the team's model over it."""
+
+    owner: str
+    owners: list[str]
+    without: list[str]
+    absences: list[str]
+    is_common: bool
+    value: Number
+    test_samples: Count
+    sent_bytes: Count
+    received_bytes: Count
+    alone: Number | None
+    lead: Estimate | None
+
+
+def read_results(run: RunFolder) -> tuple[Result, TeamResult]:
+    """Return the result of an owner, and what it knows of the team's."""
+    if not run.stage1.is_finished:
+        raise UsageError(f"the run {run} has not ended: continue it with python -m peers train.")
+    summary, path = read_json(run.stage1.summary_path), run.stage1.summary_path
+    return Result.of(summary, path), Record(path, summary).get("team", TeamResult)
+
+
+def compare_with_alone(own: Result, team: TeamResult) -> Text:
+    """Return the result on the own test samples, together and alone."""
+    metric = own.metric
+    line = f"{metric.words} on your {own.test_samples:,} test samples: {metric.format(own.value)} together"
+    if team.alone is None:
+        return Text(line)
+    line += f", {metric.format(team.alone)} alone"
+    if team.lead is None:
+        return Text(f"{line}; these samples are too few to compare", "unknown")
+    mean, low, high = team.lead
+    is_clear, is_better = low > 0 or high < 0, (mean > 0) == metric.higher_is_better
+    verdict = ("better" if is_better else "worse") + " together" if is_clear else "no clear difference"
+    kind = ("good" if is_better else "bad") if is_clear else "unknown"
+    return Text(f"{line}: {verdict}, {metric.format_change((mean, low, high))}", kind)
+
+
+def describe_model(run: RunFolder, own: Result, team: TeamResult) -> list[str]:
+    """Return the result of the whole team, and the digest of the model."""
+    whose = "all owners have this file" if team.is_common else "yours alone: the owners have not all communicated"
+    return [
+        f"{own.metric.words} on the {team.test_samples:,} test samples of all owners: {own.metric.format(team.value)}",
+        f"model {digest_model(run.stage1)} ({whose}): {run.stage1.model_path}",
+    ]
+
+
+def describe_result(run: RunFolder) -> tuple[list[str], list[str]]:
+    """Return the lines that end a training, and those on owners that were left out."""
+    own, team = read_results(run)
+    lines = [compare_with_alone(own, team).text, *describe_model(run, own, team)]
+    if check := run.read_label_check():
+        lines.append(f"{check['lines'][0]}; {run.label_table_path}")
+    return [*lines, describe_traffic(own, team)], team.absences
+
+
+def describe_traffic(own: Result, team: TeamResult) -> str:
+    """Return the rounds and the bytes of the training."""
+    sent, received = map(format_bytes, (team.sent_bytes, team.received_bytes))
+    return f"{own.rounds:,.0f} round{'s' * (own.rounds != 1)}; {sent} sent and {received} received"
+
+
+def describe_scores(run: RunFolder) -> str:
+    """Return what the scores are, and whether they are exact."""
+    record = read_scores(run.locate_scores("cascade"))
+    settings = record["settings"]
+    line = (
+        f"cascade scores of your {len(record['scores']):,} training samples; a negative one has raised the "
+        f"{settings['options']['objective']} on the owners' validation samples"
+    )
+    return line + f"; they are approximate, without {', '.join(settings['without'])}" * bool(settings["without"])
+
+
+def make_report(folder: Path) -> Report:
+    """Return the report of an owner."""
+    run, agreed = RunFolder(folder), Record(folder / AGREED, read_json(folder / AGREED))
+    (own, team), check = read_results(run), run.read_label_check()
+    metric, compared = own.metric, compare_with_alone(own, team)
+    headlines = [Headline(f"{metric.words} together", metric.format(own.value), "on your test samples")]
+    if team.alone is not None:
+        headlines.append(Headline(f"{metric.words} alone", metric.format(team.alone), "on the same samples"))
+    headlines.append(Headline(f"{metric.words} of the team", metric.format(team.value), "on all owners' test samples"))
+    summary = [
+        Text(f"{team.owner} is one of the owners {', '.join(team.owners)}."),
+        Text(make_sentence(compared.text), compared.kind),
+        *([Text(f"{line}.", "bad") for line in team.absences] or [Text("No owner was left out of any round.", "good")]),
+        *summarize_check(check),
+        *(Text(make_sentence(line)) for line in (describe_model(run, own, team)[1], describe_traffic(own, team))),
+    ]
+    has_scores = run.locate_scores("cascade").is_dir()
+    summary += [Text(make_sentence(describe_scores(run)))] if has_scores else []
+    facts = [line.split(None, 1) for key in ("team", "agreed") for line in agreed.get(key, list[str])]
+    title, *leaving = agreed.get("leaving", list[str])
+    sections = [
+        Section("Training", draw_curves(run, own)),
+        Section("Scores", tabulate_scores(run) if has_scores else []),
+        Section("Wrong labels", list_check_parts(check, [])),
+        Section("What was agreed", [
+            Table("The team and its run", ["", ""], facts),
+            *(Text(make_sentence(note), "note") for note in agreed.get("notes", list[str])),
+        ]),
+        Section("What left this machine", [Text(title.capitalize()), *(Text(make_sentence(one.strip())) for one in leaving)]),
+    ]  # fmt: skip
+    return Report(folder.resolve().name, summary, [one for one in sections if one.parts], headlines=headlines)
+
+
+def draw_curves(run: RunFolder, own: Result) -> list[Panel]:
+    """Return the curves of the owner's model on its own validation samples, in the team and alone."""
+    logs = {"together": read_metrics(run.stage1)} | ({"alone": read_metrics(run.alone)} if run.alone.is_finished else {})
+    if len(logs["together"]) < 2:
+        return []
+
+    def read_curve(name: str, key: str) -> Line:
+        x_T, y_T = (np.array([line.get(one) for line in logs[name]], dtype=float) for one in ("epoch", key))
+        return Line(name, x_T, y_T, "consensus" if name == "together" else "training")
+
+    return [
+        Panel(f"Your model's {words} on your validation samples", "epoch", words,
+              [read_curve(name, f"val_{key}") for name in logs], percent=key != "loss" and own.metric.is_share)
+        for key, words in ((own.metric.name, own.metric.words), ("loss", "loss"))
+    ]  # fmt: skip
+
+
+def tabulate_scores(run: RunFolder) -> list[Any]:
+    """Return the samples with the lowest and the highest scores."""
+    rows = sorted(load_rows(run.path, "cascade"), key=lambda row: row.score)
+    has_text = any(row.text for row in rows)
+    return [
+        Table(f"The samples that {verb} most", ["score", "label", "source", *["sample"] * has_text],
+              [[number(row.score, "+.3g"), row.label, row.source, *[row.text] * has_text] for row in some])
+        for verb, some in (("harmed", rows[:SHOWN]), ("helped", rows[: -SHOWN - 1 : -1]))
+    ]  # fmt: skip

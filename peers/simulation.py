@@ -1,0 +1,75 @@
+"""The run of a team in one process, for whom has the data of all owners: an ordinary fleet, and no network.
+
+It gives the bits of the real run on equal processors and libraries.
+
+Legend: n samples of all owners.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import itertools
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from torch import Tensor
+
+from decentralized.peers.agreement.own_samples import KINDS
+from decentralized.peers.exchange.pools import LocalPool
+from decentralized.peers.learning.own_rounds import count_rounds
+from decentralized.peers.learning.team_job import TeamJob, build_team_job
+from decentralized.peers.learning.team_result import Ending, finish_run
+from decentralized.peers.learning.team_ridge import solve_together
+from decentralized.peers.learning.team_scores import score_own_samples
+from decentralized.peers.owner_run import Choices, read_owner
+from decentralized.peers.team_file import Team
+from decentralized.training.measuring.final_result import write_model
+from decentralized.training.measuring.round_losses import list_mean_loss
+from decentralized.training.protocols import find_derivative_obstacle, load_protocol
+from decentralized.utils.process.progress import bar
+from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.visualization.spreadsheet import write_table
+from decentralized.workers.fleet import Fleet
+
+SCORES = "scores.csv"
+
+
+@dataclass(frozen=True)
+class Simulation:
+    """Hold a finished run, and the scores [n] where the team has any."""
+
+    job: TeamJob
+    fleet: Fleet
+    ending: Ending
+    scores_n: Tensor | None
+
+
+def simulate_team(team: Team, paths: Sequence[str], choices: Choices) -> Simulation:
+    """Agree, train and score. ``paths``: the data of each owner."""
+    pool = LocalPool(team.names)
+    configs, own = zip(*(read_owner(team, dataclasses.replace(choices, dataset_path=one)) for one in paths), strict=True)
+    pool.require_equal({k: KINDS[one.dataset_name] for k, one in enumerate(configs)}, "the kind of data", "check it")
+    job = build_team_job(configs[0], own, pool, team.terms.classes)
+    fleet, protocol = job.make_fleet(), load_protocol(job.config.protocol)
+    if protocol.has_steps:
+        with bar(count_rounds(job), f"{job.config.protocol}, simulated", "round", job.config.quiet) as ticks:
+            for event in itertools.islice(protocol.run(fleet, job), count_rounds(job)):
+                list_mean_loss(event)  # refuses one that is not finite
+                ticks.update()
+    else:
+        fleet.rows_RD.copy_(solve_together(job, pool))
+    ending = finish_run(job, fleet, pool)
+    is_scored = team.terms.has_scores and find_derivative_obstacle(job.config) is None
+    return Simulation(job, fleet, ending, score_own_samples(job, fleet, pool) if is_scored else None)
+
+
+def write_simulation(team: Team, found: Simulation, folder: Path) -> None:
+    """Write the model, and the scores by each owner's own ids."""
+    write_model(found.job, found.fleet, found.ending.model_1D, RunFolder(folder).model_path)
+    if found.scores_n is not None:
+        rows = [
+            (team.names[share.owner], i - share.ids.start, found.scores_n[i].item(), found.job.dataset.sources[i])
+            for share in found.job.shares for i in share.train_ids.tolist()
+        ]  # fmt: skip
+        write_table(folder / SCORES, [("owner", "id", "score", "source"), *rows])

@@ -1,0 +1,237 @@
+"""The file that a team shares: the owners' cards, and the flags of the run. It holds no secret, and nothing in it runs:
+of code and other files it has only digests, and each owner supplies them itself.
+
+An owner's place in the list is its worker's number.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import hashlib
+import json
+import reprlib
+import secrets
+import shlex
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from decentralized.peers.links.owner_keys import Card
+from decentralized.utils.config import Config
+from decentralized.utils.config.conditions import check_given
+from decentralized.utils.config.fields import marked
+from decentralized.utils.config.from_record import WORDS, recorded_fields
+from decentralized.utils.config.parser import make_config
+from decentralized.utils.digest import digest_json
+from decentralized.utils.errors import UsageError, show_text
+from decentralized.utils.files import parse_json, read_bytes, replaced
+from decentralized.utils.stored.checked_json import Positive, Record
+from decentralized.utils.stored.formats import FORMAT, check_format
+from decentralized.utils.user_code import allow, file_of, is_own, short
+
+MOST_OWNERS, LARGEST_FILE, FIRST_FORMAT = 64, 10**6, 8
+TOGETHER = "it needs a common decision in every round"
+REFUSED = {  # flags of main.py, and why a team cannot have them
+    **dict.fromkeys(("dp_noise", "dp_clip", "dp_delta"), "all owners could compute its noise from the seed"),
+    **dict.fromkeys(("patience", "min_delta", "on_bad_worker", "policy"), TOGETHER),
+    **dict.fromkeys(("aggregation", "byzantine"), "owners are trusted to follow the protocol"),
+    **dict.fromkeys(("finetune", "finetune_head"), "each owner can train the common model on by itself (--weights)"),
+    **dict.fromkeys(
+        "num_workers partition dirichlet nonIID node_datasize alpha min_shard self_balancing sizes shards_per_worker "
+        "max_train drop_samples keep_samples new_labels flip_labels worker_flips bad_data".split(),
+        "each owner is one worker, with its data as they are",
+    ),
+    "init": "all owners start from the same model",
+}
+REFUSED_VALUES = {
+    ("protocol", "fedasync"): "its order of updates follows a simulated clock",
+    ("tokenizer", "bpe"): "it would be learned from all owners' texts; use bytes, hf:NAME or a tokenizer.json",
+    ("chain_order", "policy"): TOGETHER,
+}
+OF_EXECUTION = ("recipe", "channels_last", "batch_parts")  # the team's, though records do not count them as settings
+
+
+@dataclass(frozen=True)
+class Terms:
+    """Hold all of a team file but the owners. ``id``: makes each file a run of its own; ``config``: the flags that were
+    given; ``files``: the SHA-256 of those that they name; ``classes``: fixed ones; ``skip_after``: seconds of silence
+    after which neighbours go on; ``has_scores``: owners keep what scoring needs."""
+
+    format: Positive
+    id: str
+    config: dict[str, Any]
+    files: dict[str, str]
+    classes: list[str] | None
+    skip_after: float | None
+    has_scores: bool
+
+
+@dataclass(frozen=True)
+class Team:
+    """Hold a checked team file."""
+
+    path: Path
+    cards: tuple[Card, ...]
+    terms: Terms
+
+    @property
+    def names(self) -> list[str]:
+        """Return the names of the owners."""
+        return [card.name for card in self.cards]
+
+    @property
+    def digest(self) -> str:
+        """Return the SHA-256 of all but the text of addresses, so that an owner may move during a run."""
+        owners = [card.record() | {"address": card.address is not None} for card in self.cards]
+        return digest_json([owners, dataclasses.asdict(self.terms)])
+
+    @property
+    def fingerprint(self) -> str:
+        """Return half of the digest, in groups that people can read to each other."""
+        return " ".join(self.digest[start : start + 4] for start in range(0, 32, 4))
+
+    def find_owner(self, name: str, flag: str) -> int:
+        """Return the number of the owner whom a flag names."""
+        if name not in self.names:
+            raise UsageError(f"{flag} {name}: the owners in {self.path} are {', '.join(self.names)}.")
+        return self.names.index(name)
+
+
+def make_team(
+    path: Path, cards: Sequence[Card], given: Mapping[str, Any], classes: Sequence[str] | None = None,
+    skip_after: float | None = None, has_scores: bool = True,
+) -> Team:  # fmt: skip
+    """Write a team file with the ``given`` flags of main.py. Files are named without their folders."""
+    check_flags(given)
+    paths = {name: file_of(value) if is_own(value) else Path(value) for name, value in list_files(given).items()}
+    flags = {**given, **{name: short(given[name]) for name in paths}}
+    files = {name: digest_file(file, name) for name, file in paths.items()}
+    terms = Terms(FORMAT, secrets.token_hex(8), flags, files, classes and list(classes), skip_after, has_scores)
+    record = {**dataclasses.asdict(terms), "owners": [card.record() for card in cards]}
+    text = f"{json.dumps(record, indent=2)}\n".encode()
+    team = parse_team(path, text)
+    make_config(Config, {**given, "num_workers": len(cards)}, varied=True)  # refuses bad values
+    with replaced(path) as draft:
+        draft.write_bytes(text)
+    return team
+
+
+def read_team(path: Path) -> Team:
+    """Read and check a team file."""
+    return parse_team(path, read_bytes(path, "the team file", LARGEST_FILE))
+
+
+def parse_team(path: Path, text: bytes) -> Team:
+    """Return the team of the bytes of its file. Raise UsageError of anything that a team file may not say."""
+    try:
+        record = Record(path, parse_json(text))
+        check_format(path, {"format": record.get("format", Positive)})
+        terms, owners = record.convert(Terms), record.get("owners", list[Any])
+    except (ValueError, UsageError) as error:
+        if "is damaged (" not in str(error) and isinstance(error, UsageError):
+            raise
+        raise UsageError(f"{path} is not a team file, or is damaged: get it again from the owner who made it.") from error
+    if terms.format < FIRST_FORMAT:
+        raise UsageError(f"{path} has the format {terms.format}, which had no teams: make it again.")
+    if not 2 <= len(owners) <= MOST_OWNERS:
+        raise UsageError(f"a team has 2 to {MOST_OWNERS} owners, not {len(owners)}: give a card for each.")
+    cards = tuple(Card.from_record(one, f"owner {k + 1} of {path}") for k, one in enumerate(owners))
+    for key in ("name", "address", "certificate", "exchange_key"):
+        values = [getattr(card, key) for card in cards]
+        if twice := [card.name for card in cards if getattr(card, key) and values.count(getattr(card, key)) > 1]:
+            raise UsageError(f"{' and '.join(twice)} have the same {key.replace('_', ' ')}: each owner needs its own.")
+    if not any(card.address for card in cards):
+        raise UsageError("no owner has an address, but one must listen: repeat its key command with --address HOST:PORT.")
+    check_flags(terms.config)
+    check_terms(terms)
+    return Team(path, cards, terms)
+
+
+def describe_team(team: Team) -> list[str]:
+    """Return the fingerprint, the owners and the flags of a team."""
+    terms, owners = team.terms, [card.name + f" ({card.address})" * bool(card.address) for card in team.cards]
+    words = [
+        word for name, value in terms.config.items()
+        for word in (f"--{name}", *map(str, value if isinstance(value, list | tuple) else [value]))
+    ]  # fmt: skip
+    words += ["--skip_after", f"{terms.skip_after:g}"] if terms.skip_after else []
+    words += ["--no_scores"] * (not terms.has_scores) + (["--classes", *terms.classes] if terms.classes else [])
+    return [
+        f"team      {team.fingerprint} (compare this fingerprint once, by another channel)",
+        f"owners    {', '.join(owners)}",
+        f"flags     {show_text(shlex.join(words), 2000) or 'none'}",
+    ]
+
+
+def check_flags(flags: Mapping[str, Any]) -> None:
+    """Raise UsageError of flags that a team cannot have."""
+    fields = {field.name: field for field in dataclasses.fields(Config)}
+    for name, value in flags.items():
+        if name not in fields:
+            raise UsageError(f"the team file has the unknown flag {reprlib.repr(name)}: install the version that made it.")
+        if why := REFUSED.get(name) or REFUSED_VALUES.get((name, str(value))):
+            raise UsageError(f"a team cannot have --{name}{'' if name in REFUSED else f' {value}'}: {why}.")
+        if not fields[name].metadata["changes_results"] and name not in OF_EXECUTION:
+            raise UsageError(f"--{name} is not a flag of a team: 'train --help' lists what each owner may choose.")
+
+
+def check_terms(terms: Terms) -> None:
+    """Raise UsageError where the parts of a team file do not go together."""
+    if terms.skip_after is not None:
+        if not 1 <= terms.skip_after < 1e9:
+            raise UsageError(f"--skip_after is {terms.skip_after:g}: it must be at least 1 second.")
+        check_gossip(terms, "--skip_after")
+    if terms.classes is not None and len(set(terms.classes)) != max(2, len(terms.classes)):
+        raise UsageError("--classes needs two names or more, all different.")
+    for name, value in list_files(terms.config).items():
+        if name not in terms.files or value != short(value) or value in (".", ".."):
+            raise UsageError(f"the team file names a file for --{name} by a path, or without a digest: make it again.")
+
+
+def check_gossip(terms: Terms, why: str) -> None:
+    """Raise UsageError unless the algorithm forgets an exchange that only one of its two ends has counted."""
+    flags = terms.config
+    if flags.get("protocol", "gossip") != "gossip" or flags.get("order", "atc") != "atc" or flags.get("recipe"):
+        raise UsageError(
+            f"{why} needs plain --protocol gossip: other algorithms keep the error of a missed exchange for ever."
+        )
+
+
+def list_files(flags: Mapping[str, Any]) -> dict[str, str]:
+    """Return the flags that name a file or a function in one."""
+    return {
+        name: value for name, value in flags.items()
+        if is_own(value) or name in marked(Config, "file") and isinstance(value, str)
+        and not (name == "tokenizer" and (value in WORDS or value.startswith("hf:")))
+    }  # fmt: skip
+
+
+def digest_file(path: Path, flag: str) -> str:
+    """Return the SHA-256 of a file. Raise UsageError of weights that would have to be unpickled."""
+    data = read_bytes(path.expanduser(), f"--{flag}", limit=float("inf"))
+    if flag == "weights" and (data[8:9] != b"{" or path.suffix != ".safetensors"):
+        raise UsageError(f"--weights {path}: a team takes only .safetensors files.")
+    return hashlib.sha256(data).hexdigest()
+
+
+def configure_owner(team: Team, code: Sequence[str], **own_flags: Any) -> Config:
+    """Return the configuration of an owner: the team's flags, its own, and the defaults for its data. Files lie beside
+    the team file; ``code`` names the functions that may run. Raise UsageError where a digest differs."""
+    flags = recorded_fields(str(team.path), {"config": team.terms.config, "execution": {}}, Config)
+    named = {short(one): one for one in code if is_own(one)}
+    for name, value in list_files(flags).items():
+        if is_own(value) and value not in named:
+            raise UsageError(f"--{name} {reprlib.repr(value)} is code, which runs only if you allow it: read the file, "
+                             "and name it with --code FILE.py:FUNCTION.")  # fmt: skip
+        path = Path(named[value].rpartition(":")[0]) if is_own(value) else team.path.parent / value
+        if not path.is_file() or digest_file(path, name) != team.terms.files[name]:
+            raise UsageError(f"{path} is missing, or is not the team's file for --{name}: get it from its maker.")
+        if is_own(value):
+            allow(named[value])
+        flags[name] = named[value] if is_own(value) else str(path)
+    fixed = {"num_workers": len(team.cards), "partition": "natural", "engine": "threads", "rules": team.terms.format}
+    own = {name: value for name, value in own_flags.items() if value is not None}
+    config = make_config(Config, {"batch_parts": 1, **flags, **fixed, **own}, varied=True)
+    check_given(config, {name: value for name, value in flags.items() if value is not None})
+    return config
