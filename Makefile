@@ -6,7 +6,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 RUN := OMP_NUM_THREADS=1 $(VENV)/bin/python
 
-.PHONY: demo example-air example-defects example-speech example-text homogeneous ledger privacy test test-all test-numpy1 test-numpy1-all test-federated test-slurm test-anvil test-split test-report lint federated clean
+.PHONY: demo example-air example-defects example-speech example-text homogeneous ledger peers privacy test test-all test-numpy1 test-numpy1-all test-federated test-slurm test-anvil test-split test-report lint federated clean
 
 $(VENV)/core: requirements.txt requirements/constraints.txt
 	$(PYTHON) -m venv $(VENV)
@@ -58,6 +58,12 @@ $(VENV)/ledger: $(VENV)/core requirements/ledger.txt
 
 ledger: $(VENV)/ledger  ## what records, contracts and payouts need (docs/manual/ledger.md)
 
+$(VENV)/peers: $(VENV)/core requirements/peers.txt
+	$(VENV)/bin/pip install --quiet -r requirements/peers.txt -c requirements/constraints.txt
+	@touch $@
+
+peers: $(VENV)/peers  ## what real owners need, each on its own machine (docs/manual/peers.md)
+
 test: $(VENV)/dev  ## the fast tests, one process a core
 	$(RUN) -m pytest -n auto --dist worksteal
 
@@ -74,7 +80,7 @@ test-numpy1: $(VENV)-numpy1/done  ## part of the fast tests with NumPy 1, and th
 test-numpy1-all: $(VENV)-numpy1/done  ## all fast tests with NumPy 1
 	$(NUMPY1)
 
-test-all: $(VENV)/dev $(VENV)/homogeneous $(VENV)/ledger $(VENV)/privacy  ## the slow tests too, and those of rooms with packages of their own
+test-all: $(VENV)/dev $(VENV)/homogeneous $(VENV)/ledger $(VENV)/peers $(VENV)/privacy  ## the slow tests too, and those of rooms with packages of their own
 	$(RUN) -m pytest tests -n auto --dist worksteal -m "not deployment and not slurm and not anvil and not mesh and not browser"
 
 $(VENV)/slurm: $(VENV)/core requirements/slurm.txt

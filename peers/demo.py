@@ -54,7 +54,7 @@ def write_digits(folder: Path) -> None:
     for i, (pixels, digit) in enumerate(zip(digits.images, digits.target, strict=True)):
         usual = next(k for k, own in enumerate(DIGITS.values()) if digit in own)
         owner = names[(usual + (i % RARELY == 0) * (1 + i % 2)) % len(names)]
-        path = folder / owner / "images" / ("test" if i % 4 == 3 else "train") / str(digit) / f"{i}.png"
+        path = folder / owner / "images" / str(digit) / f"{i}.png"
         path.parent.mkdir(parents=True, exist_ok=True)
         Image.fromarray((pixels * 255 / 16).astype("uint8")).save(path)
     (folder / MARK).write_text("python -m peers demo replaces this folder.\n", encoding="utf-8")

@@ -6,7 +6,6 @@ from dataclasses import dataclass
 
 from scipy import sparse
 
-from decentralized.utils.errors import show_text
 from decentralized.communication.linear_round import Line
 from decentralized.data.core.file_search import listed
 from decentralized.peers.agreement.common_columns import OFTEN, list_headings
@@ -21,6 +20,7 @@ from decentralized.training.storage.checkpoint import KEEP, snapshot_interval
 from decentralized.training.storage.kept_models import STATES
 from decentralized.training.trainer import describe_job
 from decentralized.utils.config import Config
+from decentralized.utils.errors import show_text
 
 PLANNED = 200  # rounds that are counted; the others are taken to be like them
 BLOCK = 4096  # bytes that a small file takes

@@ -90,7 +90,8 @@ def join_team(
         state.leave_out(find_absent(team, me, choices.without, folder), journal.position)
         without = frozenset(state.without)
         lines = disclosure.describe_reading(config, own) + disclosure.describe_leaving(config, own, team)
-        say("\n".join([*(lines if is_new else lines[:1]), *describe_routes(team.cards, me, without)]))
+        routes = " ".join(describe_routes(team.cards, me, without))
+        say("\n".join([*(lines if is_new else lines[:1]), f"links     {routes}"]))
         state.save(folder)
         links = open_links(
             team.cards, key, team.digest, folder / "mailboxes", journal.position, listen=choices.listen,

@@ -15,7 +15,6 @@ import numpy as np
 import pandas as pd
 import torch
 
-from decentralized.utils.errors import show_text
 from decentralized.data.columns import guesses
 from decentralized.data.columns.column_file import tabulate_column
 from decentralized.data.columns.description import FEATURES, LABELS, LEFT_OUT, Column
@@ -37,6 +36,7 @@ from decentralized.data.readers.feature_table import say_leaks, say_left_out
 from decentralized.data.tables.table_files import plain_name
 from decentralized.peers.agreement.own_samples import OwnSamples, OwnTable
 from decentralized.peers.exchange.pools import Disagreement, Pool
+from decentralized.utils.errors import show_text
 
 OFTEN = 5  # times that an owner has a category before it names it to the others
 FAR = 3.0  # interquartile ranges between an owner's median and the team's

@@ -12,7 +12,6 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from decentralized.utils.errors import show_text
 from decentralized.data.columns.encoding import find_scaling
 from decentralized.data.columns.targets import rank_class
 from decentralized.data.core.arrays import Arrays
@@ -25,6 +24,7 @@ from decentralized.peers.agreement.common_columns import NEW_TEAM, agree_on_colu
 from decentralized.peers.agreement.own_samples import OwnSamples
 from decentralized.peers.exchange.pools import Disagreement, Pool
 from decentralized.utils.digest import digest_json
+from decentralized.utils.errors import show_text
 from decentralized.utils.stored.checked_json import Count, Positive
 
 TASKS = {"classification": "classes", "regression": "values", "multilabel": "findings"}

@@ -25,7 +25,6 @@ from decentralized.training.labels.label_check import check_labels
 from decentralized.training.labels.label_listing import tabulate_labels
 from decentralized.training.labels.model_outputs import OTHER_SUMS
 from decentralized.training.measuring.final_result import FEWEST_TO_COMPARE, measure_lead, save_result
-from decentralized.training.protocols import load_protocol
 from decentralized.training.scoring.stage1 import FinishedRun, has_rows
 from decentralized.training.setup.build import describe
 from decentralized.training.storage import checkpoint

@@ -129,10 +129,8 @@ def split_samples(config: Config, agreement: Agreement, shares: Sequence[Share],
         joined = {name: torch.cat([getattr(part, name) for part in parts]) for name in tensors}
         sources = {name: sum((getattr(part, name) for part in parts), ()) for name in ("sources", "test_sources")}
         arrays = dataclasses.replace(arrays, **joined, **sources)  # type: ignore[arg-type]
-    dataset = Dataset(
-        **vars(arrays), name=config.dataset_name, mean_C=agreement.mean_C, std_C=agreement.std_C,
-        fingerprint=take_fingerprint(arrays),
-    )  # fmt: skip
+    scaling = {"mean_C": agreement.mean_C, "std_C": agreement.std_C}
+    dataset = Dataset(**vars(arrays) | scaling | {"name": config.dataset_name, "fingerprint": take_fingerprint(arrays)})
     val_ids = torch.cat([share.val_ids for share in shares])
     own_ids = {share.owner: share.train_ids for share in shares}
     shards = [own_ids.get(k, val_ids[:1].expand(one.train)) for k, one in agreement.outlines.items()]
