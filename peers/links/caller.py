@@ -61,7 +61,7 @@ class Errand:
 class Caller:
     """Use the mailboxes at one listener. Where it cannot be reached, the outcome is LATER."""
 
-    RETRY = 0.1  # seconds after a call that failed
+    RETRY = 0.1  # seconds after a call that failed; more after each further one
     STATUS_TIMEOUT = 30.0  # seconds; a status may have to wait behind a long message
 
     def __init__(self, listener: int, key: Key, presence: Presence, traffic: Traffic, beat: float) -> None:
@@ -122,9 +122,11 @@ class Caller:
         self._thread.join()
 
     def _repeat_status(self) -> None:
+        failures = 0
         while not self._is_closed:
             self._is_due.clear()
-            is_behind, pause = self._presence.is_behind, self.RETRY
+            failures += 1
+            is_behind, pause = self._presence.is_behind, min(self.RETRY * failures, self._beat / 2)
             try:
                 with self._survive_failure(None):
                     [frame] = write_frames(self._presence.make_head(self._listener))
@@ -133,7 +135,7 @@ class Caller:
                     self._traffic.count_bytes(sent=len(frame), both=Traffic.CALL + is_new * Traffic.HANDSHAKE)
                     if self._read_answer(answer)[0].outcome is Outcome.DONE:
                         self._is_up.set()
-                    self.has_told_behind, pause = is_behind, self._beat
+                    self.has_told_behind, pause, failures = is_behind, self._beat, 0
             except UsageError as error:
                 self._presence.failure, pause = str(error), self._beat
             if not self._is_closed:

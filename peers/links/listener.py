@@ -21,7 +21,8 @@ class Listener:
 
     def __init__(self, addresses: Sequence[str], key: Key, presence: Presence, traffic: Traffic) -> None:
         self._presence, self._traffic = presence, traffic
-        self._routes, self._mailboxes = routes, _ = presence.routes, presence.mailboxes
+        self._routes = routes = presence.routes
+        self._mailboxes = presence.mailboxes
         self._owners = {card.certificate.encode(): k for k, card in enumerate(routes.cards) if k != routes.me}
         self._connections: dict[int, str] = {}  # where each caller last called from
         handlers = {
