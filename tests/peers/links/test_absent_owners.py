@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import threading
 import time
 from types import SimpleNamespace
 
@@ -26,6 +27,20 @@ def test_an_absent_owner_is_left_out_and_catches_up(pattern, absent, make_team):
         assert team.run_step(step, [absent], may_skip=True) in ([[]], [[a]], [[b]], [present])
     wait_until(lambda: not any(team.links[k]._presence.is_absent(absent) for k in present))
     assert team.run_step(20) == [[1, 2], [0, 2], [0, 1]] and f"{NAMES[absent]} is back" in team.lines[a]
+
+
+def test_calls_that_get_no_answer_are_given_up(make_team, monkeypatch):
+    team, is_joined = make_team("LLC"), threading.Event()
+    team.start_all(skip_after=SKIP_AFTER)
+    team.run_step(0)
+    accept_head = team.links[0]._presence.accept_head
+    monkeypatch.setattr(team.links[0]._presence, "accept_head", lambda *call: is_joined.wait() and accept_head(*call))
+    try:
+        assert all(0 not in senders for senders in team.run_step(1, [1, 2], may_skip=True))
+    finally:
+        is_joined.set()
+    team.run_step(1, [0], may_skip=True)
+    assert team.run_step(2) == [[1, 2], [0, 2], [0, 1]]
 
 
 def test_owners_wait_unless_all_conditions_hold(make_team):

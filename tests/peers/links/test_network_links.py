@@ -9,6 +9,7 @@ import signal
 import socket
 import threading
 import time
+from dataclasses import replace
 
 import pytest
 
@@ -34,7 +35,21 @@ def test_one_listener_serves_sixteen_owners(make_team, monkeypatch):
     team = make_team("L" + 15 * "C")
     monkeypatch.setattr("decentralized.peers.links.network_links.NetworkLinks.BEAT", 1.0)
     team.start_all()
-    assert all(len(senders) == 15 for senders in team.run_step(0))
+    tasks = [team.swap(k, 0, [0, k % 15 + 1, (k - 2) % 15 + 1]) for k in range(1, 16)]
+    wait_until(lambda: len(team.list_messages(0)) == 45)  # all are stored while 15 calls wait for the listener's own
+    assert len(team.run_step(0, [0])[0]) == 15 and all(len(task.result(PATIENCE)) == 3 for task in tasks)
+
+
+@pytest.mark.parametrize("host", ["127.0.0.1", "localhost"])
+def test_a_listener_binds_only_its_address(host, make_team):
+    team = make_team("LC")
+    port = int(team.cards[0].address.rpartition(":")[2])
+    team.cards[0] = replace(team.cards[0], address=f"{host}:{port}")
+    team.start_all()
+    assert team.run_step(0) == [[1], [0]]
+    with socket.socket() as other:
+        other.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        other.bind(("127.0.0.2", port))  # a wildcard would have taken it
 
 
 def test_messages_of_any_size_are_sealed_and_counted(make_team):
