@@ -249,9 +249,14 @@ def spell_dataset(name: str) -> str:
     return name if name in DATASETS else next((known for known in DATASETS if known.lower() == name.lower()), name)
 
 
+def get_reader_name(name: object) -> str:
+    """Return the name of a data set without the digest that follows it where a reader gets objects, not files."""
+    return re.sub(r"^(table|text|imagefolder|audiofolder|timeseries)-[0-9a-f]{6}$", r"\1", str(name))
+
+
 def is_table_data(name: object) -> bool:
     """Return whether a data set is a table to learn from: files, or a DataFrame, whose name ends with its digest."""
-    return re.fullmatch(r"table(-[0-9a-f]{6})?", str(name)) is not None
+    return get_reader_name(name) == "table"
 
 
 def also_taken(registry: Any) -> list[str]:

@@ -31,6 +31,7 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.files import read_lines
 from decentralized.utils.process.command import compute_once
 from decentralized.utils.random import derive_seed
+from decentralized.utils.registry import get_reader_name
 
 C = TypeVar("C", bound=Config)
 
@@ -54,7 +55,7 @@ def load_data(config: Config) -> Dataset:
     options = {**select_group(config, ReaderFlags), "seconds": config.sound_seconds, "rules": rules}
     if name in ("imagefolder", "audiofolder") and not rules.has_labels_as_values:
         options["label_column"] = None
-    if name == "text":
+    if get_reader_name(name) == "text":
         options |= {"language": models_language(config.model), "tokenizer": rules_of(config.tokenizer, rules)}
     if (start := find_start(config)) is not None:
         options |= choose_read_options(config, start)
@@ -101,13 +102,13 @@ def count_workers(config: C) -> C:
         remedies |= dict.fromkeys(("text", "table"), ", or name the --owner_column")
         raise UsageError(
             f"--partition natural needs data with owners, and {config.dataset_name} has none: add --num_workers N to "
-            f"divide the samples{remedies.get(config.dataset_name, '')}"
+            f"divide the samples{remedies.get(get_reader_name(config.dataset_name), '')}"
         )
     train_ids, _ = split_ids(config, dataset)
     found = set(owners_by_size(dataset.owners.owner_n[train_ids].numpy()))
     left_out = [name for g, name in enumerate(dataset.owners.names) if g not in found]
     if len(found) == 1:
-        what = "time series" if config.dataset_name == "timeseries" else "owner"
+        what = "time series" if get_reader_name(config.dataset_name) == "timeseries" else "owner"
         name = dataset.owners.names[next(iter(found))]
         warnings.warn(
             f"there is one {what} ({name}), so there is one worker: --num_workers N divides the samples among N",

@@ -28,7 +28,7 @@ from decentralized.networks.weight_files import read_state
 from decentralized.training.core.meaning import IN_STATE, Meaning, decode_meaning, read_meaning
 from decentralized.utils.config import Config
 from decentralized.utils.process.command import compute_once
-from decentralized.utils.registry import NETWORKS, is_table_data
+from decentralized.utils.registry import NETWORKS, get_reader_name
 
 FAR = 30.0  # deviations between two means, or the ratio of two deviations: such values are hardly the same quantity
 OTHER_UNITS = 10.0  # the ratio of deviations that suffices where most of three or more features have it
@@ -66,12 +66,12 @@ def read_meaning_of_file(path: Path) -> Meaning | None:
 
 def choose_read_options(config: Config, start: Meaning) -> dict[str, Any]:
     """Return the options by which a reader gives samples as the model knows them."""
-    reading, name = start.reading, config.dataset_name
+    reading, name = start.reading, get_reader_name(config.dataset_name)
     if name == "text" and "tokenizer" in reading:
         return {"tokenizer": reading["tokenizer"]}
-    if is_table_data(name) and reading.get("kind") == "table":
+    if name == "table" and reading.get("kind") == "table":
         return {"known_columns": reading.get("known_columns") or reading["columns"]}
-    if name not in WITHOUT_IMAGES and not is_table_data(name) and "size" in reading:
+    if name not in WITHOUT_IMAGES and "size" in reading:
         return {"image_size": config.image_size or reading["size"], "image_fit": config.image_fit or reading.get("fit")}
     return {}
 

@@ -53,7 +53,7 @@ from decentralized.utils.digest import digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.machine import cores
 from decentralized.utils.random import derive_seed
-from decentralized.utils.registry import NETWORKS
+from decentralized.utils.registry import NETWORKS, get_reader_name
 from decentralized.utils.stored.formats import FORMAT, resolve_network
 from decentralized.utils.stored.provenance import provenance
 from decentralized.utils.user_code import is_own
@@ -192,7 +192,7 @@ def make_samples(config: Config, split: DataSplit, scaling: Sequence[Tensor] | N
     kind, what = sample_kind.batches, sample_kind.name
     augmentation = config.augment
     if augmentation == "auto":
-        natural = dataset.pictures and dataset.channels == 3 and config.dataset_name in NATURAL_IMAGES
+        natural = dataset.pictures and dataset.channels == 3 and get_reader_name(config.dataset_name) in NATURAL_IMAGES
         augmentation = "crop_flip" if natural and config.trainable != "head" else "none"
     if augmentation not in kind.augmentations:
         raise UsageError(f"--augment {augmentation} does not fit {what}. Choose from: {', '.join(kind.augmentations)}.")

@@ -15,7 +15,15 @@ from decentralized.utils.config.fields import check_fields, check_groups, fix_or
 from decentralized.utils.config.network_flags import NetworkFlags
 from decentralized.utils.config.run_flags import RunFlags
 from decentralized.utils.config.training_flags import TrainingFlags
-from decentralized.utils.registry import RECOGNITION, SERVERLESS, find_built_in, is_table_data, load, spell_dataset
+from decentralized.utils.registry import (
+    RECOGNITION,
+    SERVERLESS,
+    find_built_in,
+    get_reader_name,
+    is_table_data,
+    load,
+    spell_dataset,
+)
 from decentralized.utils.stored.formats import FORMAT, Rules
 
 # The order of the released flags is that of the parts of a run's name, and of positional arguments. New flags need no
@@ -69,7 +77,7 @@ class Config(RunFlags, TrainingFlags, AlgorithmFlags, NetworkFlags, DataFlags, I
         needed, suitable = find_defaults(given)
         if any(getattr(cls, name) != getattr(Config, name) for name in suitable):
             suitable = {}
-        has_column = {**needed, **given}.get("dataset_name") in ("text", "imagefolder", "audiofolder")
+        has_column = get_reader_name({**needed, **given}.get("dataset_name")) in ("text", "imagefolder", "audiofolder")
         has_column = has_column and cls.partition is None
         if has_column and given.get("owner_column") and Rules(given.get("rules") or FORMAT).has_weighted_owners:
             suitable["partition"] = "natural"
@@ -118,8 +126,8 @@ def may_weigh_owners(flags: Mapping[str, Any]) -> bool:
     is_wanted = flags.get("partition") == "natural" or flags.get("model") == "mlp_table"  # else it learns other shares
     if not is_wanted or not Rules(flags.get("rules") or FORMAT).has_weighted_owners:
         return False
-    if flags.get("dataset_name") in ("air", "timeseries"):  # sites gain nothing by it: docs/manual/algorithms.md
-        return False
+    if get_reader_name(flags.get("dataset_name")) in ("air", "timeseries"):
+        return False  # sites gain nothing by it: docs/manual/algorithms.md
     if flags.get("dp_noise") is not None or flags.get("aggregation", "mean") != "mean" or flags.get("num_workers") == 1:
         return False
     is_known = flags["optimizer"] in ("sgd", "nesterov", "adam", "adamw")

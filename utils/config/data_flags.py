@@ -19,7 +19,7 @@ from decentralized.utils.config.fields import (
     flag_group,
 )
 from decentralized.utils.errors import UsageError
-from decentralized.utils.registry import DATASETS, PARTITIONS, is_table_data
+from decentralized.utils.registry import DATASETS, PARTITIONS, get_reader_name, is_table_data
 
 AT_HAND = ("digits", "air")
 WITH_FOLDER = When(lambda c: c.dataset_name not in AT_HAND, "{dataset_name} is installed with the project")
@@ -27,18 +27,18 @@ DOWNLOADED = When(
     lambda c: c.dataset_name not in (*AT_HAND, "elpv", "imagefolder", "audiofolder", "timeseries", "text", "table"),
     "--dataset_name {dataset_name} is not downloaded",
 )
-SERIES = When(lambda c: c.dataset_name in ("air", "timeseries"), "it applies to time series")
-OWN_SERIES = When(lambda c: c.dataset_name == "timeseries", "it needs --dataset_name timeseries")
-TEXT = When(lambda c: c.dataset_name == "text", "it applies to texts")
+SERIES = When(lambda c: get_reader_name(c.dataset_name) in ("air", "timeseries"), "it applies to time series")
+OWN_SERIES = When(lambda c: get_reader_name(c.dataset_name) == "timeseries", "it needs --dataset_name timeseries")
+TEXT = When(lambda c: get_reader_name(c.dataset_name) == "text", "it applies to texts")
 TABLE = When(lambda c: is_table_data(c.dataset_name), "it applies to tables")
 DESCRIBED = When(lambda c: c.rules_in_force.has_described_columns, "the run follows older rules (add --rules 8)")
 CELLS = When(lambda c: TABLE.counts(c) or OWN_SERIES.counts(c), "it applies to your own tables and time series")
 TABLE_OR_TEXT = When(lambda c: TABLE.counts(c) or TEXT.counts(c), "it applies to tables and texts")
 LABELLED = When(
-    lambda c: TABLE_OR_TEXT.counts(c) or c.dataset_name in ("imagefolder", "audiofolder"),
+    lambda c: TABLE_OR_TEXT.counts(c) or get_reader_name(c.dataset_name) in ("imagefolder", "audiofolder"),
     "it applies to your own labelled data",
 )
-SOUND = When(lambda c: c.dataset_name == "audiofolder", "it applies to audio")
+SOUND = When(lambda c: get_reader_name(c.dataset_name) == "audiofolder", "it applies to audio")
 RESIZED = When(lambda c: c.image_size is not None, "it needs --image_size")
 FIRST = When(
     lambda c: not (c.nonIID and c.dirichlet),

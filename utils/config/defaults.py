@@ -10,7 +10,7 @@ from typing import Any
 
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.command import compute_once
-from decentralized.utils.registry import BUILT_IN, NETWORKS, RECOGNITION, is_table_data, knows, load
+from decentralized.utils.registry import BUILT_IN, NETWORKS, RECOGNITION, get_reader_name, knows, load
 from decentralized.utils.stored.formats import FORMAT, Rules, resolve_network
 
 SERIES = {
@@ -59,7 +59,7 @@ def find_defaults(given: Mapping[str, Any]) -> tuple[dict[str, Any], dict[str, A
 
     # What suits the data, the network and its trained part; later lines replace earlier ones.
     name, model = given.get("dataset_name", needed.get("dataset_name")), str(given.get("model"))
-    name = "table" if is_table_data(name) else name
+    name = get_reader_name(name)
     suitable = dict(OF_DATA.get(str(name), {})) if rules.has_defaults_by_data else {}
     if suitable and name == "table" and "owner_column" in given:
         suitable["partition"] = "natural"

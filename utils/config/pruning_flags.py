@@ -21,7 +21,7 @@ from decentralized.utils.config.fields import (
     where,
 )
 from decentralized.utils.errors import UsageError
-from decentralized.utils.registry import INFLUENCE, NETWORKS, is_table_data
+from decentralized.utils.registry import INFLUENCE, NETWORKS, get_reader_name
 from decentralized.utils.stored.formats import FORMAT, Rules
 
 # How the command main_pruned.py trains on images: scores predict this training (docs/manual/influence.md). All of it,
@@ -312,7 +312,7 @@ class PruningCommand(PruningConfig):
         rules, defaults = Rules(given.get("rules") or FORMAT), super().choose_defaults(given)
         recognized = defaults.get("dataset_name") if rules.has_defaults_of_recognized else None
         name = given.get("dataset_name", recognized)
-        is_other_data = name in NOT_IMAGES or is_table_data(name)
+        is_other_data = get_reader_name(name) in NOT_IMAGES
         if not rules.has_image_defaults_to_score or given.keys() & EXCLUDING or is_other_data:
             return defaults
         return defaults | IMAGE_DEFAULTS

@@ -11,7 +11,7 @@ from typing import Any
 
 import numpy as np
 
-from decentralized.utils.registry import is_table_data
+from decentralized.utils.registry import get_reader_name, is_table_data
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.owner_results import OwnerGains, describe_gain
 from decentralized.utils.stored.run_result import Commonest, spell_metric
@@ -83,7 +83,7 @@ def describe_owner_gain(gains: OwnerGains | None) -> list[Text]:
 
 def name_data(run: Records) -> str:
     """Return the training samples of a run in words: how many, and of which data set or file."""
-    name, path = str(run.config.get("dataset_name", "their data")), run.config.get("dataset_path")
+    name, path = get_reader_name(run.config.get("dataset_name", "their data")), run.config.get("dataset_path")
     unit = "rows" if is_table_data(name) else UNITS.get(name, "samples")
     if is_table_data(name) or name in UNITS:
         name = Path(str(path)).name if path else "a table" if is_table_data(name) else ""
