@@ -34,6 +34,11 @@ exact:
     G_c = (1/n) sum_i h_ic a_i a_i',   V_c = mean over validation of r_c a
     score_i = (1/n) sum_c r_ic a_i' (G_c + delta I)^-1 V_c
 
+One logit for two classes is binary cross-entropy.
+
+**A loss of the user's** gives the r_i. G is that of the usual loss where outputs depend on each other, and where the
+loss has no curvature, or a negative one.
+
 All in float64, a batch at a time for cross-entropy: the inverse would magnify float32's rounding.
 
 Legend: n training samples, v validation samples, B batch, F features, A = F + 1 with a bias, C outputs.
@@ -42,6 +47,7 @@ Legend: n training samples, v validation samples, B batch, F features, A = F + 1
 from __future__ import annotations
 
 import copy
+import dataclasses
 import math
 import warnings
 from collections.abc import Iterator
@@ -67,12 +73,15 @@ def score_by_last_layer(trajectory: Trajectory, options: Options, progress: Prog
     """Return the scores at the final consensus model, which stands for the nodes (``target`` worker:K: at worker K's).
     Warn where the layer is far from the optimum that influence functions assume."""
     layer = trajectory.last_layer(weigh_workers(trajectory.num_workers, options.target))
+    if layer.head.out_features < layer.train_residuals.shape[1]:
+        layer = select_one_logit(layer)
     if options.if_backend == "pydvl":
         found_n = score_with_pydvl(layer, DAMPING)
     elif layer.train_curvatures is None:  # outputs depend on each other: cross-entropy
         found_n = score_with_ekfac(
             layer.head, layer.train_features, layer.train_targets, layer.val_features, layer.val_targets,
             train_weights_n=layer.train_weights, val_weights_v=layer.val_weights,
+            residuals=(layer.train_residuals, layer.val_residuals) if layer.has_own_loss else None,
         )  # fmt: skip
     else:
         found_n = score_with_gauss_newton(layer)
@@ -94,6 +103,20 @@ def score_by_last_layer(trajectory: Trajectory, options: Options, progress: Prog
 METHOD = Method(score_by_last_layer, reads=("target",), reads_newer=("if_backend", "objective"), needs_steps=True)
 
 
+@torch.no_grad()
+def select_one_logit(layer: LastLayer) -> LastLayer:
+    """Return a layer of one output for two classes with the derivatives by that output, the second of the task's."""
+    if layer.train_curvatures is None:
+        p_n1 = layer.head(layer.train_features).double().sigmoid()
+        curvatures_n1 = p_n1 * (1 - p_n1) * (1.0 if layer.train_weights is None else layer.train_weights[:, None])
+    else:
+        curvatures_n1 = layer.train_curvatures[:, 1:]
+    return dataclasses.replace(
+        layer, train_curvatures=curvatures_n1, train_residuals=layer.train_residuals[:, 1:],
+        val_residuals=layer.val_residuals[:, 1:],
+    )  # fmt: skip
+
+
 def score_with_ekfac(
     head: nn.Linear,
     train_features_nF: Tensor,
@@ -105,6 +128,7 @@ def score_with_ekfac(
     batch_size: int = 1024,
     train_weights_n: Tensor | None = None,
     val_weights_v: Tensor | None = None,
+    residuals: tuple[Tensor, Tensor] | None = None,
 ) -> Tensor:
     """Return the influence of each training sample on the mean validation cross-entropy: [n], float64.
 
@@ -113,6 +137,7 @@ def score_with_ekfac(
     scores by rounding only. ``regularization`` is delta, added to every eigenvalue of G; the default is
     0.1 times their mean, which adapts to the scale of the features. For a layer trained to convergence
     with weight decay, that decay is the natural delta. ``weights``: of the samples' losses (default: 1).
+    ``residuals``: the derivatives [n, C] and [v, C] of another loss, with its weights.
 
     Neither ``head`` nor a global random generator is changed or read. Raises :class:`UsageError` for data that do not
     fit the layer, a bad setting, and features or weights that are not finite."""
@@ -173,9 +198,16 @@ def score_with_ekfac(
             "the Fisher matrix of 'if' is zero: the last layer predicts all classes equally (train the model first) or "
             "is certain of every sample. Pass a regularization to replace it."
         )
-    V_CA = sum((r_BC * w_B1 @ Q_CC).T @ (a_BA @ Q_AA) for a_BA, r_BC, w_B1 in read_batches(*val)) / v
+
+    def read_gradients(part: int) -> Iterator[tuple[Tensor, Tensor]]:
+        """Yield a [B, A] and the weighted r [B, C] of the training (0) or the validation samples (1)."""
+        own = None if residuals is None else iter(residuals[part].split(batch_size))
+        for a_BA, r_BC, w_B1 in read_batches(*(train, val)[part]):
+            yield a_BA, r_BC * w_B1 if own is None else next(own).to(layer_CA)
+
+    V_CA = sum((r_BC @ Q_CC).T @ (a_BA @ Q_AA) for a_BA, r_BC in read_gradients(1)) / v
     factor_CA = V_CA / (d_CA + delta)
-    scores = [((r_BC * w_B1 @ Q_CC @ factor_CA) * (a_BA @ Q_AA)).sum(1) for a_BA, r_BC, w_B1 in read_batches(*train)]
+    scores = [((r_BC @ Q_CC @ factor_CA) * (a_BA @ Q_AA)).sum(1) for a_BA, r_BC in read_gradients(0)]
     scores_n = torch.cat(scores) / n
     if not scores_n.isfinite().all():
         raise UsageError(NOT_FINITE)
@@ -243,7 +275,7 @@ def score_with_pydvl(layer: LastLayer, damping: float, batch_size: int = 1024) -
     eigenvalue. Raises :class:`UsageError` for losses that pyDVL does not know."""
     ekfac_class = load_ekfac()
     weights = [one for one in (layer.train_weights, layer.val_weights) if one is not None]
-    if layer.train_curvatures is not None or any(bool((one != 1).any()) for one in weights):
+    if layer.has_own_loss or layer.train_curvatures is not None or any(bool((one != 1).any()) for one in weights):
         raise UsageError("--if_backend pydvl supports only cross-entropy without class weights: remove the flag.")
     train, val = (
         list(zip(features_nF.detach().double().split(batch_size), labels_n.long().split(batch_size), strict=True))

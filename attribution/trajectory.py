@@ -98,6 +98,7 @@ class LastLayer:
     val_residuals: Tensor
     train_weights: Tensor | None = None
     val_weights: Tensor | None = None
+    has_own_loss: bool = False
 
 
 @dataclass

@@ -72,7 +72,7 @@ MOVED = {  # since version 0.1, inside the package; modules of a package that mo
     "benchmarks.valuation": "benchmarks.applications.valuation",
     "benchmarks.valuation_plots": "benchmarks.applications.valuation_plots",
     "benchmarks.whole": "benchmarks.speed.whole",
-    "code_digest": "api.code_digest",
+    "code_digest": "api.modules.code_digest",
     "data.arrays": "data.core.arrays",
     "data.batches": "data.core.batches",
     "data.calendars": "data.readers.time_series.calendars",

@@ -137,6 +137,8 @@ CHAIN_ORDERS = {  # who trains a walking model next: training/protocols/chained.
     "policy": "decentralized.homogeneous.order:ORDER",
 }
 
+LOSSES: dict[str, Any] = {}  # (outputs, targets) -> the loss of each sample: data/tasks/own_loss.py
+
 OPTIMIZERS = {  # (**settings) -> Optimizer: workers/optimizers.py
     "sgd": "decentralized.workers.optimizers:sgd",
     "nesterov": "decentralized.workers.optimizers:nesterov",
@@ -234,7 +236,7 @@ PLOTS = {  # the pictures that an application draws, for FIGURES in visualizatio
     "homogeneous": "decentralized.homogeneous.report.plots:PICTURES",
 }
 
-OPEN = (DATASETS, NETWORKS, PROTOCOLS, TOPOLOGIES)  # also take FILE.py:FUNCTION: utils/user_code.py
+OPEN = (DATASETS, NETWORKS, LOSSES, PROTOCOLS, TOPOLOGIES)  # also take FILE.py:FUNCTION: utils/user_code.py
 
 
 def knows(registry: Any, name: str) -> bool:

@@ -37,6 +37,7 @@ class Task(ABC):
     metrics: tuple[Metric, ...]
     summed: ClassVar[bool] = False
     one_class: ClassVar[bool] = False
+    has_own_loss: ClassVar[bool] = False  # data/tasks/own_loss.py
 
     def __init__(self, names: Sequence[str]):
         self.names = tuple(names)

@@ -71,12 +71,17 @@ def measure_behaviour(job: Job, is_nudged: bool = False) -> dict[str, Figure]:
     if job.frozen is not None:  # standardized features enlarge the rounding of those that are nearly constant
         inputs_m = inputs_m.cpu() * job.frozen.std_F + job.frozen.mean_F
     outputs_1mC = compute_outputs(job.engine, job.initial_ND[:1], job.samples, ids_m)
+    of_loss = {}
+    if job.config.loss:
+        losses_1m = job.samples.task.losses(outputs_1mC, targets_m[None])
+        of_loss["the losses at the start"] = Figure(sketch_numbers([losses_1m]), widen_share(job, COMPUTED))
     return {
         "the layers, or which of them are trained": digest_exactly(layers),
         WEIGHTS: sketch_weights(job),
         "the inputs": Figure(sketch_numbers([inputs_m]), widen_share(job, COMPUTED)),
         "the targets": Figure(sketch_numbers([targets_m]), MADE),
         "the outputs at the start": Figure(sketch_numbers([outputs_1mC]), widen_share(job, COMPUTED)),
+        **of_loss,
         **sketch_plans(copy_job(job)),
         **sketch_rounds(copy_job(job, is_nudged)),
     }

@@ -48,6 +48,7 @@ REGISTRIES: dict[str, dict[str, Any]] = {  # by the setting that names an entry
     "protocol": registry.PROTOCOLS,
     "mode": registry.TOPOLOGIES,
     "partition_kind": registry.PARTITIONS,
+    "loss": registry.LOSSES,
     "optimizer": registry.OPTIMIZERS,
     "scheduler": registry.SCHEDULERS,
     "aggregation": registry.AGGREGATIONS,

@@ -4,9 +4,13 @@ from __future__ import annotations
 
 from typing import Any
 
+from decentralized.api.modules.user_loss import register_loss, reopen_loss
+
 
 def register_ideas(settings: dict[str, Any]) -> dict[str, Any]:
     """Return these keywords, with a name in place of each such object."""
+    if "loss" in settings:
+        settings = settings | {"loss": register_loss(settings["loss"])}
     return settings
 
 
@@ -17,5 +21,6 @@ def name_method(method: Any) -> str:
 
 def reopen_ideas(config: dict[str, Any], ideas: dict[str, Any]) -> None:
     """Register again the objects that the run with these flags was made with."""
+    reopen_loss(config, ideas.pop("loss", None))
     if ideas:
         raise TypeError(f"unknown keyword {next(iter(ideas))}.")

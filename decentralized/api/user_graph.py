@@ -8,7 +8,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-from decentralized.api.code_digest import digest_code
+from decentralized.api.modules.code_digest import digest_code
 from decentralized.communication.graph_objects import count_dimensions, read_graph
 from decentralized.communication.topology import Topology
 from decentralized.utils.digest import digest_tensors

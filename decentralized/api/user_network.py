@@ -20,7 +20,7 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
-from decentralized.api.code_digest import digest_code
+from decentralized.api.modules.code_digest import digest_code
 from decentralized.networks.model_files import read_metadata
 from decentralized.networks.weight_files import resize_head
 from decentralized.training.prediction.model_object import Model

@@ -15,8 +15,8 @@ from sklearn.datasets import load_digits, load_iris
 from torch import nn
 
 import decentralized as dl
-from decentralized.api.code_digest import digest_code
 from decentralized.api.inputs.user_data import read_names, register_data, store_inputs, take_columns
+from decentralized.api.modules.code_digest import digest_code
 from decentralized.data.core.arrays import Arrays
 from decentralized.data.tasks.classification import Classification
 from decentralized.utils.errors import UsageError

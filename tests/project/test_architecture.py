@@ -26,7 +26,7 @@ FOLDERS = """
     visualization/drawing visualization/reading visualization/plots visualization/report
     visualization valuation homogeneous/report homogeneous ledger/signing ledger/checking ledger/payment ledger
     federated federated/app
-    decentralized/api/inputs decentralized/api decentralized
+    decentralized/api/inputs decentralized/api/modules decentralized/api decentralized
     benchmarks benchmarks/learning benchmarks/scores benchmarks/speed benchmarks/device benchmarks/simulators
     benchmarks/applications benchmarks/labels benchmarks/pruning
 """.split()

@@ -348,7 +348,7 @@ class RecordedRun:
         return LastLayer(
             head(model), train_mF, targets_m, val_vF, targets_v, task.curvatures(train_mC, targets_m),
             task.residuals(train_mC, targets_m), judge.residuals(val_vC, targets_v),
-            task.weights(targets_m), judge.weigh(val_vC, targets_v),
+            task.weights(targets_m), judge.weigh(val_vC, targets_v), task.has_own_loss,
         )  # fmt: skip
 
     def embed_shards(self) -> Iterator[tuple[Tensor, Tensor]]:

@@ -400,7 +400,7 @@ def choose_objective(config: PruningConfig, job: Job) -> str:
     has_classes = job.dataset.task.one_class
     if config.objective == "error" and not has_classes:
         raise UsageError("--objective error needs one class per sample: use --objective loss.")
-    is_error = has_classes and job.execution.rules.is_judged_by_error
+    is_error = has_classes and job.execution.rules.is_judged_by_error and not config.loss
     return config.objective or ("error" if is_error else "loss")
 
 

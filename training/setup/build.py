@@ -34,6 +34,7 @@ from decentralized.training.core.run_identity import check_replay, identify_run
 from decentralized.training.core.start_model import adapt_data, find_start
 from decentralized.training.protocols import find_derivative_obstacle, load_protocol
 from decentralized.training.setup.blueprint import describe_blueprint, find_continued_blueprint, plan_network
+from decentralized.training.setup.chosen_loss import apply_loss
 from decentralized.training.setup.execution import (
     choose_new_execution,
     configure_torch,
@@ -106,6 +107,7 @@ def build(config: Config, execution: Execution | None = None, kept_ids: Tensor |
     if config.trainable == "head":  # the rest of a network may be frozen by its own code
         find_head(models[0])[1].requires_grad_(True)
     check_network(config.model, models[0], inputs_4[:2], task.output_shape(samples.shape))
+    samples, test_samples = apply_loss(config, models[0], samples, test_samples)
     keep_outputs(config, models, task)
     plan = find_continued_blueprint(config) or plan_network(config, sizes_of(config, dataset.vocabulary))
     blueprint = describe_blueprint(config, models[0], plan, start_of(config.seed), samples.shape)

@@ -2,14 +2,20 @@
 
 from __future__ import annotations
 
+import re
 from itertools import pairwise
 from typing import Any
 
 from decentralized.utils.config.conditions import STEPS, only
 from decentralized.utils.config.fields import BELOW_ONE, FRACTION, NOT_NEGATIVE, POSITIVE, SHARE, When, flag, flag_group
 from decentralized.utils.errors import UsageError
-from decentralized.utils.registry import OPTIMIZERS, SCHEDULERS
+from decentralized.utils.registry import LOSSES, OPTIMIZERS, SCHEDULERS, find_built_in
+from decentralized.utils.user_code import is_own
 
+LOSS = (  # of a program's object the name ends with a digest
+    lambda name: is_own(name) or name in LOSSES or re.fullmatch(r"\w*-[0-9a-f]{6}", name) is not None,
+    "must be FILE.py:FUNCTION, or in Python a function or a loss of PyTorch",
+)
 ADAM = only("optimizer", "adam", "adamw")
 DECAYS = When(
     lambda c: c.scheduler in ("multistep", "exponential"),
@@ -41,7 +47,16 @@ class OptimizerFlags:
         None, help="balanced: weight the loss by the inverse frequency of the class in all training data, so that "
         "rare classes count as much as common ones", choices=("balanced",),
     )
+    loss: str | None = flag(
+        None, help="your own loss, a function (outputs, targets) that returns one for each sample (default: "
+        "cross-entropy, or the squared error of values)", metavar="FILE.py:FUNCTION", check=LOSS,
+    )
     wd: float = flag(5e-4, help="weight decay", check=NOT_NEGATIVE)
+
+    def check_together(self: Any) -> None:
+        """Raise :class:`UsageError` where these flags contradict each other or other flags."""
+        if self.loss and find_built_in(self.protocol) == "ridge":
+            raise UsageError("--protocol ridge solves for the squared error: remove --loss, or use another protocol.")
 
 
 @flag_group("training")

@@ -1,0 +1,1 @@
+"""The code that a program passes: its digest, and losses."""
