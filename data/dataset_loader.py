@@ -20,6 +20,7 @@ from torch import Tensor
 
 from decentralized.data.cache import TENSORS, default_cache_dir, digest_of_files, read_cache, warn_damaged, write_cache
 from decentralized.data.core.arrays import Arrays, Owners, ReadOptions
+from decentralized.data.core.given_form import Unscaled, keep_form
 from decentralized.data.core.holdout import (
     split_validation as split_validation,
     subset as subset,
@@ -60,6 +61,7 @@ def load_dataset(
     path: str | os.PathLike | None = None,
     *,
     cache_dir: str | os.PathLike | None = None,
+    unscaled: Unscaled | None = None,
     **asked: Any,
 ) -> Dataset:
     """The data set ``name`` from the folder ``path`` (default ./datasets/<name>; what is embedded or a package needs
@@ -67,7 +69,9 @@ def load_dataset(
 
     ``asked``: what :class:`ReadOptions` holds (image_size, download, progress, ...).
     cache_dir: where the decoded tensors are kept, by default decentralized-learning in $XDG_CACHE_HOME or
-    ~/.cache. Raises UsageError when the name is unknown, or files are missing or damaged, or a download fails.
+    ~/.cache. ``unscaled``: the inputs get the mean 0 and the deviation 1, which change nothing, and keep the form in
+    which a program gave them. Raises UsageError when the name is unknown, or files are missing or damaged, or a
+    download fails.
     """
     name, options = spell_dataset(name), ReadOptions(**asked)
     reader = load(DATASETS, name, "data set")
@@ -82,8 +86,14 @@ def load_dataset(
         pass  # the reader says what is missing
     # Digits come with scikit-learn, and read faster than a cache; arrays of a program without files may change unseen.
     if name == "digits" or is_own(name) or (not isinstance(DATASETS[name], str) and not path.exists()):
-        arrays = _decoded(name, reader(path, options), options)
-        return _dataset(name, arrays, _fingerprint(arrays))
+        arrays = reader(path, options)
+        if unscaled and (kept := keep_form(arrays, unscaled)):
+            if options.image_size is not None:
+                raise UsageError("--no-scale passes arrays unchanged, without resizing: remove --image_size.")
+            arrays = replace(_decoded(name, kept, options), inputs_n=kept.inputs_n, test_inputs_m=kept.test_inputs_m)
+        else:
+            arrays = _decoded(name, arrays, options)
+        return _dataset(name, arrays, _fingerprint(arrays), bool(unscaled))
 
     shape = {key: value for key, value in vars(options).items() if key not in ("download", "progress")}
     key = hashlib.sha256(json.dumps([name, str(path), shape]).encode()).hexdigest()[:16]
@@ -94,13 +104,13 @@ def load_dataset(
         arrays, written = found
         fingerprint = _fingerprint(arrays)
         if fingerprint == written:
-            return _dataset(name, arrays, fingerprint)
+            return _dataset(name, arrays, fingerprint, bool(unscaled))
         warn_damaged(cache_file, "its content has changed since it was written")
         del found, arrays  # they lie in the file, and Windows replaces none that is in use
     arrays = _decoded(name, reader(path, options), options)
     fingerprint = _fingerprint(arrays)
     write_cache(cache_file, arrays, fingerprint, digest_of_files(path) if options.download else files)
-    return _dataset(name, arrays, fingerprint)
+    return _dataset(name, arrays, fingerprint, bool(unscaled))
 
 
 def _usual_folder(name: str) -> Path:
@@ -177,9 +187,13 @@ def _name_test_owners(owners: Owners, m: int) -> tuple[str, ...]:
     return tuple(names.get(g, "") for g in torch.as_tensor(owners.test_owner_m).tolist())
 
 
-def _dataset(name: str, arrays: Arrays, fingerprint: dict[str, Any]) -> Dataset:
+def _dataset(name: str, arrays: Arrays, fingerprint: dict[str, Any], is_unscaled: bool = False) -> Dataset:
     mean_C, std_C = find_kind(arrays.inputs_n.shape[1:]).measure_scaling(arrays.inputs_n)
-    if arrays.reading.get("is_robust"):
+    if is_unscaled:
+        reading = {key: value for key, value in arrays.reading.items() if key != "is_robust"}
+        arrays = replace(arrays, reading=reading | {"is_unscaled": True})
+        mean_C, std_C = torch.zeros_like(mean_C), torch.ones_like(std_C)
+    elif arrays.reading.get("is_robust"):
         from decentralized.data.columns.encoding import find_scaling  # loads pandas
 
         mean_C, std_C = find_scaling(arrays.reading)

@@ -24,6 +24,7 @@ from torch.nn.parameter import is_lazy
 from decentralized.networks.frozen_parts import share_frozen_parts
 from decentralized.networks.legacy import initialize_as_pytorch as initialize_as_pytorch
 from decentralized.networks.model_files import read_model_file, write_model_file
+from decentralized.networks.own_forms import EMBEDDINGS, check_one_input, complete_outputs, restore_form
 from decentralized.networks.pretrained import PRETRAINED, is_counter, load_pretrained
 from decentralized.networks.randomness import seed_global_generators
 from decentralized.utils.errors import UsageError, in_short
@@ -44,6 +45,7 @@ def load_model(
     sizes: Mapping[str, int] | None = None,
     smooth: bool = False,
     rules: int = FORMAT,
+    form: Mapping[str, Any] | None = None,
 ) -> nn.Module:
     """A network on the CPU: a fresh one by its name in ``NETWORKS``, or a trained one by its file.
 
@@ -58,7 +60,7 @@ def load_model(
 
     ``sizes``: further arguments of the function that builds it, by name; others are left out. ``smooth``: replace ReLU
     and max-pooling (:func:`networks.architectures.smooth.smooth_layers`). ``rules``: build the network as this format
-    did.
+    did. ``form``: of inputs that it gets as a program gave them (:mod:`networks.own_forms`).
 
     Raises UsageError: unknown name, impossible shape, weights that cannot be had, a damaged file.
     """
@@ -80,7 +82,9 @@ def load_model(
     takes = getattr(build, "takes", "anything" if is_own(name) else "pictures")
     if len(input_shape) == 2 and min(input_shape[0], input_shape[1] - 1) < SMALLEST_IMAGE:
         takes = getattr(build, "takes_short", takes)
-    shape = _taken_shape(str(name), takes, num_outputs, tuple(input_shape))
+    shape = tuple(input_shape if form is None else form["shape"])
+    if form is None or form["is_image"]:
+        shape = _taken_shape(str(name), takes, num_outputs, shape)
     if isinstance(build, nn.Module):
         raise UsageError(
             f"{name} is a network instance: give a function (outputs, shape) -> nn.Module that creates it."
@@ -109,23 +113,32 @@ def load_model(
             torch.default_generator.manual_seed(seed)  # torch.manual_seed would reseed the GPUs as well
             if Rules(rules).has_seeded_builders:
                 stack.enter_context(seed_global_generators(seed))
-        model = build(num_outputs, shape, **sizes, **by_itself)
+        create = build if form is None else getattr(build, "build_bare", build)
+        model = create(num_outputs, shape, **sizes, **by_itself)
         if not isinstance(model, nn.Module):
             raise UsageError(f"{name} returns a {type(model).__name__}: it must return the network, an nn.Module.")
+        check_one_input(str(name), model)
+        if next(model.parameters(), None) is None:
+            raise UsageError(f"{name} has no parameters, so there is nothing to train: end it with an nn.Linear.")
+        whole = model if form is None else restore_form(model, form)
         if any(is_lazy(tensor) for tensor in model.parameters()):
-            give_sizes(name, model, shape)
+            give_sizes(name, whole, shape if form is None else input_shape)
     if pretrained and published:
         load_pretrained(model, published, find_head(model)[0], rules)
     if smooth:
         from decentralized.networks.architectures.smooth import smooth_layers
 
         smooth_layers(model, rules)
-    return SequenceAsPicture(model) if len(shape) > len(input_shape) else model
+    if form is None and len(shape) > len(input_shape):
+        whole = SequenceAsPicture(model)
+    if num_outputs <= 2 and (is_own(name) or callable(NETWORKS.get(str(name)))):
+        complete_outputs(whole, blank(whole, input_shape) + 1, num_outputs)
+    return whole
 
 
 def blank(model: nn.Module, shape: Sequence[int], device: str = "cpu") -> Tensor:
     """A sample [1, ...] of this shape that says nothing, as the network takes it: tokens, where it embeds them."""
-    embeds = len(shape) == 1 and any(isinstance(module, nn.Embedding) for module in model.modules())
+    embeds = len(shape) == 1 and any(isinstance(module, EMBEDDINGS) for module in model.modules())
     dtype = torch.int64 if embeds else next(model.parameters()).dtype
     return torch.zeros(1, *shape, dtype=dtype, device=device)
 
@@ -136,7 +149,7 @@ def give_sizes(name: str, model: nn.Module, shape: Sequence[int]) -> None:
     try:
         with torch.no_grad():
             model.eval()(blank(model, shape))
-    except (RuntimeError, ValueError, IndexError, AssertionError, TypeError, AttributeError) as error:
+    except (RuntimeError, ValueError, LookupError, AssertionError, TypeError, AttributeError) as error:
         size = " x ".join(map(str, shape))
         raise UsageError(f"{name} does not accept samples of {size} ({in_short(error)}).") from error
     model.train(mode)
@@ -307,6 +320,7 @@ def build_from_blueprint(blueprint: Mapping[str, Any], num_outputs: int, input_s
     """Return the network that a model file describes (:mod:`networks.model_files`), without its trained weights."""
     start, sizes, smooth = blueprint.get("start", 0), blueprint.get("sizes"), bool(blueprint.get("smooth_layers"))
     shape, rules = tuple(blueprint.get("built_for", input_shape)), blueprint["rules"]
+    form = blueprint.get("form")
     if "hub" in blueprint:
         from decentralized.networks.architectures.hugging_face import rebuild_network
         from decentralized.networks.architectures.smooth import smooth_layers
@@ -314,8 +328,9 @@ def build_from_blueprint(blueprint: Mapping[str, Any], num_outputs: int, input_s
         model = rebuild_network(blueprint["hub"], num_outputs, shape)
         if smooth:
             smooth_layers(model, rules)
+        model = model if form is None else restore_form(model, form)
     else:
-        model = load_model(blueprint["model"], num_outputs, shape, seed=start, sizes=sizes, smooth=smooth, rules=rules)
+        model = load_model(blueprint["model"], num_outputs, shape, False, start, sizes, smooth, rules, form)
     if "head" in blueprint:
         model.head_name = blueprint["head"]
     if "lora_rank" in blueprint:

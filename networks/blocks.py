@@ -16,6 +16,8 @@ def blocks_of(model: nn.Module) -> list[tuple[str, nn.Module]]:
 
     Raises UsageError of a network that is no sequence.
     """
+    if hasattr(model, "own_output_shape"):
+        raise UsageError("a network in stages must return [batch, outputs], with an output for each class.")
     if isinstance(model, nn.Sequential):
         names = list(model._modules)  # named_children() would pass over a module that is used twice
     else:

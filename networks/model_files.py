@@ -8,6 +8,7 @@ The metadata have a blueprint, by which :func:`networks.build_from_blueprint` bu
     hub             of ``hf:`` networks: their configuration, which replaces the hub
     built_for       the shape of the samples that it was made for, where it was then trained on others
     frozen, head    the parameters that are not trained, and its last layer, where the rest does not say so
+    form            of inputs that it gets as a program gave them (networks/own_forms.py)
 
 The model of a pruned run or of a baseline borrows its frozen tensors from stage 1 of its run.
 """
@@ -28,7 +29,7 @@ from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.formats import FORMAT, check_format
 from decentralized.utils.stored.tensor_files import SHARED, read_tensor_file, write_tensor_file
 
-BLUEPRINT = "model rules sizes start smooth_layers lora_rank shares_frozen hub built_for frozen head".split()
+BLUEPRINT = "model rules sizes start smooth_layers lora_rank shares_frozen hub built_for frozen head form".split()
 
 
 def select_blueprint(metadata: Mapping[str, Any]) -> dict[str, Any]:

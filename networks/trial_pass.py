@@ -13,6 +13,7 @@ import warnings
 import torch
 from torch import Tensor, nn
 
+from decentralized.networks.own_forms import EMBEDDINGS, AsGiven, has_one_logit
 from decentralized.utils.errors import UsageError, in_short
 
 MIXED = 0.01  # of the outputs: a larger difference is no rounding
@@ -45,22 +46,28 @@ def check_network(name: str, model: nn.Module, inputs_B: Tensor, outputs: tuple[
     given_B = inputs_B.clone()
     try:
         outputs_BC = model(inputs_B)
-    except (RuntimeError, ValueError, IndexError, AssertionError, TypeError, AttributeError) as error:
+    except (RuntimeError, ValueError, LookupError, AssertionError, TypeError, AttributeError) as error:
         remove_padding = getattr(model, "remove_padding", torch.clone)  # a program gave samples without
         shape = " x ".join(map(str, remove_padding(inputs_B).shape[1:]))
         hint = "; --image_size N resizes images" if inputs_B.dim() == 4 else ""
+        if isinstance(error, UsageError):
+            raise
+        if inputs_B.dim() == 3 and not isinstance(model, AsGiven):
+            has_embedding = any(isinstance(layer, EMBEDDINGS) for layer in model.modules())
+            hint = "; inputs are standardized floats, and --no-scale passes ids unchanged" * has_embedding
         raise UsageError(f"{name} does not accept samples of shape {shape} ({in_short(error)}){hint}.") from error
     if not isinstance(outputs_BC, Tensor):
         raise UsageError(f"{name} returns a {type(outputs_BC).__name__}: it must return only the outputs, as a tensor.")
     if outputs_BC.shape != (len(inputs_B), *outputs):
         got = " x ".join(map(str, outputs_BC.shape[1:])) or "one number"
         raise UsageError(f"{name} returns {got} per sample, but the data need {' x '.join(map(str, outputs))} outputs.")
-    last = next(((key, o) for key, o in reversed(of_layers) if o.numel() == outputs_BC.numel()), None)
+    own_BC = outputs_BC[:, 1:] if has_one_logit(model) else outputs_BC
+    last = next(((key, o) for key, o in reversed(of_layers) if o.numel() == own_BC.numel()), None)
     if getattr(model, "has_mapped_outputs", False):  # a published language model, whose tokens are renumbered
         last = None
-    elif of_layers and (last is None or not _alike(last[1].reshape(outputs_BC.shape), outputs_BC)):
+    elif of_layers and (last is None or not _alike(last[1].reshape(own_BC.shape), own_BC)):
         raise UsageError(
-            f"{name} {_ending(outputs_BC)}, but must return the outputs of its last linear layer: remove everything "
+            f"{name} {_ending(own_BC)}, but must return the outputs of its last linear layer: remove everything "
             "after it (the loss includes the softmax or sigmoid)."
         )
     if last is not None:  # the last one to run need not be the last one of the list of modules

@@ -21,6 +21,7 @@ from torch import Tensor
 from decentralized.data.core.batches import Samples
 from decentralized.data.display import texts_of
 from decentralized.networks.frozen_parts import list_shared_tensors
+from decentralized.networks.own_forms import has_one_logit
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.measuring.best_round import (
     copy_state_before,
@@ -483,11 +484,16 @@ def describe_job(job: Job, rounds: int) -> list[str]:
     is_row = len(lengths) == 2 and lengths[0] == 1
     shape = " x ".join(map(str, lengths)) + " tokens" * bool(data.vocabulary)
     shape = f"{lengths[1]} feature{'s' * (lengths[1] != 1)}" if is_row else shape
+    if "form" in data.reading:
+        shape = " x ".join(map(str, data.reading["form"]["shape"])) or "one number"
+    shape += ", not scaled" * (not config.scale)
     graph = f" (graph: {config.mode})" if asks_graph(config) else ""
     sizes = f"{int(sizes_N.min()):,} to {int(sizes_N.max()):,}" if sizes_N.min() < sizes_N.max() else f"{sizes_N[0]:,}"
     parts = job.execution.batch_parts
     algorithm = "each worker alone" if config.protocol == "local" else config.protocol
     details = [job.execution.device, in_words(config, job.stages, parts) if job.stages else ""]
+    loss = f", loss {config.loss}" + " of standardized values" * (data.task.kind == "regression") if config.loss else ""
+    logit = f"; its one logit is that of {data.task.names[1]}" if has_one_logit(job.model) else ""
     each = " each" * (config.num_workers > 1)
     if len(set(job.worker_weights_N)) > 1:
         each += "; samples count alike (--worker_weights equal: workers do)"
@@ -498,8 +504,8 @@ def describe_job(job: Job, rounds: int) -> list[str]:
         f"{len(data.test_targets_m):,} test samples {data.task.what}, {shape}",
         f"workers   {config.num_workers:,} with {sizes} samples{each}",
         f"training  {algorithm}{graph}, {config.epochs:g} epoch{'s' * (config.epochs != 1)} in {rounds:,} "
-        f"round{'s' * (rounds != 1)}",
-        f"model     {config.model} with {parameters} on {', '.join(filter(None, details))}",
+        f"round{'s' * (rounds != 1)}{loss}",
+        f"model     {config.model} with {parameters} on {', '.join(filter(None, details))}{logit}",
     ]
 
 

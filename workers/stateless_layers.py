@@ -78,6 +78,30 @@ class OpenHardsigmoid(nn.Module):
         return (x / 6 + 0.5).clamp(0, 1)
 
 
+class OpenEmbeddingBag(nn.EmbeddingBag):
+    """Pool embeddings by plain operators: PyTorch's own kernel has no second derivative."""
+
+    def forward(self, input: Tensor, offsets: Tensor | None = None, per_sample_weights: Tensor | None = None) -> Tensor:
+        """Return a vector for each row of ids, or for each bag that begins at one of the offsets."""
+        ids = input.flatten()
+        if input.dim() == 2:
+            offsets = torch.arange(len(input), device=ids.device) * input.shape[1]
+        assert offsets is not None
+        bags = len(offsets) - (self.include_last_offset and input.dim() == 1)
+        bag = (torch.searchsorted(offsets, torch.arange(len(ids), device=ids.device), right=True) - 1)[:, None]
+        vectors = nn.functional.embedding(ids, self.weight, self.padding_idx, None, 2.0, self.scale_grad_by_freq)
+        if per_sample_weights is not None:
+            vectors = vectors * per_sample_weights.reshape(-1, 1)
+        is_there = (ids != (-1 if self.padding_idx is None else self.padding_idx))[:, None]
+        counts = bag.new_zeros(bags, 1).scatter_add(0, bag, is_there.long())
+        zeros, places = vectors.new_zeros(bags, self.embedding_dim), bag.expand_as(vectors)
+        if self.mode == "max":
+            largest = zeros.scatter_reduce(0, places, vectors.where(is_there, -torch.inf), "amax", include_self=False)
+            return largest.where(counts > 0, 0.0)
+        sums = zeros.scatter_add(0, places, vectors * is_there)
+        return sums if self.mode == "sum" else sums / counts.clamp(min=1)
+
+
 class OpenWeightNorm(nn.Module):
     """The parametrization ``weight_norm`` of plain operators: the second derivative of PyTorch's own takes the norm of
     the direction for a constant, and has no forward mode."""
@@ -100,6 +124,8 @@ def opened(model: nn.Module, train: bool, vmapped: bool = False) -> nn.Module:
             module.__class__ = OpenHardsigmoid
         if type(module) is parametrizations._WeightNorm:
             module.__class__ = OpenWeightNorm
+        if type(module) is nn.EmbeddingBag:
+            module.__class__ = OpenEmbeddingBag
         if type(module) is nn.GroupNorm:
             module.__class__ = OpenGroupNorm
         if isinstance(module, nn.modules.batchnorm._BatchNorm) and module.running_mean is not None:

@@ -84,6 +84,7 @@ class Arrays:
     raw_test_inputs: Tensor | None = None  # the first test samples as a program gave them, for the check of the model
     group_n: Tensor | None = None  # int64: train samples with one number stay together when validation ones are drawn
     description: tuple[tuple[str, ...], ...] = ()  # of a table: a row for each column (data/columns/column_file.py)
+    given_inputs: tuple[Tensor, Tensor] | None = None  # train and test inputs as a program gave them, for --no-scale
 
     @property
     def pictures(self) -> bool:

@@ -220,6 +220,15 @@ class SequenceSamples(Samples):
         return inputs, targets
 
 
+class UnchangedSamples(SequenceSamples):
+    """Hold inputs as a program gave them (data/core/given_form.py). Networks get [T, F + 1], with a column of 1."""
+
+    augmentations: ClassVar = ("none",)
+
+    def __post_init__(self) -> None:
+        self._stored = torch.nn.functional.pad(self.inputs_n.to(self.dtype), (0, 1), value=1.0)
+
+
 class TokenSamples(Samples):
     """Texts, int32 [n, T]. Networks get their tokens as int64."""
 

@@ -16,7 +16,7 @@ from typing import Any, ClassVar
 import torch
 from torch import Tensor
 
-from decentralized.data.core.batches import Samples, SequenceSamples, TokenSamples
+from decentralized.data.core.batches import Samples, SequenceSamples, TokenSamples, UnchangedSamples
 from decentralized.data.core.transforms import normalize, resize, select_features, standardize
 from decentralized.data.core.user_arrays import samples_of
 from decentralized.utils.errors import UsageError
@@ -198,6 +198,43 @@ class Sequences(SampleKind):
         return torch.nn.functional.pad(sequences, (0, 0, 0, self.shape[0] - sequences.shape[1]), value=torch.nan)
 
 
+class Unchanged(Sequences):
+    """Hold inputs of any shape and type that reach the network as they were given: ``reading`` has their ``form``
+    (data/core/given_form.py). They are stored as sequences."""
+
+    name = "unchanged inputs"
+    batches = UnchangedSamples
+
+    @property
+    def given_shape(self) -> tuple[int, ...]:
+        """Return the shape of a raw sample."""
+        return tuple(self.reading["form"]["shape"])
+
+    def store(self, inputs: Tensor) -> Tensor:
+        """Return floats [n, T, F]. Raise UsageError for another shape, and for numbers that the type does not hold."""
+        shape, dtype = self.given_shape, self.reading["form"]["dtypes"][0]
+        if self.reading["form"]["is_image"]:
+            inputs = arrange_channels(inputs[None] if Images(shape)._is_one_image(inputs) else inputs)
+        inputs = inputs[None] if inputs.shape == shape else inputs
+        if inputs.shape[1:] != shape:
+            raise UsageError(f"the model needs samples of shape {shape}, but the inputs have {tuple(inputs.shape)}.")
+        if dtype != "float" and not torch.equal(inputs.to(getattr(torch, dtype)).double(), inputs.double()):
+            raise UsageError(f"the model was trained on {dtype}, which does not hold these inputs: pass that type.")
+        check_whole_numbers(inputs, torch.float32)
+        return inputs.reshape(len(inputs), *self.raw_shape).float()
+
+    def check(self, inputs: Any) -> Tensor:
+        """Return them as they are stored."""
+        inputs = torch.as_tensor(inputs)
+        return inputs.float() if inputs.shape[1:] == self.raw_shape else self.store(inputs)
+
+    def normalize(self, inputs: Tensor, mean_C: Tensor, std_C: Tensor) -> Tensor:
+        """Return sequences [n, T, F + 1] of the same numbers."""
+        if inputs.shape[1:] not in (self.raw_shape, self.given_shape):
+            inputs = self.store(inputs)
+        return torch.nn.functional.pad(inputs.reshape(-1, *self.raw_shape).to(mean_C.dtype), (0, 1), value=1.0)
+
+
 class Tokens(SampleKind):
     """Texts, stored as int32 [n, T]. ``reading`` may have their ``tokenizer``."""
 
@@ -229,14 +266,25 @@ class Tokens(SampleKind):
         return inputs.long()
 
 
-def find_kind(shape: Sequence[int]) -> type[SampleKind]:
+def find_kind(shape: Sequence[int], reading: Mapping[str, Any] | None = None) -> type[SampleKind]:
     """Return the kind of samples of this shape, stored or normalized."""
+    if reading and "form" in reading:
+        return Unchanged
     return (Tokens, Sequences, Images)[len(shape) - 1]
 
 
 def describe_samples(shape: Sequence[int], reading: Mapping[str, Any]) -> SampleKind:
     """Return the samples of a network that takes this shape."""
-    return find_kind(shape)(tuple(shape), reading)
+    return find_kind(shape, reading)(tuple(shape), reading)
+
+
+def check_whole_numbers(inputs: Tensor, dtype: torch.dtype) -> None:
+    """Raise UsageError where floats of this precision would round whole numbers, which may be ids."""
+    if not inputs.is_floating_point() and not torch.equal(inputs.to(dtype).to(inputs.dtype), inputs):
+        raise UsageError(
+            f"the inputs have whole numbers up to {int(inputs.abs().max()):,}, but runs hold them exactly only up to "
+            f"{int(2 / torch.finfo(dtype).eps):,}: number ids from 0, or pass floats."
+        )
 
 
 def arrange_channels(images: Tensor) -> Tensor:

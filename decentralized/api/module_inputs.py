@@ -1,10 +1,141 @@
-"""How the module of a program takes its samples."""
+"""How the module of a program takes its samples: scaled, as all networks do, or unchanged where it fails on those.
+
+Legend: n samples, m tried samples, F features.
+"""
 
 from __future__ import annotations
 
+import re
+import warnings
+from collections.abc import Mapping
+from pathlib import Path
 from typing import Any
+
+import torch
+from torch import Tensor, nn
+from torch.overrides import TorchFunctionMode
+
+from decentralized.api.behaviour import leave_no_trace
+from decentralized.data.core.arrays import Arrays, ReadOptions
+from decentralized.data.core.given_form import Unscaled, keep_form
+from decentralized.data.core.kinds import find_kind
+from decentralized.data.core.user_arrays import given
+from decentralized.networks import load_model
+from decentralized.networks.own_forms import EMBEDDINGS, try_network
+from decentralized.training.core.start_model import read_meaning_of_file
+from decentralized.utils.errors import UsageError
+from decentralized.utils.process.progress import say
+from decentralized.utils.registry import DATASETS, NETWORKS
+
+TRIED, MOST_EXTREMES = 5, 256  # samples
+OF_SCALED = ("image_size", "augment", "config", "pretrained")  # flags with which inputs stay scaled
+CASTS = ("long", "int", "short", "to", "type", "type_as")
+
+
+class CastWatch(TorchFunctionMode):
+    """Notice that fractions are cut to whole numbers, as standardized ids are by ``.long()``."""
+
+    has_cut = False
+
+    def __torch_function__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
+        result = func(*args, **(kwargs or {}))
+        is_cast = getattr(func, "__name__", "") in CASTS and isinstance(result, Tensor)
+        if is_cast and result.dtype in (torch.int64, torch.int32, torch.int16) and args[0].is_floating_point():
+            self.has_cut |= bool((args[0] != result).any())
+        return result
 
 
 def fit_inputs(model: Any, settings: dict[str, Any]) -> dict[str, Any]:
     """Return these keywords, with those under which the module accepts the samples that they name."""
+    if settings.get("scale") is not None:
+        return settings
+    if (reading := find_start_reading(settings)) is not None:
+        return settings | {"scale": False} if reading.get("is_unscaled") else settings
+    name, arrays = settings.get("model") or "", find_arrays(settings)
+    if arrays is None or not hasattr(NETWORKS.get(name), "build_bare"):
+        return settings
+    if any(settings.get(flag) not in (None, False, "none", "auto") for flag in OF_SCALED):
+        return settings
+    assert arrays.given_inputs is not None
+    inputs_n = arrays.given_inputs[0]
+    has_ids = has_whole_numbers(inputs_n)
+    is_usual = not has_ids and (inputs_n.dim() == 2 or inputs_n.dim() == 3 and inputs_n.shape[1] > 1)
+    is_usual = inputs_n.shape == arrays.inputs_n.shape if arrays.pictures else is_usual
+    if is_usual and not isinstance(model, nn.Module):
+        return settings  # a function is not called once more without a reason
+    with leave_no_trace():
+        is_taken, has_cut = try_scaled(name, arrays)
+        is_unchanged = not is_taken and try_unchanged(name, arrays)
+    if is_unchanged:
+        what = f"{str(inputs_n.dtype).removeprefix('torch.')} {list(inputs_n.shape[1:])}"
+        say(f"the module fails on standardized inputs, so it gets them unchanged (scale=False): samples of {what}")
+        return settings | {"scale": False}
+    if has_cut and has_ids:
+        warnings.warn(
+            "the module cuts standardized inputs to whole numbers, as by .long(), which garbles ids: pass scale=False "
+            "to give it the inputs unchanged, or scale=True if this is intended",
+            stacklevel=2,
+        )
     return settings
+
+
+def find_start_reading(settings: dict[str, Any]) -> Mapping[str, Any] | None:
+    """Return how the inputs were read for the trained model that a run starts from, if there is one."""
+    start = getattr(NETWORKS.get(settings.get("model") or ""), "meaning", None)
+    if settings.get("weights") and Path(settings["weights"]).is_file():
+        start = read_meaning_of_file(Path(settings["weights"])) or start
+    return start.reading if start else None
+
+
+def find_arrays(settings: dict[str, Any]) -> Arrays | None:
+    """Return the data, if a program gave them as arrays."""
+    if not re.fullmatch("data-[0-9a-f]{6}", name := str(settings.get("dataset_name"))) or name not in DATASETS:
+        return None
+    arrays = DATASETS[name](Path(), ReadOptions())
+    return arrays if arrays.given_inputs is not None else None
+
+
+def has_whole_numbers(inputs_n: Tensor) -> bool:
+    """Return whether a feature is a whole number in each of the first samples."""
+    first_mF = inputs_n[:MOST_EXTREMES].reshape(min(len(inputs_n), MOST_EXTREMES), -1).double()
+    return bool((first_mF == first_mF.round()).all(0).any())
+
+
+def try_scaled(name: str, arrays: Arrays) -> tuple[bool, bool]:
+    """Return whether a network takes the scaled samples, and whether it cuts them to whole numbers. One that does is
+    also tried on the extremes of each feature, which may lie outside an embedding."""
+    try:
+        stored_n = given(arrays).inputs_n
+        kind = find_kind(stored_n.shape[1:])
+        scaling = kind.measure_scaling(stored_n)
+        samples = kind.batches(stored_n[:TRIED], arrays.targets_n, *scaling)
+        network = load_model(name, arrays.task.num_outputs, samples.shape, seed=0)
+    except UsageError:
+        return False, False
+    with CastWatch() as watch:
+        is_taken = has_outputs(network, samples.plain(torch.arange(len(samples.inputs_n)))[0], arrays)
+    if is_taken and watch.has_cut:
+        values_nF = stored_n.flatten(1).float().nan_to_num(float(scaling[0].mean()))
+        ids_m = torch.cat([values_nF.argmin(0), values_nF.argmax(0)]).unique()[:MOST_EXTREMES]
+        extremes = kind.batches(stored_n[ids_m], arrays.targets_n, *scaling)
+        is_taken = has_outputs(network, extremes.plain(torch.arange(len(ids_m)))[0], arrays)
+    return is_taken, watch.has_cut
+
+
+def try_unchanged(name: str, arrays: Arrays) -> bool:
+    """Return whether a network takes the samples as they were given, or is made for their ids."""
+    kept = keep_form(arrays, Unscaled(takes_any_shape=True))
+    assert kept is not None
+    inputs_m = nn.functional.pad(kept.inputs_n[:TRIED].nan_to_num(), (0, 1), value=1.0)
+    try:
+        network = load_model(name, arrays.task.num_outputs, inputs_m.shape[1:], seed=0, form=kept.reading["form"])
+    except UsageError:
+        return False
+    has_embedding = any(isinstance(layer, EMBEDDINGS) for layer in network.modules())
+    return has_outputs(network, inputs_m, arrays) or has_embedding and has_whole_numbers(kept.inputs_n)
+
+
+def has_outputs(network: nn.Module, inputs_m: Tensor, arrays: Arrays) -> bool:
+    """Return whether a network gives these samples the outputs that the data need."""
+    outputs = try_network(network, inputs_m)
+    return outputs is not None and outputs.shape == (len(inputs_m), arrays.task.num_outputs)

@@ -27,6 +27,8 @@ def compute_answers(trained: TrainedModel) -> Figure:
     shape, draws = trained.input_shape, np.random.RandomState(0)
     if len(shape) == 1:
         inputs = torch.from_numpy(draws.randint(2, size=(TEXTS, *shape))).long()  # tokens of every vocabulary
+    elif "form" in trained.reading:  # any of them may be an id
+        inputs = torch.from_numpy(draws.randint(2, size=(SAMPLES, *shape))).float()
     else:
         sizes = np.geomspace(0.5, 4, SAMPLES).reshape(-1, *(1,) * len(shape))  # beside 1, that of scaled samples
         inputs = torch.from_numpy(sizes * draws.standard_normal((SAMPLES, *shape))).float()

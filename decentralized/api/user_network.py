@@ -22,10 +22,11 @@ from torch import Tensor, nn
 
 from decentralized.api.modules.code_digest import digest_code
 from decentralized.networks.model_files import read_metadata
+from decentralized.networks.own_forms import check_one_input
 from decentralized.networks.weight_files import resize_head
 from decentralized.training.prediction.model_object import Model
 from decentralized.utils.digest import digest_tensors
-from decentralized.utils.errors import UsageError
+from decentralized.utils.errors import UsageError, in_short
 from decentralized.utils.files import parse_json
 from decentralized.utils.registry import NETWORKS
 from decentralized.utils.stored.folder_reader import RunFolder
@@ -58,6 +59,8 @@ def register_network(network: Any) -> str:
     if not callable(network):
         raise UsageError(f"model is {network!r}: pass a name, an nn.Module or a function that returns one.")
     word = getattr(network, "__name__", type(network).__name__).strip("<>")
+    if isinstance(network, nn.Module):
+        check_one_input(word, network)
     name = f"{word}-{digest_code(network)[:6]}"
     _register(name, network)
     return name
@@ -84,6 +87,8 @@ def _register_module(name: str, network: nn.Module) -> None:
         def continue_training(outputs: int, shape: tuple[int, ...]) -> nn.Module:
             network = copy.deepcopy(start.network)
             if outputs != start.task.num_outputs and start.task.kind != "language":
+                if hasattr(network, "own_output_shape"):
+                    raise UsageError(f"the model returns one number for a sample, but the data need {outputs} outputs.")
                 resize_head(network, outputs)
             return network
 
@@ -107,14 +112,28 @@ def _register_function(name: str, function: Callable[..., Any]) -> None:
     except TypeError:
         is_complete = False
 
+    def build_bare(outputs: int, shape: tuple[int, ...], **options: Any) -> nn.Module:
+        try:
+            network = function() if is_complete else function(outputs, shape, **options)
+        except TypeError as error:
+            if is_complete:
+                raise
+            raise UsageError(
+                f"{name} was called with the number of outputs and the shape of a sample, ({outputs}, {shape}), and "
+                f"failed ({in_short(error, 120)}): pass an nn.Module, or a function of these two that returns one."
+            ) from error
+        if isinstance(network, nn.Module):
+            check_one_input(name, network)
+        return network
+
     def build(outputs: int, shape: tuple[int, ...], **options: Any) -> nn.Module:
         if len(shape) != 2:
-            return function() if is_complete else function(outputs, shape, **options)
+            return build_bare(outputs, shape, **options)
         given = tuple(WithoutPadding.remove_padding(torch.empty(1, *shape)).shape[1:])
-        network = function() if is_complete else function(outputs, given, **options)
+        network = build_bare(outputs, given, **options)
         return WithoutPadding(network) if isinstance(network, nn.Module) else network
 
-    build.takes = "anything"  # type: ignore[attr-defined]
+    vars(build).update(takes="anything", build_bare=build_bare)  # that one is for inputs that are passed unchanged
     if not is_complete:
         build.__signature__ = signature  # type: ignore[attr-defined]  # it may have options, such as pretrained
     NETWORKS[name] = build

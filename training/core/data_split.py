@@ -15,6 +15,7 @@ from typing import Any, TypeVar
 import torch
 from torch import Tensor
 
+from decentralized.data.core.given_form import Unscaled
 from decentralized.data.core.holdout import subset, validation_split
 from decentralized.data.core.legacy import first_subset
 from decentralized.data.corruption import corrupt
@@ -31,7 +32,7 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.files import read_lines
 from decentralized.utils.process.command import compute_once
 from decentralized.utils.random import derive_seed
-from decentralized.utils.registry import get_reader_name
+from decentralized.utils.registry import NETWORKS, get_reader_name
 
 C = TypeVar("C", bound=Config)
 
@@ -59,6 +60,11 @@ def load_data(config: Config) -> Dataset:
         options |= {"language": models_language(config.model), "tokenizer": rules_of(config.tokenizer, rules)}
     if (start := find_start(config)) is not None:
         options |= choose_read_options(config, start)
+    if not config.scale:
+        takes_any_shape = hasattr(NETWORKS.get(config.model), "build_bare")  # decentralized/api/user_network.py
+        if start is not None and "form" in start.reading:
+            takes_any_shape = not start.reading["form"]["is_image"]
+        options["unscaled"] = Unscaled(takes_any_shape, getattr(torch, config.dtype))
     read = partial(load_dataset, name, config.dataset_path, progress=not config.quiet, **options)
     return compute_once("data set", (name, config.dataset_path, options), read)
 

@@ -27,6 +27,7 @@ from decentralized.networks.model_files import read_metadata
 from decentralized.networks.weight_files import read_state
 from decentralized.training.core.meaning import IN_STATE, Meaning, decode_meaning, read_meaning
 from decentralized.utils.config import Config
+from decentralized.utils.errors import UsageError
 from decentralized.utils.process.command import compute_once
 from decentralized.utils.registry import NETWORKS, get_reader_name
 
@@ -80,6 +81,16 @@ def adapt_data(config: Config, dataset: Dataset, start: Meaning) -> tuple[Datase
     """Return the data with the columns and the units of a model, and the means and deviations [C] that scale their
     inputs. Warn of what cannot be matched."""
     kind, own = find_kind(dataset.inputs_n.shape[1:]), (dataset.mean_C, dataset.std_C)
+    if bool(start.reading.get("is_unscaled")) == config.scale:
+        then = "unchanged inputs: add --no-scale" if config.scale else "scaled inputs: remove --no-scale"
+        raise UsageError(f"the model that is trained further has learned from {then}.")
+    if "form" in start.reading:
+        shape, columns = start.reading["form"]["shape"], start.reading.get("columns")
+        has_other_columns = columns and dataset.reading.get("columns", columns) != columns
+        if has_other_columns or dataset.reading.get("form", {}).get("shape") != shape:
+            what = f"the columns {listed(columns, most=5)}" if columns else f"samples of shape {tuple(shape)}"
+            raise UsageError(f"the model that is trained further takes its inputs unchanged: pass arrays of {what}.")
+        return keep_units(dataset, start), *own
     if not isinstance(start.samples, kind):
         warn_unmatched(f"it was trained on {start.samples.name}, and these data are {kind.name}")
         return dataset, *own

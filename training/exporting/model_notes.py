@@ -25,6 +25,8 @@ def describe_outputs(trained: TrainedModel) -> dict[str, Any]:
 def describe_inputs(trained: TrainedModel) -> dict[str, Any]:
     """Return how images, texts, sounds and tables become inputs, as far as the model's file says it."""
     reading, shape = trained.reading, trained.samples.raw_shape
+    if "form" in reading:
+        return {"scaling": "none"} | ({"features": reading["columns"]} if "columns" in reading else {})
     if len(shape) == 3:
         notes = {"pixel_range": list(read_pixel_range(trained)), "channels": shape[0], "image_size": shape[1:]}
         return notes | ({"image_fit": reading.get("fit", "crop")} if "size" in reading else {})

@@ -87,7 +87,7 @@ def write_onnx(trained: TrainedModel, path: Path) -> None:
     if trained.kind == "table":
         text = json.dumps(describe_table(trained), ensure_ascii=False, indent=1)
         path.with_suffix(".columns.json").write_text(f"{text}\n", encoding="utf-8")
-    session, usual = open_session(path), trained.samples.raw_shape
+    session, usual = open_session(path), find_input_shape(trained)
     for count, shape in [(1, usual), (5, usual), *((3, shape) for shape in shapes[1:])]:
         inputs = make_inputs(trained, count, shape)
         with torch.no_grad():
@@ -96,10 +96,15 @@ def write_onnx(trained: TrainedModel, path: Path) -> None:
         check_answers(found, expected, RESIZED if inputs.dtype == torch.uint8 and shape != usual else TOLERANCE)
 
 
+def find_input_shape(trained: TrainedModel) -> tuple[int, ...]:
+    """Return the shape of a sample that the file takes."""
+    return tuple(trained.reading["form"]["shape"]) if "form" in trained.reading else trained.samples.raw_shape
+
+
 def choose_shapes(trained: TrainedModel) -> tuple[dict[int, str], list[tuple[int, ...]]]:
     """Return the names of the dimensions of inputs that are free beside the batch, and shapes of a sample: the one to
     trace, and others to try."""
-    shape = trained.samples.raw_shape
+    shape = find_input_shape(trained)
     if len(shape) == 3 and "size" in trained.reading:
         C, H, W = shape
         return {2: "height", 3: "width"}, [(C, H + 5, W + 11), (C, 2 * H + 1, W + 3)]

@@ -18,6 +18,9 @@ TOLERANCE = 1e-3  # of the largest output; rounding makes about 1e-6
 def make_inputs(trained: TrainedModel, count: int, shape: tuple[int, ...]) -> Tensor:
     """Make up raw inputs of this shape. Some lack values, or end early."""
     generator = torch.Generator().manual_seed(count)
+    if "form" in trained.reading:  # any of them may be an id
+        dtype = trained.reading["form"]["dtypes"][0]
+        return torch.randint(2, (count, *shape), generator=generator).to(getattr(torch, dtype))
     if len(shape) == 3:
         low, high = read_pixel_range(trained)
         pixels = low + (high - low) * torch.rand(count, *shape, generator=generator)

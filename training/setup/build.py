@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import dataclasses
 import warnings
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 import torch
@@ -23,6 +23,7 @@ from decentralized.networks.architectures.smooth import enlarge_weights
 from decentralized.networks.frozen_parts import list_shared_tensors, share_frozen_parts
 from decentralized.networks.legacy import initialize_as_pytorch
 from decentralized.networks.lora import add_lora
+from decentralized.networks.own_forms import has_one_logit, try_network
 from decentralized.networks.randomness import hashed, is_random
 from decentralized.networks.trial_pass import check_network, mark_head
 from decentralized.networks.weight_files import start_from
@@ -92,11 +93,12 @@ def build(config: Config, execution: Execution | None = None, kept_ids: Tensor |
     samples, test_samples = make_samples(config, split, scaling)
     batches = Batches(shards, config.batch_size, derive_seed(config.seed, "batches"), by_chance(config))
 
-    models = make_networks(config, task, samples.shape, dataset.vocabulary)
+    form = dataset.reading.get("form")
+    models = make_networks(config, task, samples.shape, dataset.vocabulary, form)
     for model in models:
         in_precision(model, samples.dtype)
     pixels: Any = getattr(models[0], "pixels", None)  # by which the data were normalized that its weights come from
-    if config.pretrained and rules.has_imagenet_colours and pixels is not None and start is None:
+    if config.pretrained and config.scale and rules.has_imagenet_colours and pixels is not None and start is None:
         mean_C, std_C = map(torch.tensor, pixels)
         samples, test_samples = (
             dataclasses.replace(part, mean_C=mean_C, std_C=std_C) for part in (samples, test_samples)
@@ -104,13 +106,16 @@ def build(config: Config, execution: Execution | None = None, kept_ids: Tensor |
     inputs_4 = samples.plain(torch.tensor([0, 1, -2, -1]))[0]
     if inputs_4.is_floating_point():
         inputs_4 = inputs_4.to(next(models[0].parameters()).dtype)
+    check_one_logit(config, models[0], task)
     if config.trainable == "head":  # the rest of a network may be frozen by its own code
         find_head(models[0])[1].requires_grad_(True)
     check_network(config.model, models[0], inputs_4[:2], task.output_shape(samples.shape))
+    if form is not None:
+        check_missing_values(config.model, models[0], (samples, test_samples))
     samples, test_samples = apply_loss(config, models[0], samples, test_samples)
     keep_outputs(config, models, task)
     plan = find_continued_blueprint(config) or plan_network(config, sizes_of(config, dataset.vocabulary))
-    blueprint = describe_blueprint(config, models[0], plan, start_of(config.seed), samples.shape)
+    blueprint = describe_blueprint(config, models[0], plan | {"form": form}, start_of(config.seed), samples.shape)
     frozen, shared_digest, published = None, None, getattr(models[0], "published", None)
     if config.trainable == "head":
         threads, used_ids = config.threads or cores(), torch.cat([*split.shards, split.val_ids]).sort().values
@@ -190,7 +195,7 @@ def make_samples(config: Config, split: DataSplit, scaling: Sequence[Tensor] | N
     dataset, task = split.dataset, split.dataset.task
     if config.class_weights:
         task = task.balanced(dataset.targets_n[torch.cat(split.shards)])
-    sample_kind = find_kind(dataset.inputs_n.shape[1:])
+    sample_kind = find_kind(dataset.inputs_n.shape[1:], dataset.reading)
     kind, what = sample_kind.batches, sample_kind.name
     augmentation = config.augment
     if augmentation == "auto":
@@ -221,14 +226,17 @@ def make_topology(config: Config, dataset: Dataset, owners: list[int] | None) ->
     )
 
 
-def make_networks(config: Config, task: Task, shape: tuple[int, ...], vocabulary: int = 0) -> list[nn.Module]:
-    """Return the network that all workers start from, or one for each. ``vocabulary``: how many tokens texts have."""
-    models = [make_network(config, task, shape, config.seed, vocabulary=vocabulary)]
+def make_networks(
+    config: Config, task: Task, shape: tuple[int, ...], vocabulary: int = 0, form: Mapping[str, Any] | None = None
+) -> list[nn.Module]:
+    """Return the network that all workers start from, or one for each. ``vocabulary``: how many tokens texts have.
+    ``form``: of inputs that it gets as a program gave them."""
+    models = [make_network(config, task, shape, config.seed, 0, vocabulary, form)]
     if config.init == "per_worker":
         size = 4 * sum(p.nbytes for p in models[0].parameters())  # its first row, its row, their twin, the optimizer's
         check_room(config, size, size, torch.device("cpu"))
         others = range(1, config.num_workers)
-        models += [make_network(config, task, shape, config.seed, k, vocabulary) for k in others]
+        models += [make_network(config, task, shape, config.seed, k, vocabulary, form) for k in others]
     if config.trainable == "lora" and (is_own(config.model) or callable(NETWORKS.get(config.model))):
         for model in models:  # LoRA leaves out the last layer, which a user may have listed anywhere
             mark_head(model, blank(model, shape))
@@ -253,13 +261,16 @@ def make_networks(config: Config, task: Task, shape: tuple[int, ...], vocabulary
 
 
 def make_network(
-    config: Config, task: Task, shape: tuple[int, ...], seed: int, k: int = 0, vocabulary: int = 0
-) -> nn.Module:
+    config: Config, task: Task, shape: tuple[int, ...], seed: int, k: int = 0, vocabulary: int = 0,
+    form: Mapping[str, Any] | None = None,
+) -> nn.Module:  # fmt: skip
     """Return the network that worker k of a run of this seed starts from."""
     start = start_of(seed, k)
     plan, rules = plan_network(config, sizes_of(config, vocabulary)), config.rules_in_force
     sizes, is_smooth = plan["sizes"], config.smooth_layers
-    model = load_model(config.model, task.num_outputs, shape, config.pretrained, start, sizes, is_smooth, plan["rules"])
+    model = load_model(
+        config.model, task.num_outputs, shape, config.pretrained, start, sizes, is_smooth, plan["rules"], form
+    )
     if find_start(config) is not None:
         return lengthen_texts(find_continued_blueprint(config), model, task.num_outputs, shape)
     if not rules.has_own_smooth_weights and config.model == "cnn_smooth":
@@ -309,6 +320,26 @@ def seed_dropout(config: Config, model: nn.Module, inputs_4: Tensor) -> None:
             f"{config.model} is not reproducible: a layer draws its own random numbers or counts its calls. Use "
             "PyTorch's dropout, attention and stochastic depth, which follow --seed, and remove other random layers."
         )
+
+
+def check_one_logit(config: Config, model: nn.Module, task: Task) -> None:
+    """Raise :class:`UsageError` where a network has one output for two, and these are no classes or need their own."""
+    if has_one_logit(model) and not (task.one_class and task.num_outputs == 2):
+        raise UsageError(f"{config.model} returns 1 per sample, but the data need {task.num_outputs} outputs.")
+    if has_one_logit(model) and config.trainable == "head":
+        raise UsageError("--trainable head needs an output for each class: end the network with nn.Linear(..., 2).")
+
+
+def check_missing_values(name: str, model: nn.Module, parts: Sequence[Samples]) -> None:
+    """Raise :class:`UsageError` where inputs that are passed unchanged have NaN, and the network does not fill it."""
+    for samples in parts:
+        ids_k = samples.inputs_n.isnan().flatten(1).any(1).nonzero()[:2, 0]
+        outputs = try_network(model, samples.plain(ids_k)[0]) if len(ids_k) else torch.zeros(0)
+        if outputs is None or outputs.isnan().any():
+            raise UsageError(
+                f"some inputs are NaN, which {name} gets unchanged (--no-scale) and does not handle: fill them, as by "
+                "np.nan_to_num(X)."
+            )
 
 
 def check_batch_norm(config: Config, model: nn.Module, shape: tuple[int, ...], batches: Batches) -> None:

@@ -215,6 +215,10 @@ class SampleFlags:
         "(auto: crop_flip for colour photographs, otherwise none)",
         choices=("auto", "none", "crop", "crop_flip", "noise", "mask"),
     )
+    scale: bool = flag(
+        True, help="standardize the inputs; with --no-scale the network gets them unchanged, and the pixels of image "
+        "files from 0 to 1",
+    )
     drop_samples: str | None = flag(
         None, help="file with ids of samples whose loss gets weight 0; batches and everything else stay the same",
         metavar="FILE", marks="file",

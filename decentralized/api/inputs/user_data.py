@@ -103,12 +103,14 @@ def _read(data: Any, label_column: str | None) -> tuple[Arrays, pd.Index, np.nda
         )
     index = data[0].index if isinstance(data[0], pd.DataFrame) else pd.RangeIndex(len(data[0]))
     raw_inputs = inputs[-1]
+    unchanged = [part.float() if part.dim() == 4 and part.is_floating_point() else part for part in inputs]
     inputs, reading = _scale_images(inputs)
     targets, task, label_type = _read_labels(data[1::2])
     rows = np.arange(len(data[0]))
     if len(data) == 2:
         train_ids, test_ids = split_validation(task.strata(_as_stored(targets[0], task)), TEST_SHARE, seed=0)
         inputs, targets = [inputs[0][train_ids], inputs[0][test_ids]], [targets[0][train_ids], targets[0][test_ids]]
+        unchanged = [unchanged[0][train_ids], unchanged[0][test_ids]] if reading else inputs
         rows, test_index = train_ids.numpy(), index[test_ids.numpy()]
         test_sources, raw_inputs = tuple(f"row {label}" for label in test_index), raw_inputs[test_ids[:RAW_SAMPLES]]
     else:
@@ -119,6 +121,7 @@ def _read(data: Any, label_column: str | None) -> tuple[Arrays, pd.Index, np.nda
     arrays = Arrays(
         inputs[0], targets[0], inputs[1], targets[1], task, sources=sources, reading=reading, test_sources=test_sources,
         raw_test_inputs=raw_inputs[:RAW_SAMPLES].clone(), notes=_say_row_numbers(data[0]),
+        given_inputs=(unchanged[0], unchanged[1]),
     )  # fmt: skip
     return arrays, index, rows, test_index
 
