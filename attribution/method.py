@@ -21,6 +21,9 @@ how much a further step along its gradient, with learning rate 1, would lower F:
     >>> run = dl.train("digits", workers=4, epochs=2, quiet=True)
     >>> harmful = run.scores("next_step").nsmallest(10)
 
+A plain function serves too, of the trajectory alone or of all three. Its further parameters are options, which
+``--option`` sets (docs/manual/own-ideas.md).
+
 To add a method to the project, write it in a file of this package, and add a line to ``utils.registry.INFLUENCE``.
 
 Legend: N workers, P trainable floats, D floats a row, n samples of the data set, Q objectives.
@@ -28,18 +31,24 @@ Legend: N workers, P trainable floats, D floats a row, n samples of the data set
 
 from __future__ import annotations
 
+import dataclasses
+import inspect
 from collections.abc import Callable
 from dataclasses import dataclass
+from typing import Any
 
+import numpy as np
 import torch
 from torch import Tensor
 
 from decentralized.attribution.trajectory import Trajectory
 from decentralized.utils.config.pruning_flags import check_target
+from decentralized.utils.errors import UsageError
 from decentralized.utils.process.devices import send
 from decentralized.utils.process.progress import Progress, ignored
 from decentralized.utils.random import uniform
-from decentralized.utils.registry import INFLUENCE, load
+from decentralized.utils.registry import INFLUENCE, is_of_user, load
+from decentralized.utils.user_code import choose_options, is_whole_method, list_method_options, parse_options, short
 
 
 @dataclass(frozen=True)
@@ -53,6 +62,7 @@ class Options:
     seed: int = 0
     if_backend: str = "own"
     objective: str = "loss"
+    own: tuple[str, ...] = ()  # words NAME=VALUE, of which a user's method gets those that it declares
 
 
 @dataclass(frozen=True)
@@ -75,7 +85,56 @@ class Method:
 
 def load_method(name: str) -> Method:
     """Return the method with this name."""
-    return load(INFLUENCE, name, "attribution method")
+    found = load(INFLUENCE, name, "attribution method")
+    if not is_of_user(INFLUENCE, name):
+        return found
+    function = found if callable(found) else getattr(found, "score", None)
+    if not callable(function):
+        raise UsageError(f"the scoring method {name} is a {type(found).__name__}: use a function or a Method.")
+    parameters = inspect.signature(function).parameters
+    if not parameters:
+        raise UsageError(f"the scoring method {short(name)} takes no argument: it gets the recorded run as its first.")
+
+    def score(trajectory: Trajectory, options: Options, progress: Progress) -> Tensor:
+        usual = {"options": options, "progress": progress}
+        own = choose_method_options(name, options.own)
+        if is_whole_method(found):
+            scores = function(trajectory, *usual.values(), **own)
+        else:
+            scores = function(trajectory, **{key: usual[key] for key in usual if key in parameters}, **own)
+        return check_scores(scores, trajectory.worker_of_n.cpu() >= 0, short(name), getattr(found, "is_batched", False))
+
+    return dataclasses.replace(found, score=score) if isinstance(found, Method) else Method(score)
+
+
+def choose_method_options(name: str, words: tuple[str, ...]) -> dict[str, Any]:
+    """Return those of the options NAME=VALUE that a method takes."""
+    if not is_of_user(INFLUENCE, name):
+        return {}
+    declared = list_method_options(load(INFLUENCE, name, "attribution method"))
+    return choose_options(declared, parse_options(words), f"the scoring method {short(name)}")
+
+
+def check_scores(scores: Any, is_trained_n: Tensor, name: str, is_batched: bool) -> Tensor:
+    """Return what a user's method gave as scores, float64 and zero outside training. Raise :class:`UsageError` unless
+    it is a number for each sample, and finite for those of training."""
+    n = len(is_trained_n)
+    wanted = f"it must return {n:,} numbers, one for each entry of trajectory.worker_of_n"
+    try:
+        scores_n = scores.detach().cpu() if isinstance(scores, Tensor) else torch.from_numpy(np.array(scores, float))
+    except (TypeError, ValueError, RuntimeError):
+        scores_n = torch.zeros(())
+    if scores_n.dim() == 0 and not isinstance(scores, Tensor):
+        raise UsageError(f"the scoring method {name} returned a {type(scores).__name__}: {wanted}.")
+    if scores_n.shape[-1:] != (n,) or scores_n.dim() > 1 + is_batched:
+        raise UsageError(f"the scoring method {name} returned the shape {list(scores_n.shape)}: {wanted}.")
+    scores_n = scores_n.double().where(is_trained_n, 0.0)
+    if len(bad := (~scores_n.isfinite()).nonzero()[:, -1].unique()):
+        raise UsageError(
+            f"the scoring method {name} returned NaN or infinity for {len(bad):,} of {int(is_trained_n.sum()):,} "
+            f"training samples, first for sample {int(bad[0])}: scores must be finite."
+        )
+    return scores_n
 
 
 def score_samples(

@@ -4,7 +4,7 @@
 algorithm whose rounds are local steps and linear maps (:mod:`communication.linear_round`).
 
 Legend: N workers, P trainable floats, D floats a row (parameters, then BatchNorm statistics), S = D - P, B batch,
-n samples of the data set, T local steps of the run, Q objectives, R models.
+n samples of the data set, T local steps of the run, Q objectives, R models, C outputs.
 """
 
 from __future__ import annotations
@@ -133,6 +133,17 @@ class Trajectory(Protocol):
     @property
     def sample_weights_n(self) -> Tensor:
         """Return the weight w of each sample in its worker's loss, float64 on the CPU. A removal changes it by -w."""
+
+    @property
+    def targets_n(self) -> Tensor:
+        """Return the target of each sample as it was trained on, on the CPU: for classes, the number of its class."""
+
+    def sample_losses(self, rows_ND: Tensor) -> Tensor:
+        """Return the loss of every training sample under its worker's row, in evaluation mode: [n], float64 on the CPU,
+        zero outside training."""
+
+    def sample_outputs(self, rows_ND: Tensor) -> Tensor:
+        """Return the outputs [n, C] of the network likewise: for classes, the logits."""
 
     def step(self, t: int) -> Step:
         """Return the plan of local step t."""

@@ -15,14 +15,15 @@ influence methods walk back through (:func:`transposed`). Names that mean someth
     momentum_before  the optimizers' state at the start of the round
     drift            set by the lines before the local steps: added to every gradient of the round
 
-Others are a protocol's own: kept from round to round where it says so, else forgotten at the end of the round.
+Others are a protocol's own: kept from round to round where its ``states`` returns them, else forgotten at the end of
+the round.
 
 Legend: N workers, A, B rows of two matrices, P floats of a row.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any, TypeAlias
@@ -30,6 +31,8 @@ from typing import Any, TypeAlias
 import numpy as np
 from scipy import sparse
 from torch import Tensor
+
+from decentralized.utils.errors import UsageError, nearest
 
 Coefficient: TypeAlias = float | np.ndarray | sparse.csr_array
 KEPT = {"before": "rows", "momentum_before": "momentum"}  # what is kept from the start of a round, and of what
@@ -91,6 +94,23 @@ class LinearRound:
     def drifts(self) -> bool:
         """Whether something is added to the gradients."""
         return any(line.target == "drift" for line in self.begin)
+
+
+def check_sources(lines: Lines, names: Iterable[str]) -> None:
+    """Raise :class:`UsageError` where a line reads a matrix that is neither among these nor set by an earlier line."""
+    known = set(names)
+    for line in lines:
+        if not isinstance(line, Line | Nonlinear):
+            raise UsageError(f"the algorithm gives a {type(line).__name__} as a line: use Line('rows', rows=W).")
+        for name in line.sources if isinstance(line, Line) else (line.target,):
+            if name not in known:
+                near = nearest(name, known | set(KEPT), 0.8)
+                raise UsageError(
+                    f"the algorithm reads '{name}' before a line of the round sets it: to keep it from round to round, "
+                    f"override states(self, fleet, job) and return {{'{name}': fleet.zeros()}}."
+                    + f" Or did you mean '{near}'?" * (near not in (None, name))
+                )
+        known.add(line.target)
 
 
 def transposed(

@@ -147,9 +147,9 @@ def draw(stage1: Stage1, results: dict[str, Any], method: str | None, run_dir: P
     if run_dir is not None:
         plot_run(run_dir)
         written.append(folder / f"{comparison_name(run_dir)}.json")
-    if run_dir is not None and method != "noprune":
+    if run_dir is not None and method not in (None, "noprune"):
         scores_n, path = stage1.scores(method)
-        written += [path, RunFolder(folder).locate_node_view(method)]
+        written += [path, RunFolder(folder).locate_node_view(stage1.label(method))]
         flipped, what = set(job.corruption.get("flipped", [])) or None, sheet_of(job, scores_n[job.train_ids].numpy())
         plot_contact_sheet(*what, folder / f"extremes_{path.stem}.png", flipped, path.stem, job.dataset.sources)
     plot_folder(folder, stage1.run_dir, written)

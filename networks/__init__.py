@@ -28,9 +28,9 @@ from decentralized.networks.own_forms import EMBEDDINGS, check_one_input, comple
 from decentralized.networks.pretrained import PRETRAINED, is_counter, load_pretrained
 from decentralized.networks.randomness import seed_global_generators
 from decentralized.utils.errors import UsageError, in_short
-from decentralized.utils.registry import NETWORKS, load
+from decentralized.utils.registry import NETWORKS, is_of_user, load
 from decentralized.utils.stored.formats import FORMAT, Rules, resolve_network
-from decentralized.utils.user_code import is_own
+from decentralized.utils.user_code import choose_options, is_own, list_network_options, short
 
 SHOWN_LAYERS = 24  # of a network that lacks the one that was asked for
 SMALLEST_IMAGE = 8  # pixels a side: the deepest networks shrink a small image eightfold
@@ -46,6 +46,7 @@ def load_model(
     smooth: bool = False,
     rules: int = FORMAT,
     form: Mapping[str, Any] | None = None,
+    options: Mapping[str, Any] | None = None,
 ) -> nn.Module:
     """A network on the CPU: a fresh one by its name in ``NETWORKS``, or a trained one by its file.
 
@@ -60,7 +61,8 @@ def load_model(
 
     ``sizes``: further arguments of the function that builds it, by name; others are left out. ``smooth``: replace ReLU
     and max-pooling (:func:`networks.architectures.smooth.smooth_layers`). ``rules``: build the network as this format
-    did. ``form``: of inputs that it gets as a program gave them (:mod:`networks.own_forms`).
+    did. ``form``: of inputs that it gets as a program gave them (:mod:`networks.own_forms`). ``options``: of
+    ``--option``; a user's function gets those that it declares.
 
     Raises UsageError: unknown name, impossible shape, weights that cannot be had, a damaged file.
     """
@@ -92,6 +94,10 @@ def load_model(
     try:
         signature = inspect.signature(build)
         sizes = {size: value for size, value in (sizes or {}).items() if size in signature.parameters}
+        if is_of_user(NETWORKS, str(name)):
+            declared = {key: one for key, one in list_network_options(build).items() if key not in sizes}
+            choose_options(declared, options or {}, f"the model {short(str(name))}")
+            sizes |= {key: one for key, one in (options or {}).items() if key in list_network_options(build)}
         signature.bind(num_outputs, tuple(input_shape), **sizes)
     except TypeError as error:
         raise UsageError(
@@ -330,7 +336,8 @@ def build_from_blueprint(blueprint: Mapping[str, Any], num_outputs: int, input_s
             smooth_layers(model, rules)
         model = model if form is None else restore_form(model, form)
     else:
-        model = load_model(blueprint["model"], num_outputs, shape, False, start, sizes, smooth, rules, form)
+        options = blueprint.get("options")
+        model = load_model(blueprint["model"], num_outputs, shape, False, start, sizes, smooth, rules, form, options)
     if "head" in blueprint:
         model.head_name = blueprint["head"]
     if "lora_rank" in blueprint:

@@ -4,6 +4,7 @@ The metadata have a blueprint, by which :func:`networks.build_from_blueprint` bu
 
     model, rules    its name, and the format that says what the name means
     sizes, start    further arguments of the function that builds it, and its seed
+    options         those of --option that the function takes
     smooth_layers, lora_rank, shares_frozen
     hub             of ``hf:`` networks: their configuration, which replaces the hub
     built_for       the shape of the samples that it was made for, where it was then trained on others
@@ -29,7 +30,9 @@ from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.formats import FORMAT, check_format
 from decentralized.utils.stored.tensor_files import SHARED, read_tensor_file, write_tensor_file
 
-BLUEPRINT = "model rules sizes start smooth_layers lora_rank shares_frozen hub built_for frozen head form".split()
+BLUEPRINT = """
+    model rules sizes options start smooth_layers lora_rank shares_frozen hub built_for frozen head form
+""".split()
 
 
 def select_blueprint(metadata: Mapping[str, Any]) -> dict[str, Any]:

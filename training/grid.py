@@ -2,6 +2,7 @@
 
     python -m training.grid --lr 0.02 0.05 --mode ring all --seeds 3           4 runs of 3 seeds
     python -m training.grid --lr 0.02 0.05 --model mlp cnn --cluster local:2   in two processes
+    python -m training.grid --protocol my.py:Heavy --option beta=0.1 0.3       an option of your own code
     python -m training.grid --alpha 0.1 1 --list                               for a job array
 
 Each run has an ordinary run folder, results/grid/lr-0.02_mode-ring, with plots and a report; --run_name replaces the
@@ -25,6 +26,7 @@ from pathlib import Path
 from typing import Any
 
 from decentralized.utils.config import Config
+from decentralized.utils.config.conditions import check_options, list_takers, name_option, select_taken
 from decentralized.utils.config.fields import flag, marked, where
 from decentralized.utils.config.from_record import absolute
 from decentralized.utils.config.legacy import rules_begun
@@ -34,6 +36,7 @@ from decentralized.utils.process.command import command, explain_interrupt, leav
 from decentralized.utils.registry import PICTURES, load
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.formats import FORMAT
+from decentralized.utils.user_code import format_options, parse_options
 
 MOST_RUNS = 10_000
 
@@ -76,7 +79,9 @@ class Cell:
 def cells_of(argv: Sequence[str]) -> tuple[dict[str, list[str]], list[Cell]]:
     """The flags with several values, and a cell for each combination. Raises :class:`UsageError` of bad flags and
     values before anything is trained."""
-    fixed, axes = _split(argv)
+    fixed, axes, options = _split(argv)
+    flags = list(axes)
+    axes |= {name_option(name, GridConfig): values for name, values in options.items() if len(values) > 1}
     if not axes:
         raise UsageError(
             "a grid needs a flag with several values, such as --lr 0.02 0.05 0.1 (use main.py for a single run)"
@@ -85,11 +90,17 @@ def cells_of(argv: Sequence[str]) -> tuple[dict[str, list[str]], list[Cell]]:
     if count > MOST_RUNS:
         raise UsageError(f"this grid has {count:,} runs, but at most {MOST_RUNS:,} are allowed: give fewer values")
     cells: dict[str, Cell] = {}
-    seen, named = set(), list[str]()
+    seen, named, unused = set(), list[str](), set(options)
     for values in itertools.product(*axes.values()):
         settings = dict(zip(axes, values, strict=True))
-        words = [*fixed, *(word for name, value in settings.items() for word in (f"--{name}", value))]
+        words = [*fixed, *(word for name in flags for word in (f"--{name}", settings[name]))]
         try:
+            if options:  # a run has those that its algorithm or network takes
+                config = parse(GridConfig, [*words, *named], __doc__, varied=True)
+                chosen = [f"{key}={settings.get(name_option(key, GridConfig), options[key][0])}" for key in options]
+                taken = select_taken(chosen, list_takers(config.protocol, [config.model]))
+                words += ["--option", *taken] if taken else []
+                unused -= set(parse_options(taken))
             config = parse(GridConfig, [*words, *named], __doc__)
         except UsageError as error:
             raise UsageError(f"{' '.join(words[len(fixed):])}: {error}") from error
@@ -98,7 +109,9 @@ def cells_of(argv: Sequence[str]) -> tuple[dict[str, list[str]], list[Cell]]:
         if (same := json.dumps(config.changing_results(), sort_keys=True)) in seen:  # 0.1 and 0.10
             continue
         seen.add(same)
-        name = "_".join(f"{key}-{re.sub(r'[^A-Za-z0-9.+-]', '-', value)}" for key, value in settings.items())[:150]
+        shown = {*flags, *(name_option(key, GridConfig) for key in parse_options(config.option))}
+        parts = [f"{key}-{re.sub(r'[^A-Za-z0-9.+-]', '-', value)}" for key, value in settings.items() if key in shown]
+        name = "_".join(parts)[:150]
         while name in cells:
             name += "+"
         folder = str(Path(config.results_dir) / (config.run_name or "grid"))
@@ -110,11 +123,12 @@ def cells_of(argv: Sequence[str]) -> tuple[dict[str, list[str]], list[Cell]]:
             words += named
         own = dataclasses.replace(config, results_dir=folder, run_name=name, resume=not config.overwrite)
         cells[name] = Cell(name, settings, words, own)
+    check_options(config, [f"{key}=" for key in sorted(unused)])
     return axes, list(cells.values())
 
 
-def _split(argv: Sequence[str]) -> tuple[list[str], dict[str, list[str]]]:
-    """The words that hold for all runs, and the flags of which each run has one value."""
+def _split(argv: Sequence[str]) -> tuple[list[str], dict[str, list[str]], dict[str, list[str]]]:
+    """Return the words that hold for all runs, the flags of which each run has one value, and the values of options."""
     kinds = typing.get_type_hints(GridConfig)
     given: list[tuple[str, list[str]]] = []
     for word in argv:
@@ -127,7 +141,8 @@ def _split(argv: Sequence[str]) -> tuple[list[str], dict[str, list[str]]]:
             raise UsageError(f"'{word}' is neither a flag nor a value of one (--help_all lists all flags)")
     fixed: list[str] = []
     axes: dict[str, list[str]] = {}
-    for word, values in given:
+    options = _split_options([values for word, values in given if word == "--option"])
+    for word, values in [(word, values) for word, values in given if word != "--option"]:
         name, different = word[2:], list(dict.fromkeys(values))
         several = typing.get_origin(kinds.get(name)) is tuple  # values of one run
         if len(different) < 2 or several:
@@ -137,7 +152,19 @@ def _split(argv: Sequence[str]) -> tuple[list[str], dict[str, list[str]]]:
             raise UsageError(f"{word} {' '.join(values)}: this flag accepts only one value for the whole grid.")
         else:
             axes[name] = different
-    return fixed, axes
+    return fixed, axes, options
+
+
+def _split_options(given: Sequence[Sequence[str]]) -> dict[str, list[str]]:
+    """Return the values of each option, from the words of each --option: beta=0.1 0.3, or beta=0.1 beta=0.3."""
+    options: dict[str, dict[str, None]] = {}
+    for words in given:
+        name = None
+        for word in words or [""]:
+            [word] = format_options([word if "=" in word or name is None else f"{name}={word}"])
+            name, _, value = word.partition("=")
+            options.setdefault(name, {})[value] = None
+    return {name: list(values) for name, values in options.items()}
 
 
 def _changes_results(name: str) -> bool:

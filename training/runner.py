@@ -79,7 +79,7 @@ def check_packages(config: Config) -> None:
     """Raises :class:`UsageError` where a package is missing that the run needs, even if only at its end."""
     check_logs(config)
     if config.ledger:
-        if not load_protocol(config.protocol).rows_alone:
+        if not load_protocol(config).rows_alone:
             raise UsageError(
                 f"--ledger cannot be combined with --protocol {config.protocol}, which sends more than parameters: "
                 "remove --ledger."

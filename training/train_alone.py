@@ -15,6 +15,7 @@ from decentralized.training.core.prepared_job import Execution
 from decentralized.training.runner import train_run
 from decentralized.training.storage.stored_run import read_run_record
 from decentralized.utils.config import Config
+from decentralized.utils.config.conditions import drop_unused_options
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import within
 from decentralized.utils.stored.folder_reader import RunFolder
@@ -43,7 +44,7 @@ def train_baselines(config: Config, summary: dict[str, Any], run_dirs: list[Path
         try:
             with within("each worker alone"), warnings.catch_warnings():
                 warnings.filterwarnings("ignore", "the model always gives")  # as a worker with one class does
-                train_run(alone, RunFolder(run_dir).parent.alone.path)
+                train_run(drop_unused_options(alone), RunFolder(run_dir).parent.alone.path)
         except UsageError as error:
             warnings.warn(f"the baseline, each worker alone, was not trained: {error}", stacklevel=2)
 

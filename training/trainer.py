@@ -122,7 +122,7 @@ class Trainer:
         job = follow_stored_rules(job, run_dir)
         self.job, self.config, self.run_dir, self.notes = job, job.config, run_dir, notes or {}
         self.lead = distributed.rank() == 0  # of several processes one writes what all have measured
-        self.protocol = load_protocol(job.config.protocol)
+        self.protocol = load_protocol(job.config)
         self.rounds = self.protocol.rounds(job)
         self.stop_after = min(self.rounds, self.config.max_rounds or self.rounds)
         self.is_finished = distributed.run_on_rank_0(lambda: is_run_finished(run_dir, self.stop_after))

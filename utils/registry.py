@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import importlib
 import re
+from collections import ChainMap
 from collections.abc import Mapping
 from typing import Any
 
@@ -206,14 +207,16 @@ VALUATIONS = {  # (Study) -> a value for each institution: valuation/methods.py
     "size": "decentralized.valuation.methods:size",
 }
 
-INFLUENCE = {  # an attribution.method.Method; colours of plots and the default of --methods follow this order
+INFLUENCE: dict[str, Any] = {  # a Method or a function (attribution/method.py); colours and --methods follow its order
     "cascade": "decentralized.attribution.cascade:METHOD",
     "dice": "decentralized.attribution.dice:METHOD",
     "delete": "decentralized.attribution.tracin:METHOD",
     "if": "decentralized.attribution.last_layer:METHOD",
     "random": "decentralized.attribution.method:RANDOM",
 }
+PRUNINGS = ChainMap({"noprune": None}, INFLUENCE)  # what --pruning_algorithm takes, later entries too
 
+DIGESTS = {"code": "decentralized.api.modules.code_digest:digest_code"}  # its package is above scoring
 
 LIBRARIES = {  # (name there) -> (outputs, shape) -> network: networks/architectures/
     "torchvision": "decentralized.networks.architectures.by_library_name:of_torchvision",
@@ -236,7 +239,7 @@ PLOTS = {  # the pictures that an application draws, for FIGURES in visualizatio
     "homogeneous": "decentralized.homogeneous.report.plots:PICTURES",
 }
 
-OPEN = (DATASETS, NETWORKS, LOSSES, PROTOCOLS, TOPOLOGIES)  # also take FILE.py:FUNCTION: utils/user_code.py
+OPEN = (DATASETS, NETWORKS, LOSSES, PROTOCOLS, TOPOLOGIES, INFLUENCE, PRUNINGS)  # also take FILE.py:FUNCTION
 
 
 def knows(registry: Any, name: str) -> bool:
@@ -244,6 +247,12 @@ def knows(registry: Any, name: str) -> bool:
     if registry is NETWORKS and name.partition(":")[0] in LIBRARIES and ":" in name:
         return True
     return name in registry or any(registry is one for one in OPEN) and is_own(name)
+
+
+def is_of_user(registry: Mapping[str, Any], name: str) -> bool:
+    """Return whether a name means code of the user: in a file, or registered by a program."""
+    place = registry.get(name, "decentralized.")
+    return is_own(name) or not (isinstance(place, str) and place.startswith("decentralized."))
 
 
 def spell_dataset(name: str) -> str:

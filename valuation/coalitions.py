@@ -73,7 +73,7 @@ def train_coalitions(
     ``held``: the samples of each member of each coalition (default: all that its institution has); fewer do not make
     fewer steps. Raises :class:`UsageError` where one diverges from the start.
     """
-    protocol = load_protocol(job.config.protocol)
+    protocol = load_protocol(job.config)
     if isinstance(protocol, Ridge):
         held = held or [[job.shards[k] for k in members] for members in coalitions]
         rows_CD = torch.stack([protocol.solve_together(job, shards) for shards in held])

@@ -202,7 +202,7 @@ def why_not(name: str, job: Job, exact: bool) -> str | None:
     """Why a method gives no values of these data; None: it does. ``exact``: all coalitions are trained."""
     if name == "leave_one_out" and not exact:
         return f"it needs all coalitions (remove --no-truth; at most {MOST_EXACT} institutions)"
-    if name in OF_STEPS and not load_protocol(job.config.protocol).has_steps:
+    if name in OF_STEPS and not load_protocol(job.config).has_steps:
         return f"it looks at trainings in steps, and --protocol {job.config.protocol} makes none"
     if name in OF_SGD and job.config.optimizer != "sgd":
         return "it needs --optimizer sgd"

@@ -72,6 +72,8 @@ def has_effect(row: Row, name: str) -> bool:
 
 def _is_varied(rows: Sequence[Row], numbers: Sequence[int], name: str) -> bool:
     """Return whether a setting was varied among runs on the same data or files, and not just by their defaults."""
+    if any(name in row.options for row in rows):
+        return True
     groups: dict[object, list[Row]] = {}
     for row, number in zip(rows, numbers, strict=True):
         if name in row.config and has_effect(row, name):

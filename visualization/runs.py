@@ -17,6 +17,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from decentralized.utils.config.conditions import name_option
 from decentralized.utils.config.parser import Parser
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
@@ -25,7 +26,7 @@ from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import PathLike, read_json
 from decentralized.utils.stored.run_result import Metric, spell_metric
 from decentralized.utils.stored.stage_folders import seeds_of, stages_of
-from decentralized.utils.user_code import is_own, short
+from decentralized.utils.user_code import is_own, parse_options, short
 from decentralized.visualization.drawing.fonts import measure_text
 from decentralized.visualization.drawing.measures import bytes_text, setting_text
 from decentralized.visualization.reading.stage_groups import add_progress, group_stages
@@ -61,7 +62,8 @@ examples:
 class Row:
     """Hold a run, or its seeds together. ``values``: the result of each seed, in the unit of ``metric``.
     ``test_digests``: those of the inputs and the labels of its test set, where they are recorded.
-    ``unfinished``: how many seeds have begun and not ended; ``progress`` says it in words."""
+    ``unfinished``: how many seeds have begun and not ended; ``progress`` says it in words. ``options``: the keys of
+    ``config`` that are options of the user's code."""
 
     name: str
     folder: Path
@@ -75,6 +77,7 @@ class Row:
     test_digests: tuple[str, str] | None = None
     unfinished: int = 0
     progress: str = ""
+    options: tuple[str, ...] = ()
 
     @property
     def source(self) -> tuple[str, str]:
@@ -148,7 +151,11 @@ def _row(label: str, folder: Path, stages: Sequence[RunFolder]) -> Row:
     setup = stages[0].read_setup()
     config, pruning = setup["config"], setup["pruning"] or {}
     config = {name: value for name, value in config.items() if pruning or name not in PRUNED}
-    config = {**config, "pruning": pruning.get("algorithm"), "kept": pruning.get("ratio"), "seeds": len(stages)}
+    words = config.pop("option", None)
+    own = parse_options(words) if isinstance(words, list) else {}
+    options = {_name_column(name): value for name, value in own.items()}
+    config = {**config, **options, "pruning": pruning.get("algorithm"), "kept": pruning.get("ratio")}
+    config["seeds"] = len(stages)
     results = [result for stage in stages if (result := stage.read_result())]
     metric = vars(results[0].metric if results else Metric(""))
     values = [float(one.value) for one in results if one.value is not None and one.metric.name == metric["name"]]
@@ -158,7 +165,14 @@ def _row(label: str, folder: Path, stages: Sequence[RunFolder]) -> Row:
         return statistics.mean(known) if known else math.nan
 
     costs = mean("rounds"), mean("bytes"), mean("seconds")
-    return Row(label, folder, config, metric, values, *costs, test_digests=_read_test_digests(stages[0]))
+    digests = _read_test_digests(stages[0])
+    return Row(label, folder, config, metric, values, *costs, test_digests=digests, options=tuple(options))
+
+
+def _name_column(option: str) -> str:
+    """Return the name of the column of an option, which no other column has."""
+    is_taken = option in ("run", "name", "data", "metric", "pruning", "kept", *FIGURES)
+    return f"option.{option}" if is_taken else name_option(option, PruningConfig)
 
 
 def _read_test_digests(stage: RunFolder) -> tuple[str, str] | None:
@@ -195,9 +209,12 @@ def number_data(rows: Sequence[Row]) -> list[int]:
 
 
 def differing(rows: Sequence[Row]) -> list[str]:
-    """Return the settings in which the runs that have them differ, in the order of the flags."""
+    """Return the settings in which the runs that have them differ, in the order of the flags. A run without an option
+    differs from one that sets it."""
     names = dict.fromkeys(name for row in rows for name in row.config if name not in ASIDE)
-    return [name for name in names if len({setting_text(row.config[name]) for row in rows if name in row.config}) > 1]
+    options = {name for row in rows for name in row.options}
+    having = {name: [row for row in rows if name in row.config or name in options] for name in names}
+    return [name for name in names if len({setting_text(row.config.get(name)) for row in having[name]}) > 1]
 
 
 def chosen(rows: Sequence[Row], where: Sequence[str]) -> list[Row]:

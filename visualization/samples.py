@@ -126,8 +126,9 @@ def _parse(argv: Sequence[str] | None) -> Any:
     which.add_argument("--highest", metavar="N", type=_count, help="the N highest scores")
     which.add_argument("--all", action="store_true", help="all samples that were scored, by sample id")
     parser.add_argument(
-        "--method", help="scoring method: cascade, dice, delete or if (default: the only one, beside a random control)"
-    )
+        "--method", help="scoring method: cascade, dice, delete, if or your own, whose code does not run (default: the "
+        "only one, beside a random control)",
+    )  # fmt: skip
     parser.add_argument(
         "--csv", metavar="FILE", type=Path, help="write them to FILE in full precision instead of printing a table; "
         "an existing file is replaced",

@@ -12,7 +12,8 @@ import torch
 from scipy import sparse
 from torch import Tensor
 
-from decentralized.communication.linear_round import KEPT, Line, LinearRound, Lines, Nonlinear
+from decentralized.communication.linear_round import KEPT, Line, LinearRound, Lines, Nonlinear, check_sources
+from decentralized.utils.errors import UsageError
 from decentralized.utils.process import devices
 from decentralized.utils.process.devices import send
 from decentralized.workers.fleet import Fleet
@@ -87,6 +88,7 @@ def _computed(
 ) -> dict[str, Tensor]:
     """All named matrices after the lines. Matrices are replaced, never changed: two names may share one. ``rows_RP``:
     where the last line of the rows may put them."""
+    check_sources(lines, at)
     last = max((i for i, line in enumerate(lines) if line.target == "rows"), default=None)
     for i, line in enumerate(lines):
         if isinstance(line, Nonlinear):
@@ -99,6 +101,12 @@ def _computed(
 def _sum(fleet: Fleet, line: Line, at: dict[str, Tensor], result: Tensor | None = None) -> Tensor:
     """Return the target of a line. ``result``: where to put it (default: fresh memory)."""
     terms = [(coefficient, at[name]) for name, coefficient in line.sources.items()]
+    if not terms or len({source.shape[1:] for _, source in terms} - {(1,)}) > 1:
+        shapes = ", ".join(f"{name} {list(at[name].shape)}" for name in line.sources) or "nothing"
+        raise UsageError(
+            f"the line of '{line.target}' adds {shapes}: it needs matrices with the same columns, such as "
+            "fleet.zeros() in states."
+        )
     terms.sort(key=lambda term: not isinstance(term[0], sparse.csr_array))  # products first: they need no second matrix
     if len(terms) == 1 and not isinstance(terms[0][0], np.ndarray | sparse.csr_array) and terms[0][0] == 1:
         return terms[0][1]

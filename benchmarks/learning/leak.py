@@ -92,7 +92,7 @@ def measured(config: Config) -> tuple[dict[str, Any], list[Tensor]]:
 
 def trained(job: Job) -> nn.Module:
     """The run's model."""
-    fleet, protocol = job.make_fleet(), load_protocol(job.config.protocol)
+    fleet, protocol = job.make_fleet(), load_protocol(job.config)
     for _ in protocol.run(fleet, job):
         pass
     return job.engine.layout.attach(copy.deepcopy(job.model), protocol.model(fleet)[0].detach().clone())

@@ -48,7 +48,7 @@ def embed_texts(name: str, parts: list[Tensor], filling: int) -> list[Tensor]:
 
 def measure_worst_worker(job: Job) -> float:
     """Train, and return the lowest accuracy of a worker on all test samples."""
-    protocol, fleet, targets_m = load_protocol(job.config.protocol), job.make_fleet(), job.dataset.test_targets_m
+    protocol, fleet, targets_m = load_protocol(job.config), job.make_fleet(), job.dataset.test_targets_m
     protocol.check(job)
     for _ in protocol.run(fleet, job):
         pass

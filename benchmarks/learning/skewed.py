@@ -64,7 +64,7 @@ def measure_run(flags: Sequence[str]) -> tuple[float, float, float]:
     """Train, and return the accuracy of the worst and of the mean worker on all test samples, and the bytes that all
     workers sent."""
     config = parse(Config, flags, __doc__ or "", varied=True)
-    job, protocol = build(config), load_protocol(config.protocol)
+    job, protocol = build(config), load_protocol(config)
     protocol.check(job)
     fleet, sent = job.make_fleet(), 0
     for event in protocol.run(fleet, job):

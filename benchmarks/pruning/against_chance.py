@@ -76,7 +76,7 @@ def retrain(stage1: Stage1, ids: Tensor) -> float:
     """Return the test metric of the model of a stage 2 on these samples, which is neither evaluated on its way nor
     stored."""
     job = stage1.job_on(ids)
-    fleet, protocol = job.make_fleet(), load_protocol(job.config.protocol)
+    fleet, protocol = job.make_fleet(), load_protocol(job.config)
     protocol.start(fleet, job)
     for _ in protocol.run(fleet, job):
         pass

@@ -33,7 +33,7 @@ class Options(OwnOptions):
 def main(options: Options) -> Report:
     """Measure both, a few times in turn, and report the median ratio."""
     job = build(Config(model=options.model, num_workers=6, epochs=options.epochs, quiet=True, threads=1))
-    run = RecordedRun(job, load_protocol(job.config.protocol).rounds(job))
+    run = RecordedRun(job, load_protocol(job.config).rounds(job))
     mean_1D, ids_Q = run.final().mean(0, keepdim=True), torch.arange(options.queries)
     M = choose_fleet_size(job, 40, 4e9)
 

@@ -39,7 +39,7 @@ def rounds_of(base: Config, changes: Changes, rounds: int) -> Callable[[], float
     """A function that makes so many rounds, and returns the seconds of a local step of all workers."""
     config = dataclasses.replace(base, **changes)
     job = build(config)
-    protocol, fleet = load_protocol(config.protocol), job.make_fleet()
+    protocol, fleet = load_protocol(config), job.make_fleet()
     protocol.check(job)
     events = protocol.run(fleet, job)
 

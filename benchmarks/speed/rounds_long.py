@@ -70,7 +70,7 @@ def cost_of(config: Config, rounds: int) -> Cost:
     """What the last rounds of a run of so many cost."""
     warnings.simplefilter("ignore")
     allow(NETWORK)
-    job, protocol = build(dataclasses.replace(config, model=NETWORK, epochs=1000.0)), load_protocol(config.protocol)
+    job, protocol = build(dataclasses.replace(config, model=NETWORK, epochs=1000.0)), load_protocol(config)
     job = change_length(job, 1000.0 * (rounds + 1) / protocol.rounds(job), ())
     job.config = dataclasses.replace(job.config, max_rounds=rounds, eval_every=EVERY)
     protocol.check(job)

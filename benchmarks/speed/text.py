@@ -30,7 +30,7 @@ from decentralized.utils.process.machine import cores
 
 def ours(job: Job, steps: int) -> Callable[[], float]:
     """A function that makes so many steps of each worker, and returns the seconds."""
-    protocol = load_protocol(job.config.protocol)
+    protocol = load_protocol(job.config)
     rounds = protocol.run(job.make_fleet(), job)
     return partial(time_calls, lambda: next(rounds), steps)
 

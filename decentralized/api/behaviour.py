@@ -111,7 +111,7 @@ def copy_job(job: Job, is_nudged: bool = False) -> Job:
 def make_whole_fleet(job: Job) -> Fleet:
     """Return the fleet of a job at its start, with all workers in this process."""
     fleet = job.make_fleet(job.sample_weights_n[None])
-    load_protocol(job.config.protocol).start(fleet, job)
+    load_protocol(job.config).start(fleet, job)
     return fleet
 
 
@@ -127,7 +127,7 @@ def sketch_weights(job: Job) -> Figure:
 
 def sketch_plans(job: Job) -> dict[str, Figure]:
     """Return the figures of what is planned for the whole run: an algorithm may differ only in late or rare rounds."""
-    protocol = load_protocol(job.config.protocol)
+    protocol = load_protocol(job.config)
     rounds = protocol.rounds(job)
     chosen = sorted({*range(min(rounds, PLANS)), *evenly_spread(torch.arange(rounds), PLANS).tolist(), rounds - 1})
     figures = {"the number of rounds": digest_exactly(int(rounds))}
@@ -164,7 +164,7 @@ def list_numbers(part: Any) -> np.ndarray:
 def sketch_rounds(job: Job) -> dict[str, Figure]:
     """Return how far the rows have moved after each of the first rounds. Of long rounds only the first steps are made,
     so that this costs little however few rounds a run has."""
-    protocol = load_protocol(job.config.protocol)
+    protocol = load_protocol(job.config)
     if is_built_in(protocol) and not protocol.has_steps:  # its first round is all of its work, on the same inputs
         return {}
     fleet, figures, left = make_whole_fleet(job), {}, STEPS

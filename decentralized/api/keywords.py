@@ -11,8 +11,17 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from decentralized.utils.config import Config
+from decentralized.utils.config.parser import OPTIONS
 from decentralized.utils.config.suggestions import suggest_flag
 from decentralized.utils.errors import UsageError
+from decentralized.utils.registry import INFLUENCE, NETWORKS, PROTOCOLS, is_of_user
+from decentralized.utils.user_code import format_options
+
+TAKE_OPTIONS = {"protocol": PROTOCOLS, "model": NETWORKS, "pruning_algorithm": INFLUENCE}
+
+
+class UnknownKeyword(UsageError, TypeError):
+    """Refuse a keyword: it is bad input, and a TypeError as of any function."""
 
 
 def make_arguments(settings: Mapping[str, Any], config_class: type[Config]) -> list[str]:
@@ -21,8 +30,13 @@ def make_arguments(settings: Mapping[str, Any], config_class: type[Config]) -> l
     words = []
     for name, value in settings.items():
         if name not in names:
-            raise TypeError(f"unknown keyword {name}. {_without_dashes(suggest_flag(name, names) or '')}".strip())
-        if isinstance(value, tuple | list):
+            hint = _without_dashes(suggest_flag(name, names) or "")
+            if any(is_of_user(known, str(settings.get(flag))) for flag, known in TAKE_OPTIONS.items()):
+                hint += f" Options of your own code go into option={{'{name}': ...}}."
+            raise UnknownKeyword(f"unknown keyword {name}. {hint.strip()}".strip())
+        if name in OPTIONS and value is not None:
+            words += [f"--{name}={word}" for word in format_options(value)]
+        elif isinstance(value, tuple | list):
             words += [f"--{name}", *map(str, value)]
         elif value is not None:
             words.append(f"--{name}={value}")

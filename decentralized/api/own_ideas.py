@@ -2,25 +2,107 @@
 
 from __future__ import annotations
 
+import re
+import reprlib
 from typing import Any
 
-from decentralized.api.modules.user_loss import register_loss, reopen_loss
+from decentralized.api.keywords import UnknownKeyword
+from decentralized.api.modules.code_digest import digest_code
+from decentralized.attribution.method import Method
+from decentralized.training.protocols import Protocol
+from decentralized.utils.errors import UsageError
+from decentralized.utils.registry import INFLUENCE, PROTOCOLS, is_of_user
+from decentralized.utils.user_code import allow, is_own, short
+
+_passed: set[str] = set()  # the names in INFLUENCE that were given here, and may be given again
 
 
 def register_ideas(settings: dict[str, Any]) -> dict[str, Any]:
     """Return these keywords, with a name in place of each such object."""
-    if "loss" in settings:
-        settings = settings | {"loss": register_loss(settings["loss"])}
+    settings = dict(settings)
+    if settings.get("protocol") is not None:
+        settings["protocol"] = name_protocol(settings["protocol"])
+    names: list[str] = []
+    if settings.get("pruning_algorithm") is not None:
+        names.append(name_method(settings["pruning_algorithm"]))
+        settings["pruning_algorithm"] = names[0]
+    if (methods := settings.get("methods")) is not None:
+        settings["methods"] = []
+        for method in methods if isinstance(methods, list | tuple) else [methods]:
+            settings["methods"].append(name_method(method, (*names, *settings["methods"])))
     return settings
 
 
-def name_method(method: Any) -> str:
-    """Return the name of a scoring method."""
-    return str(method)
+def name_protocol(protocol: Any) -> str:
+    """Return the name of an algorithm. That of a class follows from its code, so that other code makes another run."""
+    if isinstance(protocol, str):
+        return protocol
+    check_protocol(protocol)
+    place = f"{protocol.__module__}:{protocol.__name__}"
+    if known := next((name for name, entry in PROTOCOLS.items() if entry == place), None):
+        return known
+    name = f"{protocol.__name__}-{digest_code(protocol)[:6]}"
+    PROTOCOLS[name] = protocol
+    return name
+
+
+def check_protocol(protocol: Any) -> None:
+    """Raise :class:`UsageError` unless this is the class of an algorithm."""
+    if isinstance(protocol, Protocol):
+        raise UsageError(
+            f"protocol is an instance of {type(protocol).__name__}: pass the class, with arguments in option={{...}}."
+        )
+    if not (isinstance(protocol, type) and issubclass(protocol, Protocol)):
+        raise UsageError(
+            f"protocol is {reprlib.repr(protocol)}: pass a name or a class derived from Gossip, FedAvg or Protocol."
+        )
+
+
+def name_method(method: Any, taken: tuple[str, ...] = ()) -> str:
+    """Return the name of a scoring method: that of its function, with a digest of its code where the function has no
+    name, or the name means another method, such as one of ``taken``."""
+    if isinstance(method, str):
+        return method
+    function = method.score if isinstance(method, Method) else method
+    if not callable(function):
+        raise UsageError(
+            f"the scoring method is {reprlib.repr(method)}: pass a name, FILE.py:FUNCTION, a function or a Method."
+        )
+    if known := next((name for name, entry in INFLUENCE.items() if entry is method), None):
+        return known
+    name = getattr(function, "__name__", "")
+    if not name.isidentifier() or name in taken or name == "noprune" or (name in INFLUENCE and name not in _passed):
+        word = name or getattr(getattr(function, "func", None), "__name__", type(function).__name__)
+        name = f"{re.sub(r'[<>]', '', word)}_{digest_code(function)[:6]}"
+    INFLUENCE[name] = method
+    _passed.add(name)
+    return name
+
+
+def ask_for_method(name: str, flags: dict[str, Any]) -> dict[str, Any]:
+    """Return the keywords with which a method scores: a user's own is named, so that it may run and gets options."""
+    return {**flags, "pruning_algorithm": name} if is_of_user(INFLUENCE, name) else flags
 
 
 def reopen_ideas(config: dict[str, Any], ideas: dict[str, Any]) -> None:
     """Register again the objects that the run with these flags was made with."""
-    reopen_loss(config, ideas.pop("loss", None))
+    ideas = dict(ideas)
+    if (protocol := ideas.pop("protocol", None)) is not None:
+        reopen_protocol(config["protocol"], protocol)
     if ideas:
-        raise TypeError(f"unknown keyword {next(iter(ideas))}.")
+        raise UnknownKeyword(f"unknown keyword {next(iter(ideas))}.")
+
+
+def reopen_protocol(name: str, protocol: Any) -> None:
+    """Let the name of a run's algorithm mean this class or file. Whether it still behaves as it did is compared before
+    the run is replayed."""
+    if not isinstance(protocol, str):
+        check_protocol(protocol)
+        if re.fullmatch(re.escape(protocol.__name__) + "-[0-9a-f]{6}", name):
+            PROTOCOLS[name] = protocol
+            return
+    given = name_protocol(protocol)
+    if short(given) != short(name) and PROTOCOLS.get(name) is not protocol:
+        raise UsageError(f"the run was trained with the protocol {name}, not {given}: pass that one.")
+    if is_own(given):
+        allow(given)

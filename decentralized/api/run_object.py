@@ -23,7 +23,7 @@ from decentralized.api.changed_code import check_same_code, has_own_code
 from decentralized.api.inputs.user_data import GivenData, read_names, store_inputs
 from decentralized.api.keywords import make_arguments, name_keywords
 from decentralized.api.label_results import write_results
-from decentralized.api.own_ideas import name_method, register_ideas
+from decentralized.api.own_ideas import ask_for_method, name_method, register_ideas
 from decentralized.api.stored_answers import check_answers
 from decentralized.api.user_network import restore_network
 from decentralized.networks import find_head
@@ -46,7 +46,7 @@ from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.utils.process.command import restore_settings
 from decentralized.utils.process.progress import say
-from decentralized.utils.registry import DATASETS, NETWORKS
+from decentralized.utils.registry import DATASETS, NETWORKS, PROTOCOLS
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_json, read_metrics, read_partition, read_result
 from decentralized.utils.stored.run_result import Result
@@ -195,9 +195,9 @@ class Run:
 
     def scores(self, method: Any = "cascade", **flags: Any) -> pd.Series:
         """Return how much each training sample helped the model (NaN for others). ``method``: cascade, dice,
-        delete, if or random; ``flags``: those of ``main_pruned.py``."""
+        delete, if, random or your own; ``flags``: those of ``main_pruned.py``."""
         method = name_method(method)
-        with self._opened(flags) as stage1:
+        with self._opened(ask_for_method(method, flags)) as stage1:
             scores_n = stage1.scores(method)[0].numpy()
             ids = stage1.job.train_ids.numpy()
         index = pd.RangeIndex(len(scores_n)) if self._data is None else self._data.index
@@ -246,7 +246,8 @@ class Run:
     def _configured(self, flags: dict[str, Any]) -> Iterator[PruningConfig]:
         """Lock the run, and yield its configuration with these flags."""
         words = make_arguments(register_ideas({"stage1_dir": self.stage, **flags}), PruningConfig)
-        for key, field, registry in (("data", "dataset_name", DATASETS), ("model", "model", NETWORKS)):
+        objects = ("data", "dataset_name", DATASETS), ("model", "model", NETWORKS), ("protocol", "protocol", PROTOCOLS)
+        for key, field, registry in objects:
             if self.config[field] not in registry and OF_OBJECT.search(self.config[field]):
                 raise UsageError(
                     f"{self.folder} was trained with a Python object: open it with dl.open(folder, {key}=...)."

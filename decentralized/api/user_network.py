@@ -31,6 +31,7 @@ from decentralized.utils.files import parse_json
 from decentralized.utils.registry import NETWORKS
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.tensor_files import read_tensor_file, write_tensor_file
+from decentralized.utils.user_code import list_options
 
 _of_runs: dict[tuple[str, Path], Any] = {}  # networks by their name and the folder of their run
 
@@ -114,7 +115,7 @@ def _register_function(name: str, function: Callable[..., Any]) -> None:
 
     def build_bare(outputs: int, shape: tuple[int, ...], **options: Any) -> nn.Module:
         try:
-            network = function() if is_complete else function(outputs, shape, **options)
+            network = function(**options) if is_complete else function(outputs, shape, **options)
         except TypeError as error:
             if is_complete:
                 raise
@@ -134,7 +135,9 @@ def _register_function(name: str, function: Callable[..., Any]) -> None:
         return WithoutPadding(network) if isinstance(network, nn.Module) else network
 
     vars(build).update(takes="anything", build_bare=build_bare)  # that one is for inputs that are passed unchanged
-    if not is_complete:
+    if is_complete:
+        vars(build).update(options=list_options(function))
+    else:
         build.__signature__ = signature  # type: ignore[attr-defined]  # it may have options, such as pretrained
     NETWORKS[name] = build
 

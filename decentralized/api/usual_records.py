@@ -51,7 +51,7 @@ def take_logarithms(values: list[Any]) -> np.ndarray:
 
 def measure_first_losses(job: Job, stage: Path, is_nudged: bool) -> dict[str, Figure]:
     """Return the same of a job: the second evaluation only where it is soon reached, and is not the end of the run."""
-    job, protocol = copy_job(job, is_nudged), load_protocol(job.config.protocol)
+    job, protocol = copy_job(job, is_nudged), load_protocol(job.config)
     fleet, lines = make_whole_fleet(job), read_metrics(stage)[:2] if RunFolder(stage).has_metrics else []
 
     def make_figure(share: float, *further: float) -> Figure:

@@ -74,7 +74,7 @@ def _message(run: str, opening: Opening) -> bytes:
 
 def trained_on(job: Job, worker: int, r: int) -> list[int]:
     """Ids of the samples that the worker trains on in round r (counted from 1), ascending."""
-    plan, found = load_protocol(job.config.protocol).plan(job, r - 1), set()
+    plan, found = load_protocol(job.config).plan(job, r - 1), set()
     for s in range(int(plan.steps_N[worker])):
         found |= set(job.batches.ids(plan.first_N + s)[worker].tolist())
     return sorted(found - {-1})

@@ -79,7 +79,7 @@ class Replay:
         self.checked, self.job = checked, job
         self.store = Store(checked.folder / "store")
         self.recorded = [line["round"] for line in checked.rounds if line["kind"] != "end"]
-        self.protocol = load_protocol(job.config.protocol)
+        self.protocol = load_protocol(job.config)
 
     def fleet(self) -> Fleet:
         """The workers at the start of the run."""

@@ -58,7 +58,7 @@ class LedgerObserver(Observer):
         self.folder, self.run_dir = Path(self.config.ledger), trainer.run_dir
         self.every, self.last = self.config.ledger_every, trainer.stop_after
         self.rounds, self.lead = trainer.rounds, trainer.lead
-        self.protocol = load_protocol(self.config.protocol)
+        self.protocol = load_protocol(self.config)
         self.may_stop = trainer.evaluations.every if self.config.patience else None
 
     def begin(self, trainer: Trainer) -> None:

@@ -42,7 +42,7 @@ def list_parts(job: Job, has_test: bool = True) -> list[tuple[Samples, Tensor]]:
 
 def is_solved(job: Job) -> bool:
     """Return whether the model of a run is a ridge regression."""
-    return isinstance(load_protocol(job.config.protocol), Ridge)
+    return isinstance(load_protocol(job.config), Ridge)
 
 
 def collect_outputs(run: FinishedRun, has_test: bool = True) -> np.ndarray:
@@ -68,7 +68,7 @@ def collect_outputs(run: FinishedRun, has_test: bool = True) -> np.ndarray:
 
 def find_models(run: FinishedRun, rounds: list[int]) -> Iterator[Tensor]:
     """Yield the models [R, D] after these rounds, the last of which is the run's: kept ones, or else by replay."""
-    job, protocol = run.job, load_protocol(run.job.config.protocol)
+    job, protocol = run.job, load_protocol(run.job.config)
     fleet = job.make_fleet()
     protocol.start(fleet, job)
     missing = [done for done in rounds[:-1] if read_model(job, run.run_dir, done) is None]
@@ -90,7 +90,7 @@ def find_models(run: FinishedRun, rounds: list[int]) -> Iterator[Tensor]:
 
 def select_models(job: Job, fleet: Fleet) -> Tensor:
     """Return the run's model [1, D], or those of some workers [R, D] where their average is no model."""
-    protocol = load_protocol(job.config.protocol)
+    protocol = load_protocol(job.config)
     fleet.restack()
     if protocol.has_consensus(job):
         return protocol.model(fleet)

@@ -42,4 +42,4 @@ def repeat_round(job: Job, fleet: Fleet, done: int, is_last: bool) -> Round:
     job.decisions.pop(BEST_ROUND, None)
     if is_last:
         job.decisions[BEST_ROUND] = [done]
-    return next(load_protocol(job.config.protocol).run(fleet, job, done - 1))
+    return next(load_protocol(job.config).run(fleet, job, done - 1))

@@ -21,6 +21,8 @@ Legend: N workers, R rows of the fleet (N, times replicas), M replicas, D floats
 from __future__ import annotations
 
 import dataclasses
+import inspect
+import reprlib
 from abc import ABC, abstractmethod
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -31,35 +33,57 @@ from scipy import sparse
 from torch import Tensor
 
 from decentralized.attribution.trajectory import Step
-from decentralized.communication.linear_round import LinearRound, Lines
+from decentralized.communication.linear_round import Line, LinearRound, Lines, check_sources
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols.links import average_without, is_final_average
 from decentralized.utils.config import Config
 from decentralized.utils.config.algorithm_flags import is_robust
-from decentralized.utils.config.conditions import asks_graph
+from decentralized.utils.config.conditions import asks_graph, check_options
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.devices import send
-from decentralized.utils.registry import PROTOCOLS, load
+from decentralized.utils.registry import PROTOCOLS, is_of_user, load
+from decentralized.utils.user_code import choose_options, list_options, parse_options, short
 from decentralized.workers.fleet import Fleet
 from decentralized.workers.mixing import without_workers
 from decentralized.workers.rounds import begin_round, end_round
 
 
-def load_protocol(name: str) -> Protocol:
-    """Return the algorithm of that name."""
-    return load(PROTOCOLS, name, "protocol")()
+def load_protocol(name: str | Config) -> Protocol:
+    """Return the algorithm of a configuration, with its ``--option``; or the one of a name, with its defaults."""
+    name, words = (name, ()) if isinstance(name, str) else (name.protocol, name.option)
+    make = load(PROTOCOLS, name, "protocol")
+    if not is_of_user(PROTOCOLS, name):
+        return make()
+    if inspect.isabstract(make):
+        missing = " and ".join(sorted(make.__abstractmethods__))
+        raise UsageError(f"the protocol {short(name)} lacks {missing}: write them, or derive it from Gossip or FedAvg.")
+    options = choose_options(list_options(make), parse_options(words), f"the protocol {short(name)}")
+    protocol = make(**options) if callable(make) else None
+    if not hasattr(protocol, "run"):
+        raise UsageError(f"the protocol {short(name)} must be a class that derives from Gossip, FedAvg or Protocol.")
+    return protocol
 
 
 def check_algorithm(job: Job) -> None:
     """Raise :class:`UsageError` where something that the algorithm needs is missing or does not fit."""
-    config, protocol = job.config, load_protocol(job.config.protocol)
+    config, protocol = job.config, load_protocol(job.config)
+    check_options(config, config.option)
     protocol.check(job)
     first_rounds = range(min(protocol.rounds(job), 10))  # an algorithm may leave out some averages
+    if is_of_user(PROTOCOLS, config.protocol) and has_no_state(protocol):  # said before a folder is made
+        for around in (protocol.plan(job, r).linear for r in first_rounds):
+            check_sources((*around.begin, *around.lines), ("rows", "momentum", *around.kept, "drift"))
     if is_robust(config) and any(protocol.plan(job, r).end is not None for r in first_rounds):
         raise UsageError(
             "--aggregation, --byzantine and --on_bad_worker isolate need plain averages, unlike --protocol "
             f"{config.protocol}: remove them."
         )
+
+
+def has_no_state(protocol: Protocol) -> bool:
+    """Return whether an algorithm overrides none of the methods by which it could keep anything between rounds."""
+    names = ("states", "start", "run", "decide")
+    return all(getattr(type(protocol), name, None) is getattr(Protocol, name) for name in names)
 
 
 @dataclass(frozen=True)
@@ -87,6 +111,11 @@ class RoundPlan:
     begin: Lines = ()
     end: Lines | None = None
     sent_bytes: int | None = None
+
+    def __post_init__(self) -> None:
+        for name in ("begin", "end"):
+            if isinstance(getattr(self, name), Line):  # a single one, without its comma
+                object.__setattr__(self, name, (getattr(self, name),))
 
     @cached_property
     def linear(self) -> LinearRound:
@@ -181,6 +210,11 @@ class Protocol(ABC):
         """Put these matrices into ``fleet.extra``, unless a checkpoint has. Raise :class:`UsageError` where it has
         others."""
         states = self.states(fleet, job)
+        if not isinstance(states, dict) or not all(isinstance(state, Tensor) for state in states.values()):
+            raise UsageError(
+                f"states of {type(self).__name__} returns {reprlib.repr(states)}: return tensors by name, as in "
+                "{'previous': fleet.zeros()}."
+            )
         if set(fleet.extra) - set(states) or any(fleet.extra[n].shape != states[n].shape for n in fleet.extra):
             raise UsageError("the checkpoint was written by an older version: restart the run with --overwrite.")
         fleet.extra = states | fleet.extra
@@ -231,7 +265,7 @@ def find_derivative_obstacle(config: Config) -> str | None:
             "influence methods cannot be combined with --dp_noise, which hides the effect of single samples: remove "
             "--dp_noise."
         )
-    reason = load_protocol(config.protocol).not_linear(config)
+    reason = load_protocol(config).not_linear(config)
     return None if reason is None else f"influence methods need rounds that mix linearly: {reason}."
 
 
@@ -262,7 +296,7 @@ def mix_round(fleet: Fleet, job: Job, plan: RoundPlan, r: int) -> None:
     if averages and fleet.isolated:
         key = ("without workers", id(plan.mixing), *sorted(fleet.isolated))
         matrix = job.engine.kept(key, plan.mixing, lambda: without_workers(plan.mixing, fleet.isolated))
-        rounds = load_protocol(config.protocol).rounds(job)
+        rounds = load_protocol(config).rounds(job)
         if job.execution.rules.has_average_at_any_end and is_final_average(job, r, rounds):
             matrix = average_without(config.num_workers, fleet.isolated)
         around = dataclasses.replace(around, mixing=matrix)

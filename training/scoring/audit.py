@@ -56,7 +56,7 @@ def audit(stage1: Stage1) -> dict[str, Any]:
     """Compare the scores of ``--methods`` with retraining, and return the record, which is also written: the LDS of
     each method with its interval, the actual changes, and what else tells whether scores can be relied on."""
     config, ids = stage1.config, stage1.job.train_ids
-    scores = {method: stage1.scores(method)[0] for method in config.methods}
+    scores = {stage1.label(method): stage1.scores(method)[0] for method in config.methods}
     groups_Mg = draw_groups(stage1)
     measurements: list[Callable[[], Any]] = [
         partial(measure_smoothness, stage1),
@@ -175,7 +175,7 @@ def audit_queries(stage1: Stage1, groups_Mg: Tensor, changes_MQ: np.ndarray) -> 
         correlations = [spearman(*pair) for pair in zip(predicted_QM, changes_MQ.T, strict=True)]
         known = [value for value in correlations if np.isfinite(value)]
         mean, low, high = mean_interval(known) if len(known) > 1 else (float("nan"),) * 3
-        methods[method] = {
+        methods[stage1.label(method)] = {
             "lds": correlations,
             "mean": mean,
             "interval": [low, high],
@@ -197,10 +197,10 @@ def score_test_samples(stage1: Stage1, method: str, ids_Q: Tensor) -> Tensor:
     samples, worker = stage1.job.test_samples, stage1.model_of_worker
     if method == "cascade":  # all at once
         return score_queries(stage1, select_test_samples(stage1.job, ids_Q.tolist()))[1]
-    run, takes_several = stage1.run, load_method(method).is_batched
+    run, takes_several, quiet = stage1.run, load_method(method).is_batched, stage1.config.quiet
     target = "consensus" if worker is None else f"worker:{worker}"
     options, found = dataclasses.replace(select_options(stage1.config), target=target), []
-    with bar(len(ids_Q), f"explaining predictions ({method})", "prediction", stage1.config.quiet) as ticks:
+    with bar(len(ids_Q), f"explaining predictions ({stage1.label(method)})", "prediction", quiet) as ticks:
         for ids_q in ids_Q.split(len(ids_Q) if takes_several else 1):
             with run.judged_by(ids_q, samples, each=takes_several):
                 with warnings.catch_warnings(action="ignore"):  # they were given when all samples were scored
@@ -237,8 +237,9 @@ def print_flipped_labels(stage1: Stage1) -> dict[str, Detection]:
     methods = [method for method in dict.fromkeys(asked) if method != "noprune"]
     if not methods or not stage1.job.corruption.get("flipped"):
         return {}
-    found = find_flipped_labels(stage1, {method: stage1.scores(method)[0] for method in methods}) or {}
-    new = {method: one for method, one in found.items() if not config.audit or method not in config.methods}
+    found = find_flipped_labels(stage1, {stage1.label(method): stage1.scores(method)[0] for method in methods}) or {}
+    audited = [stage1.label(method) for method in config.methods if config.audit]
+    new = {method: one for method, one in found.items() if method not in audited}
     if new:
         print(describe_flipped_labels(new))
     return {"mislabel": found}

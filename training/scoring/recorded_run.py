@@ -12,7 +12,7 @@ import contextlib
 import copy
 import threading
 from bisect import bisect_right
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property, lru_cache
 from itertools import accumulate
 from pathlib import Path
@@ -32,6 +32,7 @@ from decentralized.utils.process.devices import send
 from decentralized.utils.process.progress import Progress, ignored
 from decentralized.utils.stored.tensor_files import Unfinished
 from decentralized.workers.derivatives import Derivatives, piece_size
+from decentralized.workers.evaluation import compute_outputs, losses_of_each
 from decentralized.workers.fleet import State
 from decentralized.workers.optimizers import Adam, moments_of
 from decentralized.workers.rounds import begin_round, end_round, sent
@@ -59,7 +60,7 @@ class RecordedRun:
         self.momentum, self.nesterov = optimizer.momentum, getattr(optimizer, "nesterov", False)
         self.weight_decay = 0.0 if self._adam and self._adam.decoupled else optimizer.weight_decay
         self.state_size = self.fleet.state_RS.shape[1]
-        self._protocol = load_protocol(job.config.protocol)
+        self._protocol = load_protocol(job.config)
         check_differentiable(job.config)
         self.rounds = rounds
         self._plan = lru_cache(PLANS)(lambda r: self._protocol.plan(job, r))
@@ -288,6 +289,32 @@ class RecordedRun:
         if len(kept) >= count:
             return sorted({min(kept, key=lambda t: abs(t - w)) for w in wanted})
         return wanted
+
+    # ---- single samples -------------------------------------------------------------------------------
+
+    @property
+    def targets_n(self) -> Tensor:
+        """Return the target of each sample as it was trained on."""
+        return self.job.samples.targets_n.cpu()
+
+    def sample_losses(self, rows_ND: Tensor) -> Tensor:
+        """Return the loss [n] of every training sample under its worker's row."""
+        return self._evaluate_shards(losses_of_each, rows_ND)
+
+    def sample_outputs(self, rows_ND: Tensor) -> Tensor:
+        """Return the outputs [n, C] for every training sample under its worker's row."""
+        return self._evaluate_shards(compute_outputs, rows_ND)
+
+    def _evaluate_shards(self, evaluate: Callable[..., Tensor], rows_ND: Tensor) -> Tensor:
+        if rows_ND.shape != self.fleet.rows_RD.shape:
+            raise UsageError(
+                f"rows of the shape {list(rows_ND.shape)} are not those of the workers, "
+                f"{list(self.fleet.rows_RD.shape)}: pass final(), or one model as row.expand_as(final())."
+            )
+        job, pairs = self.job, zip(rows_ND.split(1), self.job.shards, strict=True)
+        found_m = torch.cat([evaluate(job.engine, row_1D, job.samples, shard)[0].cpu() for row_1D, shard in pairs])
+        found_n = torch.zeros(len(self.worker_of_n), *found_m.shape[1:], dtype=torch.float64)
+        return found_n.index_copy_(0, torch.cat(list(job.shards)), found_m.double())
 
     # ---- derivatives ----------------------------------------------------------------------------------
 

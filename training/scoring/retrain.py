@@ -43,7 +43,7 @@ def retrain(job: Job, rounds: int, weights_Mn: Tensor, target: str, progress: Pr
 def train_replicas(job: Job, rounds: int, weights_Mn: Tensor, progress: Progress = ignored) -> Fleet:
     """Train for ``rounds`` rounds with each row of sample weights, and return the fleet of M replicas."""
     fleet = job.make_fleet(weights_Mn)
-    for event in load_protocol(job.config.protocol).run(fleet, job):
+    for event in load_protocol(job.config).run(fleet, job):
         progress(1)
         if event.done == rounds:
             break
@@ -95,7 +95,7 @@ def count_replica_bytes(job: Job) -> int:
     """Return the bytes that a retraining takes: rows, their twin for gossip, optimizers' state, what the protocol
     keeps, gradients and activations (and where many workers train at once copies, as some of them may wait)."""
     layout, training = job.engine.layout, 3 if job.engine.batched else 1
-    further = load_protocol(job.config.protocol).further_rows * layout.P
+    further = load_protocol(job.config).further_rows * layout.P
     floats = (2 + training) * layout.D + state_size(job.optimizer, layout) + further
     return job.config.num_workers * floats * job.samples.dtype.itemsize
 

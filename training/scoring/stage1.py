@@ -31,6 +31,12 @@ from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import check_differentiable, load_protocol
 from decentralized.training.runner import check_packages, prepare_run
 from decentralized.training.scoring.outdated import set_outdated_scores_aside
+from decentralized.training.scoring.own_methods import (
+    delete_other_scores,
+    digest_method,
+    label_method,
+    list_own_options,
+)
 from decentralized.training.scoring.recorded_run import RecordedRun
 from decentralized.training.setup.build import build
 from decentralized.training.storage import checkpoint
@@ -46,7 +52,7 @@ from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import bar, say, within
 from decentralized.utils.random import permutations
-from decentralized.utils.registry import INFLUENCE
+from decentralized.utils.registry import INFLUENCE, is_of_user
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.formats import NewerFormat, Rules
 from decentralized.utils.stored.run_files import read_result, write_sources
@@ -82,6 +88,7 @@ class Stage1:
     run: RecordedRun
     summary: dict[str, Any]
     final_state: str
+    _codes: dict[str, str | None] = dataclasses.field(default_factory=dict, repr=False)
 
     @property
     def model_of_worker(self) -> int | None:
@@ -102,6 +109,16 @@ class Stage1:
     def scores(self, method: str) -> tuple[Tensor, Path]:
         """Return the scores [n] of a method and the path where they are stored."""
         return load_scores(self, method)
+
+    def label(self, method: str) -> str:
+        """Return the name of a method in files and records."""
+        return label_method(self.config, method)
+
+    def describe_code(self, method: str) -> dict[str, str]:
+        """Return what records say of the code of a user's method, as it was before it ran: it may count or cache."""
+        if method not in self._codes:
+            self._codes[method] = digest_method(method)
+        return {"code": code} if (code := self._codes[method]) else {}
 
     def read_finished_run(self) -> FinishedRun:
         """Return this run with its last checkpoint."""
@@ -241,11 +258,15 @@ def run_stage1(config: PruningConfig, run_dir: Path | None = None) -> dict[str, 
 def check_scorable(config: PruningConfig) -> None:
     """Raises :class:`UsageError` where no influence method could score the run, before it is trained."""
     check_differentiable(config)
+    for method in filter(None, (config.prunes_by, *(config.methods if config.audit or config.sweep else ()))):
+        if is_of_user(INFLUENCE, method):
+            load_method(method)
+            label_method(config, method)
     if config.selection == "cover" and (kind := load_data(config).task.kind) not in KINDS:
         raise UsageError(f"--selection cover needs classes, findings or values, but the task is {kind}: use top.")
     if config.if_backend == "pydvl" and IF.counts(config):
         load_ekfac()
-    if config.edges and not load_protocol(config.protocol).has_edges:
+    if config.edges and not load_protocol(config).has_edges:
         raise UsageError(
             f"--edges needs an algorithm that averages neighbours, unlike --protocol {config.protocol}: use gossip, "
             "qg, d2, tracking or choco."
@@ -254,14 +275,19 @@ def check_scorable(config: PruningConfig) -> None:
 
 def select_methods(config: PruningConfig) -> PruningConfig:
     """Return the configuration with the methods that can score the algorithm of its run: all but those that need local
-    steps, where there are none. Raises :class:`UsageError` where one of these was chosen."""
-    if load_protocol(config.protocol).has_steps:
-        return config
-    fitting = tuple(name for name in INFLUENCE if not load_method(name).needs_steps)
-    asked = config.methods if config.methods != tuple(INFLUENCE) else fitting
-    if unfit := [name for name in (config.prunes_by, *asked) if name not in (*fitting, "noprune", None)]:
-        raise UsageError(describe_missing_steps(str(unfit[0]), config))
-    return dataclasses.replace(config, methods=asked)
+    steps, where there are none. Raises :class:`UsageError` where one of these was chosen. A user's method that prunes
+    is compared with the usual ones."""
+    has_steps, asked, first = load_protocol(config).has_steps, config.methods, config.prunes_by or "noprune"
+
+    def is_fit(name: str) -> bool:
+        return has_steps or name == "noprune" or not load_method(name).needs_steps
+
+    if asked == PruningConfig.methods:
+        is_compared = is_of_user(INFLUENCE, first) and (config.audit or bool(config.sweep))
+        asked = tuple(dict.fromkeys((*filter(is_fit, asked), *[first] * is_compared)))
+    if unfit := [name for name in (first, *asked) if not is_fit(name)]:
+        raise UsageError(describe_missing_steps(unfit[0], config))
+    return config if asked == config.methods else dataclasses.replace(config, methods=asked)
 
 
 def describe_missing_steps(method: str, config: PruningConfig) -> str:
@@ -309,18 +335,19 @@ def load_scores(stage1: Stage1, method: str, fold: tuple[int, int] | None = None
         settings["fold"] = list(fold)
     settings = json.loads(json.dumps(settings))
     worker_n = run.worker_of_n.cpu()
-    paths = (folder / f"{method}.zarr", folder / f"{method}-{digest_json(settings)[:12]}.zarr")
+    name = stage1.label(method)
+    paths = (folder / f"{name}.zarr", folder / f"{name}-{digest_json(settings)[:12]}.zarr")
     for path in filter(Path.exists, paths):
         stored = read_sound_scores(path)
         if stored is not None and stored["settings"] == settings:
             scores_n = torch.zeros(len(worker_n), dtype=torch.float64)
             scores_n[torch.from_numpy(stored["sample_id"])] = torch.from_numpy(stored["scores"])
             return scores_n, path
-    label = method if fold is None else f"{method}, fold {fold[0] + 1} of {fold[1]}"
+    label = name if fold is None else f"{name}, fold {fold[0] + 1} of {fold[1]}"
     judges = run.val_ids if fold is None else select_fold(run, *fold)
     options = select_options(config)
     digest = digest_json([settings, run.job.execution.to_json()])[:12]
-    unfinished = Unfinished(folder / f"{method}-{digest}.unfinished")
+    unfinished = Unfinished(folder / f"{name}-{digest}.unfinished")
     with bar(load_method(method).ticks(run, options), f"scoring with {label}", "step", config.quiet) as ticks:
         with run.judged_by(judges, unfinished=unfinished):
             scores_n = score_samples(method, run, options, ticks.update)
@@ -329,6 +356,8 @@ def load_scores(stage1: Stage1, method: str, fold: tuple[int, int] | None = None
         raise UsageError(
             f"the scores of {method} are not finite: train with a smaller --lr, or use another --pruning_algorithm."
         )
+    if "code" in settings:
+        delete_other_scores(stage1.folder, name, settings["code"])
     path = paths[0] if fold is None and not paths[0].exists() else paths[1]
     arrays = {"scores": scores_n[ids].numpy(), "sample_id": ids.numpy(), "worker": worker_n[ids].numpy()}
     write_scores(path, arrays, settings)
@@ -359,7 +388,10 @@ def load_pruning_scores(stage1: Stage1, method: str) -> Tensor:
     F = stage1.config.val_folds
     if F == 1 or method == "random":
         return load_scores(stage1, method)[0]
-    return compute_t_statistics(load_scores_by_fold(stage1, method, F))
+    scores_Fn = load_scores_by_fold(stage1, method, F)
+    if is_of_user(INFLUENCE, method) and bool((scores_Fn == scores_Fn[0]).all()):
+        raise UsageError(f"{stage1.label(method)} does not depend on the validation samples: remove --val_folds.")
+    return compute_t_statistics(scores_Fn)
 
 
 def compute_t_statistics(scores_Fn: Tensor) -> Tensor:
@@ -384,10 +416,15 @@ def list_score_settings(stage1: Stage1, method: str) -> dict[str, Any]:
     """Return all that the scores of a method depend on: the run, its length and final state, and the options that the
     method reads."""
     options, defaults, reader = select_options(stage1.config), Options(), load_method(method)
-    newer = [name for name in reader.reads_newer if getattr(options, name) != getattr(defaults, name)]
+    if is_of_user(INFLUENCE, method):  # it may read any; its own are part of its name
+        read = {name: value for name, value in vars(options).items() if name != "own"}
+    else:
+        newer = [name for name in reader.reads_newer if getattr(options, name) != getattr(defaults, name)]
+        read = {name: getattr(options, name) for name in (*reader.reads, *newer)}
     return {
-        "method": method,
-        "options": {name: getattr(options, name) for name in (*reader.reads, *newer)},
+        "method": stage1.label(method),
+        "options": read,
+        **stage1.describe_code(method),
         "run": stage1.run.job.identity["digest"],
         "rounds": stage1.run.rounds,
         "final_state": stage1.final_state,
@@ -412,7 +449,8 @@ def describe_objective(config: PruningConfig) -> dict[str, str]:
 def select_options(config: PruningConfig) -> Options:
     """Return the options of a configuration that are about scoring."""
     names = {field.name for field in dataclasses.fields(Options)}
-    return Options(**{name: value for name, value in vars(config).items() if name in names and value is not None})
+    values = {name: value for name, value in vars(config).items() if name in names and value is not None}
+    return Options(**values, own=list_own_options(config))
 
 
 def read_sound_scores(path: Path, *names: Sequence[str]) -> dict[str, Any] | None:

@@ -11,16 +11,18 @@ from decentralized.networks import find_head
 from decentralized.networks.architectures.hugging_face import describe_network
 from decentralized.training.core.start_model import find_meaning_of_weights, find_start, warn_unmatched
 from decentralized.utils.config import Config
+from decentralized.utils.config.conditions import list_takers, select_taken
 from decentralized.utils.registry import NETWORKS, knows
-from decentralized.utils.user_code import is_own, short
+from decentralized.utils.user_code import is_own, parse_options, short
 
 
 def plan_network(config: Config, sizes: Mapping[str, int]) -> dict[str, Any]:
     """Return the name, the rules and the sizes by which a run builds its network. With ``--weights`` of a run of the
     same network these are that run's, unless flags say otherwise."""
     name = short(config.model) if is_own(config.model) else config.model
-    plan = {"model": name, "rules": int(config.rules_in_force), "sizes": dict(sizes)}
-    start = find_start(config)
+    plan: dict[str, Any] = {"model": name, "rules": int(config.rules_in_force), "sizes": dict(sizes)}
+    taken = select_taken(config.option, list_takers(networks=[config.model])) if config.option else ()
+    plan["options"], start = parse_options(taken), find_start(config)
     if start is None or not (then := start.blueprint):
         return plan
     is_smooth = bool(then.get("smooth_layers"))
@@ -34,7 +36,7 @@ def plan_network(config: Config, sizes: Mapping[str, int]) -> dict[str, Any]:
         if has_lasting_name(name) and has_lasting_name(then["model"]):  # the name of an object says nothing
             warn_unmatched(f"its network is {then['model']}, not {name}")
         return plan
-    old = then.get("sizes", {})
+    old, plan["options"] = then.get("sizes", {}), then.get("options", {}) | plan["options"]
     if sizes.get("heads", 0) != old.get("heads", 0) and "heads" in sizes:
         warn_unmatched(f"it was trained with --heads {old.get('heads', 'at its default')}")
     return plan | {"rules": then["rules"], "sizes": old | {k: v for k, v in sizes.items() if k != "is_frozen"}}

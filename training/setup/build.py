@@ -172,7 +172,7 @@ def build(config: Config, execution: Execution | None = None, kept_ids: Tensor |
 
 def schedule_restarts(job: Job) -> Job:
     """Return the job with the rounds at which ``--restarts`` come."""
-    count_rounds = load_protocol(job.config.protocol).rounds
+    count_rounds = load_protocol(job.config).rounds
     shorter = (dataclasses.replace(job.config, epochs=epochs, restarts=()) for epochs in job.config.restarts)
     restarts = [count_rounds(dataclasses.replace(job, config=one, _kept={})) for one in shorter]
     return dataclasses.replace(job, restarts=restarts, _kept={})
@@ -267,10 +267,8 @@ def make_network(
     """Return the network that worker k of a run of this seed starts from."""
     start = start_of(seed, k)
     plan, rules = plan_network(config, sizes_of(config, vocabulary)), config.rules_in_force
-    sizes, is_smooth = plan["sizes"], config.smooth_layers
-    model = load_model(
-        config.model, task.num_outputs, shape, config.pretrained, start, sizes, is_smooth, plan["rules"], form
-    )
+    how = plan["sizes"], config.smooth_layers, plan["rules"], form, plan["options"]
+    model = load_model(config.model, task.num_outputs, shape, config.pretrained, start, *how)
     if find_start(config) is not None:
         return lengthen_texts(find_continued_blueprint(config), model, task.num_outputs, shape)
     if not rules.has_own_smooth_weights and config.model == "cnn_smooth":

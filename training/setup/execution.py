@@ -100,7 +100,7 @@ def choose_batch_parts(
     if config.stages > 1:
         return config.microbatches
     if config.batch_parts is None:
-        at_once = load_protocol(config.protocol).workers_at_once(config)
+        at_once = load_protocol(config).workers_at_once(config)
         return batch_parts(model, samples.shape, int(batches.sizes_N.max()), at_once, threads, engine)
     if config.batch_parts > 1 and not cuts_batches(engine):
         raise UsageError(f"--batch_parts needs --engine {' or '.join(IN_PARTS)}, not '{engine}'.")
@@ -126,7 +126,7 @@ def make_engine(config: Config, model: nn.Module, execution: Execution) -> Engin
 
 def make_optimizer(config: Config) -> Optimizer:
     """Return the optimizer of the local steps."""
-    weight_decay = load_protocol(config.protocol).weight_decay(config)
+    weight_decay = load_protocol(config).weight_decay(config)
     settings = {"momentum": config.momentum, "weight_decay": weight_decay}
     if config.optimizer not in ("sgd", "nesterov"):
         settings |= {"beta2": config.beta2, "eps": config.eps}

@@ -24,7 +24,7 @@ def _check(job: Job) -> None:
     """What is held of a worker at least: its row, its twin for gossip and the optimizer's state; at most also what the
     protocol keeps, which depends on its settings, a row that it works in, and the gradients of those that train."""
     layout, engine, N = job.engine.layout, job.engine, job.config.num_workers
-    further = load_protocol(job.config.protocol).further_rows * layout.P
+    further = load_protocol(job.config).further_rows * layout.P
     stored = layout.D + state_size(job.optimizer, layout)  # in a checkpoint
     least = layout.D + stored + min(0, further)
     most = layout.D + stored + further + layout.D + 2 * layout.D * min(N, engine.workers_a_chunk * engine.threads) // N

@@ -80,7 +80,7 @@ def make_private(config: Config, model: nn.Module) -> None:
 
 def steps_made(job: Job, rounds: int) -> Tensor:
     """Local steps of each worker in that many rounds [N]."""
-    protocol, steps_N = load_protocol(job.config.protocol), torch.zeros(len(job.shards), dtype=torch.int64)
+    protocol, steps_N = load_protocol(job.config), torch.zeros(len(job.shards), dtype=torch.int64)
     for r in range(rounds):
         steps_N += protocol.plan(job, r).steps_N
     return steps_N

@@ -63,7 +63,7 @@ def check_processes(config: Config, model: nn.Module, execution: Execution, shap
             f"--stages {config.stages} over several processes needs torchrun --nproc-per-node "
             f"{P}{f', or a multiple of it{most}' if most else ''}, not {world}."
         )
-    protocol = load_protocol(config.protocol)
+    protocol = load_protocol(config)
     reason = protocol.not_linear(config)
     if not protocol.rows_alone or config.order == "cta" or config.server_momentum:
         reason = f"--protocol {config.protocol} with these settings does not"

@@ -14,6 +14,7 @@ import numpy as np
 import torch
 
 from decentralized.attribution.dice import score_worker_pairs, select_steps
+from decentralized.training.scoring.own_methods import digest_method
 from decentralized.training.scoring.stage1 import (
     Stage1,
     find_pruning_folder,
@@ -26,9 +27,9 @@ from decentralized.training.stage2.ratio_choice import count_choosing_folds
 from decentralized.training.stage2.stage2_run import (
     count_steps_and_folds,
     describe_selection,
-    find_stage2,
     is_only_control,
     list_kept_samples,
+    locate_pruning,
     train_for_equal_steps,
     train_stage2,
 )
@@ -61,7 +62,10 @@ def prune(
     equal_steps = None if method == "noprune" else train_for_equal_steps(stage1)
     with within("stage 2"):
         stage2 = run_stage2(stage1, method, ratio, reuse)
-    return compare_stages(stage1, method, ratio, stage2, (control, control_dir), shares, equal_steps)
+    name = method
+    if stage1.describe_code(method):
+        name = read_json(RunFolder(stage2[1]).config_path)["pruning"]["algorithm"]
+    return compare_stages(stage1, name, ratio, stage2, (control, control_dir), shares, equal_steps)
 
 
 def sweep(stage1: Stage1) -> dict[str, Any]:
@@ -73,11 +77,11 @@ def sweep(stage1: Stage1) -> dict[str, Any]:
     values: dict[str, list[float]] = {method: [] for method in config.methods}
     equal_steps = train_for_equal_steps(stage1)
     for i, (method, ratio) in enumerate(runs):
-        with within(f"run {i + 1} of {len(runs)}, {method}, {ratio:.4g} kept"):
+        with within(f"run {i + 1} of {len(runs)}, {stage1.label(method)}, {ratio:.4g} kept"):
             values[method].append(run_stage2(stage1, method, ratio, reuse=True)[0][key])
     record = {
         "ratios": list(config.sweep),
-        "methods": {method: {key: values[method], f"{key}_std": None} for method in config.methods},
+        "methods": {stage1.label(method): {key: values[method], f"{key}_std": None} for method in config.methods},
         "stage1": {key: stage1.summary[key]},
         "metric": vars(Metric.of(stage1.summary)),
         **({"equal_steps": {key: equal_steps[0][key]}} if equal_steps else {}),
@@ -97,7 +101,10 @@ def run_stage2(stage1: Stage1, method: str, ratio: float, reuse: bool = False) -
     """
     how, selection = count_steps_and_folds(stage1.config, method), describe_selection(stage1, method)
     suffix = stage1.selection if selection and stage1.selection != stage1.default_selection else ""
-    run_dir = find_stage2(stage1.folder, method, ratio, how["steps"], how["folds"], suffix)
+    code = stage1.describe_code(method)
+    name, run_dir = locate_pruning(stage1.config, stage1.folder, method, ratio, code.get("code"), suffix)
+    if name != stage1.label(method) and not RunFolder(run_dir).has_run:
+        say(f"{stage1.label(method)} has changed since it pruned this run: the new pruning is {run_dir.name}")
     is_stored = RunFolder(run_dir).has_run
     stored = read_json(RunFolder(run_dir).config_path).get("pruning") if is_stored else None
     weights = describe_weights(vars(stage1.config), method) if ratio < 1 else {}
@@ -108,9 +115,10 @@ def run_stage2(stage1: Stage1, method: str, ratio: float, reuse: bool = False) -
     else:
         ids = select_kept_samples(stage1, method, ratio)
     pruning = {
-        "algorithm": method,
+        "algorithm": name,
+        **code,
         "ratio": ratio,
-        **{name: count for name, count in how.items() if count > 1},
+        **{key: count for key, count in how.items() if count > 1},
         **selection,
         "scope": stage1.config.prune_scope,
         "kept": len(ids),
@@ -118,7 +126,7 @@ def run_stage2(stage1: Stage1, method: str, ratio: float, reuse: bool = False) -
         "stage1": stage1.final_state,
         **weights,
     }
-    files = {} if method == "noprune" else {"keep_samples": list_kept_samples(ids, method)}
+    files = {} if method == "noprune" else {"keep_samples": list_kept_samples(ids, name)}
     return train_stage2(stage1, run_dir, pruning, files, reuse)
 
 
@@ -128,8 +136,8 @@ def check_stage2(config: PruningConfig) -> None:
     is open.)"""
     is_decided = config.resume or config.overwrite or config.audit or config.sweep or config.chooses
     if config.prunes_by and not is_decided and config.selection is None:
-        steps, folds = count_steps_and_folds(config, config.prunes_by).values()
-        run_dir = find_stage2(find_pruning_folder(config), config.prunes_by, config.train_ratio, steps, folds)
+        folder, code = find_pruning_folder(config), digest_method(config.prunes_by)
+        _, run_dir = locate_pruning(config, folder, config.prunes_by, config.train_ratio, code)
         if not is_only_control(run_dir):
             is_continued(config, run_dir)
 
@@ -173,12 +181,12 @@ def write_node_view(stage1: Stage1, method: str) -> Path:
         with bar(steps, "influence between workers (dice)", "step", config.quiet) as ticks:
             table = score_worker_pairs(stage1.run, config.dice_hops, config.dice_rounds, ticks.update).tolist()
     record = {
-        "algorithm": method,
+        "algorithm": stage1.label(method),
         "worker_influence": sums_N.tolist(),
         "table": table,
         "hops": None if table is None else config.dice_hops,
         "bad_workers": stage1.job.corruption.get("bad_workers", []),
     }
-    path = RunFolder(stage1.folder).locate_node_view(method)
+    path = RunFolder(stage1.folder).locate_node_view(stage1.label(method))
     write_json(path, record)
     return path

@@ -65,7 +65,8 @@ def choose_ratio(stage1: Stage1, method: str) -> tuple[float, dict[str, Any]]:
     better = [row for row in rows if row["interval"][1] < 0]
     chosen = min(better, key=lambda row: row["change"])["share"] if better else 1.0
     samples = len(stage1.job.val_ids)
-    record = {"algorithm": method, "folds": F, "validation_samples": samples, "shares": rows, "chosen": chosen}
+    name = stage1.label(method)
+    record = {"algorithm": name, "folds": F, "validation_samples": samples, "shares": rows, "chosen": chosen}
     say(describe_choice(record))
     return chosen, record
 

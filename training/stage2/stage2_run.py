@@ -14,6 +14,7 @@ from typing import Any
 from torch import Tensor
 
 from decentralized.training.runner import prepare_run
+from decentralized.training.scoring.own_methods import label_method, list_own_options
 from decentralized.training.scoring.stage1 import FinishedRun, Stage1
 from decentralized.training.storage.run_folder import format_name
 from decentralized.training.storage.stored_run import (
@@ -23,6 +24,7 @@ from decentralized.training.storage.stored_run import (
     read_run_record,
 )
 from decentralized.training.trainer import train
+from decentralized.utils.config.conditions import list_takers, select_taken
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say, within
@@ -103,6 +105,9 @@ def configure_stage2(stage1: Stage1 | FinishedRun, ratio: float, kept: Path | No
         changes |= {"choose_ratio": (), "train_ratio": ratio}  # the record says what it was made with
     changes["rules"] = int(stage1.job.execution.rules)  # also with another network, and under --overwrite
     model, keep_samples = config.model_B or config.model, None if kept is None else str(kept)
+    if config.model_B and (options := list_own_options(config)):  # the algorithm keeps those of stage 1
+        of_network = select_taken(options, list_takers(networks=[model]))
+        changes["option"] = (*of_network, *select_taken(config.option, list_takers(config.protocol)))
     return dataclasses.replace(config, model=model, patience=0, keep_samples=keep_samples, ledger=None, **changes)
 
 
@@ -114,6 +119,8 @@ def list_kept_samples(ids: Tensor, method: str) -> str:
 def is_same_pruning(then: dict[str, Any] | None, now: dict[str, Any]) -> bool:
     """Return whether a stage 2 was pruned as it would be now. Format 1 names no stage 1 and says --stage2_epochs, which
     is a setting of the run."""
+    if then is not None and "code" not in then:  # formats before 8 say only which samples a user's method kept
+        now = {name: value for name, value in now.items() if name != "code"}
     if then is not None and "stage2_epochs" in then:
         now = {**now, "stage2_epochs": then["stage2_epochs"]}
         del now["stage1"]
@@ -140,6 +147,19 @@ def find_stage2(folder: Path, method: str, ratio: float, steps: int = 1, folds: 
     selection, where it is not the default."""
     how = (f"_steps{steps}" if steps > 1 else "") + (f"_folds{folds}" if folds > 1 else "") + (suffix and f"_{suffix}")
     return RunFolder(folder).locate_stage2(method if method in WITHOUT_SHARE else f"{method}_{ratio:g}{how}").path
+
+
+def locate_pruning(
+    config: PruningConfig, folder: Path, method: str, ratio: float, code: str | None, suffix: str = ""
+) -> tuple[str, Path]:
+    """Return the name of a pruning's method in records, and its folder. ``code``: the digest of a user's method, which
+    is part of both where other code has taken the usual folder."""
+    name, (steps, folds) = label_method(config, method), count_steps_and_folds(config, method).values()
+    usual = RunFolder(find_stage2(folder, name, ratio, steps, folds, suffix))
+    if code and usual.has_run and not config.overwrite:
+        if (usual.read_setup()["pruning"] or {}).get("code", code) != code:
+            name += f"_code{code[:6]}"
+    return name, find_stage2(folder, name, ratio, steps, folds, suffix)
 
 
 def describe_selection(stage1: Stage1 | FinishedRun, method: str) -> dict[str, str]:

@@ -29,7 +29,7 @@ def choose_rounds(rounds: int) -> list[int]:
 
 def plan_kept_rounds(job: Job, run_dir: Path, rounds: int) -> list[int]:
     """Return the rounds after which a training of this length writes its model. The last one has a checkpoint."""
-    protocol = load_protocol(job.config.protocol)
+    protocol = load_protocol(job.config)
     is_checked = RunFolder(run_dir).is_stage1 and job.dataset.task.kind in KINDS and protocol.has_steps
     is_small = (STATES - 1) * job.initial_ND[0].nbytes <= FREE_BYTES or 2 * job.config.num_workers >= STATES
     is_planned = not job.config.patience  # which makes the length unknown

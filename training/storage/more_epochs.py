@@ -34,7 +34,7 @@ def lengthen_run(job: Job, run_dir: Path, epochs: float) -> Job:
     :class:`UsageError` where the run has not ended by itself."""
     if RunFolder(run_dir).is_stage2:
         raise UsageError(f"{run_dir} was pruned: to train it longer, use --stage2_epochs and --overwrite.")
-    config, protocol = job.config, load_protocol(job.config.protocol)
+    config, protocol = job.config, load_protocol(job.config)
     kept = run_dir.parent / f"epochs-{config.epochs:g}"
     ended, rounds = run_dir, protocol.rounds(job)
     if not distributed.run_on_rank_0(lambda: (run_dir / FINAL[0]).exists()):

@@ -44,9 +44,10 @@ def name_run(config: Config) -> str:
         "-".join(map(format_name, algorithm)) + str(config.num_workers),
         partition,
     ]
-    in_main = marked(Config, "named")
+    in_main = (*marked(Config, "named"), "option")
     settings = list_changed_settings(config)
     others = [f"{name}{_format_setting(value)}" for name, value in settings.items() if name not in in_main]
+    others += map(format_own_text, config.option)
     others += [f"{name}-{digest[:6]}" for name, digest in file_digests(config).items()]
     if len("_".join([*main, *others])) > LONGEST_NAME:
         others = [digest_json(others)[:8]]
@@ -56,6 +57,12 @@ def name_run(config: Config) -> str:
 def format_name(name: str) -> str:
     """Return a name as a part of a file name: those of libraries and of own code have colons."""
     return _format_setting(short(name)) if ":" in name else name
+
+
+def format_own_text(text: str) -> str:
+    """Return an option or the name of a method as a part of a file name. A digest stands for what that cannot hold."""
+    plain = re.sub(r"[^\w.+=-]+|^[.-]", "_", text).encode()[:LONGEST_NAME].decode(errors="ignore")
+    return text if plain == text else f"{plain.rstrip('_')}_{digest_json(text)[:6]}"
 
 
 def _format_setting(value: Any) -> str:

@@ -25,6 +25,7 @@ from decentralized.utils.registry import (
     spell_dataset,
 )
 from decentralized.utils.stored.formats import FORMAT, Rules
+from decentralized.utils.user_code import format_options
 
 # The order of the released flags is that of the parts of a run's name, and of positional arguments. New flags need no
 # entry: they follow.
@@ -58,6 +59,7 @@ class Config(RunFlags, TrainingFlags, AlgorithmFlags, NetworkFlags, DataFlags, I
         if self.num_workers is None and self.partition != "natural":
             object.__setattr__(self, "num_workers", 8)
         object.__setattr__(self, "dataset_name", spell_dataset(str(self.dataset_name)))
+        object.__setattr__(self, "option", format_options(self.option or ()))
         check_fields(self)
         if self.local_epochs == int(self.local_epochs):  # as runs recorded it when it was a whole number
             object.__setattr__(self, "local_epochs", int(self.local_epochs))

@@ -15,7 +15,17 @@ from decentralized.utils.config.conditions import (
     only,
 )
 from decentralized.utils.config.defaults import RECIPES
-from decentralized.utils.config.fields import BELOW_ONE, BITS, NOT_NEGATIVE, POSITIVE, SHARE, When, flag, flag_group
+from decentralized.utils.config.fields import (
+    BELOW_ONE,
+    BITS,
+    NOT_NEGATIVE,
+    OPTION,
+    POSITIVE,
+    SHARE,
+    When,
+    flag,
+    flag_group,
+)
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import (
     AGGREGATIONS,
@@ -94,6 +104,16 @@ class ProtocolFlags:
         0, help="epochs of fine-tuning of the final model by each worker on its own samples", check=NOT_NEGATIVE,
     )
     finetune_head: bool = flag(False, help="--finetune: train only the last layer", when=FINETUNED)
+
+
+@flag_group("algorithm")
+class OptionFlags:
+    """Hold the settings of a user's own code."""
+
+    option: tuple[str, ...] = flag(
+        (), help="keyword argument of your own algorithm, network or scoring method, as in beta=0.3; may be repeated "
+        "(docs/manual/own-ideas.md)", metavar=OPTION,
+    )
 
 
 @flag_group("algorithm", when=CHOCO)
@@ -290,7 +310,7 @@ class ClockFlags:
 
 class AlgorithmFlags(
     ProtocolFlags, ChocoFlags, DiLoCoFlags, ServerFlags, AsyncFlags, ChainFlags, GraphFlags, ShapeFlags, FaultFlags,
-    ClockFlags
+    ClockFlags, OptionFlags
 ):
     """All groups of this file."""
 

@@ -2,7 +2,8 @@
 or one that stands beside it.
 
 Only flags that were given on the command line are looked at, neither defaults nor what ``--config`` replays. One that
-does nothing is warned about in a line.
+does nothing is warned about in a line. An ``--option`` counts where the user's code declares it, and is an error
+elsewhere.
 """
 
 from __future__ import annotations
@@ -10,11 +11,22 @@ from __future__ import annotations
 import dataclasses
 import os
 import warnings
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
 from decentralized.utils.config.fields import When, declared
-from decentralized.utils.registry import NEIGHBOURS, SERVERLESS, find_built_in
+from decentralized.utils.errors import UsageError, nearest
+from decentralized.utils.registry import (
+    INFLUENCE,
+    NEIGHBOURS,
+    NETWORKS,
+    PROTOCOLS,
+    SERVERLESS,
+    find_built_in,
+    is_of_user,
+    load,
+)
+from decentralized.utils.user_code import list_method_options, list_network_options, list_options, parse_options, short
 
 # ---- algorithms --------------------------------------------------------------------------------------------
 
@@ -47,6 +59,73 @@ STEPS = When(lambda c: c.protocol != "ridge", "--protocol ridge makes no steps")
 SENDS = When(lambda c: find_built_in(c.protocol) != "local", "--protocol local has no communication")
 WITHOUT_SERVER = only("protocol", *SERVERLESS)
 EXCHANGED = only("protocol", "gossip", "qg", "d2", "tracking")
+
+
+# ---- options of the user's code ----------------------------------------------------------------------------
+
+Takers = dict[str, list[str]]  # the names of options, by the code that declares them
+
+
+def list_takers(protocol: str | None = None, networks: Iterable[Any] = (), methods: Iterable[Any] = ()) -> Takers:
+    """List the options of those of these that are the user's code. Raise :class:`UsageError` where it may not run."""
+    kinds: list[tuple[Any, Any, Iterable[Any], str]] = [
+        (PROTOCOLS, list_options, [protocol], "protocol"),
+        (NETWORKS, list_network_options, networks, "model"),
+        (INFLUENCE, list_method_options, methods, "scoring method"),
+    ]
+    return {
+        f"the {kind} {short(name)}": list(declare(load(registry, name, kind)))
+        for registry, declare, names, kind in kinds for name in names if name and is_of_user(registry, name)
+    }  # fmt: skip
+
+
+def list_training_takers(c: Any) -> Takers:
+    """List the options of the algorithm and the network of a configuration."""
+    return list_takers(c.protocol, (c.model, getattr(c, "model_A", None)))
+
+
+def list_later_takers(c: Any) -> Takers:
+    """List the options of what follows the training: scoring methods, and the network of stage 2."""
+    if not hasattr(c, "stage2_option"):
+        return {}
+    return list_takers(None, [c.model_B], (c.pruning_algorithm, *c.methods))
+
+
+def select_taken(words: Iterable[str], takers: Takers) -> tuple[str, ...]:
+    """Return those of the words NAME=VALUE whose name is declared."""
+    return tuple(word for word in words if any(word.partition("=")[0] in names for names in takers.values()))
+
+
+def drop_unused_options(c: Any) -> Any:
+    """Return a configuration whose algorithm or network was replaced, without the options of the former one."""
+    return dataclasses.replace(c, option=select_taken(c.option, list_training_takers(c))) if c.option else c
+
+
+def name_option(name: str, config_class: Any) -> str:
+    """Return what tables and grids call an option: its name, or option.NAME where a flag has that."""
+    return f"option.{name}" if hasattr(config_class, name) else name
+
+
+def check_options(c: Any, words: Iterable[str], later: Iterable[str] = ()) -> None:
+    """Raise :class:`UsageError` of an option that nobody declares. ``later``: those that are not for the training."""
+    for name in parse_options(words):
+        if not select_taken([name], takers := list_training_takers(c)):
+            raise refuse_option(c, name, takers | list_later_takers(c))
+    for name in parse_options(later):
+        if not select_taken([name], takers := list_later_takers(c)):
+            raise refuse_option(c, name, takers)
+
+
+def refuse_option(c: Any, name: str, takers: Takers) -> UsageError:
+    """Return the error for an option that nobody declares, with the option or flag that may be meant."""
+    near = nearest(name, [known for names in takers.values() for known in names])
+    flag = nearest(name, [field.name for field in dataclasses.fields(c)], 0.85)
+    hint = f" Did you mean '{near}'?" if near else f" Did you mean the flag --{flag}?" if flag else ""
+    listed = "; ".join(f"{taker} takes {', '.join(names) or 'none'}" for taker, names in takers.items())
+    return UsageError(
+        f"nothing takes --option {name}.{hint} Options are keyword arguments of your own algorithm, network or scoring "
+        f"method: {listed or 'all are built in here'}."
+    )
 
 
 # ---- what is said ------------------------------------------------------------------------------------------

@@ -28,6 +28,7 @@ G = TypeVar("G")
 Check = tuple[Callable[[Any], bool], str]
 
 LARGEST = 10**15  # every number; integers are exact in float64 and far from the end of int64
+OPTION = "NAME=VALUE"  # the metavar of flags whose words add up when they are repeated
 
 POSITIVE: Check = (lambda v: v > 0, "must be greater than 0")
 NOT_NEGATIVE: Check = (lambda v: v >= 0, "must be 0 or greater")

@@ -43,7 +43,8 @@ def file_digests(config: Config) -> dict[str, str]:
     """SHA-256 of the files that the configuration names and whose contents change the numbers, by flag."""
     names = [name for name in marked(type(config), "file") if name != "topology_file" or config.mode == "file"]
     paths = {name: getattr(config, name) for name in names}
-    paths |= {name: file_of(value) for name, value in vars(config).items() if is_own(value)}
+    own = {name: value for name, value in vars(config).items() if is_own(value)}
+    paths |= {name: file_of(value) for name, value in own.items() if name != "pruning_algorithm"}  # it trains nothing
     return {
         name: hashlib.sha256(read_bytes(path, f"--{name}")).hexdigest()
         for name, path in paths.items()

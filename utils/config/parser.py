@@ -15,21 +15,23 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from decentralized.utils.config import Config
-from decentralized.utils.config.conditions import check_given
+from decentralized.utils.config.conditions import check_given, check_options, drop_unused_options
 from decentralized.utils.config.defaults import describe_recipe
-from decentralized.utils.config.fields import GROUPS, declared, read_type_hints
+from decentralized.utils.config.fields import GROUPS, OPTION, declared, read_type_hints
 from decentralized.utils.config.from_record import read_recorded, recorded_fields, recorded_files, stage1_at
 from decentralized.utils.config.suggestions import suggest_flag
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say_once
 from decentralized.utils.registry import also_taken, spell_dataset
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.user_code import allow, is_own
+from decentralized.utils.user_code import allow, format_options, is_own
 
 C = TypeVar("C", bound=Config)
 Given = Mapping[str, Any] | Sequence[str] | None  # flags by name, or argv
 
 METAVARS = {int: "N", float: "X", str: "NAME"}  # what --help calls a value, where its flag does not say
+
+OPTIONS = {"option", "stage2_option"}  # flags that add to those of a record
 
 WIDEST = 100  # columns of --help
 
@@ -137,6 +139,8 @@ def add_flag(group: Any, f: dataclasses.Field, hint: Any) -> None:
     if typing.get_origin(hint) is tuple:
         kind = typing.get_args(hint)[0]
         common |= {"nargs": "+", "type": _number(kind), "metavar": METAVARS[kind], "action": _Tuple}
+        if f.metadata["metavar"] == OPTION:
+            common |= {"metavar": OPTION, "action": _Options}
         group.add_argument(f"--{f.name}", **common)
     elif kinds[0] is bool:
         names = [f"--{f.name}", f"--no-{f.name}"]
@@ -163,6 +167,11 @@ def _number(kind: type) -> Callable[[str], Any]:
 class _Tuple(argparse.Action):
     def __call__(self, parser, namespace, values, option_string=None):
         setattr(namespace, self.dest, tuple(values))
+
+
+class _Options(argparse.Action):
+    def __call__(self, parser, namespace, values, option_string=None):
+        setattr(namespace, self.dest, format_options((*getattr(namespace, self.dest, ()), *values)))
 
 
 class _Boolean(argparse.Action):
@@ -238,7 +247,7 @@ def read_flags(config_class: type[Config], argv: Sequence[str] | None, descripti
     given = vars(make_parser(config_class, description).parse_args(argv))
     if "dataset_name" in given:  # defaults follow from it
         given["dataset_name"] = spell_dataset(given["dataset_name"])
-    for value in filter(is_own, given.values()):
+    for value in filter(is_own, (*given.values(), *given.get("methods", ()))):
         allow(value)
     return given
 
@@ -267,8 +276,14 @@ def make_config(config_class: type[C], given: Mapping[str, Any], varied: bool = 
             recorded.pop("wrong_labels", None)  # which uses no scores
         if "config" not in given:  # what is asked of the run is not what was asked of it before
             recorded = {name: value for name, value in recorded.items() if name in main_fields()}
-        config = config_class(**{**recorded, **given})
+        if given.keys() & {"protocol", "model"} and recorded.get("option"):
+            replaced = config_class(**{**recorded, **given, "option": recorded["option"]})
+            recorded["option"] = drop_unused_options(replaced).option
+        merged = {name: (*recorded.get(name, ()), *given[name]) for name in OPTIONS if name in given}
+        config = config_class(**{**recorded, **given, **merged})
         config = dataclasses.replace(config, **recorded_files(source, record, config, given))
     if not varied:
+        if given.keys() & OPTIONS:
+            check_options(config, config.option, given.get("stage2_option", ()))
         check_given(config, {name: value for name, value in given.items() if value is not None})
     return config

@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import contextlib
+import os
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from decentralized.utils.config import RELEASED, Config
+from decentralized.utils.config.conditions import list_later_takers, list_training_takers, select_taken
 from decentralized.utils.config.defaults import OF_DATA
 from decentralized.utils.config.fields import (
     FRACTION,
     NOT_NEGATIVE,
+    OPTION,
     POSITIVE,
     SHARE,
     Check,
@@ -21,8 +25,9 @@ from decentralized.utils.config.fields import (
     where,
 )
 from decentralized.utils.errors import UsageError
-from decentralized.utils.registry import INFLUENCE, NETWORKS, get_reader_name
+from decentralized.utils.registry import INFLUENCE, NETWORKS, PRUNINGS, get_reader_name
 from decentralized.utils.stored.formats import FORMAT, Rules
+from decentralized.utils.user_code import format_options, is_own, short
 
 # How the command main_pruned.py trains on images: scores predict this training (docs/manual/influence.md). All of it,
 # or nothing.
@@ -112,7 +117,7 @@ class SelectionFlags:
 
     pruning_algorithm: str | None = flag(
         None, help="scoring method for pruning; noprune retrains on all samples (default: cascade, or no pruning with "
-        "--wrong_labels, --audit, --smoothness, --sweep, --edges or --explain)", choices=METHODS,
+        "--wrong_labels, --audit, --smoothness, --sweep, --edges or --explain)", choices=PRUNINGS,
     )
     train_ratio: float = flag(0.95, help="share of the training samples to keep", check=SHARE, when=(PRUNES, FIXED))
     choose_ratio: tuple[float, ...] = flag(
@@ -240,6 +245,16 @@ class CoverFlags:
     )
 
 
+@flag_group("influence", changes_results=False)
+class LaterOptionFlags:
+    """Hold the options that are no part of stage 1."""
+
+    stage2_option: tuple[str, ...] = flag(
+        (), help="an --option only for scoring methods and --model_B; needed where stage 1 takes one of the same name",
+        metavar=OPTION,
+    )
+
+
 if TYPE_CHECKING:
     InOrder = object
 else:  # as released; new flags follow
@@ -251,8 +266,20 @@ else:  # as released; new flags follow
 
 
 @dataclass(frozen=True)
-class PruningConfig(CoverFlags, LabelFlags, AuditFlags, InfluenceFlags, SelectionFlags, StageFlags, Config, InOrder):
+class PruningConfig(
+    LaterOptionFlags, CoverFlags, LabelFlags, AuditFlags, InfluenceFlags, SelectionFlags, StageFlags, Config, InOrder
+):
     """A training configuration, and what to do with the trained run."""
+
+    def __post_init__(self) -> None:
+        """Move the options that only scoring methods or --model_B take out of the identity of the training."""
+        super().__post_init__()
+        later: tuple[str, ...] = ()
+        with contextlib.suppress(UsageError):  # the code of a record, whose options are in their places
+            if self.option and (words := select_taken(self.option, list_later_takers(self))):
+                later = tuple(word for word in words if not select_taken([word], list_training_takers(self)))
+        object.__setattr__(self, "option", tuple(word for word in self.option if word not in later))
+        object.__setattr__(self, "stage2_option", format_options((*format_options(self.stage2_option or ()), *later)))
 
     @property
     def prunes_by(self) -> str | None:
@@ -281,6 +308,9 @@ class PruningConfig(CoverFlags, LabelFlags, AuditFlags, InfluenceFlags, Selectio
         """Settings that do not go together."""
         super().check()
         where(self.cluster, self.cluster_options)
+        own = {name for name in (self.pruning_algorithm, *self.methods) if name and is_own(name)}
+        if len(set(map(short, own))) < len({os.path.abspath(name) for name in own}):
+            raise UsageError(f"the scoring methods {', '.join(sorted(own))} need different names: rename a file.")
         if self.stage1_dir is not None and self.stage == 1:
             raise UsageError(
                 "--stage 1, which trains a run, contradicts --stage1_dir, which uses a finished one: remove one of "

@@ -6,6 +6,7 @@ Legend: m training samples.
 
 from __future__ import annotations
 
+import re
 import shutil
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -72,6 +73,11 @@ def read_scores(
     if not sound:
         raise UsageError(f"the scores in {path} are damaged ({reason}): compute them again with main_pruned.py")
     return {**arrays, "settings": settings}
+
+
+def strip_digest(name: str) -> str:
+    """Return the name of a method from that of its scores, which under other settings than the first has a digest."""
+    return re.sub("-[0-9a-f]{12}$", "", name)
 
 
 def describe_weights(config: Mapping[str, Any], method: str | None = None) -> dict[str, bool]:

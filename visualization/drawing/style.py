@@ -427,3 +427,9 @@ def draw_edges(
     for sender, receiver in arrows_E2:
         axes.add_patch(FancyArrowPatch(place_N2[sender], place_N2[receiver], **gap, **look))
     return "; ".join(left_out)
+
+
+def style_own_method(name: str, methods: Iterable[str]) -> dict[str, str]:
+    """Return the colour and mark of a user's method among these: those that follow the built-in ones."""
+    k = len(METHODS) - 1 + [one for one in methods if one not in METHODS].index(name)
+    return {"color": CATEGORIES[k % len(CATEGORIES)], "marker": MARKS[k % len(MARKS)]}

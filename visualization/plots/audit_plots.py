@@ -16,7 +16,17 @@ from matplotlib.ticker import MaxNLocator, PercentFormatter
 from decentralized.utils.stored.schema import Audit, Sweep
 from decentralized.utils.stored.sentences import name_swept_method
 from decentralized.visualization.drawing.measures import LOSS, Measure, metric_scale
-from decentralized.visualization.drawing.style import BLACK, GREY, METHODS, OTHER, note, plain, power_ticks, styled
+from decentralized.visualization.drawing.style import (
+    BLACK,
+    GREY,
+    METHODS,
+    OTHER,
+    note,
+    plain,
+    power_ticks,
+    style_own_method,
+    styled,
+)
 
 # ---- audit --------------------------------------------------------------------------------------
 
@@ -95,7 +105,7 @@ def draw_sweep(sweep: Sweep) -> Figure:
     if any(method["deviation_R"] is not None for method in sweep["methods"].values()):
         notes.append("bars: ± standard deviation")
     for k, (name, method) in enumerate(sweep["methods"].items()):
-        look = {"linestyle": "-", **METHODS.get(name, OTHER)}
+        look = {"linestyle": "-", **(METHODS.get(name) or style_own_method(name, sweep["methods"]))}
         mean_R, deviation_R = method["mean_R"], method["deviation_R"]
         if deviation_R is not None:
             deviation_R = deviation_R[order_R]

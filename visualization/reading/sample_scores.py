@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+import shlex
 import warnings
 from dataclasses import dataclass
 from pathlib import Path
@@ -13,8 +15,9 @@ from decentralized.utils.registry import INFLUENCE
 from decentralized.utils.stored.checked_json import damaged
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import PathLike, read_labels, read_partition, read_sources
-from decentralized.utils.stored.score_files import is_outdated, read_scores
+from decentralized.utils.stored.score_files import is_outdated, read_scores, strip_digest
 from decentralized.utils.stored.stage_folders import no_run, seeds_of, stages_of
+from decentralized.utils.user_code import is_own, short
 
 
 @dataclass(frozen=True)
@@ -85,18 +88,30 @@ def find_scores(stage: Path, method: str | None) -> Path:
     if not there:
         raise UsageError(f"{stage} has no scores; {_how_to_score(stage, method or 'cascade')}")
     if method is None:
-        meant = [name for name in there if name.partition("-")[0] != "random"]
+        meant = [name for name in there if strip_digest(name) != "random"]
         if not meant:
             raise UsageError(f"{stage} has scores of the random control only; {_how_to_score(stage, 'cascade')}")
-        meant = [name for name in meant if "-" not in name] or meant
+        meant = [name for name in meant if strip_digest(name) == name] or meant
         if len(meant) > 1:
             raise UsageError(f"{stage} has several scores: choose one with --method ({', '.join(sorted(meant))})")
         return there[meant[0]]
     if method not in there:
-        if method.partition("-")[0] not in INFLUENCE:
-            raise unknown_name("method", method, INFLUENCE)
+        own = short(method).replace(".py:", ".")  # as files are named; with options, or as the function alone
+        meant = [own] if own in there else [name for name in there if is_named(name, own)]
+        if len(meant) == 1:
+            return there[meant[0]]
+        if meant:
+            raise UsageError(f"{stage} has several scores of {method}: choose one with --method ({', '.join(meant)})")
+        if strip_digest(method) not in INFLUENCE and not is_own(method):
+            raise unknown_name("method", method, {**INFLUENCE, **there})
         raise UsageError(f"{stage} has no scores of {method}, only of {named}; {_how_to_score(stage, method)}")
     return there[method]
+
+
+def is_named(name: str, method: str) -> bool:
+    """Return whether these are scores of a user's method, which is named without its options or its file."""
+    found = re.fullmatch(rf"([^=]+\.)?{re.escape(method)}(_\w+=.*)?", name)
+    return found is not None and strip_digest(name) == name and (method not in INFLUENCE or not found[1])
 
 
 def _stage(run: PathLike) -> Path:
@@ -122,5 +137,5 @@ def owners_of(stage: Path, workers: int) -> list[str]:
 def _how_to_score(stage: Path, method: str) -> str:
     return (
         f"compute them: python main_pruned.py --config {RunFolder(stage).config_path} --stage1_dir {stage} "
-        f"--pruning_algorithm {method.partition('-')[0]}"
+        f"--pruning_algorithm {shlex.quote(strip_digest(method))}"
     )

@@ -121,15 +121,18 @@ def shows_graph(run: Records, picture: Picture) -> bool:
 
 def commands(run: Records) -> Commands:
     """What repeats the run, proves its scores, and writes the page again."""
-    config = _quoted(run.stage_folder.config_path) + "".join(
-        f" --{name} {_quoted(value)}" for name, value in run.config.items() if is_own(value)
-    )  # code of one's own runs only where it is named
+    own = {name: f" --{name} {_quoted(value)}" for name, value in run.config.items() if is_own(value)}
+    if isinstance(methods := run.config.get("methods"), list) and any(map(is_own, methods)):
+        own["methods"] = f" --methods {' '.join(map(_quoted, methods))}"
+    later = "".join(own.pop(name, "") for name in ("pruning_algorithm", "methods", "model_A", "model_B"))
+    config = _quoted(run.stage_folder.config_path) + "".join(own.values())  # own code runs only where it is named
     lines = [(f"python main.py --config {config}", "repeats this run, bitwise identical on the same machine")]
     compared = {path for record in run.comparisons for path in record["runs"]["stage2"] or []}
     for stage in run.run_folder.list_stages():
         if stage.is_stage2 and stage.has_run and stage.path in compared:
-            lines.append((f"python main.py --config {_quoted(stage.config_path)}", f"the pruned run {stage.path.name}"))
-    where = f"--config {config} --stage1_dir {_quoted(run.stage)}"
+            again = _quoted(stage.config_path) + "".join(own.values())
+            lines.append((f"python main.py --config {again}", f"the pruned run {stage.path.name}"))
+    where = f"--config {config}{later} --stage1_dir {_quoted(run.stage)}"
     task = run.config_file.get("task") or {}
     if run.summary and task.get("kind") != "language" and run.label_check is None:
         lines.append((f"python -m decentralized check_labels {_quoted(run.folder)}", "finds wrong labels"))

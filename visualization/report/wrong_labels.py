@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 import numpy as np
 
 from decentralized.utils.statistics import mean_interval, measure_detection
-from decentralized.utils.stored.score_files import read_scores
+from decentralized.utils.stored.score_files import read_scores, strip_digest
 from decentralized.visualization.reading.run_records import Records
 from decentralized.visualization.reading.sample_scores import find_scores
 from decentralized.visualization.report.html_page import Cell, Table, Text, number
@@ -22,7 +22,7 @@ def detected(run: Records) -> Found:
         return {}
     found = {}
     for method in run.scored:
-        if "-" in method:  # under other options, or by a part of the validation set
+        if strip_digest(method) != method:  # under other options, or by a part of the validation set
             continue
         record = read_scores(find_scores(run.stage, method))
         bad_n = np.isin(record["sample_id"], run.bad["flipped"])

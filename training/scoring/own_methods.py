@@ -1,0 +1,58 @@
+"""Name the scoring methods of users in files and records, and notice that their code has changed.
+
+A name says which method it is and with which options: ``my_scores.loss_power=2``. The digest of its code is stored with
+its scores and prunings. Scores of other code are replaced; a pruning is a training that took place, and stays.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import shutil
+from pathlib import Path
+
+from decentralized.attribution.method import choose_method_options
+from decentralized.training.storage.run_folder import format_own_text
+from decentralized.utils.config.pruning_flags import PruningConfig
+from decentralized.utils.digest import digest_json
+from decentralized.utils.errors import UsageError
+from decentralized.utils.registry import DIGESTS, INFLUENCE, is_of_user, load
+from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.score_files import read_scores, strip_digest
+from decentralized.utils.stored.sentences import CLEANINGS
+from decentralized.utils.user_code import format_options, is_own, read_source, short
+
+RESERVED = ("noprune", RunFolder.edges_path.stem, *CLEANINGS)  # names of files and folders beside those of methods
+
+
+def list_own_options(config: PruningConfig) -> tuple[str, ...]:
+    """List the options that scoring methods may take."""
+    return format_options((*config.option, *config.stage2_option))
+
+
+def label_method(config: PruningConfig, method: str) -> str:
+    """Return the name of a method in files and records."""
+    if not is_of_user(INFLUENCE, method):
+        return method
+    name = short(method).replace(".py:", ".") if is_own(method) else method + "_own" * (method in RESERVED)
+    return format_own_text("_".join((name, *format_options(choose_method_options(method, list_own_options(config))))))
+
+
+def digest_method(method: str) -> str | None:
+    """Return the digest of the code of a user's method, and of its file; None for a built-in one."""
+    if not is_of_user(INFLUENCE, method):
+        return None
+    found = load(INFLUENCE, method, "attribution method")
+    code = load(DIGESTS, "code", "digest")(found if callable(found) else found.score)
+    return digest_json([code, hashlib.sha256(read_source(method)).hexdigest() if is_own(method) else None])[:16]
+
+
+def delete_other_scores(folder: Path, label: str, code: str) -> None:
+    """Delete the scores that other code has stored under a name, and their pictures: readers would take them."""
+    for path in [path for path in RunFolder(folder).list_scores() if strip_digest(path.stem) == label]:
+        with contextlib.suppress(UsageError):  # damaged ones are reported where they are read
+            if read_scores(path)["settings"].get("code") != code:
+                for name in (f"scores_{path.stem}.png", f"extremes_{path.stem}.png", f"node_view_{label}.png"):
+                    (folder / name).unlink(missing_ok=True)
+                RunFolder(folder).locate_node_view(label).unlink(missing_ok=True)
+                shutil.rmtree(path)
