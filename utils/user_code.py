@@ -24,6 +24,7 @@ from types import CodeType
 from typing import Any
 
 from decentralized.utils.errors import UsageError, unknown_name
+from decentralized.utils.files import check_text
 
 NAMED = re.compile(r"(?P<file>.+\.py):(?P<function>[A-Za-z_]\w*)")
 
@@ -121,13 +122,14 @@ def load_own(name: str, kind: str) -> Any:
 # ---- options --------------------------------------------------------------------------------------------------------
 
 
-def parse_options(words: Iterable[str]) -> dict[str, Any]:
+def parse_options(words: Iterable[str], flag: str = "--option") -> dict[str, Any]:
     """Return the values of words NAME=VALUE by name; the last one of a name counts."""
     options = {}
     for word in words:
+        check_text(flag, str(word))
         name, equals, text = str(word).partition("=")
         if not equals or not (name := name.strip().replace("-", "_")).isidentifier():
-            raise UsageError(f"--option {word}: use NAME=VALUE, as in beta=0.3.")
+            raise UsageError(f"{flag} {word}: use NAME=VALUE, as in beta=0.3.")
         options[name] = parse_value(text)
     return options
 
@@ -144,13 +146,13 @@ def parse_value(text: str) -> Any:
     return text
 
 
-def format_options(options: Mapping[str, Any] | Iterable[str]) -> tuple[str, ...]:
+def format_options(options: Mapping[str, Any] | Iterable[str], flag: str = "--option") -> tuple[str, ...]:
     """Return options as a configuration holds them: words NAME=VALUE, sorted, with one spelling for each value."""
     if not isinstance(options, Iterable):
-        raise UsageError(f"--option is {reprlib.repr(options)}: give names with values, as in {{'beta': 0.3}}.")
+        raise UsageError(f"{flag} is {reprlib.repr(options)}: give names with values, as in {{'beta': 0.3}}.")
     if isinstance(options, Mapping):
         options = [f"{name}={_format_value(name, value)}" for name, value in options.items()]
-    values = parse_options([options] if isinstance(options, str) else options)
+    values = parse_options([options] if isinstance(options, str) else options, flag)
     return tuple(f"{name}={_format_value(name, values[name])}" for name in sorted(values))
 
 

@@ -73,7 +73,7 @@ def name_method(method: Any, taken: tuple[str, ...] = ()) -> str:
     name = getattr(function, "__name__", "")
     if not name.isidentifier() or name in taken or name == "noprune" or (name in INFLUENCE and name not in _passed):
         word = name or getattr(getattr(function, "func", None), "__name__", type(function).__name__)
-        name = f"{re.sub(r'[<>]', '', word)}_{digest_code(function)[:6]}"
+        name = f"{re.sub(r'[<>]', '', word)}_{digest_code(function, is_strict=True)[:6]}"
     INFLUENCE[name] = method
     _passed.add(name)
     return name

@@ -8,17 +8,20 @@ import re
 from unittest import mock
 
 import numpy as np
+import pandas as pd
 import pytest
 import torch
 
 import decentralized as dl
 from decentralized import main, main_pruned
+from decentralized.api.own_ideas import name_method
 from decentralized.attribution.method import Method, score_samples
 from decentralized.communication.linear_round import Line
 from decentralized.networks import load_trained
 from decentralized.training import grid
 from decentralized.training.protocols import Protocol
 from decentralized.training.protocols.gossip import Gossip
+from decentralized.training.scoring.own_methods import digest_method
 from decentralized.training.scoring.recorded_run import RecordedRun
 from decentralized.training.scoring.retrain import retrain
 from decentralized.training.setup.build import build
@@ -125,6 +128,19 @@ def test_scores_are_reused_until_code_or_options_change(run, capsys):
 
     found = [run.scores(make(factor), option={"p": p}).max() for factor, p in ((1, 1), (1, 1), (2, 1), (2, 2))]
     assert found == [3, 3, 6, 18] and capsys.readouterr().out.count("computed") == 3
+
+
+def test_what_a_method_refers_to_counts_as_its_code():
+    class Holder:
+        def __init__(self, value):
+            self.value = value
+
+        def score(self, trajectory):
+            return self.value
+
+    values = [{1}, {2}, pd.Series([1]), pd.Series([2]), [0] * 1001, [0] * 1000 + [1], {1}]
+    digests = [digest_method(name_method(Holder(value).score)) for value in values]
+    assert len(set(digests)) == 6 and digests[0] == digests[-1]
 
 
 def test_every_form_of_a_method_gives_the_same(run):

@@ -27,6 +27,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import cached_property
+from typing import Any
 
 import torch
 from scipy import sparse
@@ -58,7 +59,7 @@ def load_protocol(name: str | Config) -> Protocol:
         missing = " and ".join(sorted(make.__abstractmethods__))
         raise UsageError(f"the protocol {short(name)} lacks {missing}: write them, or derive it from Gossip or FedAvg.")
     options = choose_options(list_options(make), parse_options(words), f"the protocol {short(name)}")
-    protocol = make(**options) if callable(make) else None
+    protocol: Any = make(**options) if callable(make) else None
     if not hasattr(protocol, "run"):
         raise UsageError(f"the protocol {short(name)} must be a class that derives from Gossip, FedAvg or Protocol.")
     return protocol

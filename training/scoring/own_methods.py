@@ -43,7 +43,7 @@ def digest_method(method: str) -> str | None:
     if not is_of_user(INFLUENCE, method):
         return None
     found = load(INFLUENCE, method, "attribution method")
-    code = load(DIGESTS, "code", "digest")(found if callable(found) else found.score)
+    code = load(DIGESTS, "code", "digest")(found if callable(found) else found.score, is_strict=True)
     return digest_json([code, hashlib.sha256(read_source(method)).hexdigest() if is_own(method) else None])[:16]
 
 

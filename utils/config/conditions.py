@@ -113,17 +113,17 @@ def check_options(c: Any, words: Iterable[str], later: Iterable[str] = ()) -> No
             raise refuse_option(c, name, takers | list_later_takers(c))
     for name in parse_options(later):
         if not select_taken([name], takers := list_later_takers(c)):
-            raise refuse_option(c, name, takers)
+            raise refuse_option(c, name, takers, "--stage2_option")
 
 
-def refuse_option(c: Any, name: str, takers: Takers) -> UsageError:
+def refuse_option(c: Any, name: str, takers: Takers, given: str = "--option") -> UsageError:
     """Return the error for an option that nobody declares, with the option or flag that may be meant."""
     near = nearest(name, [known for names in takers.values() for known in names])
     flag = nearest(name, [field.name for field in dataclasses.fields(c)], 0.85)
     hint = f" Did you mean '{near}'?" if near else f" Did you mean the flag --{flag}?" if flag else ""
     listed = "; ".join(f"{taker} takes {', '.join(names) or 'none'}" for taker, names in takers.items())
     return UsageError(
-        f"nothing takes --option {name}.{hint} Options are keyword arguments of your own algorithm, network or scoring "
+        f"nothing takes {given} {name}.{hint} Options are keyword arguments of your own algorithm, network or scoring "
         f"method: {listed or 'all are built in here'}."
     )
 

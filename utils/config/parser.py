@@ -171,7 +171,7 @@ class _Tuple(argparse.Action):
 
 class _Options(argparse.Action):
     def __call__(self, parser, namespace, values, option_string=None):
-        setattr(namespace, self.dest, format_options((*getattr(namespace, self.dest, ()), *values)))
+        setattr(namespace, self.dest, format_options((*getattr(namespace, self.dest, ()), *values), option_string))
 
 
 class _Boolean(argparse.Action):

@@ -279,7 +279,8 @@ class PruningConfig(
             if self.option and (words := select_taken(self.option, list_later_takers(self))):
                 later = tuple(word for word in words if not select_taken([word], list_training_takers(self)))
         object.__setattr__(self, "option", tuple(word for word in self.option if word not in later))
-        object.__setattr__(self, "stage2_option", format_options((*format_options(self.stage2_option or ()), *later)))
+        given = format_options(self.stage2_option or (), "--stage2_option")
+        object.__setattr__(self, "stage2_option", format_options((*given, *later)))
 
     @property
     def prunes_by(self) -> str | None:

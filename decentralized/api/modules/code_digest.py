@@ -12,10 +12,12 @@ import hashlib
 import sys
 import sysconfig
 from collections.abc import Iterator
-from types import CodeType, FunctionType, ModuleType
+from pathlib import PurePath
+from types import CodeType, FunctionType, MethodType, ModuleType, SimpleNamespace
 from typing import Any
 
 import numpy as np
+import pandas as pd
 import torch
 from torch import Tensor, nn
 
@@ -34,16 +36,23 @@ RELEASED_PLACES = {  # of this project's layers. Their order is part of the dige
 }
 
 
-def digest_code(value: object) -> str:
-    """Return the digest of a module, function, class or callable object."""
+class _Strict(set[int]):
+    """Hold what a walk has seen that also counts the values which the names of stored runs leave out."""
+
+
+def digest_code(value: object, is_strict: bool = False) -> str:
+    """Return the digest of a module, function, class or callable object. ``is_strict``: sets, paths, tables, the ends
+    of long lists and the objects of methods count too."""
     digest = hashlib.sha256()
-    for part in _walk(value, set()):
+    for part in _walk(value, _Strict() if is_strict else set()):
         digest.update(part.encode() + b"\0")
     return digest.hexdigest()
 
 
 def _walk(value: Any, seen: set[int]) -> Iterator[str]:
     """Walk through the code of a value, and of what it refers to."""
+    if isinstance(seen, _Strict):
+        yield from _walk_strictly(value, seen)
     value = getattr(value, "__func__", None) or getattr(value, "fget", None) or value  # of methods and properties
     if isinstance(value, CONSTANTS):
         yield repr(value)
@@ -82,6 +91,21 @@ def _walk(value: Any, seen: set[int]) -> Iterator[str]:
                     yield from _walk(own, seen)
         elif not isinstance(value, ModuleType):
             yield from _walk([type(value), getattr(value, "__dict__", {})], seen)
+
+
+def _walk_strictly(value: Any, seen: set[int]) -> Iterator[str]:
+    """Walk through what :func:`_walk` leaves out of a value."""
+    if isinstance(value, set | frozenset):
+        yield repr(sorted(map(repr, value)))
+    elif isinstance(value, PurePath | range | slice):
+        yield repr(value)
+    elif isinstance(value, pd.DataFrame | pd.Series | pd.Index):
+        yield pd.DataFrame(value).to_csv()
+    elif isinstance(value, MethodType | SimpleNamespace):
+        yield from _walk(value.__self__ if isinstance(value, MethodType) else vars(value), seen)
+    elif isinstance(value, tuple | list):
+        for part in value[1000:]:
+            yield from _walk(part, seen)
 
 
 def _name_as_released(kind: type) -> str:
