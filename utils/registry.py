@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import importlib
 import re
+from collections import ChainMap
 from collections.abc import Mapping
 from typing import Any
 
@@ -137,6 +138,8 @@ CHAIN_ORDERS = {  # who trains a walking model next: training/protocols/chained.
     "policy": "decentralized.homogeneous.order:ORDER",
 }
 
+LOSSES: dict[str, Any] = {}  # (outputs, targets) -> the loss of each sample: data/tasks/own_loss.py
+
 OPTIMIZERS = {  # (**settings) -> Optimizer: workers/optimizers.py
     "sgd": "decentralized.workers.optimizers:sgd",
     "nesterov": "decentralized.workers.optimizers:nesterov",
@@ -204,14 +207,16 @@ VALUATIONS = {  # (Study) -> a value for each institution: valuation/methods.py
     "size": "decentralized.valuation.methods:size",
 }
 
-INFLUENCE = {  # an attribution.method.Method; colours of plots and the default of --methods follow this order
+INFLUENCE: dict[str, Any] = {  # a Method or a function (attribution/method.py); colours and --methods follow its order
     "cascade": "decentralized.attribution.cascade:METHOD",
     "dice": "decentralized.attribution.dice:METHOD",
     "delete": "decentralized.attribution.tracin:METHOD",
     "if": "decentralized.attribution.last_layer:METHOD",
     "random": "decentralized.attribution.method:RANDOM",
 }
+PRUNINGS = ChainMap({"noprune": None}, INFLUENCE)  # what --pruning_algorithm takes, later entries too
 
+DIGESTS = {"code": "decentralized.api.modules.code_digest:digest_code"}  # its package is above scoring
 
 LIBRARIES = {  # (name there) -> (outputs, shape) -> network: networks/architectures/
     "torchvision": "decentralized.networks.architectures.by_library_name:of_torchvision",
@@ -235,7 +240,7 @@ PLOTS = {  # the pictures that an application draws, for FIGURES in visualizatio
     "homogeneous": "decentralized.homogeneous.report.plots:PICTURES",
 }
 
-OPEN = (DATASETS, NETWORKS, PROTOCOLS, TOPOLOGIES)  # also take FILE.py:FUNCTION: utils/user_code.py
+OPEN = (DATASETS, NETWORKS, LOSSES, PROTOCOLS, TOPOLOGIES, INFLUENCE, PRUNINGS)  # also take FILE.py:FUNCTION
 
 
 def knows(registry: Any, name: str) -> bool:
@@ -245,14 +250,25 @@ def knows(registry: Any, name: str) -> bool:
     return name in registry or any(registry is one for one in OPEN) and is_own(name)
 
 
+def is_of_user(registry: Mapping[str, Any], name: str) -> bool:
+    """Return whether a name means code of the user: in a file, or registered by a program."""
+    place = registry.get(name, "decentralized.")
+    return is_own(name) or not (isinstance(place, str) and place.startswith("decentralized."))
+
+
 def spell_dataset(name: str) -> str:
     """Return the name of a data set as it is registered, in whatever letter case it is given."""
     return name if name in DATASETS else next((known for known in DATASETS if known.lower() == name.lower()), name)
 
 
+def get_reader_name(name: object) -> str:
+    """Return the name of a data set without the digest that follows it where a reader gets objects, not files."""
+    return re.sub(r"^(table|text|imagefolder|audiofolder|timeseries)-[0-9a-f]{6}$", r"\1", str(name))
+
+
 def is_table_data(name: object) -> bool:
     """Return whether a data set is a table to learn from: files, or a DataFrame, whose name ends with its digest."""
-    return re.fullmatch(r"table(-[0-9a-f]{6})?", str(name)) is not None
+    return get_reader_name(name) == "table"
 
 
 def also_taken(registry: Any) -> list[str]:
