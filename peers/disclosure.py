@@ -47,7 +47,7 @@ def describe_reading(config: Config, own: OwnSamples) -> list[str]:
 
 def describe_leaving(config: Config, own: OwnSamples, team: Team) -> list[str]:
     """Return what an owner sends, before it sends anything."""
-    task, is_ridge = own.arrays.task, not load_protocol(config.protocol).has_steps
+    task, is_ridge = own.arrays.task, not load_protocol(config).has_steps
     plain = ["how many samples you have, and their shape"]
     if team.terms.classes is None:
         plain.append(f"the names of your {TASKS[task.kind]}: {listed(list(task.names), most=8)}")
@@ -75,7 +75,7 @@ def describe_leaving(config: Config, own: OwnSamples, team: Team) -> list[str]:
 
 def estimate_traffic(job: TeamJob, fleet: PeerFleet, is_scored: bool) -> Traffic:
     """Return what the training sends and stores, from the plans of its first rounds."""
-    protocol, rounds, N = load_protocol(job.config.protocol), count_rounds(job), fleet.num_workers
+    protocol, rounds, N = load_protocol(job.config), count_rounds(job), fleet.num_workers
     row, state = fleet.rows_RD.nbytes, fleet.rows_RD.nbytes + fleet.state_RS.nbytes
     if not protocol.has_steps:
         G, C = job.samples.shape[0] + 1, job.dataset.task.num_outputs

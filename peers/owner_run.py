@@ -154,7 +154,7 @@ class OwnerRun:
             check_undirected(self.job, "--without" if without else "--skip_after")
         self.job.fleet_kind = partial(PeerFleet, post=self.post, may_skip=may_skip)
         self.fleet = cast(PeerFleet, self.job.make_fleet())
-        self.has_steps = load_protocol(config.protocol).has_steps
+        self.has_steps = load_protocol(config).has_steps
         self.is_scored = team.terms.has_scores and find_derivative_obstacle(self.job.config) is None
         features = 0 if self.has_steps else self.job.samples.shape[0] + 1
         links.largest = max(links.largest, 2 * len(names) * self.fleet.rows_RD.nbytes + 8 * features**2)
@@ -210,7 +210,7 @@ class OwnerRun:
         own_results.check_own_labels(job, self.run, ending.model_1D, None if self.has_steps else add_sums(job, self.pool))
         record = {
             "owner": self.state.owner, "owners": self.team.names, "without": absent, "absences": ending.absences,
-            "is_common": load_protocol(job.config.protocol).has_consensus(job), "is_scored": self.is_scored,
+            "is_common": load_protocol(job.config).has_consensus(job), "is_scored": self.is_scored,
             "value": ending.team_value, "test_samples": sum(job.outlines[k].test for k in self.pool.present),
             "sent_bytes": self.state.sent_bytes + self.links.sent_bytes,
             "received_bytes": self.state.received_bytes + self.links.received_bytes,

@@ -51,7 +51,7 @@ def simulate_team(team: Team, paths: Sequence[str], choices: Choices) -> Simulat
     configs, own = zip(*(read_owner(team, dataclasses.replace(choices, dataset_path=one)) for one in paths), strict=True)
     pool.require_equal({k: KINDS[one.dataset_name] for k, one in enumerate(configs)}, "the kind of data", "check it")
     job = build_team_job(configs[0], own, pool, team.terms.classes)
-    fleet, protocol = job.make_fleet(), load_protocol(job.config.protocol)
+    fleet, protocol = job.make_fleet(), load_protocol(job.config)
     if protocol.has_steps:
         with bar(count_rounds(job), f"{job.config.protocol}, simulated", "round", job.config.quiet) as ticks:
             for event in itertools.islice(protocol.run(fleet, job), count_rounds(job)):

@@ -30,7 +30,9 @@ TEST_SHARE = 0.2  # of each class, where nothing says which files are for testin
 NO_CLASS = re.compile(r"_.*_")  # folders that are none: the _background_noise_ of Speech Commands
 
 
-def labelled_files(path: Path, kind: Kind, rules: int, label_column: str | None = None) -> Found:
+def labelled_files(
+    path: Path, kind: Kind, rules: int, label_column: str | None = None, may_have_one_class: bool = False
+) -> Found:
     """The files of ``path`` with their labels and parts: those for training (and validation) first, then those for
     testing, each by label and path. ``label_column``: of a table that names them. Raises UsageError where that is not
     clear, with what to do."""
@@ -50,7 +52,7 @@ def labelled_files(path: Path, kind: Kind, rules: int, label_column: str | None 
             found.skipped += say_skipped(loose, "not in a class folder", f"{kind.many} outside class folders")
             found.samples = [sample for sample in found.samples if sample.label]
         else:
-            _label_by_name(found, path, kind)
+            _label_by_name(found, path, kind, may_have_one_class)
     divide(path, found, kind, rules=rules)
     found.skipped += kind.say_others(found.others)
     found.samples.sort(key=lambda sample: (sample.part == "test", sample.label, sample.file.replace(os.sep, "/")))
@@ -155,11 +157,18 @@ def _label_by_tables(path: Path, found: Found, kind: Kind, rules: int, label_col
     return label_by_tables(path, found, kind, rules, label_column)
 
 
-def _label_by_name(found: Found, path: Path, kind: Kind) -> None:
-    """Labels are what the names of files begin with: 7_anna_2.wav, cat.12.jpg, dog-3.png."""
+def _label_by_name(found: Found, path: Path, kind: Kind, may_have_one_class: bool) -> None:
+    """Labels are what the names of files begin with: 7_anna_2.wav, cat.12.jpg, dog-3.png. Or else, where that is
+    allowed, the name of the one folder that holds them."""
     names = [re.match(r"\d+(?=[\W_])|[^\W\d_]+", get_stem(sample.file)) for sample in found.samples]
     counts = Counter(name.group() if name else "" for name in names)
     if "" in counts or not 2 <= len(counts) <= len(found.samples) / 2 or min(counts.values()) < 2:
+        folder, *others = {Path(sample.file).parent for sample in found.samples}
+        if may_have_one_class and not others and folder != path and folder.name.lower() not in PARTS:
+            label = unicodedata.normalize("NFC", folder.name)
+            found.samples = [replace(sample, label=label) for sample in found.samples]
+            found.notes.append(f"all {kind.many} lie in one folder, so their class is {displayable(label)}")
+            return
         raise UsageError(
             f"{kind.dataset}: no labels found for the {kind.many} in {path}: there are no folders of two or more "
             f"classes, no table of labels and no labels in the file names; {kind.advice}"

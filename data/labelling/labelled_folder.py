@@ -27,7 +27,7 @@ def read_folder(path: Path, options: ReadOptions, kind: Kind) -> Arrays:
     called (:mod:`data.labelling.folder_layouts`)."""
     if os.path.lexists(path / MANIFEST):
         return read_manifest(path, options, kind)
-    found = labelled_files(path, kind, options.rules, options.label_column)
+    found = labelled_files(path, kind, options.rules, options.label_column, options.may_have_one_class)
     files = [sample.file for sample in found.samples]
     decoded = kind.read(files, options)
     samples, names = decoded.kept(found.samples), sorted({sample.label for sample in found.samples})

@@ -116,7 +116,7 @@ def read_texts(path: Path, options: ReadOptions) -> Found:
         found = _of_owners(path, files)
         found.skipped += FILES.say_others(others)
     else:
-        found = labelled_files(path, FILES, options.rules)
+        found = labelled_files(path, FILES, options.rules, may_have_one_class=options.may_have_one_class)
     found = _with_texts(path, found)
     if options.label_kind == "value" and not options.language:
         labels = pd.DataFrame({"label": [one.label for one in found.samples]}, dtype=object)

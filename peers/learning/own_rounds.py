@@ -26,7 +26,7 @@ from decentralized.workers.evaluation import evaluate_rows
 
 def count_rounds(job: Job) -> int:
     """Return how many rounds a team makes; ridge has one, its masked sum."""
-    protocol = load_protocol(job.config.protocol)
+    protocol = load_protocol(job.config)
     rounds = protocol.rounds(job) if protocol.has_steps else 1
     return min(rounds, job.config.max_rounds or rounds)
 
@@ -35,7 +35,7 @@ def train_rounds(job: Job, fleet: PeerFleet, stage: RunFolder, is_scored: bool) 
     """Bring the fleet to the end of the run, and return the seconds that this has taken so far, waiting included.
     ``is_scored``: the whole journal is kept, and the states that scoring replays from."""
     config, rounds, digest = job.config, count_rounds(job), job.identity["digest"]
-    load_protocol(config.protocol).start(fleet, job)
+    load_protocol(config).start(fleet, job)
     done, seconds, log = 0, 0.0, MetricsLog(stage.metrics_path)
     if (found := checkpoint.latest(stage.checkpoints_path, digest)) is not None:
         checkpoint.restore(fleet, found.tensors)
@@ -69,7 +69,7 @@ def train_rounds(job: Job, fleet: PeerFleet, stage: RunFolder, is_scored: bool) 
 
 def make_rounds(job: Job, fleet: PeerFleet, first: int, stop: int) -> Iterator[Round]:
     """Yield the rounds of the algorithm, each with a name for its exchanges."""
-    events = load_protocol(job.config.protocol).run(fleet, job, first)
+    events = load_protocol(job.config).run(fleet, job, first)
     for r in range(first, stop):
         fleet.enter_round(r)
         fleet.watch = lambda r=r: fleet.enter_round(r, is_end=True)  # type: ignore[misc]

@@ -45,7 +45,7 @@ class Ending:
 def finish_run(job: TeamJob, fleet: Fleet, pool: Pool) -> Ending:
     """Average the final rows, and measure that model. Owners that never communicate keep their own."""
     pool.enter(FINISH)
-    protocol, task = load_protocol(job.config.protocol), job.dataset.task
+    protocol, task = load_protocol(job.config), job.dataset.task
     models_HD = protocol.model(fleet) if protocol.has_consensus(job) else fleet.rows_RD
     answers = [compute_answers(job, fleet, model_1D)[0] for model_1D in models_HD.split(1)]
     own_values, terms, power = [], [], 2 if task.metric.name == "rmse" else 1

@@ -97,7 +97,7 @@ def score_own_samples(
 ) -> Tensor:
     """Return the scores [n], float64 and zero outside training. ``fleet``: at the end of the run; ``stage``: the folder
     with states to replay from; ``unfinished``: where the recursion keeps how far it is."""
-    has_steps = load_protocol(job.config.protocol).has_steps
+    has_steps = load_protocol(job.config).has_steps
     total_S = None if has_steps else add_sums(job, pool)
     pool.enter(SCORE)
     value, gradient_HD = differentiate_objective(job, fleet, pool)

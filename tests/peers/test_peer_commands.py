@@ -1,0 +1,119 @@
+"""The commands of real owners as people type them, on loopback and between network namespaces."""
+
+import contextlib
+import io
+import os
+import re
+import socket
+import subprocess
+import sys
+import time
+
+import pandas as pd
+import pytest
+
+import decentralized as dl
+from decentralized import check_labels, main_pruned
+from decentralized.benchmarks.namespaces import can_make_namespaces, make_namespaces
+from decentralized.peers.__main__ import main
+from decentralized.peers.page import describe_result
+from decentralized.training import predict
+from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.score_files import read_scores
+from decentralized.visualization import runs, samples
+from decentralized.visualization.report import write_report
+from tests import ROOT
+from tests.command import refused
+from tests.peers.teams import NAMES, SmallTeam, make_patients
+
+PATIENCE = 300  # seconds; only a test that fails waits so long
+
+
+@pytest.mark.slow
+def test_an_owner_gets_a_report_a_check_of_its_labels_and_a_model_that_predicts(tmp_path, capsys):
+    tables = [make_patients(k, 160).assign(label=lambda table: (table.age > 53).map({True: "<b>old", False: "young"})) for k in range(2)]
+    flipped = tables[0].age.nlargest(4).index
+    tables[0].loc[flipped, "label"] = "young"
+    team = SmallTeam(tmp_path, tables, "--epochs 8")
+    team.finish("train", "score", flags={"compare_alone": None})
+    run = team.runs[0]
+    assert re.match(r"accuracy on your 32 test samples: [\d.]+ % together, [\d.]+ % alone: ", describe_result(run)[0][0])
+    suspects = pd.read_csv(run.label_table_path).source[:6]
+    assert {f"bonn.csv, line {row + 2}" for row in flipped} <= set(suspects)
+    page = write_report(run.path).read_text()
+    assert all(part in page for part in ("accuracy alone", "The samples that harmed most", "What left this machine"))
+    assert "<b>old" not in page and "graz.csv" not in page
+
+    assert (dl.open(run.path).predict(tables[1]) == tables[1].label).mean() > 0.85
+    with contextlib.redirect_stdout(io.StringIO()) as said:
+        assert predict.main([run.path, team.paths[1]]) == samples.main([run.path]) == runs.main([run.path.parent]) == 0
+    assert "bonn.csv, line" in said.getvalue()
+    assert "one owner's part of a team's run" in refused(capsys, main_pruned.main(["--stage1_dir", run.path]))
+    assert "one owner's part of a team's run" in refused(capsys, check_labels.main([run.path]))
+
+
+def test_check_says_what_will_leave_before_anything_does(tmp_path, capsys, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    SmallTeam(tmp_path, [make_patients(0), make_patients(1)], "--ignore_columns pulse")
+    assert main("check team.json --dataset_path bonn.csv --offline") == 0
+    said = capsys.readouterr().err
+    assert "32 training, 4 validation and 9 test samples" in said and "your classes: sick, well" in said
+    assert "your columns: age, pain\n" in said and "two owners hide nothing" in said and not (tmp_path / "results").exists()
+
+
+def wait_for(is_done, processes):
+    ends = time.monotonic() + PATIENCE
+    while not is_done():
+        assert time.monotonic() < ends and not any(process.poll() for process in processes)
+        time.sleep(0.02)
+
+
+@pytest.mark.slow
+def test_three_machines_with_a_kill_and_a_cut_link_end_as_the_simulation(tmp_path, monkeypatch):
+    """Only bonn listens. Without the rights for namespaces the owners share the loopback, and no link is cut."""
+    monkeypatch.chdir(tmp_path)
+    with contextlib.ExitStack() as stack:
+        machines = stack.enter_context(make_namespaces(3)) if can_make_namespaces() else None
+        with socket.create_server(("127.0.0.1", 0)) as probe:
+            address = f"{machines.get_address(0) if machines else '127.0.0.1'}:{probe.getsockname()[1]}"
+        for k, name in enumerate(NAMES[:3]):
+            assert main(["key", name, "--out", f"{name}/keys", *["--address", address] * (k == 0)]) == 0
+            make_patients(k).to_csv(f"{name}/patients.csv", index=False)
+        assert main(["team", *(f"{name}/keys/{name}.card" for name in NAMES[:3]), "--epochs", "40"]) == 0
+        folders, processes = [tmp_path / name / "results" / "run" for name in NAMES[:3]], {}
+
+        def start(k, *words):
+            words += ("../team.json", "--dataset_path", "patients.csv", "--run_name", "run", "--no-plots")
+            processes[k] = subprocess.Popen(
+                [*(machines.get_prefix(k) if machines else []), sys.executable, "-m", "peers", *words], cwd=NAMES[k],
+                env=os.environ | {"PYTHONPATH": str(ROOT)},
+            )  # fmt: skip
+            stack.callback(processes[k].wait)
+            stack.callback(processes[k].kill)
+
+        def kill_at(k, entries, *words):
+            wait_for(lambda: any(folders[k].glob(f"journal/{entries}")), processes.values())
+            processes[k].kill()
+            assert processes[k].wait() == -9
+            start(k, *words)
+
+        for k in range(3):
+            start(k, "train", "--no-compare_alone")
+        kill_at(0, "1/00000021-0", "train", "--no-compare_alone")
+        if machines:
+            wait_for(lambda: any(folders[1].glob("journal/1/00000061-0")), processes.values())
+            machines.cut(1)
+            time.sleep(2)
+            assert not RunFolder(folders[0]).stage1.is_finished
+            machines.join(1)
+        assert [process.wait(PATIENCE) for process in processes.values()] == [0] * 3
+        for k in range(3):
+            start(k, "score")
+        kill_at(2, "3/00000010-0", "score")
+        assert [process.wait(PATIENCE) for process in processes.values()] == [0] * 3
+
+    assert main(["simulate", "team.json", *(f"{name}={name}/patients.csv" for name in NAMES[:3]), "--run_name", "all"]) == 0
+    simulated = pd.read_csv("results/all/scores.csv", float_precision="round_trip")
+    for name, run in zip(NAMES, map(RunFolder, folders), strict=False):
+        assert run.stage1.model_path.read_bytes() == (tmp_path / "results" / "all" / "model.safetensors").read_bytes()
+        assert read_scores(run.locate_scores("cascade"))["scores"].tolist() == simulated.score[simulated.owner == name].tolist()
