@@ -46,7 +46,9 @@ def write_team(asked: Namespace) -> None:
         raise UsageError(f"{asked.out} exists, and its run cannot continue without it: choose --out, or delete it.")
     cards = [read_card(path) for path in asked.cards]
     team = make_team(asked.out, cards, given, asked.classes, asked.skip_after, not asked.no_scores)
-    files = [str(value).rpartition(":")[0] if is_own(value) else value for value in list_files(team.terms.config).values()]
+    files = [
+        str(value).rpartition(":")[0] if is_own(value) else value for value in list_files(team.terms.config).values()
+    ]
     print("\n".join(describe_team(team)))
     print(f"send {', '.join([str(asked.out), *dict.fromkeys(files)])} to all owners")
 
@@ -146,7 +148,11 @@ def open_team(asked: Namespace) -> tuple[Team, Choices]:
     say("\n".join(describe_team(team)))
     from decentralized.peers.owner_run import Choices
 
-    path, listen, without = flags.pop("dataset_path", None), getattr(asked, "listen", None), getattr(asked, "without", ())
+    path, listen, without = (
+        flags.pop("dataset_path", None),
+        getattr(asked, "listen", None),
+        getattr(asked, "without", ()),
+    )
     return team, Choices(path, asked.code, listen, without, flags)
 
 

@@ -17,7 +17,7 @@ import decentralized
 from decentralized.utils.errors import UsageError
 
 DIGITS = {"bonn": (0, 1, 2, 3), "graz": (4, 5, 6), "lyon": (7, 8, 9)}  # most samples of each owner are these
-RARELY = 25  # one of so many samples lies with another owner
+RARELY = 9  # one of so many samples lies with another owner
 FLAGS = "--model mlp_smooth --epochs 20 --local_steps 2"
 MARK, KILLED_AFTER = "demo.txt", 40  # rounds
 

@@ -106,7 +106,7 @@ def describe_agreement(job: TeamJob, team: Team, traffic: Traffic) -> list[str]:
         f"labels    {TASKS[task.kind]}: {listed([show_text(name) for name in task.names], most=12)}",
         training,
         model,
-        f"traffic   about {format_bytes(traffic.sent)} to send and {format_bytes(traffic.stored)} to store{to}",
+        f"traffic   about {format_bytes(traffic.sent)} of your own to send, {format_bytes(traffic.stored)} to store{to}",
     ]
 
 

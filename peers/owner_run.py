@@ -110,10 +110,9 @@ def join_team(
         finally:
             state.sent_bytes += links.sent_bytes
             state.received_bytes += links.received_bytes
-            try:
+            with contextlib.suppress(UsageError):  # of a full disk, which has been said
                 state.save(folder)
-            finally:
-                links.close(linger=is_served)
+            links.close(linger=is_served)
 
 
 def find_absent(team: Team, me: int, names: Sequence[str], folder: Path) -> frozenset[int]:
@@ -207,7 +206,9 @@ class OwnerRun:
             own_results.write_record(job, self.run, self.team.names, self.team.fingerprint)
         seconds = self._reach_end()
         ending = finish_run(job, self.fleet, self.pool)
-        own_results.check_own_labels(job, self.run, ending.model_1D, None if self.has_steps else add_sums(job, self.pool))
+        own_results.check_own_labels(
+            job, self.run, ending.model_1D, None if self.has_steps else add_sums(job, self.pool)
+        )
         record = {
             "owner": self.state.owner, "owners": self.team.names, "without": absent, "absences": ending.absences,
             "is_common": load_protocol(job.config).has_consensus(job), "is_scored": self.is_scored,

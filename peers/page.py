@@ -137,7 +137,9 @@ def make_report(folder: Path) -> Report:
 
 def draw_curves(run: RunFolder, own: Result) -> list[Panel]:
     """Return the curves of the owner's model on its own validation samples, in the team and alone."""
-    logs = {"together": read_metrics(run.stage1)} | ({"alone": read_metrics(run.alone)} if run.alone.is_finished else {})
+    logs = {"together": read_metrics(run.stage1)} | (
+        {"alone": read_metrics(run.alone)} if run.alone.is_finished else {}
+    )
     if len(logs["together"]) < 2:
         return []
 

@@ -48,7 +48,9 @@ class Simulation:
 def simulate_team(team: Team, paths: Sequence[str], choices: Choices) -> Simulation:
     """Agree, train and score. ``paths``: the data of each owner."""
     pool = LocalPool(team.names)
-    configs, own = zip(*(read_owner(team, dataclasses.replace(choices, dataset_path=one)) for one in paths), strict=True)
+    configs, own = zip(
+        *(read_owner(team, dataclasses.replace(choices, dataset_path=one)) for one in paths), strict=True
+    )
     pool.require_equal({k: KINDS[one.dataset_name] for k, one in enumerate(configs)}, "the kind of data", "check it")
     job = build_team_job(configs[0], own, pool, team.terms.classes)
     fleet, protocol = job.make_fleet(), load_protocol(job.config)

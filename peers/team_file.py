@@ -42,6 +42,7 @@ REFUSED = {  # flags of main.py, and why a team cannot have them
         "max_train drop_samples keep_samples new_labels flip_labels worker_flips bad_data".split(),
         "each owner is one worker, with its data as they are",
     ),
+    "scale": "owners agree on one scaling",
     "init": "all owners start from the same model",
 }
 REFUSED_VALUES = {
@@ -131,7 +132,9 @@ def parse_team(path: Path, text: bytes) -> Team:
     except (ValueError, UsageError) as error:
         if "is damaged (" not in str(error) and isinstance(error, UsageError):
             raise
-        raise UsageError(f"{path} is not a team file, or is damaged: get it again from the owner who made it.") from error
+        raise UsageError(
+            f"{path} is not a team file, or is damaged: get it again from the owner who made it."
+        ) from error
     if terms.format < FIRST_FORMAT:
         raise UsageError(f"{path} has the format {terms.format}, which had no teams: make it again.")
     if not 2 <= len(owners) <= MOST_OWNERS:
@@ -142,7 +145,9 @@ def parse_team(path: Path, text: bytes) -> Team:
         if twice := [card.name for card in cards if getattr(card, key) and values.count(getattr(card, key)) > 1]:
             raise UsageError(f"{' and '.join(twice)} have the same {key.replace('_', ' ')}: each owner needs its own.")
     if not any(card.address for card in cards):
-        raise UsageError("no owner has an address, but one must listen: repeat its key command with --address HOST:PORT.")
+        raise UsageError(
+            "no owner has an address, but one must listen: repeat its key command with --address HOST:PORT."
+        )
     check_flags(terms.config)
     check_terms(terms)
     return Team(path, cards, terms)
@@ -169,7 +174,9 @@ def check_flags(flags: Mapping[str, Any]) -> None:
     fields = {field.name: field for field in dataclasses.fields(Config)}
     for name, value in flags.items():
         if name not in fields:
-            raise UsageError(f"the team file has the unknown flag {reprlib.repr(name)}: install the version that made it.")
+            raise UsageError(
+                f"the team file has the unknown flag {reprlib.repr(name)}: install the version that made it."
+            )
         if why := REFUSED.get(name) or REFUSED_VALUES.get((name, str(value))):
             raise UsageError(f"a team cannot have --{name}{'' if name in REFUSED else f' {value}'}: {why}.")
         if not fields[name].metadata["changes_results"] and name not in OF_EXECUTION:

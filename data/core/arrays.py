@@ -32,13 +32,15 @@ class ReadOptions(ReaderFlags, InOrder):
 
     ``seconds``: the longest audio clip (--sound_seconds). ``rules``: those that the run follows. ``language``: of a
     text, what comes next is asked for, not a class. ``known_columns``: those of the table from which the model comes
-    that is trained further."""
+    that is trained further.
+    ``may_have_one_class``: other owners have the other classes, so a single folder may be a class."""
 
     progress: bool = True
     seconds: float = 3.0
     rules: Rules = Rules(FORMAT)
     language: bool = False
     known_columns: Sequence[Mapping[str, Any]] = ()
+    may_have_one_class: bool = False
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "rules", Rules(self.rules))

@@ -181,7 +181,9 @@ def say_other_categories(often: Mapping[int, Categories], pool: Pool) -> list[st
             others = set().union(*(values for j, values in found.items() if j != k))
             if len(own) > 1 and len(others) > 1 and not own & others:
                 theirs, usual = (show_text(", ".join(sorted(values))) for values in (own, others))
-                notes.append(f"{show_text(name)} is {theirs} at {pool.names[k]}, but {usual} elsewhere: are they the same?")
+                notes.append(
+                    f"{show_text(name)} is {theirs} at {pool.names[k]}, but {usual} elsewhere: are they the same?"
+                )
     return notes
 
 

@@ -107,7 +107,9 @@ def agree_on_images(
     def add_colours(images: Tensor) -> Tensor:
         return images.expand(-1, C, -1, -1).contiguous()
 
-    parts = [replace(one, inputs_n=add_colours(one.inputs_n), test_inputs_m=add_colours(one.test_inputs_m)) for one in parts]
+    parts = [
+        replace(one, inputs_n=add_colours(one.inputs_n), test_inputs_m=add_colours(one.test_inputs_m)) for one in parts
+    ]
     counts = pool.count([Images.count_pixels(part.inputs_n).flatten() for part in parts])
     return parts, *Images.scale_by_counts(torch.from_numpy(counts).view(C, -1))
 
@@ -141,7 +143,9 @@ def agree_on_values(
         return torch.stack([targets[:, 0], mean_K.float().expand_as(targets[:, 0])], 1)
 
     return [
-        replace(one, task=task, targets_n=forecast_mean(one.targets_n), test_targets_m=forecast_mean(one.test_targets_m))
+        replace(
+            one, task=task, targets_n=forecast_mean(one.targets_n), test_targets_m=forecast_mean(one.test_targets_m)
+        )
         for one in parts
     ]
 

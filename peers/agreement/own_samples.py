@@ -71,7 +71,7 @@ def read_own_samples(config: Config, classes: Sequence[str] | None = None) -> Ow
     if config.dataset_name == "table":
         arrays, table, digest = read_own_table(config)
     else:
-        arrays = dataset = load_data(config)
+        arrays = dataset = load_data(config, may_have_one_class=True)
         digest = digest_json([dataset.fingerprint, dict(dataset.reading)])
     if classes is not None and arrays.task.kind == "regression":
         raise UsageError("the team file lists classes, but these labels are values: see --label_kind.")
@@ -91,7 +91,9 @@ def read_own_table(config: Config) -> tuple[Arrays, OwnTable, str]:
     sources, of_files = match_sources(sources, list_named_labels(options, described) or find_label(sources, OUTCOMES))
     tables = [source.table for source in sources]
     names = set(map(plain_name, tables[0].cells))
-    words = (part for word in options.ignore_columns for part in ([word] if plain_name(word) in names else word.split(",")))
+    words = (
+        part for word in options.ignore_columns for part in ([word] if plain_name(word) in names else word.split(","))
+    )
     options = dataclasses.replace(options, ignore_columns=tuple(word for word in words if plain_name(word) in names))
     choices = choose_columns(sources, options, described, OUTCOMES, str(path))
     columns, of_guesses = describe_tables(tables, options, choices, {})

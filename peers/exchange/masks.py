@@ -55,7 +55,9 @@ class FixedPoint:
     def draw_mask(self, secret: bytes, name: str, count: int) -> np.ndarray:
         """Return the words that the two owners with this secret draw for the sum of this name."""
         key = hmac.digest(secret, name.encode(), "sha256")
-        return self.unpack(Cipher(algorithms.ChaCha20(key, bytes(16)), None).encryptor().update(bytes(count * self.width)))
+        return self.unpack(
+            Cipher(algorithms.ChaCha20(key, bytes(16)), None).encryptor().update(bytes(count * self.width))
+        )
 
 
 COUNTS, TENSORS, STATISTICS = FixedPoint(8, 0), FixedPoint(8, 32), FixedPoint(32, 96)

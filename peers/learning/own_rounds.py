@@ -78,7 +78,9 @@ def make_rounds(job: Job, fleet: PeerFleet, first: int, stop: int) -> Iterator[R
 
 def measure_own_model(job: Job, fleet: PeerFleet, done: int, rounds: int, losses: list[float]) -> dict[str, Any]:
     """Return a line of metrics.jsonl, for the owner's model on its own validation samples."""
-    found = {name: one.item() for name, one in evaluate_rows(job.engine, fleet.rows_RD, job.samples, job.val_ids).items()}
+    found = {
+        name: one.item() for name, one in evaluate_rows(job.engine, fleet.rows_RD, job.samples, job.val_ids).items()
+    }
     line = {"round": done, "epoch": job.config.epochs * done / rounds, "lr": 0.0, "seconds": 0.0}
     line["train_loss"] = sum(losses) / len(losses) if losses else None
     return line | {f"val_{name}": value for name, value in found.items()}

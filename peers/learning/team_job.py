@@ -28,6 +28,7 @@ from decentralized.training.protocols import check_algorithm
 from decentralized.training.setup.build import build_on_split, make_topology
 from decentralized.training.setup.execution import make_optimizer
 from decentralized.utils.config import Config
+from decentralized.utils.config.conditions import drop_unused_options
 from decentralized.utils.config.defaults import choose_table_epochs
 from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError, show_text
@@ -160,6 +161,7 @@ def isolate_job(job: TeamJob) -> Job:
         order="atc", worker_weights="equal", final_average=False, absent_workers=0.0, lost_messages=0.0, restarts=(),
         max_rounds=None, quiet=True, log=(), tensorboard=False,
     )  # fmt: skip
+    config = drop_unused_options(config)
     fields = {one.name: getattr(job, one.name) for one in dataclasses.fields(Job)}
     return dataclasses.replace(
         Job(**fields), config=config, shards=[job.train_ids], whole_N=torch.tensor([len(job.train_ids)]),

@@ -31,7 +31,14 @@ def make_patients(k, rows=None):
     rng, rows = np.random.default_rng(k), rows or 45 + 15 * k
     age, pain = rng.normal(50 + 3 * k, 9, rows).round(1), rng.choice(["none at all", "mild", "severe"], rows)
     risk = (age - 55) / 9 + (pain == "severe") + rng.normal(0, 0.5, rows)
-    return pd.DataFrame({"age": age, "pain": pain, "pulse": rng.normal(70, 8, rows).round(2), "label": np.where(risk > 0, "sick", "well")})
+    return pd.DataFrame(
+        {
+            "age": age,
+            "pain": pain,
+            "pulse": rng.normal(70, 8, rows).round(2),
+            "label": np.where(risk > 0, "sick", "well"),
+        }
+    )
 
 
 def write_images(folder, classes, count=12, size=8, seed=0, is_coloured=False):
@@ -82,7 +89,9 @@ class SmallTeam:
 
     def __init__(self, folder, data, flags="", **terms):
         self.folder, self.names = Path(folder), NAMES[: len(data)]
-        self.keys = [make_key(name, None if k else "127.0.0.1:7400", self.folder / "keys") for k, name in enumerate(self.names)]
+        self.keys = [
+            make_key(name, None if k else "127.0.0.1:7400", self.folder / "keys") for k, name in enumerate(self.names)
+        ]
         self.paths = [self.write(k, one) if isinstance(one, pd.DataFrame) else one for k, one in enumerate(data)]
         flags += " --dataset_name table" * all(isinstance(one, pd.DataFrame) for one in data)  # saves a reading
         given = read_flags(Config, flags.split(), "")

@@ -32,7 +32,9 @@ def test_each_owner_writes_its_table_in_its_own_way(tmp_path):
     age, pain, pulse = owners[0].job.dataset.reading["columns"]
     assert pain["values"] == ["mild", "none at all", "severe"] and pulse["missing"] and not age["missing"]
     ages = [owner.job.dataset.inputs_n[:, 0, 0].numpy() for owner in owners]
-    assert set(ages[1]) <= set(graz.age.astype("float32")) and age["scales"] == [list(measure_scale([np.concatenate(ages)]))]
+    assert set(ages[1]) <= set(graz.age.astype("float32")) and age["scales"] == [
+        list(measure_scale([np.concatenate(ages)]))
+    ]
     assert any("no owner has 5 times have no feature, in pain" in note for note in owners[2].job.dataset.notes)
 
 
@@ -49,7 +51,10 @@ def test_a_disagreement_names_the_owners_and_what_settles_it(tmp_path, change, l
 
 
 def test_all_owners_learn_of_a_disagreement_and_go_on_when_it_is_mended(tmp_path):
-    weighed = [make_patients(k).assign(weight=lambda table, unit=unit: table.pulse.astype(str) + unit) for k, unit in enumerate((" kg", " lb"))]
+    weighed = [
+        make_patients(k).assign(weight=lambda table, unit=unit: table.pulse.astype(str) + unit)
+        for k, unit in enumerate((" kg", " lb"))
+    ]
     team = SmallTeam(tmp_path, weighed, FLAGS)
     assert all("unit of the column weight (bonn: kg; graz: lb)" in str(error) for error in team.run("train"))
     team.write(1, weighed[1].assign(weight=weighed[1].weight.str.replace("lb", "kg")))
@@ -75,15 +80,22 @@ def test_what_looks_like_a_slip_is_said(tmp_path):
 
 
 def test_values_are_standardized_by_those_of_all_owners(tmp_path):
-    tables = [make_patients(k).assign(label=lambda table, k=k: 1e6 * (k + table.pulse.rank(pct=True))) for k in range(3)]
+    tables = [
+        make_patients(k).assign(label=lambda table, k=k: 1e6 * (k + table.pulse.rank(pct=True))) for k in range(3)
+    ]
     data = agree(tmp_path, tables, f"{FLAGS} --lr 0.001").dataset
     values_n = data.targets_n[:, 0, 0].double()
-    assert data.task.mean_C == pytest.approx([values_n.mean()]) and data.task.is_nonnegative
-    assert data.task.std_C == pytest.approx([values_n.std(correction=0)]) and len(data.targets_n[:, 1].unique()) == 1
+    assert data.task.mean_C == pytest.approx([values_n.mean().item()]) and data.task.is_nonnegative
+    assert (
+        data.task.std_C == pytest.approx([values_n.std(correction=0).item()])
+        and len(data.targets_n[:, 1].unique()) == 1
+    )
 
 
 def test_images_get_the_classes_colours_and_scaling_of_all(tmp_path):
-    folders = [write_images(tmp_path / name, name, seed=k, is_coloured=k == 1) for k, name in enumerate(("bc", "ab", "d"))]
+    folders = [
+        write_images(tmp_path / name, name, seed=k, is_coloured=k == 1) for k, name in enumerate(("bc", "ab", "d"))
+    ]
     data = agree(tmp_path, folders).dataset
     assert data.task.names == tuple("abcd") and data.channels == 3
     assert [data.task.names[label] for label in data.targets_n] == [source[0] for source in data.sources]
@@ -106,7 +118,9 @@ def test_texts_of_any_length_with_a_tokenizer_from_a_file(tmp_path):
     words = {"good": "fine and lovely", "bad": "awful and broken"}
     (tmp_path / "tokenizer.json").write_text(Tokenizer.learned(words.values(), 300).rules)
     for k in range(2):
-        rows = [(f"this thing is {words[label]} {'really ' * (k + i % 3)}{i}", label) for i in range(20) for label in words]
+        rows = [
+            (f"this thing is {words[label]} {'really ' * (k + i % 3)}{i}", label) for i in range(20) for label in words
+        ]
         pd.DataFrame(rows, columns=["text", "label"]).to_csv(tmp_path / f"{k}.csv", index=False)
     flags = f"--tokenizer {tmp_path}/tokenizer.json --epochs 2 --layers 1 --width 16 --heads 1"
     team = SmallTeam(tmp_path, [tmp_path / "0.csv", tmp_path / "1.csv"], flags)

@@ -7,6 +7,7 @@ import pytest
 import torch
 from scipy import sparse
 
+from decentralized.attribution.cascade import differentiate_run
 from decentralized.attribution.method import score_samples
 from decentralized.peers.exchange.post import AGREE, FINISH, SCORE, TRAIN
 from decentralized.peers.learning.team_result import find_stretches
@@ -50,7 +51,11 @@ def test_a_finished_owner_needs_nobody_and_changes_nothing(tmp_path):
     team.finish("train", "score")
 
     def read_results():
-        return {path: path.read_bytes() for path in team.runs[0].path.rglob("*") if path.is_file() and path.name != "owner.json"}
+        return {
+            path: path.read_bytes()
+            for path in team.runs[0].path.rglob("*")
+            if path.is_file() and path.name != "owner.json"
+        }
 
     before, exchanges = read_results(), []
     team.finish("train", "score", owners=[0], watch=lambda *seen: exchanges.append(seen))
@@ -124,9 +129,12 @@ def test_the_others_finish_without_an_owner_that_never_returns(tmp_path, phase, 
     assert len({run.stage1.model_path.read_bytes() for run in team.runs[:2]}) == 1
     assert "the run was finished without lyon" in describe_result(team.runs[0])[1]
     assert "approximate, without lyon" in describe_scores(team.runs[1])
-    simulated = team.simulate()
-    exact = simulated.scores_n[torch.cat(simulated.job.shards[:2])].numpy()
-    assert np.corrcoef(team.read_scores([0, 1]), exact)[0, 1] > 0.5
+    job = team.simulate().job  # with lyon's part of the recursion, for the models and validation samples of the others
+    run = RecordedRun(job, 9)
+    with run.judged_by(torch.cat([share.val_ids for share in job.shares[:2]])):
+        gradient_ND = run.validation_gradient(run.final())[1] * torch.tensor([[0.5], [0.5], [0.0]])
+    exact = -(differentiate_run(run, gradient_ND) * run.sample_weights_n)[torch.cat(job.shards[:2])]
+    assert np.corrcoef(team.read_scores([0, 1]), exact)[0, 1] > 0.8
 
 
 def test_only_gossip_on_an_undirected_graph_goes_on_without_an_owner(tmp_path):

@@ -48,7 +48,9 @@ def test_a_bad_message_ends_the_command_with_its_senders_name(tmp_path, phase, i
     assert isinstance(error, UsageError) and line in str(error) and ("graz" in str(error) or line == "too large")
 
 
-@pytest.mark.parametrize("form, values", [(COUNTS, [0, 7, 2**40]), (TENSORS, [-1.5, 2**-32, 1e8]), (STATISTICS, [-1e30, 2**-80])])
+@pytest.mark.parametrize(
+    "form, values", [(COUNTS, [0, 7, 2**40]), (TENSORS, [-1.5, 2**-32, 1e8]), (STATISTICS, [-1e30, 2**-80])]
+)
 def test_masks_cancel_and_overflow_is_refused(form, values):
     words, mask = form.encode(np.array(values), 2), form.draw_mask(b"secret", "a sum", len(values))
     total = form.unpack(form.pack(words + mask)) + form.unpack(form.pack(words - mask))

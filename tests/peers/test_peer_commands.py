@@ -31,13 +31,18 @@ PATIENCE = 300  # seconds; only a test that fails waits so long
 
 @pytest.mark.slow
 def test_an_owner_gets_a_report_a_check_of_its_labels_and_a_model_that_predicts(tmp_path, capsys):
-    tables = [make_patients(k, 160).assign(label=lambda table: (table.age > 53).map({True: "<b>old", False: "young"})) for k in range(2)]
+    tables = [
+        make_patients(k, 160).assign(label=lambda table: (table.age > 53).map({True: "<b>old", False: "young"}))
+        for k in range(2)
+    ]
     flipped = tables[0].age.nlargest(4).index
     tables[0].loc[flipped, "label"] = "young"
     team = SmallTeam(tmp_path, tables, "--epochs 8")
     team.finish("train", "score", flags={"compare_alone": None})
     run = team.runs[0]
-    assert re.match(r"accuracy on your 32 test samples: [\d.]+ % together, [\d.]+ % alone: ", describe_result(run)[0][0])
+    assert re.match(
+        r"accuracy on your 32 test samples: [\d.]+ % together, [\d.]+ % alone: ", describe_result(run)[0][0]
+    )
     suspects = pd.read_csv(run.label_table_path).source[:6]
     assert {f"bonn.csv, line {row + 2}" for row in flipped} <= set(suspects)
     page = write_report(run.path).read_text()
@@ -58,7 +63,11 @@ def test_check_says_what_will_leave_before_anything_does(tmp_path, capsys, monke
     assert main("check team.json --dataset_path bonn.csv --offline") == 0
     said = capsys.readouterr().err
     assert "32 training, 4 validation and 9 test samples" in said and "your classes: sick, well" in said
-    assert "your columns: age, pain\n" in said and "two owners hide nothing" in said and not (tmp_path / "results").exists()
+    assert (
+        "your columns: age, pain\n" in said
+        and "two owners hide nothing" in said
+        and not (tmp_path / "results").exists()
+    )
 
 
 def wait_for(is_done, processes):
@@ -82,24 +91,24 @@ def test_three_machines_with_a_kill_and_a_cut_link_end_as_the_simulation(tmp_pat
         assert main(["team", *(f"{name}/keys/{name}.card" for name in NAMES[:3]), "--epochs", "40"]) == 0
         folders, processes = [tmp_path / name / "results" / "run" for name in NAMES[:3]], {}
 
-        def start(k, *words):
-            words += ("../team.json", "--dataset_path", "patients.csv", "--run_name", "run", "--no-plots")
+        def start(k, command):
+            words = f"{command} ../team.json --dataset_path patients.csv --run_name run --no-plots --no-compare_alone"
             processes[k] = subprocess.Popen(
-                [*(machines.get_prefix(k) if machines else []), sys.executable, "-m", "peers", *words], cwd=NAMES[k],
-                env=os.environ | {"PYTHONPATH": str(ROOT)},
+                [*(machines.get_prefix(k) if machines else []), sys.executable, "-m", "peers", *words.split()],
+                cwd=NAMES[k], env=os.environ | {"PYTHONPATH": str(ROOT)},
             )  # fmt: skip
             stack.callback(processes[k].wait)
             stack.callback(processes[k].kill)
 
-        def kill_at(k, entries, *words):
+        def kill_at(k, entries, command):
             wait_for(lambda: any(folders[k].glob(f"journal/{entries}")), processes.values())
             processes[k].kill()
             assert processes[k].wait() == -9
-            start(k, *words)
+            start(k, command)
 
         for k in range(3):
-            start(k, "train", "--no-compare_alone")
-        kill_at(0, "1/00000021-0", "train", "--no-compare_alone")
+            start(k, "train")
+        kill_at(0, "1/00000021-0", "train")
         if machines:
             wait_for(lambda: any(folders[1].glob("journal/1/00000061-0")), processes.values())
             machines.cut(1)
@@ -112,8 +121,14 @@ def test_three_machines_with_a_kill_and_a_cut_link_end_as_the_simulation(tmp_pat
         kill_at(2, "3/00000010-0", "score")
         assert [process.wait(PATIENCE) for process in processes.values()] == [0] * 3
 
-    assert main(["simulate", "team.json", *(f"{name}={name}/patients.csv" for name in NAMES[:3]), "--run_name", "all"]) == 0
+    assert (
+        main(["simulate", "team.json", *(f"{name}={name}/patients.csv" for name in NAMES[:3]), "--run_name", "all"])
+        == 0
+    )
     simulated = pd.read_csv("results/all/scores.csv", float_precision="round_trip")
     for name, run in zip(NAMES, map(RunFolder, folders), strict=False):
         assert run.stage1.model_path.read_bytes() == (tmp_path / "results" / "all" / "model.safetensors").read_bytes()
-        assert read_scores(run.locate_scores("cascade"))["scores"].tolist() == simulated.score[simulated.owner == name].tolist()
+        assert (
+            read_scores(run.locate_scores("cascade"))["scores"].tolist()
+            == simulated.score[simulated.owner == name].tolist()
+        )

@@ -5,11 +5,11 @@ import pytest
 import torch
 
 from decentralized.attribution.method import score_samples
+from decentralized.peers.learning.own_rounds import count_rounds
+from decentralized.peers.simulation import write_simulation
 from decentralized.training.protocols.ridge import Ridge
 from decentralized.training.scoring.recorded_run import RecordedRun
 from tests.peers.teams import SmallTeam, make_patients, write_images
-from decentralized.peers.learning.own_rounds import count_rounds
-from decentralized.peers.simulation import write_simulation
 
 pytestmark = pytest.mark.usefixtures("bare_results")
 SGD = "--model mlp --epochs 2 --batch_size 16"

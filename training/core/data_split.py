@@ -56,10 +56,11 @@ class DataSplit:
     measure_features: Callable[[Tensor], tuple[Tensor, Tensor]] | None = None
 
 
-def load_data(config: Config) -> Dataset:
-    """Return the data set that the configuration names. A command reads it once, however many runs it builds."""
+def load_data(config: Config, **more: Any) -> Dataset:
+    """Return the data set that the configuration names, with ``more`` options of its reader. A command reads it once,
+    however many runs it builds."""
     name, rules = config.dataset_name, config.rules_in_force
-    options = {**select_group(config, ReaderFlags), "seconds": config.sound_seconds, "rules": rules}
+    options = {**select_group(config, ReaderFlags), "seconds": config.sound_seconds, "rules": rules, **more}
     if name in ("imagefolder", "audiofolder") and not rules.has_labels_as_values:
         options["label_column"] = None
     if get_reader_name(name) == "text":

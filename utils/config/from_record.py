@@ -61,6 +61,11 @@ def read_recorded(path: str) -> dict[str, dict[str, Any]]:
         if "config" not in content:
             content = {"config": content}
         check_format(path, content)
+        if "team" in content:
+            raise UsageError(
+                f"{path} is one owner's part of a team's run, which cannot be repeated without the others: its labels "
+                "are checked in label_check.csv, and 'python -m peers score' scores its samples."
+            )
         check_length(Path(path), content)
         content = upgraded(Path(path), content)
         if "identity" in content and "execution" not in content:
