@@ -24,6 +24,7 @@ import torch
 from decentralized.data.core.arrays import Arrays, ReadOptions
 from decentralized.data.core.decoded import Damaged, Decoded
 from decentralized.data.core.file_search import displayable
+from decentralized.data.core.held_files import HeldFile
 from decentralized.data.core.kinds import Sequences
 from decentralized.data.labelling.labelled_folder import read_folder
 from decentralized.data.labelling.sample_list import Kind
@@ -103,7 +104,8 @@ def read_clip(file: str, seconds: float, rate: int = RATE) -> Clip:
     import soundfile
 
     try:
-        with open(file, "rb") as handle, soundfile.SoundFile(_finished(handle)) as sound:
+        opened = io.BytesIO(file.content) if isinstance(file, HeldFile) else open(file, "rb")  # noqa: SIM115
+        with opened as handle, soundfile.SoundFile(_finished(handle)) as sound:
             own = sound.samplerate
             if own not in RATES:
                 raise ValueError(

@@ -23,8 +23,8 @@ import numpy as np
 from PIL import Image, ImageChops, ImageOps, UnidentifiedImageError
 
 from decentralized.data.core.decoded import Damaged, Decoded
+from decentralized.data.core.held_files import HeldFile, read_content
 from decentralized.utils.errors import UsageError
-from decentralized.utils.files import read_bytes
 from decentralized.utils.process.machine import cores, memory
 from decentralized.utils.process.progress import bar
 
@@ -157,7 +157,8 @@ def _decode_all(
         return len(part)
 
     # PIL frees the interpreter lock only while it decodes: for small files one thread is the fastest.
-    threads = 1 if os.path.getsize(first) < 8192 else min(16, cores())
+    size = len(first.content) if isinstance(first, HeldFile) else os.path.getsize(first)
+    threads = 1 if size < 8192 else min(16, cores())
     parts = [range(start, min(start + 64, len(files))) for start in range(0, len(files), 64)]
     with (
         ThreadPoolExecutor(threads) as pool,
@@ -273,7 +274,7 @@ def say_levels(low: float, high: float) -> str:
 def _notes(files: list[str], pictures: list[Picture], reading: Reading, grey: bool) -> Iterator[str]:
     """What of the images is not in the samples, and what to do about it."""
     count = len(files)
-    folder = os.path.commonpath([os.path.dirname(file) for file in files])
+    folder = os.path.commonpath([os.path.dirname(os.path.abspath(file)) for file in files])
     coloured = [os.path.relpath(file, folder) for file, one in zip(files, pictures, strict=True) if one.coloured]
     if 0 < len(coloured) < count / 2:
         what = "all are read in greyscale" if grey else "all are read in colour"
@@ -386,7 +387,7 @@ def _opened(file: str) -> Iterator[tuple[bytes, Image.Image]]:
     # PIL's remark on images of 90 to 179 million pixels; larger ones are an error.
     warnings.simplefilter("ignore", Image.DecompressionBombWarning)
     try:
-        content = read_bytes(file, "the image")  # from memory: PIL's many small reads cost more than decoding
+        content = read_content(file, "the image")  # from memory: PIL's many small reads cost more than decoding
         with Image.open(io.BytesIO(content), formats=PICTURE_FORMATS) as picture:
             yield content, picture
     except UsageError:

@@ -17,6 +17,7 @@ from decentralized.data.core.arrays import Arrays, Owners, ReadOptions
 from decentralized.data.core.file_search import displayable, say_skipped
 from decentralized.data.core.kinds import SampleKind
 from decentralized.data.labelling.label_targets import encode_labels
+from decentralized.data.labelling.sample_list import Found
 from decentralized.data.readers.text_files import TABLES, Text, read_texts, rows_of_text
 from decentralized.data.readers.tokens import BYTES, LEARNED, Tokenizer
 from decentralized.data.tables.table_files import suffix_of, text_of
@@ -32,7 +33,11 @@ TEST_SHARE = 0.2  # of each owner's text, where nothing says what is for testing
 
 def text(path: Path, options: ReadOptions) -> Arrays:
     """Your own texts (:mod:`data.readers.text_files`): to tell their classes or scores, or to model their language."""
-    found = read_texts(path, options)
+    return make_samples(read_texts(path, options), options, str(path))
+
+
+def make_samples(found: Found, options: ReadOptions, where: str) -> Arrays:
+    """Return the samples of texts. ``where``: what messages call them."""
     texts = [sample for sample in found.samples if isinstance(sample, Text) and sample.text.strip()]
     empty = [sample.file for sample in found.samples if isinstance(sample, Text) and not sample.text.strip()]
     skipped = [*found.skipped, *say_skipped(empty, "empty", "empty texts")]
@@ -43,7 +48,7 @@ def text(path: Path, options: ReadOptions) -> Arrays:
         texts = owned
     if not texts:
         raise UsageError(
-            f"text: {path} contains no texts to train on{''.join(f'; left out: {note}' for note in skipped)}"
+            f"text: {where} contains no texts to train on{''.join(f'; left out: {note}' for note in skipped)}"
         )
     notes: list[str] = []
     if options.language and options.rules.has_held_out_texts:

@@ -7,7 +7,7 @@ from __future__ import annotations
 import os
 import re
 import warnings
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
@@ -89,7 +89,7 @@ def read_texts(path: Path, options: ReadOptions) -> Found:
     parts where people have them. Raises UsageError where there are none, or where it is not clear what they are."""
     if (path / "dataset_dict.json").is_file() or (path / "state.json").is_file():
         saved, skipped = _saved(path)
-        found = _of_tables(path, saved, options)
+        found = read_rows(path, saved, options)
         found.skipped += skipped
         return found
     files, others = ([str(path)], []) if path.is_file() else find_files(path, FILES.suffixes)
@@ -109,7 +109,7 @@ def read_texts(path: Path, options: ReadOptions) -> Found:
         with long_cells():
             read = [(read_table(file, rules=options.rules), part) for file, part in parts]
         named = [(_named(table, options.text_column, options.rules), part) for table, part in read]
-        found = _of_tables(path, named, options)
+        found = read_rows(path, named, options)
         found.skipped += say_skipped(about, "a description of the tables", "descriptions of the tables")
         return found
     if options.language:
@@ -172,8 +172,11 @@ def _with_texts(path: Path, found: Found) -> Found:
 # ---- tables ------------------------------------------------------------------------------------------------------
 
 
-def _of_tables(path: Path, tables: Iterable[tuple[Table, str]], options: ReadOptions) -> Found:
-    """The rows of tables, each with the part that the table is ('': its rows say, or nobody does)."""
+def read_rows(
+    path: Path, tables: Iterable[tuple[Table, str]], options: ReadOptions, row_names: Sequence[str] = ()
+) -> Found:
+    """Return the rows of tables, each with the part that the table is ('': its rows say, or nobody does).
+    ``row_names``: what a program calls each line."""
     found, tables = Found([], []), list(tables)
     made_up = [table.file for table, _ in tables if SUBMISSION.match(table.file.name)]
     found.skipped += say_skipped(list(map(str, made_up)), "its labels are examples", "tables with examples of labels")
@@ -234,7 +237,7 @@ def _of_tables(path: Path, tables: Iterable[tuple[Table, str]], options: ReadOpt
             samples = [Sample("", name) for name in _cells(table, label)]
         rows = zip(table.line_R.tolist(), parts_R, samples, _cells(table, text), _cells(table, owner), strict=True)
         for line, of, row, words, who in rows:
-            source, name = f"{place}, line {line}", displayable(row.label)
+            source, name = row_names[line] if row_names else f"{place}, line {line}", displayable(row.label)
             found.samples.append(Text(source, name, of, row.findings, text=words, owner=displayable(who)))
     texts = [sample for sample in found.samples if isinstance(sample, Text)]
     if is_one_path and any(one.owner for one in texts):

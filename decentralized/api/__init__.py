@@ -11,12 +11,17 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
+import pandas as pd
 from torch import nn
 
 from decentralized.api.behaviour import record_behaviour
 from decentralized.api.changed_code import check_same_code, choose_run, has_own_code, is_own_code
+from decentralized.api.inputs.containers import gather_data
+from decentralized.api.inputs.data_choice import hold_data, unpack_column
+from decentralized.api.inputs.given_parts import Gathered, fill_owners
+from decentralized.api.inputs.held_data import HeldData
 from decentralized.api.inputs.user_data import GivenData, register_data
-from decentralized.api.inputs.user_frames import Frames, collect_frames
+from decentralized.api.inputs.user_frames import Frames
 from decentralized.api.keywords import make_arguments, name_keywords
 from decentralized.api.module_inputs import fit_inputs
 from decentralized.api.own_ideas import register_ideas, reopen_ideas
@@ -24,6 +29,8 @@ from decentralized.api.run_object import Run
 from decentralized.api.stored_answers import check_answers, find_first_stage, read_answers, write_answers
 from decentralized.api.user_graph import register_graph, reopen_graph
 from decentralized.api.user_network import keep_network, register_network, reopen_network, trim_start, write_start
+from decentralized.data.core.arrays import Arrays, ReadOptions
+from decentralized.data.readers.tokens import rules_of
 from decentralized.networks.model_files import read_metadata
 from decentralized.networks.weight_files import has_table_network
 from decentralized.training.core.prepared_job import Job
@@ -32,12 +39,12 @@ from decentralized.training.runner import train_seeds
 from decentralized.training.storage.resolve import resolve_config
 from decentralized.training.storage.run_folder import find_run_folder, lock_run_folder
 from decentralized.utils.config import Config
-from decentralized.utils.config.data_flags import DescriptionFlags
+from decentralized.utils.config.data_flags import DescriptionFlags, ReaderFlags
 from decentralized.utils.config.fields import read_type_hints
 from decentralized.utils.config.parser import make_config, read_flags
 from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.utils.process.command import restore_settings
-from decentralized.utils.registry import DATASETS, NETWORKS, is_table_data, knows, spell_dataset
+from decentralized.utils.registry import DATASETS, NETWORKS, get_reader_name, knows, spell_dataset
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.formats import FORMAT, Rules
 from decentralized.utils.user_code import is_own
@@ -46,14 +53,16 @@ OF_TABLES = ("owner_column", "label_kind", *read_type_hints(DescriptionFlags))  
 
 
 def train(
-    data: Any = "digits", model: Any = None, *, workers: int | None = None, graph: Any = None, **flags: Any
-) -> Run:
+    data: Any = "digits", model: Any = None, *, workers: int | None = None, graph: Any = None, owners: Any = None,
+    **flags: Any,
+) -> Run:  # fmt: skip
     """Train a network on many workers and return the run.
 
-    ``data``: (X, y), (X, y, X_test, y_test), a DataFrame with a column of labels, a Dataset of PyTorch, a folder, a
-    file, or the name of a data set. ``model``: an nn.Module, a function that makes one, or a name. ``graph``: a name, a
-    networkx graph or a matrix. ``flags``: every flag of ``main.py``, such as ``epochs``, ``lr``, ``partition``,
-    ``alpha``, ``protocol``, ``seed``, ``run_name`` and ``results_dir``.
+    ``data``: (X, y), (X, y, X_test, y_test), a DataFrame with a column of labels, a Dataset of PyTorch or Hugging Face,
+    a folder, a file, the name of a data set, or a dictionary with the data of each owner; X has numbers, texts, images
+    or paths. ``owners``: the owner of each sample. Owners become the workers. ``model``: an nn.Module, a function that
+    makes one, or a name. ``graph``: a name, a networkx graph or a matrix. ``flags``: every flag of ``main.py``, such as
+    ``epochs``, ``lr``, ``partition``, ``alpha``, ``protocol``, ``seed``, ``run_name`` and ``results_dir``.
 
     A run that is there already, with the same data and settings, is continued, or returned if it has ended;
     ``overwrite=True`` trains it again. Where the program's own code behaves otherwise than it did in that run, the new
@@ -72,18 +81,9 @@ def train(
             settings["model"] = model if isinstance(model, str) else register_network(model)
         if isinstance(settings.get("label_column"), list | tuple):
             settings["label_column"] = ",".join(map(str, settings["label_column"]))
-        if isinstance(data, tuple | list):  # y is the label
-            settings.pop("label_column", None)
-        given, frames = None, collect_frames(data, find_reading(settings).get("given"))
-        if frames is not None and not takes_as_array(data, frames, settings):
-            settings["dataset_name"] = frames.register()
-        else:
-            frames, (given, found) = None, name_data(data, settings)
-            settings = {"model": choose_network(given, settings), **settings, **found}
+        given, settings = take_data(data, owners, settings)
         settings = fit_inputs(model, settings)
         config = choose_run(configure_run(settings), lambda name: configure_run(settings | {"run_name": name}))
-        if frames is not None:
-            given = frames.describe(config.to_json())
         folder = find_run_folder(config)
         with lock_run_folder(folder):
             if not isinstance(model, str | None):
@@ -93,9 +93,59 @@ def train(
                 trim_start(config.model, folder)
             if not isinstance(model, str | None):
                 keep_network(config.model, folder)
+            if isinstance(given, HeldData):
+                given = given.describe(find_options(Run(folder)))
             if config.plots:
                 Run(folder, given).report()
     return Run(folder, given)
+
+
+def take_data(data: Any, owners: Any, settings: dict[str, Any]) -> tuple[GivenData | HeldData | None, dict[str, Any]]:
+    """Register the data of a program. Return them, and the keywords with those that follow from them."""
+    settings, held = dict(settings), None
+    if isinstance(data, str | os.PathLike | Arrays):
+        if owners is not None:
+            raise UsageError("owners= belongs to objects such as (X, y): for files, set owner_column=.")
+    else:
+        data = unpack_column(gather_data(data, owners, settings), settings)
+        settings = settle_columns(data, settings)
+        held = hold_data(data, settings, find_reading(settings).get("given"))
+    if held is not None and not (isinstance(held, Frames) and takes_as_array(data, held, settings)):
+        return held, settings | {"dataset_name": held.register()} | held.flags
+    given, found = name_data(data, settings)
+    return given, {"model": choose_network(given, settings), **settings, **found}
+
+
+def settle_columns(gathered: Gathered, settings: dict[str, Any]) -> dict[str, Any]:
+    """Return the keywords without those that have chosen the labels and the owners; owners become the workers."""
+    part = gathered.parts[0]
+    used = {"label_column"} if part.labels is not None else set()
+    if not isinstance(part.inputs, pd.DataFrame):
+        used |= {"ignore_columns"} if part.has_fields else set()
+        used |= {"owner_column"} if gathered.has_owners else set()
+    elif gathered.has_owners and settings.get("owner_column"):
+        raise UsageError("the data name their owners already: remove owner_column=.")
+    settings = {name: value for name, value in settings.items() if name not in used}
+    if not gathered.has_owners or any(settings.get(name) is not None for name in ("partition", "dirichlet", "nonIID")):
+        return settings
+    count, workers = len(set(fill_owners(part))), settings.get("num_workers")
+    if isinstance(workers, int) and workers != count:
+        raise UsageError(
+            f"the data have {count} owners, but workers or the graph say {workers}: remove workers=, or set partition= "
+            "to divide the samples anew."
+        )
+    return settings | {"partition": "natural"}
+
+
+def find_options(run: Run) -> ReadOptions:
+    """Return the options with which a run has read its data."""
+    flags: dict[str, Any] = {name: tuple(one) if isinstance(one, list) else one for name, one in run.config.items()}
+    options = {name: flags[name] for name in read_type_hints(ReaderFlags) if name in flags}
+    if get_reader_name(flags["dataset_name"]) == "text":
+        options["tokenizer"] = read_reading(run).get("tokenizer") or rules_of(flags["tokenizer"])
+    is_language = (run.record.get("task") or {}).get("kind") == "language"
+    rules = Rules(run.record.get("execution", {}).get("rules", FORMAT))
+    return ReadOptions(**options, seconds=flags["sound_seconds"], rules=rules, language=is_language, progress=False)
 
 
 def choose_network(given: GivenData | None, settings: dict[str, Any]) -> str | None:
@@ -154,35 +204,45 @@ def train_with_records(config: Config) -> None:
 
 
 def open_run(
-    folder: str | os.PathLike[str], *, data: Any = None, model: Any = None, label_column: str | None = None,
-    **ideas: Any,
+    folder: str | os.PathLike[str], *, data: Any = None, model: Any = None, label_column: Any = None,
+    owners: Any = None, owner_column: Any = None, ignore_columns: Any = None, **ideas: Any,
 ) -> Run:  # fmt: skip
-    """Open a run that was trained before. ``data``, with its ``label_column``, and ``model``: the objects that it was
-    made from, if it was."""
+    """Open a run that was trained before. ``data``, with its ``owners`` and the keywords that name its columns, and
+    ``model``: the objects that it was made from, if it was."""
     with restore_settings(), name_keywords():
         run = Run(folder := Path(folder).expanduser())
         for stage in [seed.stage for seed in run.seeds] or [run.stage]:
             reopen_graph(run.config["mode"], stage)
         reopen_ideas(run.config, ideas)
-        given = None
-        if data is not None:
-            name = run.config["dataset_name"]
-            frames = collect_frames(data, read_given(run)) if is_table_data(name) else None
-            if frames is None:
-                given, found = name_data(data, {"label_column": label_column})
-            elif (found := {"dataset_name": frames.register()})["dataset_name"] == name:
-                given = frames.describe(run.config)
-            if found.get("dataset_name", name) != name:
-                raise UsageError(f"{folder} was trained on different data ({name} instead of {found['dataset_name']}).")
+        columns = {"label_column": label_column, "owner_column": owner_column, "ignore_columns": ignore_columns}
+        given = None if data is None else reopen_data(run, data, owners, columns)
         if model is not None and not isinstance(model, str):
             reopen_same_network(run, model)
     return Run(folder, given)
 
 
-def read_given(run: Run) -> list[str] | None:
-    """Return the columns of the DataFrame of numbers that the model of a run knows, if it has one."""
+def reopen_data(run: Run, data: Any, owners: Any, columns: dict[str, Any]) -> GivenData | None:
+    """Register the data of a run again. Raises UsageError where they are others."""
+    name, held = run.config["dataset_name"], None
+    flags = {flag: run.config.get(flag) for flag in ("text_column", "sample_rate")} | columns
+    if not isinstance(data, str | os.PathLike | Arrays):
+        data = unpack_column(gather_data(data, owners, flags), flags)
+        if get_reader_name(name) != name:
+            held = hold_data(data, flags | {"dataset_name": get_reader_name(name)}, read_reading(run).get("given"))
+    given, found = name_data(data, flags) if held is None else (None, {"dataset_name": held.register()})
+    if found.get("dataset_name", name) != name:
+        has_lost_owners = run.config.get("partition") == "natural" and not getattr(data, "has_owners", True)
+        advice = ": pass the same owners= too, if it had some" * has_lost_owners
+        raise UsageError(
+            f"{run.folder} was trained on different data ({name} instead of {found['dataset_name']}){advice}."
+        )
+    return given if held is None else held.describe(find_options(run))
+
+
+def read_reading(run: Run) -> Mapping[str, Any]:
+    """Return how the model of a run reads its samples; nothing where it has none yet."""
     path = RunFolder((run.seeds or [run])[0].stage).model_path
-    return (read_metadata(path) or {}).get("reading", {}).get("given") if path.is_file() else None
+    return (read_metadata(path) or {}).get("reading", {}) if path.is_file() else {}
 
 
 def reopen_same_network(run: Run, model: Any) -> None:

@@ -20,7 +20,9 @@ import torch
 from torch import Tensor
 
 from decentralized.api.changed_code import check_same_code, has_own_code
-from decentralized.api.inputs.user_data import GivenData, read_names, store_inputs
+from decentralized.api.inputs.new_inputs import find_files, find_texts, make_inputs, unpack_inputs
+from decentralized.api.inputs.user_data import GivenData, read_names
+from decentralized.api.inputs.user_series import forecast_series
 from decentralized.api.keywords import make_arguments, name_keywords
 from decentralized.api.label_results import write_results
 from decentralized.api.own_ideas import ask_for_method, name_method, register_ideas
@@ -34,7 +36,7 @@ from decentralized.training.labels.label_listing import tabulate_labels
 from decentralized.training.prediction.model_object import Model
 from decentralized.training.prediction.trained_model import TrainedModel, open_model
 from decentralized.training.scoring.audit import audit
-from decentralized.training.scoring.explain import Queries, explain, find_queries, list_values
+from decentralized.training.scoring.explain import Queries, cut_texts, explain, find_queries, list_values
 from decentralized.training.scoring.stage1 import Stage1, find_pruning_folder, open_finished_run, open_stage1
 from decentralized.training.stage2.cleaned_run import retrain_cleaned
 from decentralized.training.stage2.prune import check_ratios, prune
@@ -58,6 +60,10 @@ if TYPE_CHECKING:
     from matplotlib.figure import Figure
 
 OF_OBJECT = re.compile("-[0-9a-f]{6}$")  # how the names of data and networks end that a program passed as objects
+
+
+class MissingClasses(UsageError, AttributeError):
+    """Say that a run has no classes, also to ``hasattr``."""
 
 
 class Run:
@@ -117,9 +123,11 @@ class Run:
     @cached_property
     def test_samples(self) -> pd.Index:
         """The test samples, as the program calls them; :meth:`explain` takes their numbers, from 0."""
-        if self._data is None or len(self._data.rows) == len(self._data.index):  # given, and not drawn
+        data = self._data
+        is_given = data is not None and len(data.rows) == len(data.index)  # and not drawn
+        if data is None or is_given and data.name.startswith(("data", "table")) and data.arrays.owners is None:
             return pd.RangeIndex(self.summary["test_samples"])
-        return self._data.test_index
+        return data.test_index
 
     # ---- models -----------------------------------------------------------------------------------
 
@@ -135,16 +143,29 @@ class Run:
         """The model of all workers, which takes raw inputs."""
         return Model(copy.deepcopy(self._trained))
 
-    def predict(self, inputs: Any) -> np.ndarray:
-        """Return the class of each input (the value, of a regression; of findings their probabilities). ``inputs``:
-        arrays or tables like those of the run, or files."""
+    @property
+    def classes(self) -> np.ndarray:
+        """The classes, or the findings, in the order of the columns of :meth:`predict_proba`."""
+        if self.seeds:
+            return self.seeds[0].classes
+        task = self._trained.task
+        if task.kind not in ("classification", "multilabel"):
+            raise MissingClasses(f"the task of this run is {task.kind}, so it has no classes.")
+        return read_names(task.names, self._trained.reading.get("labels") if task.one_class else "str")
+
+    def predict(self, inputs: Any) -> Any:
+        """Return an array with the class of each input (the value, of a regression; of findings their probabilities).
+        ``inputs``: one or several like those of the run, or files. Of tables of time series, return a DataFrame with
+        the next values of each site."""
+        if self._trained.kind == "series" and isinstance(inputs, str | Path | pd.DataFrame | pd.Series | dict):
+            return forecast_series(inputs, self._check_network())
         task, predicted = self._trained.task, self._trained.predicted(self._store(inputs)).numpy()
         if task.one_class:
             return read_names(task.names, self._trained.reading.get("labels"))[predicted]
         return predicted[:, 0] if predicted.shape[1:] == (1,) else predicted
 
     def predict_proba(self, inputs: Any) -> np.ndarray:
-        """Return the probability of each class for each input."""
+        """Return the probability of each class for each input, with the columns in the order of :attr:`classes`."""
         found = self._trained.probabilities(self._store(inputs))
         if found is None:
             raise UsageError("this run has no classes, so there are no probabilities: use predict.")
@@ -157,13 +178,14 @@ class Run:
             return export_model(copy.deepcopy(self._trained), path, adapter)
 
     def _store(self, inputs: Any) -> Tensor:
-        """Return inputs as data sets hold them. Raises UsageError where the open network reads what has changed."""
+        """Return inputs as data sets hold them."""
+        return make_inputs(inputs, self._check_network(), RunFolder(self.stage).columns_path)
+
+    def _check_network(self) -> TrainedModel:
+        """Return the model. Raises UsageError where the open network reads what has changed."""
         restore_network(self.config["model"], self.stage)
         check_answers(self.stage, self._trained)
-        files = [inputs] if isinstance(inputs, str | Path) else inputs
-        if isinstance(files, Sequence) and files and all(isinstance(file, str | Path) for file in files):
-            return self._trained.decode([str(file) for file in files])
-        return store_inputs(inputs, self._trained.input_shape, self._trained.reading)
+        return self._trained
 
     # ---- labels -----------------------------------------------------------------------------------
 
@@ -201,9 +223,8 @@ class Run:
             scores_n = stage1.scores(method)[0].numpy()
             ids = stage1.job.train_ids.numpy()
         index = pd.RangeIndex(len(scores_n)) if self._data is None else self._data.index
-        found = pd.Series(np.nan, index=index, name=method)
-        found.iloc[self._rows(ids)] = scores_n[ids]
-        return found
+        of_rows = pd.Series(scores_n[ids], dtype=float).groupby(self._rows(ids)).sum(min_count=1)  # of a text's pieces
+        return of_rows.reindex(range(len(index))).set_axis(index).rename(method)
 
     def explain(self, inputs: Any, **flags: Any) -> pd.DataFrame:
         """Return the training samples that helped and harmed a prediction most. ``inputs``: one input or several,
@@ -215,9 +236,9 @@ class Run:
              "score": sample["score"], "label": sample["label"], "worker": sample["worker"]}
             for one in record["queries"] for sample in (*one["helped"], *one["harmed"][::-1])
         ]  # fmt: skip
-        return pd.DataFrame(rows, columns=["query", "predicted", "sample", "score", "label", "worker"]).assign(
-            **list_values(record)
-        )
+        table = pd.DataFrame(rows, columns=["query", "predicted", "sample", "score", "label", "worker"])
+        owners = {"owner": table["worker"].map(dict(enumerate(record["owners"])))} if "owners" in record else {}
+        return table.assign(**list_values(record), **owners)
 
     def prune(self, method: Any = "cascade", *, keep: float = 0.85, **flags: Any) -> Run:
         """Train again on the share ``keep`` of the samples, and return that run; ``verdict`` compares it with this one
@@ -263,13 +284,22 @@ class Run:
     def _find_queries(self, stage1: Stage1, inputs: Any) -> Queries:
         """Return the samples whose predictions are explained."""
         asked = [inputs] if isinstance(inputs, int | np.integer | str | Path) else inputs
-        if len(asked) == 0:
-            raise UsageError("explain needs input: numbers of test samples, files, or 'wrong'.")
+        if (isinstance(asked, Sequence) and not asked) or getattr(asked, "shape", ())[:1] == (0,):
+            raise UsageError("explain needs input: numbers of test samples, new inputs, files, or 'wrong'.")
         if isinstance(asked, Sequence) and all(isinstance(one, int | np.integer | str | Path) for one in asked):
-            return find_queries(stage1, [str(one) for one in asked])
-        stored, task = self._store(inputs), self._trained.task
+            words = [str(one) for one in asked]
+            if words == ["wrong"] or all(word.isdecimal() for word in words):
+                return find_queries(stage1, words)
+            if all(isinstance(one, int | np.integer) for one in asked):
+                raise UsageError("whole numbers are those of test samples, from 0: pass a row as [[...]].")
+            if find_files(inputs, self._trained) is not None:
+                return find_queries(stage1, words)
+        task = self._trained.task
+        if task.kind == "language" and (texts := find_texts(unpack_inputs(inputs, self._trained), self._trained)):
+            return cut_texts(stage1.job, self._trained, texts, [f"input {i}" for i in range(len(texts))])
         if not task.one_class:
             raise UsageError("new inputs can be explained only for classification: pass numbers of test samples.")
+        stored = self._trained.samples.check(self._store(inputs))
         targets = task.encoded(self._trained.predicted(stored))
         samples = stage1.job.take_samples(stored, targets)
         names = [f"input {i}" for i in range(len(stored))]
@@ -336,10 +366,16 @@ class Run:
 
 
 class Worker:
-    """One worker of a run. ``index``: its number; ``samples``: what it trained on."""
+    """One worker of a run. ``index``: its number; ``name``: its owner; ``samples``: what it trained on."""
 
     def __init__(self, run: Run, index: int):
         self.run, self.index = run, index
+
+    @property
+    def name(self) -> str | None:
+        """The owner whose samples the worker has; None where workers are not owners."""
+        owners = self.run.record.get("owners")
+        return owners[self.index] if owners else None
 
     @cached_property
     def model(self) -> Model:
@@ -379,7 +415,8 @@ class Worker:
         return pd.DataFrame(rows)
 
     def __repr__(self) -> str:
-        return f"Worker({self.index} of {self.run.folder}, {len(self.samples):,} samples)"
+        name = f", {self.name}," if self.name else ""
+        return f"Worker({self.index}{name} of {self.run.folder}, {len(self.samples):,} samples)"
 
 
 def _draw(figure: Figure) -> bytes:

@@ -76,14 +76,19 @@ def forecast(model: TrainedModel, arguments: argparse.Namespace) -> int:
 
 def forecasts(model: TrainedModel, file: Path, errors: list[UsageError]) -> Iterator[Forecast]:
     """That of each site in a table, read as those for training; what is wrong with a site goes into ``errors``."""
+    options = choose_options(model.reading)
+    return forecast_sites(model, read_series([file], options, model.reading), str(file), errors)
+
+
+def forecast_sites(model: TrainedModel, series: Series, where: str, errors: list[UsageError]) -> Iterator[Forecast]:
+    """Yield the forecast of each site; what is wrong with one goes into ``errors``."""
     reading: Mapping[str, Any] = model.reading
-    series = _series(file, reading)
     inputs_STF, last_S, missing_S = latest(series, reading["history"])
     values_SH = model.predicted(inputs_STF).numpy()
     for s, site in enumerate(series.sites):
         if last_S[s] < 0 or missing_S[s] > MOST_GAPS:
             what = f"{missing_S[s]} of the last {reading['history']} values of {site} are missing"
-            errors.append(UsageError(f"{file}: {what}, but the model accepts at most {MOST_GAPS}: use a longer table"))
+            errors.append(UsageError(f"{where}: {what}, but the model accepts at most {MOST_GAPS}: use a longer table"))
             continue
         times_H = series.calendar.after(series.times_D[last_S[s]], reading["horizon"])
         past = slice(max(0, last_S[s] + 1 - 3 * reading["history"]), last_S[s] + 1)
@@ -92,8 +97,9 @@ def forecasts(model: TrainedModel, file: Path, errors: list[UsageError]) -> Iter
         )
 
 
-def _series(file: Path, reading: Mapping[str, Any]) -> Series:
+def choose_options(reading: Mapping[str, Any]) -> ReadOptions:
+    """Return the options by which new tables are read as those of a training."""
     options = ReadOptions(date_order=reading["date_order"])
     if "notation" not in reading:
         options = replace(options, decimal_mark=reading["decimal_mark"], rules=Rules.before("has_one_table_path"))
-    return read_series([file], options, reading)
+    return options

@@ -207,7 +207,7 @@ def read_files(job: Job, model: TrainedModel, files: Sequence[str]) -> Queries:
     """Return the samples in files as queries, of texts their pieces."""
     task = job.dataset.task
     if task.kind == "language":
-        return read_texts(job, model, files)
+        return cut_texts(job, model, [tables.text_of(Path(file))[0] for file in files], files)
     if not task.one_class:
         raise UsageError("--explain FILE needs data with one class per sample: give numbers of test samples.")
     places, inputs = model.read_files(files)
@@ -218,13 +218,13 @@ def read_files(job: Job, model: TrainedModel, files: Sequence[str]) -> Queries:
     return Queries(samples, torch.arange(len(places)), places, labelled=False, inputs_Q=inputs)
 
 
-def read_texts(job: Job, model: TrainedModel, files: Sequence[str]) -> Queries:
+def cut_texts(job: Job, model: TrainedModel, texts: Sequence[str], files: Sequence[str]) -> Queries:
     """Return the pieces of texts as queries: what made the model expect, or not, what comes next in them?"""
     from decentralized.data.readers.text_dataset import named_pieces, pieces
     from decentralized.data.readers.tokens import Tokenizer
 
     tokenizer, [T] = Tokenizer(model.reading["tokenizer"]), model.input_shape
-    tokens = tokenizer.encoded([tables.text_of(Path(file))[0].rstrip() for file in files])
+    tokens = tokenizer.encoded([text.rstrip() for text in texts])
     if empty := [file for file, one in zip(files, tokens, strict=True) if not len(one)]:
         raise UsageError(f"--explain {empty[0]}: the file is empty.")
     around = tokenizer.size - 1

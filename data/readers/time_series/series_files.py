@@ -11,7 +11,7 @@ from __future__ import annotations
 import re
 import warnings
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import combinations
 from pathlib import Path
@@ -82,7 +82,13 @@ def read_series(files: Sequence[Path], options: ReadOptions, known: Mapping[str,
 
     Raises UsageError, in one line, where a cell or a layout cannot be right.
     """
-    found = [with_times(read_table(file, rules=options.rules), options.rules) for file in files]
+    return join_series((read_table(file, rules=options.rules) for file in files), options, known)
+
+
+def join_series(tables: Iterable[Table], options: ReadOptions, known: Mapping[str, Any] | None = None) -> Series:
+    """Return all sites of the tables of :func:`read_series`."""
+    found = [with_times(table, options.rules) for table in tables]
+    files = [one.table.file for one in found]
     is_one_path, asked = options.rules.has_one_table_path, known["layout"] if known else options.sites
     if is_one_path and asked != "columns":
         found = [unfold_months(one) for one in found]

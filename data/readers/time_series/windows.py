@@ -60,14 +60,22 @@ def timeseries(path: Path, options: ReadOptions) -> Arrays:
     positions = read_table(where, rules=options.rules) if where else None
     read = read_places if options.rules.has_one_table_path else read_older_places
     places, degrees = read(positions, series.sites, "timeseries") if positions else (None, False)
+    arrays = make_samples(series, options, places, degrees)
+    notes = [f"{where.name}: {', '.join(positions.notes)}"] if where and positions and positions.notes else []
+    skipped = say_skipped(about, "a description of the tables", "descriptions of the tables")
+    return replace(arrays, skipped=skipped, notes=(*arrays.notes, *notes))
+
+
+def make_samples(
+    series: Series, options: ReadOptions, places: list[tuple[float, float]] | None = None, degrees: bool = False
+) -> Arrays:
+    """Return the windows of your own series."""
     arrays = windows(
         "timeseries", series.sites, series.values_DSF, series.times_D if series.calendar.dated else None, places,
         degrees, options, series.unit, series.columns[0],
     )  # fmt: skip
     reading = {"kind": "series", **series.read, "history": options.history, "horizon": options.horizon}
-    notes = [f"{where.name}: {', '.join(positions.notes)}"] if where and positions and positions.notes else []
-    skipped = say_skipped(about, "a description of the tables", "descriptions of the tables")
-    return replace(arrays, skipped=skipped, notes=(*series.notes, *notes), reading=reading)
+    return replace(arrays, notes=tuple(series.notes), reading=reading)
 
 
 def series_files(path: Path, rules: int = FORMAT) -> list[Path]:

@@ -1,4 +1,4 @@
-"""Data that a program passes as objects: arrays, DataFrames that are taken as arrays, data sets of PyTorch.
+"""Data that a program passes as objects: arrays, and DataFrames that are taken as arrays.
 
 They are registered under a name of their own, by which the code of the commands finds them.
 
@@ -9,24 +9,41 @@ from __future__ import annotations
 
 import warnings
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 import numpy as np
 import pandas as pd
 import torch
 from torch import Tensor
-from torch.utils.data import Dataset as TorchDataset
 
+from decentralized.api.inputs.containers import gather_data
+from decentralized.api.inputs.given_parts import (
+    COPIES,
+    FORMS,
+    LABELS,
+    Gathered,
+    Part,
+    UnfitInputs,
+    convert_array,
+    describe_object,
+    get_shape,
+    is_scalar,
+    list_objects,
+    measure_shapes,
+)
 from decentralized.data.columns.cell_counts import counts_rows
 from decentralized.data.columns.encoding import encode_given
+from decentralized.data.columns.row_parts import NOBODY
 from decentralized.data.columns.row_sources import tabulate_frame
-from decentralized.data.core.arrays import Arrays
+from decentralized.data.core.arrays import Arrays, Owners
+from decentralized.data.core.file_search import listed
 from decentralized.data.core.holdout import split_validation
 from decentralized.data.core.kinds import arrange_channels as arrange_channels, describe_samples, quantize_pixels
 from decentralized.data.core.user_arrays import given
 from decentralized.data.readers.feature_table import encode_rows, list_unnamed
 from decentralized.data.readers.image_files import Reading
+from decentralized.data.readers.tokens import Tokenizer
 from decentralized.data.tables.table_files import plain_name
 from decentralized.data.tasks.classification import Classification
 from decentralized.data.tasks.multilabel import Multilabel
@@ -35,13 +52,13 @@ from decentralized.data.tasks.task import Task
 from decentralized.networks import SMALLEST_IMAGE
 from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError
+from decentralized.utils.process.machine import memory
 from decentralized.utils.registry import DATASETS
 
 TEST_SHARE = 0.2  # of the samples, where no test samples are given
 RAW_SAMPLES = 8  # test samples that are also kept as they were given
 MOST_WHOLE = 20  # distinct whole numbers, stored as floats, that are classes and not values
-LABELS = ("label", "labels", "target", "class", "y", "outcome")  # what the column of a table with the labels is called
-FORMS = "pass (X, y), (X, y, X_test, y_test), a DataFrame with a label column, or a PyTorch Dataset"
+NUMBERS = "pass numbers, a DataFrame, a list of texts, or a list of images"
 
 
 @dataclass(frozen=True, eq=False)
@@ -70,8 +87,10 @@ def register_data(data: Any, label_column: str | None = None) -> GivenData:
     arrays, index, rows, test_index = _read(data, label_column)
     tensors = {"inputs": arrays.inputs_n, "targets": arrays.targets_n}
     tensors |= {"test_inputs": arrays.test_inputs_m, "test_targets": arrays.test_targets_m}
-    digest = digest_json([digest_tensors(tensors), arrays.task.record(), arrays.reading])
-    name = f"data-{digest[:6]}"
+    content = [digest_tensors(tensors), arrays.task.record(), arrays.reading]
+    if isinstance(data, Gathered) and (data.has_owners or data.parts[0].val_count):
+        content += [data.list_owners(), data.parts[0].val_count]
+    name = f"data-{digest_json(content)[:6]}"
     DATASETS[name] = lambda path, options: arrays
     return GivenData(name, arrays, index, rows, test_index)
 
@@ -83,58 +102,88 @@ def _read(data: Any, label_column: str | None) -> tuple[Arrays, pd.Index, np.nda
         data = given(data)
         count = len(data.targets_n)
         return data, pd.RangeIndex(count), np.arange(count), pd.RangeIndex(len(data.test_targets_m))
-    if isinstance(data, pd.DataFrame):
-        data = _split_table(data, label_column)
-    elif isinstance(data, TorchDataset):
-        data = _collect(data)
-    if isinstance(data, tuple | list) and len(data) == 2 and all(isinstance(part, TorchDataset) for part in data):
-        data = (*_collect(data[0]), *_collect(data[1]))
-    if not isinstance(data, tuple | list) or len(data) not in (2, 4):
-        what = type(data).__name__ + (f" of {len(data)} parts" if isinstance(data, tuple | list) else "")
-        raise UsageError(f"cannot read data of the type {what}: {FORMS}.")
-    columns = {"columns": list(map(str, data[0].columns))} if isinstance(data[0], pd.DataFrame) else {}
-    inputs = [_to_tensor(take_columns(part, columns)) for part in data[::2]]
-    for table, labels in zip(data[::2], data[1::2], strict=True):
-        check_labels_fit(table, labels)
+    gathered = gather_data(data)
+    tables, labels = zip(*(_split_part(part, label_column) for part in gathered.parts), strict=True)
+    columns = {"columns": list(map(str, tables[0].columns))} if isinstance(tables[0], pd.DataFrame) else {}
+    inputs, notes = _pad_sequences([take_columns(part, columns) for part in tables])
     shapes = [tuple(part.shape[1:]) for part in inputs]
     if shapes[0] != shapes[-1]:
         raise UsageError(
             f"the samples of X have the shape {shapes[0]}, but those of X_test {shapes[-1]}: pass equal shapes."
         )
-    index = data[0].index if isinstance(data[0], pd.DataFrame) else pd.RangeIndex(len(data[0]))
-    raw_inputs = inputs[-1]
+    if not 1 <= len(shapes[0]) <= 3 or 0 in shapes[0]:
+        advice = "X.reshape(-1, 1) makes rows of one number" if not shapes[0] else "reshape it"
+        raise UsageError(
+            f"X has the shape {tuple(inputs[0].shape)}, but rows [n, F], sequences [n, T, F] or images [n, C, H, W] "
+            f"are taken: {advice}."
+        )
+    index, test_index, raw_inputs = gathered.parts[0].names, gathered.parts[-1].names, inputs[-1]
     unchanged = [part.float() if part.dim() == 4 and part.is_floating_point() else part for part in inputs]
     inputs, reading = _scale_images(inputs)
-    targets, task, label_type = _read_labels(data[1::2])
-    rows = np.arange(len(data[0]))
-    if len(data) == 2:
-        train_ids, test_ids = split_validation(task.strata(_as_stored(targets[0], task)), TEST_SHARE, seed=0)
+    targets, task, label_type = read_labels(labels)
+    rows, test_rows = np.arange(len(index)), len(index) + np.arange(len(test_index))
+    if len(inputs) == 1:
+        train_ids, test_ids = split_validation(task.strata(shape_targets(targets[0], task)), TEST_SHARE, seed=0)
         inputs, targets = [inputs[0][train_ids], inputs[0][test_ids]], [targets[0][train_ids], targets[0][test_ids]]
+        rows, test_rows, test_index = train_ids.numpy(), test_ids.numpy(), index[test_ids.numpy()]
         unchanged = [unchanged[0][train_ids], unchanged[0][test_ids]] if reading else inputs
-        rows, test_index = train_ids.numpy(), index[test_ids.numpy()]
         test_sources, raw_inputs = tuple(f"row {label}" for label in test_index), raw_inputs[test_ids[:RAW_SAMPLES]]
     else:
-        test_index = data[2].index if isinstance(data[2], pd.DataFrame) else pd.RangeIndex(len(data[2]))
         test_sources = tuple(f"test row {label}" for label in test_index)
     sources = tuple(f"row {label}" for label in index[rows])
-    reading = {**reading, **columns, "labels": label_type}
+    reading, val_count = {**reading, **columns, "labels": label_type}, gathered.parts[0].val_count
     arrays = Arrays(
         inputs[0], targets[0], inputs[1], targets[1], task, sources=sources, reading=reading, test_sources=test_sources,
-        raw_test_inputs=raw_inputs[:RAW_SAMPLES].clone(), notes=_say_row_numbers(data[0]),
+        raw_test_inputs=raw_inputs[:RAW_SAMPLES].clone(), notes=(*gathered.notes, *notes, *_say_row_numbers(tables[0])),
+        val_n=torch.from_numpy(rows >= len(rows) - val_count) if val_count else None,
         given_inputs=(unchanged[0], unchanged[1]),
     )  # fmt: skip
+    if gathered.has_owners:
+        owner_k = np.array(gathered.list_owners(), object)
+        arrays = replace(
+            arrays, owners=find_owners(owner_k[rows], owner_k[test_rows]), test_owners=tuple(owner_k[test_rows])
+        )
     return arrays, index, rows, test_index
 
 
-def check_labels_fit(inputs: Any, labels: Any) -> None:
-    """Raise UsageError unless there is a label for each input, in its order."""
-    rows_of = [getattr(part, "index", None) for part in (inputs, labels)]
-    if all(isinstance(one, pd.Index) for one in rows_of) and _is_shuffled(*rows_of):
-        raise UsageError(
-            "X and y have the same index in a different order: pass y.loc[X.index], or reset both indexes."
-        )
-    if len(inputs) != len(labels):
-        raise UsageError(f"X has {len(inputs):,} samples but y has {len(labels):,}: pass one label per sample.")
+def find_owners(name_n: np.ndarray, name_m: np.ndarray) -> Owners:
+    """Return the owners of training and test samples of these names, in alphabetical order."""
+    names = pd.Index(sorted({name or NOBODY for name in name_n}), dtype=object)
+    owner_n, owner_m = (
+        torch.from_numpy(names.get_indexer(one).astype(np.int64))
+        for one in (np.where(name_n == "", NOBODY, name_n), name_m)
+    )
+    return Owners(owner_n, tuple(names), test_owner_m=owner_m if bool((owner_m >= 0).all()) else None)
+
+
+def _split_part(part: Part, label_column: str | None) -> tuple[Any, Any]:
+    """Return the inputs and the labels."""
+    if part.labels is not None:
+        return part.inputs, part.labels
+    if not isinstance(part.inputs, pd.DataFrame):
+        raise UsageError(f"the samples, {describe_object(part.inputs)}, have no labels: {FORMS}.")
+    return _split_table(part.inputs, label_column)
+
+
+def _pad_sequences(parts: Sequence[Any]) -> tuple[list[Tensor], tuple[str, ...]]:
+    """Return inputs as tensors, and a note where sequences [T, F] of different lengths are filled up with NaN."""
+    lists = [list_objects(part) or [] for part in parts]
+    shapes = measure_shapes([one for items in lists for one in items]) if all(lists) else set()
+    widths = {shape[1] if shape and len(shape) == 2 else None for shape in shapes}
+    if len(shapes) < 2 or len(widths) > 1 or None in widths:
+        return [_to_tensor(part) for part in parts], ()
+    T = max(shape[0] for shape in shapes if shape)
+    return [fill_steps(items, T) for items in lists], (f"sequences are filled up to the longest, of {T:,} steps",)
+
+
+def fill_steps(sequences: Sequence[Any], T: int) -> Tensor:
+    """Return sequences [n, T, F] with NaN after the end of each."""
+    if 4 * len(sequences) * T * sequences[0].shape[1] > memory() / COPIES:
+        raise UsageError(f"{len(sequences):,} sequences of up to {T:,} steps do not fit into memory: cut the longest.")
+    filled_nTF = torch.full((len(sequences), T, sequences[0].shape[1]), torch.nan)
+    for filled_TF, one in zip(filled_nTF, sequences, strict=True):
+        filled_TF[: len(one)] = _to_tensor(one)
+    return filled_nTF
 
 
 def _say_row_numbers(table: Any) -> tuple[str, ...]:
@@ -160,11 +209,6 @@ def _split_table(table: pd.DataFrame, label_column: str | None) -> tuple[pd.Data
     return table.drop(columns=label_column), table[label_column]
 
 
-def _is_shuffled(index: pd.Index, other: pd.Index) -> bool:
-    """Return whether an index has the names of another one in another order."""
-    return not index.equals(other) and index.is_unique and len(index) == len(other) and index.isin(other).all()
-
-
 def take_columns(values: Any, reading: Mapping[str, Any]) -> Any:
     """Return a table with the columns that ``reading`` names, in their order, and anything else as it is."""
     names = reading.get("columns")
@@ -176,22 +220,11 @@ def take_columns(values: Any, reading: Mapping[str, Any]) -> Any:
     return values.iloc[:, [places[name] for name in names]]
 
 
-def _collect(dataset: TorchDataset) -> tuple[Tensor, np.ndarray]:
-    """Read a Dataset of PyTorch, whose samples are pairs of input and label."""
-    samples = [dataset[i] for i in range(len(dataset))]  # type: ignore[arg-type]
-    if not samples or not all(isinstance(sample, tuple | list) and len(sample) == 2 for sample in samples):
-        raise UsageError("a Dataset needs at least one sample (input, label).")
-    inputs, labels = zip(*samples, strict=True)
-    try:
-        tensors = [one if isinstance(one, Tensor) else torch.tensor(np.asarray(one)) for one in inputs]
-        return torch.stack(tensors), np.asarray(labels)
-    except (RuntimeError, TypeError, ValueError) as error:
-        raise UsageError(f"the samples of the Dataset differ in shape or are not numeric: {error}.") from error
-
-
-def _to_tensor(values: Any) -> Tensor:
+def _to_tensor(values: Any, name: str = "X") -> Tensor:
     """Return inputs, an array or table of numbers, as a tensor."""
     if isinstance(values, Tensor):
+        if values.is_complex():
+            raise UsageError(f"{name} must be real, not complex: torch.view_as_real makes two numbers of each.")
         return values.detach().cpu()
     if isinstance(values, pd.DataFrame):
         words = [str(column) for column, kind in values.dtypes.items() if kind.kind not in "biuf"]
@@ -201,14 +234,28 @@ def _to_tensor(values: Any) -> Tensor:
                 "example with pandas.get_dummies."
             )
         values = values.to_numpy(dtype=np.float64, na_value=np.nan)
+    items = list_objects(values)
     try:
-        array = np.asarray(values)
-    except ValueError as error:
-        raise UsageError(f"the samples of X differ in shape: {error}") from error
+        array = np.asarray(values if items is None or getattr(values, "ndim", 1) > 1 else _detach(items))
+    except (ValueError, TypeError, RuntimeError) as error:
+        shapes = [str(get_shape(one)) for one in (items or ())[:1000] if get_shape(one) is not None]
+        found = f" ({listed(list(dict.fromkeys(shapes)), 3)})" if shapes else ""
+        raise UsageError(
+            f"the samples of {name} differ in shape{found}: fill them up to one length; images need to be arrays or of "
+            "PIL, and waveforms dataset_name='audiofolder' with their sample_rate."
+        ) from error
+    if array.dtype == object and all(isinstance(one, int | float | np.number | None) for one in array.flat):
+        array = array.astype(np.float64)
     if array.dtype.kind not in "biuf" or array.ndim == 0:
-        raise UsageError(f"X has the type {array.dtype}, which is not numeric: {FORMS}.")
+        if name != "X":
+            raise UnfitInputs(describe_object(values))
+        raise UsageError(f"X is {describe_object(values)}, which is not numeric: {NUMBERS}.")
     array = array.astype(np.float64) if array.dtype.kind == "f" else array
     return torch.from_numpy(np.require(array, requirements=["C", "W"]))  # PyTorch warns of arrays that are read-only
+
+
+def _detach(items: list[Any]) -> list[Any]:
+    return [convert_array(one) for one in items] if items and isinstance(items[0], Tensor) else items
 
 
 def _scale_images(parts: Sequence[Tensor]) -> tuple[list[Tensor], dict[str, Any]]:
@@ -232,8 +279,21 @@ def store_inputs(values: Any, input_shape: tuple[int, ...], reading: Mapping[str
     model says of its samples. Raises UsageError for other inputs."""
     if reading.get("kind") == "table" and is_table_of(values, reading):
         return encode_frame(values.to_frame().T.infer_objects() if isinstance(values, pd.Series) else values, reading)
-    inputs = encode_given(_to_tensor(take_columns(values, reading)), reading)
-    return describe_samples(input_shape, reading).store(inputs)
+    samples, items = describe_samples(input_shape, reading), list_objects(values)
+    if len(input_shape) == 2 and input_shape[0] > 1 and items:  # sequences may be shorter
+        T, F = samples.raw_shape
+        if all(shape and shape[1:] == (F,) and shape[0] <= T for shape in measure_shapes(items)):
+            values = fill_steps(items, T)
+    inputs = _to_tensor(take_columns(values, reading), "the inputs")
+    if inputs.dim() not in {1: (1, 2), 2: (1, 2, 3), 3: (2, 3, 4)}[len(input_shape)] or 0 in inputs.shape[1:]:
+        raise UnfitInputs(describe_object(inputs))
+    if not len(inputs) and len(input_shape) == 3:
+        return samples.store(inputs.to(torch.uint8))
+    if "tokenizer" in reading:
+        size = Tokenizer(reading["tokenizer"]).size
+        if not bool(((inputs >= 0) & (inputs < size) & (inputs == inputs.long())).all()):
+            raise UnfitInputs(f"{describe_object(inputs)} with other numbers than the tokens 0 to {size - 1}")
+    return samples.store(encode_given(inputs, reading))
 
 
 def is_table_of(values: Any, reading: Mapping[str, Any]) -> bool:
@@ -253,13 +313,14 @@ def encode_frame(frame: pd.DataFrame, reading: Mapping[str, Any]) -> Tensor:
     return inputs_RF
 
 
-def _read_labels(parts: Sequence[Any]) -> tuple[list[Tensor], Task, str | None]:
+def read_labels(parts: Sequence[Any]) -> tuple[list[Tensor], Task, str | None]:
     """Return the labels as a task has them, the task, and the type of the names of classes: words and whole numbers are
     classes, fractions are values, several columns of 0 and 1 are findings, or classes where each row has one."""
-    arrays = [part.numpy(force=True) if isinstance(part, Tensor) else np.asarray(part) for part in parts]
+    arrays = [convert_array(part) for part in parts]
+    _check_labels(parts, arrays)
+    arrays = [part[:, 0] if part.shape[1:] == (1,) else part for part in arrays]
     both = np.concatenate(arrays)
-    if both.ndim > 1 and both.shape[1] == 1:
-        arrays, both = [part[:, 0] for part in arrays], both[:, 0]
+    arrays = [part.astype(both.dtype) for part in arrays] if both.dtype.kind == "U" else arrays  # 1 is '1'
     unknown = int(pd.isna(both).sum())
     if both.ndim > 1:
         columns = list(getattr(parts[0], "columns", range(both.shape[1])))
@@ -288,6 +349,22 @@ def _read_labels(parts: Sequence[Any]) -> tuple[list[Tensor], Task, str | None]:
     return targets, Classification([str(value) for value in classes]), _find_type(classes)
 
 
+def _check_labels(parts: Sequence[Any], arrays: Sequence[np.ndarray]) -> None:
+    """Raise UsageError unless labels are a word or a number for each sample, or a row of numbers."""
+    for part, array in zip(parts, arrays, strict=True):
+        is_plain = array.dtype.kind in "biufUSMT" or array.dtype == object and all(map(is_scalar, array.flat))
+        has_columns = array.shape[1:] not in ((), (1,))
+        if has_columns and array.dtype.kind not in "biuf":
+            is_plain = array.dtype == object and all(isinstance(one, int | float | np.number) for one in array.flat)
+        if not is_plain or array.ndim not in (1, 2) or 0 in array.shape[1:]:
+            raise UsageError(
+                f"y is {describe_object(part)}: pass a class or a number for each sample, or a row of numbers."
+            )
+    first, last = arrays[0], arrays[-1]
+    if first[:1].size != last[:1].size or (first.dtype.kind == "M") != (last.dtype.kind == "M"):
+        raise UsageError(f"y is {describe_object(first)}, but y_test {describe_object(last)}: pass them alike.")
+
+
 def _find_type(classes: Sequence[Any]) -> str:
     """Return the type of the names of classes, which a run stores as words."""
     found = {type(value).__name__ for value in classes}
@@ -305,6 +382,6 @@ def read_names(names: Sequence[str], label_type: str | list[Any] | None) -> np.n
     return np.array([int(name) for name in names] if is_number else names)
 
 
-def _as_stored(targets: Tensor, task: Task) -> Tensor:
+def shape_targets(targets: Tensor, task: Task) -> Tensor:
     """Return targets in the form that a task takes: of values with a forecast to beat."""
     return targets.view(len(targets), 1, -1).expand(-1, 2, -1) if task.kind == "regression" else targets

@@ -3,38 +3,32 @@
 from __future__ import annotations
 
 import dataclasses
-import hashlib
-from collections.abc import Mapping
-from dataclasses import dataclass, field
+from collections.abc import Iterable
 from typing import Any
 
 import numpy as np
 import pandas as pd
-from pandas.api.types import infer_dtype
-from torch import Tensor
 
-from decentralized.api.inputs.user_data import LABELS, GivenData, check_labels_fit
-from decentralized.data.columns.cell_counts import FEW
+from decentralized.api.inputs.containers import gather_data
+from decentralized.api.inputs.given_parts import LABELS, Gathered, Part, convert_array, fill_owners
+from decentralized.api.inputs.held_data import HeldData, keep_whole_classes, list_cells, spell_classes
 from decentralized.data.columns.row_sources import Source, tabulate_frame
 from decentralized.data.core.arrays import ReadOptions
 from decentralized.data.labelling.sample_list import OUTCOMES
 from decentralized.data.readers.feature_table import TableData, make_samples
-from decentralized.data.tables.table_files import one_line, plain_name
-from decentralized.utils.config.data_flags import ReaderFlags
-from decentralized.utils.config.fields import read_type_hints
+from decentralized.data.tables.table_files import Table, one_line, plain_name
 from decentralized.utils.errors import UsageError
-from decentralized.utils.files import read_bytes
-from decentralized.utils.registry import DATASETS
 
 
-@dataclass(eq=False)
-class Frames:
-    """One DataFrame with its labels, or one for training and one for testing. ``label``: their column, where no flag
-    has to say it."""
+class Frames(HeldData):
+    """Hold one DataFrame with its labels, or one for training and one for testing. ``label``: their column, where no
+    flag has to say it."""
 
-    parts: list[pd.DataFrame]
-    label: str | None
-    _last: tuple[Any, TableData] | None = field(default=None, init=False)
+    reader = "table"
+
+    def __init__(self, gathered: Gathered, parts: list[pd.DataFrame], label: str | None):
+        super().__init__(gathered)
+        self.parts, self.label = parts, label
 
     def has_only_numbers(self, label_column: str | None) -> bool:
         """Return whether all columns but the labels are numbers."""
@@ -43,44 +37,28 @@ class Frames:
             kind.kind in "biuf" for part in self.parts for name, kind in part.dtypes.items() if str(name) != label
         )
 
-    def register(self) -> str:
-        """Register them as a data set, and return its name."""
-        places = [("row", "")] if len(self.parts) == 1 else [("row", "train"), ("test row", "test")]
-        self._sources = [
-            Source(tabulate_frame(part), *place, names=part.index)
-            for part, place in zip(self.parts, places, strict=True)
-        ]
-        digest = hashlib.sha256()
-        for table in (source.table for source in self._sources):
-            digest.update(repr([self.label, *table.types.items()]).encode())
-            digest.update(pd.util.hash_pandas_object(table.cells, index=False).to_numpy().astype("<u8").tobytes())
-        names = list(self._sources[0].table.cells)
-        self._frames = [part.set_axis(names, axis=1).copy() for part in self.parts]  # the program may change its own
-        self.name = f"table-{digest.hexdigest()[:6]}"
-        DATASETS[self.name] = lambda path, options: self.read(options).arrays
-        return self.name
+    def list_content(self) -> Iterable[bytes]:
+        """Take a copy of the cells, since the program may change its own, and return them."""
+        frames, owner = add_owner_column(self.gathered, self.parts)
+        self.flags = {"owner_column": owner} if owner else {}
+        self._sources = list_sources(self.gathered, frames)
+        names = list(self._sources[0].table.cells)[: self.parts[0].shape[1]]
+        self._frames = [part.set_axis(names, axis=1).copy() for part in self.parts]
+        return list_cells((source.table for source in self._sources), self.label)
 
-    def read(self, options: ReadOptions) -> TableData:
-        """Return the samples; the last ones are kept, since a run asks for them several times."""
-        key = dataclasses.replace(options, progress=False), options.columns and read_bytes(options.columns, "--columns")
-        if self._last is None or self._last[0] != key:
-            self._last = key, self._read(options)
-        return self._last[1]
-
-    def _read(self, options: ReadOptions) -> TableData:
+    def make_samples(self, options: ReadOptions) -> TableData:
+        """Return the samples, with what the types of the columns add to those of a file."""
         usual = (plain_name(self.label),) if self.label else OUTCOMES
         if options.label_column is None and self.label and not options.columns:
             options = dataclasses.replace(options, label_column=one_line(self.label))
-        asked, notes = plain_name(options.label_column or ""), []
-        named = (one.dropna().astype(object) for name, one in self._frames[0].items() if plain_name(str(name)) == asked)
-        whole = [one for one in named if infer_dtype(one) == "integer" and FEW < one.nunique() <= len(one) / 2]
-        if whole and not options.label_kind and not options.columns:
-            options = dataclasses.replace(options, label_kind="classes")
-            notes.append(f"the whole numbers in {whole[0].name} are classes: label_kind='value' predicts a value")
+        options, notes = keep_whole_classes(self._frames[0], options.label_column, options)
         data = make_samples(self._sources, options, "the DataFrame", usual)
+        if self.gathered.parts[0].file is not None:
+            return data
         reading = dict(data.arrays.reading)
-        if data.arrays.task.one_class:
-            reading["labels"] = self._spell_classes(data)
+        if data.arrays.task.one_class and reading["label"] in self._frames[0]:
+            labels = pd.concat([frame[reading["label"]].astype(object) for frame in self._frames])
+            reading["labels"] = spell_classes(data, labels)
         given = self._frames[0].drop(columns=reading["label"], errors="ignore")
         are_numbers = all(one["kind"] == "number" for one in reading["columns"])
         if are_numbers and all(kind.kind in "biuf" for kind in given.dtypes):
@@ -88,60 +66,91 @@ class Frames:
         arrays = dataclasses.replace(data.arrays, reading=reading, notes=(*data.arrays.notes, *notes))
         return dataclasses.replace(data, arrays=arrays)
 
-    def _spell_classes(self, data: TableData) -> str | list[Any]:
-        """Return the type of the labels; or the label of each class, where its name and a type do not give it."""
-        arrays = data.arrays
-        labels = pd.concat([frame[arrays.reading["label"]].astype(object) for frame in self._frames], ignore_index=True)
-        labels = labels.iloc[np.concatenate([data.rows_n, data.rows_m])]
-        firsts = labels.groupby(np.concatenate([arrays.targets_n, arrays.test_targets_m])).first().tolist()
-        firsts = [one.item() if isinstance(one, np.generic) else one for one in firsts]
-        if all(isinstance(one, bool) for one in firsts):
-            return "bool"
-        if all(name.removeprefix("-").isdecimal() for name in arrays.task.names) and str not in map(type, firsts):
-            return "int"
-        is_plain = len(set(map(type, firsts))) == 1 and isinstance(firsts[0], str | float)
-        return firsts if is_plain and firsts != list(arrays.task.names) else "str"
 
-    def describe(self, config: Mapping[str, Any]) -> GivenData:
-        """Return them as the run with these flags has read them."""
-        flags: dict[str, Any] = {name: tuple(one) if isinstance(one, list) else one for name, one in config.items()}
-        data = self.read(ReadOptions(**{name: flags[name] for name in read_type_hints(ReaderFlags) if name in flags}))
-        first, last = self.parts[0].index, self.parts[-1].index
-        test_index = last[data.rows_m - len(first) * (len(self.parts) - 1)]
-        return GivenData(self.name, data.arrays, first, data.rows_n, test_index)
+def list_sources(gathered: Gathered, frames: list[pd.DataFrame]) -> list[Source]:
+    """Return the tables of the parts, with one of its own for the validation rows."""
+    places = [("row", "")] if len(frames) == 1 else [("row", "train"), ("test row", "test")]
+    sources = []
+    for part, frame, (place, split) in zip(gathered.parts, frames, places, strict=True):
+        end = len(frame) - part.val_count
+        for rows, name in ((slice(end), split), (slice(end, None), "val"))[: 1 + bool(part.val_count)]:
+            sources.append(Source(tabulate_part(part, frame.iloc[rows]), place, name, part.names[rows]))
+    return sources
+
+
+def tabulate_part(part: Part, frame: pd.DataFrame) -> Table:
+    """Return a DataFrame as a table; cells that come from a file keep what that says of them."""
+    table = tabulate_frame(frame)
+    return (
+        table if part.file is None else dataclasses.replace(table, types=part.file.types, separator=part.file.separator)
+    )
+
+
+def add_owner_column(gathered: Gathered, frames: list[pd.DataFrame]) -> tuple[list[pd.DataFrame], str | None]:
+    """Return the tables with a column of the owners that the program has named, and its name."""
+    if not gathered.has_owners:
+        return frames, None
+    name = find_free_name("owner", frames[0])
+    pairs = zip(gathered.parts, frames, strict=True)
+    return [frame.rename(columns=str).assign(**{name: fill_owners(part)}) for part, frame in pairs], name
+
+
+def find_free_name(name: str, frame: pd.DataFrame) -> str:
+    """Return a name that no column has."""
+    while plain_name(name) in {plain_name(str(column)) for column in frame.columns}:
+        name += "*"
+    return name
 
 
 def collect_frames(data: Any, given: list[str] | None = None) -> Frames | None:
     """Return the DataFrames of a program with their labels; None for other data. ``given``: the columns of the
     DataFrame that a model was trained on, which an array of this width has too."""
-    if isinstance(data, pd.DataFrame) and has_own_names(data):
-        usual = [str(name) for name in data.columns if str(name).lower() in LABELS]
-        return Frames([data], usual[0] if len(usual) == 1 else None)
-    if not isinstance(data, tuple | list) or len(data) not in (2, 4):
-        return None
-    first = data[0]
-    if given and not isinstance(first, pd.DataFrame) and np.shape(first)[1:] == (len(given),):
-        first = pd.DataFrame(np.asarray(first), columns=given)
+    gathered = gather_data(data)
+    first, labels = gathered.parts[0].inputs, gathered.parts[0].labels
+    if given and labels is not None and not isinstance(first, pd.DataFrame):
+        first = convert_array(first, "X")
+        first = pd.DataFrame(first, columns=given) if first.shape[1:] == (len(given),) else None
     if not isinstance(first, pd.DataFrame) or not has_own_names(first):
         return None
-    labels = [np.asarray(one.numpy(force=True) if isinstance(one, Tensor) else one) for one in data[1::2]]
-    if labels[0].ndim != 1 and labels[0].shape[1:] != (1,):  # several values or findings
+    if labels is not None and convert_array(labels).shape[1:] not in ((), (1,)):  # several values or findings
+        is_numeric = all(kind.kind in "biuf" for kind in first.dtypes)
+        if is_numeric or not np.isin(convert_array(labels), (0, 1)).all():
+            return None
+    found = join_labels(gathered, first)
+    if found is None:
         return None
-    name = str(data[1].columns[0] if isinstance(data[1], pd.DataFrame) else getattr(data[1], "name", None) or "value")
-    while plain_name(name) in {plain_name(str(column)) for column in first.columns}:
-        name += "*"
-    parts = []
-    for inputs, named, values in zip((first, *data[2:3]), data[1::2], labels, strict=True):
-        check_labels_fit(inputs, named)
+    usual = [str(name) for name in first.columns if str(name).lower() in LABELS]
+    return Frames(gathered, found[0], found[1] or (usual[0] if len(usual) == 1 else None))
+
+
+def join_labels(gathered: Gathered, first: pd.DataFrame) -> tuple[list[pd.DataFrame], str | None] | None:
+    """Return each part as a table with the columns of the first one and its labels, and what ``label_column`` calls
+    these; None where an array has another width."""
+    frames, names = [], list[str]()
+    if (labels := gathered.parts[0].labels) is not None:
+        count = int(np.prod(convert_array(labels).shape[1:]))
+        usual = [getattr(labels, "name", None) or "value"] if count == 1 else range(count)
+        names = [find_free_name(str(name), first) for name in getattr(labels, "columns", usual)]
+    for k, part in enumerate(gathered.parts):
+        inputs = part.inputs if k else first
         if not isinstance(inputs, pd.DataFrame):
-            if np.shape(inputs)[1:] != first.shape[1:]:
+            if (array := convert_array(inputs, "X_test")).shape[1:] != first.shape[1:]:
                 return None
-            inputs = pd.DataFrame(np.asarray(inputs), columns=first.columns)
+            inputs = pd.DataFrame(array, columns=first.columns)
         elif missing := [str(column) for column in first.columns if column not in inputs]:
             raise UsageError(f"X lacks columns that the training samples have: {', '.join(missing[:5])}.")
-        column = named.array if isinstance(named, pd.Series) else values.ravel()
-        parts.append(inputs[first.columns].set_axis(list(map(str, first.columns)), axis=1).assign(**{name: column}))
-    return Frames(parts, name)
+        if (part.labels is None) != (labels is None):
+            raise UsageError("the training and the test data differ in their form: pass both in the same form.")
+        frame = inputs[first.columns].set_axis(list(map(str, first.columns)), axis=1)
+        if isinstance(part.labels, pd.Series) and len(names) == 1:
+            frame = frame.assign(**{names[0]: part.labels.array})
+        elif part.labels is not None:
+            columns = convert_array(part.labels).reshape(len(frame), -1).T
+            if len(columns) != len(names):
+                raise UsageError(f"y has {len(names)} columns, but y_test has {len(columns)}: pass equal shapes.")
+            frame = frame.assign(**dict(zip(names, columns, strict=True)))
+        frames.append(frame)
+    return frames, ",".join(names) or None
 
 
 def has_own_names(frame: pd.DataFrame) -> bool:

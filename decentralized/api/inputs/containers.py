@@ -1,0 +1,277 @@
+"""Gather the samples of whatever a program passes as its data: pairs of arrays, tables, data sets, and dictionaries of
+these by owner or by part."""
+
+from __future__ import annotations
+
+import os
+import warnings
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pandas as pd
+
+from decentralized.api.inputs.given_parts import (
+    FORMS,
+    LABELS,
+    Gathered,
+    Part,
+    are_words,
+    check_labels_fit,
+    convert_array,
+    describe_object,
+    is_scalar,
+    join_parts,
+    list_objects,
+    make_part,
+    make_plain,
+)
+from decentralized.api.inputs.sample_records import choose_fields, is_dataset, is_hub_data, name_owners, read_fields
+from decentralized.data.columns.row_sources import match_sources, read_sources
+from decentralized.data.core.file_search import listed
+from decentralized.data.labelling.folder_layouts import labelled_files
+from decentralized.data.labelling.manifest_table import MANIFEST
+from decentralized.data.labelling.sample_list import OUTCOMES, PARTS
+from decentralized.data.readers.audio import AUDIO
+from decentralized.data.readers.image_folders import IMAGES
+from decentralized.data.readers.text_files import TEXT_COLUMNS
+from decentralized.data.recognition import recognize
+from decentralized.utils.errors import UsageError
+from decentralized.utils.stored.formats import FORMAT
+
+Splits = dict[str, Part]  # by train, val and test
+Flags = Mapping[str, Any]
+
+
+def gather_data(data: Any, owners: Any = None, flags: Flags | None = None) -> Gathered:
+    """Return the samples of a program. ``flags``: its keywords, of which some name columns. Raises UsageError for what
+    has no samples."""
+    if isinstance(data, Gathered):
+        return data
+    notes: list[str] = []
+    splits = _read_splits(data, flags or {}, notes)
+    if owners is not None:
+        splits = _add_owners(splits, owners)
+    if "val" in splits and "test" not in splits:
+        splits["test"] = splits.pop("val")
+        notes.append("there is no test set: the validation samples are the test set")
+    train = splits["train"]
+    if val := splits.get("val"):
+        train = join_parts({"train": train, "validation": replace(val, names=_mark_validation(val.names))})
+        train = replace(train, val_count=len(val.names))
+    return Gathered([train, splits["test"]] if "test" in splits else [train], list(dict.fromkeys(notes)))
+
+
+def _mark_validation(names: pd.Index) -> pd.Index:
+    """Return names that differ from those of the training samples."""
+    if not isinstance(names, pd.MultiIndex):
+        return pd.Index([f"validation {name}" for name in names])
+    return pd.MultiIndex.from_tuples([(*name[:-1], f"validation {name[-1]}") for name in names], names=names.names)
+
+
+def _read_splits(data: Any, flags: Flags, notes: list[str]) -> Splits:
+    """Return the parts of any form of data."""
+    if isinstance(data, str | os.PathLike):
+        return _read_path(Path(data).expanduser(), flags, notes)
+    if isinstance(data, Mapping) and data:
+        return _read_dictionary(data, flags, notes)
+    if not is_hub_data(data) and hasattr(data, "to_pandas"):  # a table of Polars or Arrow
+        data = data.to_pandas()
+    elif isinstance(data, np.ndarray):
+        data = make_plain(data)
+    if (
+        isinstance(data, pd.Series)
+        and isinstance(data.index, pd.DatetimeIndex | pd.PeriodIndex)
+        and data.dtype.kind in "iuf"
+    ):
+        data = data.to_frame(data.name or "value")
+    if isinstance(data, pd.DataFrame):
+        return {"train": make_part(data)}
+    if isinstance(data, tuple | list) and len(data) in (2, 4) and not any(isinstance(one, str) for one in data):
+        if _are_train_and_test(data, flags):
+            return _read_parts(dict(zip(("train", "test"), data, strict=True)), flags, notes)
+        if not any(map(is_dataset, data[1::2])):
+            return _read_arrays(data, flags)
+    items = list_objects(data)
+    if are_words(items):
+        return {"train": make_part(data)}
+    has_samples = bool(items) and all(isinstance(one, Mapping | tuple | list) for one in items or ())
+    has_samples = has_samples and not (isinstance(data, tuple) and len(data) <= 6)
+    if has_samples and isinstance(data[0], list) and all(map(is_scalar, data[0])) and not are_words(data[0][:1]):
+        has_samples = False  # rows of numbers
+    if has_samples or is_dataset(data) or isinstance(data, Iterator) or _is_like_dataset(data):
+        return {"train": choose_fields(read_fields(data, notes), flags, notes)}
+    if items and all(map(is_dataset, items)):
+        raise UsageError(
+            f"the data are {describe_object(data)}: name them in a dictionary, by owner or as train, val and test."
+        )
+    raise UsageError(f"cannot read data that are {describe_object(data)}: {FORMS}.")
+
+
+def _is_like_dataset(data: Any) -> bool:
+    """Return whether this is a class of the program's that has the methods of a Dataset."""
+    is_known = hasattr(data, "shape") or type(data).__module__ == "builtins"
+    return not is_known and hasattr(data, "__getitem__") and hasattr(data, "__len__")
+
+
+def _are_train_and_test(data: Any, flags: Flags) -> bool:
+    """Return whether two objects are two data sets, and not X and y."""
+    if len(data) != 2:
+        return False
+    first, second = data
+    if all(isinstance(one, pd.DataFrame) for one in data):
+        names = {*LABELS, str(flags.get("label_column")).lower()}
+        has_label = any(str(name).lower() in names for name in first.columns)
+        is_alike = first.shape[1] > 1 and set(first.columns) == set(second.columns) and not first.equals(second)
+        return is_alike and (has_label or len(first) != len(second))
+    if all(isinstance(one, tuple) and len(one) == 2 and not any(map(is_scalar, one)) for one in data):
+        return True
+    return all(map(is_dataset, data))
+
+
+def _read_arrays(data: Any, flags: Flags) -> Splits:
+    """Return the parts of (X, y) or (X, y, X_test, y_test)."""
+    if any(labels is None for labels in data[1::2]) and not are_words(list_objects(data[0])):
+        raise UsageError(f"y is None, but only texts for a language model need no labels: {FORMS}.")
+    if (label := flags.get("label_column")) is not None:
+        is_feature = isinstance(data[0], pd.DataFrame) and str(label) in map(str, data[0].columns)
+        warnings.warn(
+            "label_column has no effect, since y has the labels"
+            + f"; the column {label} of X is an input: remove it, or pass the DataFrame without y" * is_feature,
+            stacklevel=2,
+        )
+    counts = [getattr(one, "shape", None) or (len(one) if isinstance(one, list) else None,) for one in data]
+    if len(data) == 4 and counts[0][0] == counts[2][0] != counts[1][0] == counts[3][0]:
+        raise UsageError("the data have the order of train_test_split: pass (X_train, y_train, X_test, y_test).")
+    pairs = zip(("train", "test"), data[::2], data[1::2], strict=False)
+    return {name: make_part(_read_inputs(inputs), labels) for name, inputs, labels in pairs}
+
+
+def _read_inputs(inputs: Any) -> Any:
+    """Return X; of a Dataset its samples, and of dictionaries of cells their table."""
+    if isinstance(inputs, dict) and inputs and all(isinstance(one, list) for one in inputs.values()):
+        if all(is_scalar(cell) for one in inputs.values() for cell in one[:1]):
+            return choose_fields({f"{key}": one for key, one in inputs.items()}, {}, [], has_labels=False).inputs
+    if is_dataset(inputs) or isinstance(inputs, list) and inputs and isinstance(inputs[0], Mapping):
+        return choose_fields(read_fields(inputs, []), {}, [], has_labels=False).inputs
+    return inputs
+
+
+def _read_dictionary(data: Mapping[Any, Any], flags: Flags, notes: list[str]) -> Splits:
+    """Return the parts of a dictionary of columns, of parts, or of owners."""
+    data = {str(key): value for key, value in data.items()}
+    if {"data", "target"} <= data.keys() and hasattr(data["data"], "shape"):  # as scikit-learn loads them
+        return {"train": make_part(data["data"], data["target"])}
+    columns = {*LABELS, *TEXT_COLUMNS, *(str(flags.get(name)).lower() for name in ("label_column", "text_column"))}
+    if any(key.lower() in columns and _is_column(value) for key, value in data.items()):
+        if odd := [key for key, value in data.items() if not _is_column(value)]:
+            raise UsageError(f"the column {odd[0]} is {describe_object(data[odd[0]])}: give it a value a sample.")
+        fields = {key: list_objects(one) or convert_array(make_plain(one), key) for key, one in data.items()}
+        return {"train": choose_fields(fields, flags, notes)}
+    if any(PARTS.get(key.lower()) == "train" for key in data):
+        return _read_parts(data, flags, notes)
+    return _read_owners(data, flags, notes)
+
+
+def _is_column(value: Any) -> bool:
+    is_table = isinstance(value, pd.DataFrame) or is_dataset(value)
+    return isinstance(value, list) or not is_table and bool(getattr(value, "shape", ()))
+
+
+def _read_parts(data: Mapping[str, Any], flags: Flags, notes: list[str]) -> Splits:
+    """Return the parts that a dictionary names."""
+    splits: Splits = {}
+    for name, value in data.items():
+        split = PARTS.get(name.lower())
+        if split is None or split in splits:
+            notes.append(f"the part {name} is left out: train, validation and test are read")
+            continue
+        found = _read_splits(value, flags, notes)
+        if len(found) > 1:
+            raise UsageError(f"the part {name} has test samples of its own: pass them as the part test.")
+        if split != "train" and _has_no_labels(found["train"]):
+            notes.append(f"the part {name} has no labels, and is left out")
+        else:
+            splits[split] = found["train"]
+    return splits
+
+
+def _has_no_labels(part: Part) -> bool:
+    """Return whether all labels are missing, as in the test sets of competitions."""
+    if part.labels is not None:
+        return bool(pd.isna(convert_array(part.labels)).all())
+    columns = part.inputs.items() if isinstance(part.inputs, pd.DataFrame) else ()
+    labels = [column for name, column in columns if str(name).lower() in LABELS]
+    return bool(labels) and all(column.isna().all() for column in labels)
+
+
+def _read_owners(data: Mapping[str, Any], flags: Flags, notes: list[str]) -> Splits:
+    """Return the parts of all owners together. A sample is called by its owner and its row there."""
+    of_splits: dict[str, dict[str, Part]] = {"train": {}, "val": {}, "test": {}}
+    for owner, value in data.items():
+        try:
+            splits = _read_splits(value, flags, notes)
+        except UsageError as error:
+            raise UsageError(f"the data of the owner {owner!r}: {error}") from error
+        for split, part in splits.items():
+            if part.owners is not None:
+                raise UsageError(f"the data of the owner {owner!r} name owners again: name them in one place.")
+            rows = part.names.to_flat_index()
+            names = pd.MultiIndex.from_arrays([[owner] * len(rows), rows], names=["owner", "row"])
+            of_splits[split][owner] = replace(part, names=names, owners=name_owners([owner] * len(rows)))
+    if of_splits["test"] and (untested := [owner for owner in data if owner not in of_splits["test"]]):
+        notes.append(f"owners without test samples: {listed(untested, 5)}; the test set is that of the others")
+    return {split: join_parts(parts) for split, parts in of_splits.items() if parts}
+
+
+def _add_owners(splits: Splits, owners: Any) -> Splits:
+    """Return the parts with the owners of the training samples, or with those of each part."""
+    if splits["train"].owners is not None:
+        raise UsageError("the data name their owners already: remove owners=.")
+    if is_scalar(owners) or not hasattr(owners, "__len__") or isinstance(owners, Mapping | set):
+        raise UsageError(
+            f"owners is {describe_object(owners)}: pass the owner of each sample, or a column's name as owner_column=."
+        )
+    is_nested = isinstance(owners, tuple | list) and len(owners) == len(splits) and not any(map(is_scalar, owners))
+    order = [name for name in ("train", "val", "test") if name in splits]
+    for name, values in zip(order, owners if is_nested else [owners], strict=False):
+        names = name_owners(values)
+        check_labels_fit(splits[name].inputs, values, "owners", "owner")
+        splits = splits | {name: replace(splits[name], owners=names)}
+    return splits
+
+
+def _read_path(path: Path, flags: Flags, notes: list[str]) -> Splits:
+    """Return the parts of the tables, or of the class folders, that one owner has."""
+    label = flags.get("label_column")
+    if not os.path.exists(path):
+        raise UsageError(f"the file or folder {path} does not exist: check the path.")
+    name = flags.get("dataset_name") or recognize(str(path), flags.get("text_column"), label)
+    splits: dict[str, dict[str, Part]] = {}
+    kind = {IMAGES.dataset: IMAGES, AUDIO.dataset: AUDIO}.get(name)
+    if kind is not None and path.is_dir() and not (path / MANIFEST).exists():
+        found = labelled_files(path, kind, FORMAT, label)
+        notes += [*found.notes, *(f"left out of {path}: {one}" for one in found.skipped)]
+        for split in dict.fromkeys(one.part for one in found.samples):
+            samples = [one for one in found.samples if one.part == split and not one.findings]
+            files = pd.Series([one.file for one in samples], [os.path.relpath(one.file, path) for one in samples])
+            splits[split] = {split: make_part(files, [one.label for one in samples])}
+    elif name in ("table", "text", "timeseries") and (name != "text" or not _has_text_files(path)):
+        wanted = label.split(",") if label else OUTCOMES
+        sources, of_files = read_sources(path, wanted)
+        sources, of_columns = match_sources(sources, wanted)
+        notes += of_files + of_columns
+        for source in sources:
+            names = pd.Index(source.name_rows())
+            splits.setdefault(source.part or "train", {})[source.place] = Part(
+                source.table.cells, None, names, file=source.table
+            )
+    if "train" not in splits:
+        raise UsageError(f"{path} is read only alone, as data=PATH: in a dictionary, give tables or class folders.")
+    return {split: join_parts(parts) for split, parts in splits.items()}
+
+
+def _has_text_files(path: Path) -> bool:
+    return path.suffix == ".txt" or path.is_dir() and any(path.rglob("*.txt"))

@@ -1,0 +1,273 @@
+"""Hold what a program passes in one plain form: the inputs, labels, names and owners of each part."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+from dataclasses import dataclass, field, replace
+from typing import Any
+
+import numpy as np
+import pandas as pd
+import torch
+from PIL import Image
+from scipy import sparse
+from torch import Tensor
+
+from decentralized.data.core.file_search import listed
+from decentralized.data.tables.table_files import Table
+from decentralized.utils.errors import UsageError
+from decentralized.utils.process.machine import memory
+
+LABELS = ("label", "labels", "target", "class", "y", "outcome")  # what the column of a table with the labels is called
+FORMS = (
+    "pass (X, y), (X, y, X_test, y_test), a DataFrame with a label column, a Dataset of PyTorch or Hugging Face, a "
+    "path, or a dictionary with one of these for each owner"
+)
+JOIN = (
+    "a sample is one array, so join them, as with np.concatenate([a.reshape(len(a), -1), b.reshape(len(b), -1)], 1), "
+    "and split them in the module's forward"
+)
+COPIES = 8  # of the inputs in float32 that reading and training may hold at once
+
+
+class UnfitInputs(UsageError):
+    """Say what new inputs are; whoever knows the model adds what it takes."""
+
+
+@dataclass(frozen=True, eq=False)
+class Part:
+    """Hold the samples for training, or for testing. ``inputs``: a DataFrame, an array, or a list of objects;
+    ``labels``: None where the DataFrame has them, or nobody; ``names``: what the program calls the samples; ``owners``:
+    the name of each one's owner; ``val_count``: how many of the last ones are for validation; ``file``: the table whose
+    cells the DataFrame has; ``has_fields``: the inputs were chosen among named items."""
+
+    inputs: Any
+    labels: Any
+    names: pd.Index
+    owners: np.ndarray | None = None
+    val_count: int = 0
+    file: Table | None = None
+    has_fields: bool = False
+
+    def list_splits(self, name: str) -> list[str]:
+        """Return what each sample is for, in a part of this name."""
+        return [name] * (len(self.names) - self.val_count) + ["val"] * self.val_count
+
+
+@dataclass(eq=False)
+class Gathered:
+    """Hold all samples, or the part for training and that for testing. ``notes``: what was left out or guessed."""
+
+    parts: list[Part]
+    notes: list[str] = field(default_factory=list)
+
+    @property
+    def has_owners(self) -> bool:
+        """Return whether the program has named the owners."""
+        return self.parts[0].owners is not None
+
+    def list_splits(self) -> list[str]:
+        """Return what each sample of all parts is for; '' where nothing says so."""
+        names = ("train", "test") if len(self.parts) > 1 else ("",)
+        return [split for part, name in zip(self.parts, names, strict=True) for split in part.list_splits(name)]
+
+    def list_owners(self) -> list[str]:
+        """Return the owner of each sample of all parts; '' where nobody knows."""
+        return [str(one) for part in self.parts for one in fill_owners(part)]
+
+    def name_samples(self) -> list[str]:
+        """Return what the records of a run call each sample of all parts; no two are alike."""
+        names = [
+            f"{place} {name}" if part.names.is_unique else f"{place} {name} (number {k})"
+            for part, place in zip(self.parts, ("row", "test row"), strict=False)
+            for k, name in enumerate(part.names)
+        ]
+        return names if len(set(names)) == len(names) else [f"{name} (number {k})" for k, name in enumerate(names)]
+
+
+def fill_owners(part: Part) -> np.ndarray:
+    """Return the owner of each sample; '' where nobody knows."""
+    return np.full(len(part.names), "", object) if part.owners is None else part.owners
+
+
+def describe_object(value: Any) -> str:
+    """Return in a few words what was received."""
+    if value is None:
+        return "None"
+    name = type(value).__name__
+    if isinstance(value, np.ndarray | Tensor):
+        return f"an array of shape {tuple(value.shape)} and type {value.dtype}"
+    if isinstance(value, tuple | list) and value:
+        return f"a {name} of {len(value):,} ({listed(list(dict.fromkeys(type(one).__name__ for one in value)), 3)})"
+    return f"an empty {name}" if isinstance(value, tuple | list | dict) and not value else f"an object of type {name}"
+
+
+def is_scalar(value: Any) -> bool:
+    """Return whether a value fits into a cell of a table."""
+    shape = get_shape(value)
+    return isinstance(value, os.PathLike) or pd.api.types.is_scalar(value) if shape is None else not shape
+
+
+def get_shape(value: Any) -> tuple[int, ...] | None:
+    """Return the shape of an array; None for other objects."""
+    return tuple(value.shape) if isinstance(value, np.ndarray | Tensor) else None
+
+
+def make_dense(values: Any) -> Any:
+    """Return a sparse matrix as a dense one, and anything else as it is. Raises UsageError where that is too large."""
+    is_tensor = isinstance(values, Tensor) and values.layout != torch.strided
+    if not is_tensor and not sparse.issparse(values):
+        return values
+    size, limit = 4 * float(np.prod(values.shape, dtype=np.float64)), memory() / COPIES
+    if size > limit:
+        raise UsageError(
+            f"the sparse matrix of {' x '.join(f'{side:,}' for side in values.shape)} takes {size / 1e9:,.1f} GB as a "
+            f"dense one, but the limit is {limit / 1e9:,.1f} GB, an eighth of the memory: keep fewer columns, as with "
+            "TruncatedSVD or max_features."
+        )
+    if values.is_complex() if is_tensor else values.dtype.kind == "c":
+        raise UsageError("the sparse matrix has complex numbers: pass real ones.")
+    return values.float().to_dense() if is_tensor else torch.from_numpy(values.astype(np.float32).toarray())
+
+
+def make_plain(values: Any) -> Any:
+    """Return sparse matrices, records, and tables and columns of other packages as arrays, DataFrames and lists."""
+    if isinstance(values, np.ndarray) and values.dtype.names and values.ndim == 1:
+        return pd.DataFrame(values)
+    if hasattr(values, "to_pandas"):  # of Polars or Arrow; tables of numbers are arrays
+        table = values.to_pandas()
+        return values if hasattr(values, "__array__") and convert_array(table).dtype.kind in "biuf" else table
+    if isinstance(values, Sequence) and not isinstance(values, list | tuple | str | bytes):
+        return list(values)
+    return make_dense(values)
+
+
+def list_objects(values: Any) -> list[Any] | None:
+    """Return the items of a list, a Series or an array of objects or words; None for anything else."""
+    if isinstance(values, np.ndarray) and values.dtype.kind in "OUT" and values.shape[1:] in ((), (1,)) and values.ndim:
+        return list(values.ravel().tolist())
+    if isinstance(values, pd.Series | pd.Index | pd.api.extensions.ExtensionArray) and values.dtype.kind in "OUT":
+        return list(values.tolist())
+    return list(values) if isinstance(values, list | tuple) else None
+
+
+def are_words(items: Sequence[Any] | None) -> bool:
+    """Return whether items are texts or paths, of which some may be missing."""
+    is_word = [isinstance(one, str | os.PathLike) for one in items or ()]
+    return any(is_word) and all(
+        word or is_scalar(one) and pd.isna(one) for word, one in zip(is_word, items or (), strict=True)
+    )
+
+
+def measure_shapes(items: Sequence[Any]) -> set[tuple[Any, ...] | None]:
+    """Return the shapes that these images or arrays have; None stands for other objects."""
+
+    def measure(one: Any) -> tuple[Any, ...] | None:
+        if isinstance(one, Image.Image):
+            return (one.height, one.width, *[len(one.getbands())] * (len(one.getbands()) > 1))
+        return get_shape(one)
+
+    return set(map(measure, items))
+
+
+def make_part(inputs: Any, labels: Any = None) -> Part:
+    """Return the part of these inputs and labels. Raises UsageError unless there is a label for each input."""
+    inputs, labels = make_plain(inputs), make_plain(labels)
+    for name, values in (("X", inputs), ("y", labels))[: 1 + (labels is not None)]:
+        if isinstance(values, dict) and values and name == "X":
+            raise UsageError(f"X is a dictionary of several inputs ({listed(list(map(str, values)), 4)}): {JOIN}.")
+        if is_scalar(values) or isinstance(values, set | dict) or not hasattr(values, "__len__"):
+            raise UsageError(f"{name} is {describe_object(values)}, but needs an item for each sample: {FORMS}.")
+    if labels is not None:
+        arrays = inputs if isinstance(inputs, tuple | list) and len(inputs) != len(labels) else ()
+        if arrays and all(getattr(one, "shape", ())[:1] == (len(labels),) for one in arrays):
+            raise UsageError(f"X is {describe_object(inputs)} with several inputs for each sample: {JOIN}.")
+        check_labels_fit(inputs, labels)
+    if not len(inputs):
+        raise UsageError(f"the data have no samples: {FORMS}.")
+    is_named = isinstance(inputs, pd.DataFrame) or isinstance(inputs, pd.Series) and inputs.dtype.kind not in "biuf"
+    return Part(inputs, labels, inputs.index if is_named else pd.RangeIndex(len(inputs)))
+
+
+def check_labels_fit(inputs: Any, labels: Any, name: str = "y", each: str = "label") -> None:
+    """Raise UsageError unless there is a label for each input, in its order."""
+    rows_of: list[Any] = [getattr(part, "index", None) for part in (inputs, labels)]
+    if all(isinstance(one, pd.Index) for one in rows_of) and _is_shuffled(*rows_of):
+        raise UsageError(
+            f"X and {name} have the same index in a different order: pass {name}.loc[X.index], or reset both indexes."
+        )
+    if len(inputs) != len(labels):
+        raise UsageError(f"X has {len(inputs):,} samples but {name} has {len(labels):,}: pass one {each} per sample.")
+
+
+def _is_shuffled(index: pd.Index, other: pd.Index) -> bool:
+    """Return whether an index has the names of another one in another order."""
+    return not index.equals(other) and index.is_unique and len(index) == len(other) and index.isin(other).all()
+
+
+def join_parts(parts: dict[str, Part]) -> Part:
+    """Return the samples of several parts, by what messages call them, one after the other."""
+    first, *others = all_parts = list(parts.values())
+    if not others:
+        return first
+    if len({(part.labels is None, part.file is None) for part in all_parts}) > 1:
+        raise UsageError(f"the data of {listed(list(parts), 4)} differ in their form: pass all in the same form.")
+    labels = None if first.labels is None else _join_values({name: part.labels for name, part in parts.items()}, "y")
+    has_owners = any(part.owners is not None for part in all_parts)
+    return replace(
+        first, inputs=_join_values({name: part.inputs for name, part in parts.items()}, "X"), labels=labels,
+        names=first.names.append([part.names for part in others]),
+        owners=np.concatenate([fill_owners(part) for part in all_parts]) if has_owners else None,
+    )  # fmt: skip
+
+
+def _join_values(parts: dict[str, Any], what: str) -> Any:
+    """Return tables, arrays or lists as one. Raises UsageError where their columns or shapes differ."""
+    (first_name, first), values = next(iter(parts.items())), list(parts.values())
+    if all(isinstance(one, pd.DataFrame) for one in values):
+        for name, one in parts.items():
+            if odd := [str(column) for column in one.columns.symmetric_difference(first.columns, sort=False)]:
+                raise UsageError(
+                    f"{first_name} and {name} differ in the columns {listed(odd, 5)}: give all the same columns."
+                )
+            if not one.columns.is_unique and not one.columns.equals(first.columns):
+                raise UsageError(f"{name} has a column twice: rename or delete one.")
+        return pd.concat(values, ignore_index=True)
+    if all(isinstance(one, pd.Series) for one in values):
+        return pd.concat(values, ignore_index=True)
+    if what == "X" and any(isinstance(one, pd.DataFrame) for one in values):
+        raise UsageError(f"X is a DataFrame for only some of {listed(list(parts), 4)}: pass all in the same form.")
+    lists = [list_objects(one) for one in values]
+    if any(lists) and not any(isinstance(one, pd.DataFrame) for one in values):
+        return [item for one, items in zip(values, lists, strict=True) for item in (items or convert_array(one))]
+    arrays = [convert_array(one) for one in values]
+    for name, one in zip(parts, arrays, strict=True):
+        if one.shape[1:] != arrays[0].shape[1:]:
+            if what == "X" and one.ndim == arrays[0].ndim > 2:  # images or sequences of each owner's own size
+                return [item for array in arrays for item in array]
+            raise UsageError(
+                f"{what} of {first_name} has samples of shape {arrays[0].shape[1:]}, but that of {name} "
+                f"{one.shape[1:]}: pass equal shapes."
+            )
+    if len({one.dtype == np.uint8 for one in arrays}) > 1 and arrays[0].ndim > 2:
+        raise UsageError(f"{what} has bytes for only some of {listed(list(parts), 4)}: give all images one scale.")
+    if len({one.dtype.kind == "M" for one in arrays}) > 1:
+        raise UsageError(f"{what} has dates for only some of {listed(list(parts), 4)}: pass all in the same form.")
+    joined = np.concatenate(arrays)
+    return torch.from_numpy(joined) if all(isinstance(one, Tensor) for one in values) else joined
+
+
+def convert_array(values: Any, name: str = "y") -> np.ndarray:
+    """Return an array of NumPy. Raises UsageError where the items differ in shape."""
+    if isinstance(values, Tensor):
+        return (values.float() if values.dtype == torch.bfloat16 else values).numpy(force=True)
+    if isinstance(values, list | tuple) and values and isinstance(values[0], Tensor):
+        values = [convert_array(one, name) for one in values]
+    try:
+        return np.asarray(values)
+    except (ValueError, TypeError, RuntimeError) as error:
+        advice = "one label a sample, or a column of 0 and 1 for each finding (MultiLabelBinarizer makes them)"
+        raise UsageError(
+            f"the items of {name} differ in shape or type: pass {advice if name == 'y' else 'items of one shape'}."
+        ) from error

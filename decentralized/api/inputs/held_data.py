@@ -1,0 +1,97 @@
+"""Register samples of a program for one of the readers of files, and find again which samples a run has."""
+
+from __future__ import annotations
+
+import dataclasses
+import hashlib
+from abc import ABC, abstractmethod
+from collections.abc import Iterable, Sequence
+from typing import Any, ClassVar
+
+import numpy as np
+import pandas as pd
+from pandas.api.types import infer_dtype
+
+from decentralized.api.inputs.given_parts import Gathered
+from decentralized.api.inputs.user_data import GivenData
+from decentralized.data.columns.cell_counts import FEW
+from decentralized.data.core.arrays import ReadOptions
+from decentralized.data.readers.feature_table import TableData
+from decentralized.data.tables.table_files import Table, plain_name
+from decentralized.utils.files import read_bytes
+from decentralized.utils.registry import DATASETS
+
+
+class HeldData(ABC):
+    """Hold samples for the ``reader`` of their kind. ``flags``: the keywords that follow from them."""
+
+    reader: ClassVar[str]
+
+    def __init__(self, gathered: Gathered):
+        self.gathered, self.flags, self.name = gathered, dict[str, Any](), ""
+        self._last: tuple[Any, TableData] | None = None
+
+    @abstractmethod
+    def list_content(self) -> Iterable[bytes]:
+        """Return all that tells these data from others."""
+
+    @abstractmethod
+    def make_samples(self, options: ReadOptions) -> TableData:
+        """Return the samples, and which of the given ones they are."""
+
+    def register(self) -> str:
+        """Register them as a data set, and return its name."""
+        digest = hashlib.sha256()
+        for content in self.list_content():
+            digest.update(content)
+        self.name = f"{self.reader}-{digest.hexdigest()[:6]}"
+        DATASETS[self.name] = lambda path, options: self.read(options).arrays
+        return self.name
+
+    def read(self, options: ReadOptions) -> TableData:
+        """Return the samples; the last ones are kept, since a run asks for them several times."""
+        key = dataclasses.replace(options, progress=False), options.columns and read_bytes(options.columns, "--columns")
+        if self._last is None or self._last[0] != key:
+            data = self.make_samples(options)
+            arrays = dataclasses.replace(data.arrays, notes=(*self.gathered.notes, *data.arrays.notes))
+            self._last = key, dataclasses.replace(data, arrays=arrays)
+        return self._last[1]
+
+    def describe(self, options: ReadOptions) -> GivenData:
+        """Return them as their run has read them, or would with these options."""
+        data, parts = self._last[1] if self._last else self.read(options), self.gathered.parts
+        first, last = parts[0].names, parts[-1].names
+        test_index = last[data.rows_m - len(first) * (len(parts) - 1)]
+        return GivenData(self.name, data.arrays, first, data.rows_n, test_index)
+
+
+def list_cells(tables: Iterable[Table], label: str | None = None) -> Iterable[bytes]:
+    """Return the content of tables, for their digest."""
+    for table in tables:
+        yield repr([label, *table.types.items()] if table.types else [label, *table.cells]).encode()
+        yield pd.util.hash_pandas_object(table.cells, index=False).to_numpy().astype("<u8").tobytes()
+
+
+def keep_whole_classes(frame: pd.DataFrame, label: str | None, options: ReadOptions) -> tuple[ReadOptions, list[str]]:
+    """Return the options under which labels of a type of whole numbers are classes, and a note where files differ."""
+    asked = plain_name(label or "")
+    named = (one.dropna().astype(object) for name, one in frame.items() if plain_name(str(name)) == asked)
+    whole = [one for one in named if infer_dtype(one) == "integer" and FEW < one.nunique() <= len(one) / 2]
+    if not whole or options.label_kind or options.columns:
+        return options, []
+    note = f"the whole numbers in {whole[0].name} are classes: label_kind='value' predicts a value"
+    return dataclasses.replace(options, label_kind="classes"), [note]
+
+
+def spell_classes(data: TableData, labels: Sequence[Any] | pd.Series) -> str | list[Any]:
+    """Return the type of the labels; or the label of each class, where its name and a type do not give it."""
+    arrays = data.arrays
+    used = pd.Series(list(labels), dtype=object).iloc[np.concatenate([data.rows_n, data.rows_m])]
+    firsts = used.groupby(np.concatenate([arrays.targets_n, arrays.test_targets_m])).first().tolist()
+    firsts = [one.item() if isinstance(one, np.generic) else one for one in firsts]
+    if all(isinstance(one, bool) for one in firsts):
+        return "bool"
+    if all(name.removeprefix("-").isdecimal() for name in arrays.task.names) and str not in map(type, firsts):
+        return "int"
+    is_plain = len(set(map(type, firsts))) == 1 and isinstance(firsts[0], str | float)
+    return firsts if is_plain and firsts != list(arrays.task.names) else "str"

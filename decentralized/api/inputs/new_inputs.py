@@ -1,0 +1,243 @@
+"""Turn what a program passes to ``predict`` or ``explain`` into samples, by the rules of the model's training."""
+
+from __future__ import annotations
+
+import os
+import re
+import warnings
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pandas as pd
+from PIL import Image
+from torch import Tensor
+
+from decentralized.api.inputs.given_parts import (
+    UnfitInputs,
+    are_words,
+    convert_array,
+    describe_object,
+    get_shape,
+    is_scalar,
+    list_objects,
+    make_plain,
+    measure_shapes,
+)
+from decentralized.api.inputs.sample_records import choose_fields, is_dataset, read_fields
+from decentralized.api.inputs.user_data import store_inputs
+from decentralized.api.inputs.user_media import hold_files
+from decentralized.api.inputs.user_texts import find_text_column
+from decentralized.data.columns.column_file import read_column_file
+from decentralized.data.columns.description import FEATURES, LABELS, LEFT_OUT
+from decentralized.data.core.file_search import listed
+from decentralized.data.core.held_files import HeldFile
+from decentralized.data.labelling.label_columns import find_column
+from decentralized.data.readers.audio import AUDIO
+from decentralized.data.readers.image_folders import IMAGES
+from decentralized.data.readers.text_files import TABLES, TEXT_COLUMNS
+from decentralized.data.tables.table_files import plain_name, shortened, write_cell
+from decentralized.training.prediction.trained_model import TrainedModel
+from decentralized.utils.errors import UsageError
+
+LIKE_PATH = re.compile(
+    r"\S*\w\.[A-Za-z]\w{1,6}|(?:[.~]{0,2}|[A-Za-z]:)[/\\]\S*|\S+[/\\]\S*|\S*[/\\].*\w\.[A-Za-z]\w{1,6}"
+)
+TAKEN = {
+    "text": "a sentence, a list or Series of texts, a DataFrame with their column, or files",
+    "table": "a DataFrame, one row as a Series, dictionary or list, or files",
+    "images": "images of PIL, arrays or files",
+    "audio": "files, or waveforms with the sampling rate of the run",
+}
+
+
+def make_inputs(values: Any, model: TrainedModel, columns_file: Path) -> Tensor:
+    """Return new inputs, one or several, as data sets hold them. ``columns_file``: of the run, if it has a table.
+    Raises UsageError for what the model cannot take."""
+    if (files := find_files(values, model)) is not None:
+        return model.decode(files)
+    try:
+        values = unpack_inputs(values, model)
+        if values is None or is_scalar(values) and not isinstance(values, str) or isinstance(values, set):
+            raise UnfitInputs(describe_object(values))
+        if isinstance(values, list | tuple) and not values:
+            raise UnfitInputs("empty")
+        if (texts := find_texts(values, model)) is not None:
+            return model.of_texts(texts)
+        if model.kind in ("images", "audio") and (files := hold_media(values, model)) is not None:
+            return model.decode(files)
+        if "columns" in model.reading:
+            values = frame_rows(values, model, columns_file)
+        return check_length(store_inputs(values, model.input_shape, model.reading), model)
+    except UnfitInputs as error:
+        taken = TAKEN.get(model.kind, f"arrays with samples of shape {model.samples.raw_shape}")
+        raise UsageError(f"the inputs are {error}, but the model takes {taken}.") from error
+
+
+def check_length(inputs: Tensor, model: TrainedModel) -> Tensor:
+    """Return the inputs, unless they are more tokens than the network has positions for."""
+    if model.kind == "text" and inputs.shape[1] > model.input_shape[0]:
+        try:
+            model.outputs(inputs[:1])
+        except (IndexError, RuntimeError) as error:
+            raise UnfitInputs(f"texts of {inputs.shape[1]:,} tokens, more than {model.input_shape[0]:,}") from error
+    return inputs
+
+
+def find_files(values: Any, model: TrainedModel) -> list[str] | None:
+    """Return the paths that these are; None for other inputs. Raises UsageError where strings that a model could take
+    for texts or cells look like paths and name no file."""
+    items = [values] if isinstance(values, str | os.PathLike) else values
+    if not isinstance(items, list | tuple) or not items or not all(isinstance(one, str | os.PathLike) for one in items):
+        return None
+    files = [one if isinstance(one, str) else os.fspath(one) for one in items]
+    if (
+        model.kind not in ("text", "table")
+        or all(map(os.path.isfile, files))
+        or not all(isinstance(one, str) for one in items)
+    ):
+        return files
+    like_paths = [one for one in files if is_like_path(one)]
+    if 2 * len(like_paths) >= len(files) or model.kind == "table" and isinstance(values, str):
+        missing = next(one for one in (*like_paths, *files) if not os.path.isfile(one))
+        other = "a text, pass pandas.Series([...])" if model.kind == "text" else "a row, pass a dictionary"
+        raise UsageError(f"the file {missing[:200]!r} does not exist: check the path, or if this is {other}.")
+    if like_paths and model.kind == "text":
+        warnings.warn(
+            f"{shortened(like_paths[0])} is taken for a text, as the others are, not for a file", stacklevel=4
+        )
+    return None
+
+
+def is_like_path(text: str) -> bool:
+    """Return whether a string is more likely the name of a file than a sentence."""
+    if len(text) > 1000 or "\n" in text or "://" in text:
+        return False
+    return text.lower().endswith((".txt", *TABLES)) or bool(LIKE_PATH.fullmatch(text)) or os.path.isfile(text)
+
+
+def unpack_inputs(values: Any, model: TrainedModel) -> Any:
+    """Return the inputs of a data set, of a dictionary or of a list of dictionaries; a row of cells as a DataFrame."""
+    if isinstance(values, Iterator):
+        values = list(values)
+    if isinstance(values, Mapping) and values:
+        is_row = any(map(is_scalar, values.values()))
+        fields = {str(key): [one] if is_row else list_objects(make_plain(one)) or one for key, one in values.items()}
+        if not all(hasattr(one, "__len__") and not isinstance(one, Mapping) for one in fields.values()):
+            raise UsageError(f"the inputs are a dictionary of {listed(list(fields), 5)}: pass the inputs themselves.")
+    elif is_dataset(values) or isinstance(values, list) and values and isinstance(values[0], Mapping):
+        if isinstance(values, list) and "columns" in model.reading and all(isinstance(one, Mapping) for one in values):
+            return pd.DataFrame(values)
+        fields = read_fields(values, [])
+    else:
+        return make_plain(values)
+    flags = {"text_column": model.reading.get("text_column", "text") if model.kind == "text" else None}
+    has_texts = model.kind == "text" and any(isinstance(next(iter(one), None), str) for one in fields.values())
+    return choose_fields(fields, flags if has_texts else {}, [], has_labels=False).inputs
+
+
+def find_texts(values: Any, model: TrainedModel) -> list[str] | None:
+    """Return the texts for a model of texts; None for tokens, and for other models."""
+    if model.kind != "text":
+        return None
+    known = model.reading.get("text_column")
+    names = [plain_name(known), *TEXT_COLUMNS] if known else list(TEXT_COLUMNS)
+    if (
+        isinstance(values, pd.Series)
+        and values.index.is_unique
+        and any(plain_name(str(one)) in names for one in values.index[:1000])
+    ):
+        values = values.to_frame().T  # one row
+    if isinstance(values, pd.DataFrame) and not all(kind.kind in "biuf" for kind in values.dtypes):
+        frame = values.rename(columns=str)
+        column = find_column(frame, None, names, "text_column") or find_text_column(frame)
+        if column is None or not frame.columns.is_unique:
+            raise UsageError(
+                f"the DataFrame needs one column {known or 'text'!r}, but has {listed(list(frame), 6)}: pass the "
+                "column with the texts."
+            )
+        values = frame[column]
+    items = [values] if isinstance(values, str) else list_objects(values)
+    if items is None or not are_words(items):
+        return None
+    texts = list(map(write_cell, items))
+    if "" in texts:
+        raise UsageError(f"text {texts.index('')} of {len(texts):,} is empty or missing: remove it.")
+    return texts
+
+
+def hold_media(values: Any, model: TrainedModel) -> list[str] | None:
+    """Return images or clips as files; None for arrays that the model takes as they are."""
+    if isinstance(values, pd.DataFrame) and (columns := [one for _, one in values.items() if one.dtype.kind == "O"]):
+        values = columns[0]
+    shape, items = get_shape(values), [values] if isinstance(values, Image.Image) else list_objects(values)
+    if model.kind == "audio":
+        if shape and len(shape) < 3 and shape[-1] != model.samples.channels and items is None:
+            items = [values] if len(shape) == 1 or min(shape) == 1 or shape[1] == 2 else list(values)
+        if (
+            not items
+            or is_scalar(items[0])
+            and not are_words(items)
+            or np.shape(items[0])[-1:] == (model.samples.channels,)
+        ):
+            return None
+    elif not items or not are_words(items) and not _needs_decoding(items, model):
+        return None
+    names = [f"input {k}" for k in range(len(items))]
+    if model.kind == "audio":
+        return hold_files(items, names, AUDIO, model.reading["sample_rate"])
+    return hold_files(items, names, IMAGES)
+
+
+def _needs_decoding(items: Sequence[Any], model: TrainedModel) -> bool:
+    """Return whether images take the way of files: all do but those that are like the array of the training."""
+    shapes, (C, H, W) = measure_shapes(items), model.input_shape
+    if None in shapes:
+        return isinstance(items[0], HeldFile)
+    has_pictures, is_of_arrays = isinstance(items[0], Image.Image), "range" in model.reading
+    if len(shapes) > 1 or has_pictures and not is_of_arrays:
+        return True
+    [shape] = shapes
+    if len(shape or ()) < 2 or shape in ((C, H, W), (H, W, C), (H, W) if C == 1 else None):
+        return False
+    return not (is_of_arrays and "size" in model.reading and not has_pictures)
+
+
+def frame_rows(values: Any, model: TrainedModel, columns_file: Path) -> Any:
+    """Return rows with the names of their columns, where they have or need them; arrays of features as they are."""
+    reading = model.reading
+    known = [one if isinstance(one, str) else one["name"] for one in reading["columns"]]
+    if isinstance(values, pd.Series):
+        has_names = set(map(plain_name, known)) <= {plain_name(str(name)) for name in values.index}
+        if has_names or model.kind == "table" and not isinstance(values.index, pd.RangeIndex):
+            return values.to_frame().T.infer_objects()
+    if model.kind != "table" or isinstance(values, pd.DataFrame):
+        return values
+    items = list_objects(values) or []
+    if len({len(one) if isinstance(one, list | tuple) else get_shape(one) or None for one in items}) > 1:
+        raise UnfitInputs(f"{describe_object(values)} with rows of different lengths")
+    has_cells = bool(items) and not isinstance(items[0], Tensor) and not isinstance(values, np.ndarray)
+    cells = np.array(items, object) if has_cells else convert_array(values, "the inputs")
+    if cells.ndim not in (1, 2) or not cells.size:
+        return values
+    cells, width = np.atleast_2d(cells), cells.shape[-1]
+    if cells.dtype == object and not all(map(is_scalar, cells[0])):
+        raise UnfitInputs(describe_object(values))
+    has_numbers = cells.dtype.kind in "biuf" or all(isinstance(one, int | float | np.number) for one in cells.flat)
+    if has_numbers and width in (len(reading.get("given") or ()), model.samples.raw_shape[1]):
+        return cells.astype(np.float64) if cells.dtype == object else values
+    kinds = (
+        {name: one.kind for name, one in read_column_file(str(columns_file)).items()} if columns_file.is_file() else {}
+    )
+    orders = [
+        [name for name, kind in kinds.items() if kind not in LABELS], list(kinds),
+        [name for name, kind in kinds.items() if kind in (*FEATURES, LEFT_OUT)], known,
+    ]  # fmt: skip
+    names = next((order for order in orders if len(order) == width), None)
+    if names is None:
+        raise UsageError(
+            f"a row has {width} values, but the model reads the {len(known)} columns {listed(known, 20)}: pass these, "
+            "or name them in a dictionary or DataFrame."
+        )
+    return pd.DataFrame(cells, columns=names).infer_objects()

@@ -1,0 +1,286 @@
+"""Read objects that give one sample after the other: Datasets and DataLoaders of PyTorch, data sets of Hugging Face,
+lists of pairs or of dictionaries. All become named fields, of which one is the input and one the label."""
+
+from __future__ import annotations
+
+import contextlib
+import random
+import sys
+import warnings
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
+from typing import Any
+
+import numpy as np
+import pandas as pd
+import torch
+from PIL import Image
+from torch import Tensor
+from torch.utils.data import DataLoader, Dataset, Subset, default_collate
+
+from decentralized.api.inputs.given_parts import (
+    COPIES,
+    JOIN,
+    LABELS,
+    Part,
+    convert_array,
+    describe_object,
+    is_scalar,
+    make_part,
+    measure_shapes,
+)
+from decentralized.data.core.file_search import listed
+from decentralized.data.core.held_files import HeldFile
+from decentralized.data.labelling.sample_list import OUTCOMES
+from decentralized.utils.errors import UsageError
+from decentralized.utils.process.machine import memory
+
+READ_AGAIN = 32  # samples by which random transforms are noticed
+LONGEST_STREAM = 1_000_000  # samples of a stream that does not say its length
+Fields = dict[str, Any]  # each has a value for each sample
+
+
+def is_hub_data(data: Any) -> bool:
+    """Return whether this is a data set of Hugging Face, whose package is loaded only by programs that have one."""
+    kinds = (getattr(sys.modules.get("datasets"), name, None) for name in ("Dataset", "IterableDataset"))
+    return isinstance(data, tuple(kind for kind in kinds if isinstance(kind, type)))
+
+
+def is_dataset(data: Any) -> bool:
+    """Return whether this is a Dataset of PyTorch or of Hugging Face, or a DataLoader."""
+    return isinstance(data, Dataset | DataLoader) or is_hub_data(data)
+
+
+def read_fields(data: Any, notes: list[str]) -> Fields:
+    """Return the fields of all samples; those of tuples are called 0, 1 and so on."""
+    if isinstance(data, DataLoader):
+        data = _open_loader(data, notes)
+    if is_hub_data(data):
+        return _read_hub_data(data)
+    has_items = getattr(type(data), "__getitem__", Dataset.__getitem__) is not Dataset.__getitem__
+    if has_items and hasattr(data, "__len__"):
+        samples = [data[i] for i in range(len(data))]
+        if isinstance(data, Dataset):
+            _warn_of_randomness(data, samples)
+    elif isinstance(data, Iterable):
+        samples = _read_stream(data)
+    else:
+        raise UsageError(f"the Dataset {type(data).__name__} needs __len__ and __getitem__, or __iter__.")
+    return _split_samples(samples)
+
+
+def _open_loader(loader: DataLoader[Any], notes: list[str]) -> Any:
+    """Return the samples that a DataLoader draws from."""
+    unused = "batch size, order and collate_fn" if loader.collate_fn is not default_collate else "batch size and order"
+    notes.append(f"the Dataset of the DataLoader is read, and its {unused} are not used: set batch_size=")
+    sampler = getattr(loader.batch_sampler, "sampler", loader.sampler)
+    chosen = sampler if isinstance(sampler, Sequence | np.ndarray) else getattr(sampler, "indices", None)
+    return loader.dataset if chosen is None else Subset(loader.dataset, [int(i) for i in chosen])
+
+
+def _read_stream(stream: Iterable[Any]) -> list[Any]:
+    """Return all samples. Raises UsageError where they do not seem to end."""
+    samples, most = [], LONGEST_STREAM
+    for sample in stream:
+        samples.append(sample)
+        if len(samples) == 1:
+            size = sum(4 * np.prod(shape or 1) for shape in measure_shapes(list(_name_items(sample).values())))
+            most = min(len(stream) if hasattr(stream, "__len__") else most, int(memory() / COPIES / max(size, 1)))
+        if len(samples) > most:
+            raise UsageError(
+                f"the stream has more than {most:,} samples, and all are held in memory: pass a part of it, as with "
+                "itertools.islice(stream, 10_000)."
+            )
+    return samples
+
+
+def _name_items(sample: Any) -> dict[str, Any]:
+    if isinstance(sample, Mapping):
+        return {str(key): value for key, value in sample.items()}
+    if isinstance(sample, tuple | list):
+        return {str(k): value for k, value in enumerate(sample)}
+    return {"0": sample}
+
+
+def _split_samples(samples: Sequence[Any]) -> Fields:
+    """Return the fields of samples. Raises UsageError where there are none, or where they differ in their fields."""
+    if not samples:
+        raise UsageError("the data set is empty: it needs at least one sample (input, label).")
+    fields: Fields = {name: [] for name in _name_items(samples[0])}
+    for k, sample in enumerate(samples):
+        items = _name_items(sample)
+        if items.keys() != fields.keys():
+            raise UsageError(
+                f"sample 0 has the items {listed(list(fields), 5)}, but sample {k} has {listed(list(items), 5)}: give "
+                "all samples the same items."
+            )
+        for name, value in items.items():
+            fields[name].append(value)
+    return fields
+
+
+def _warn_of_randomness(dataset: Any, samples: Sequence[Any]) -> None:
+    """Warn where a Dataset gives other values when it is read again. Random numbers go on as without this check."""
+    with _keep_random_state():
+        places = np.linspace(0, len(samples) - 1, READ_AGAIN).astype(int).tolist() if samples else []
+        is_random = not all(_are_equal(samples[i], dataset[i]) for i in places)
+    if is_random:
+        warnings.warn(
+            "the Dataset gives other values each time, as with random transforms, but it is read once: all epochs see "
+            "the same ones, and dl.open takes it for other data. Remove them, and set augment='crop_flip' or 'crop' "
+            "for images, 'noise' or 'mask' for sequences",
+            stacklevel=2,
+        )
+
+
+@contextlib.contextmanager
+def _keep_random_state() -> Iterator[None]:
+    of_python, of_numpy = random.getstate(), np.random.get_state()
+    try:
+        with torch.random.fork_rng(devices=[]):
+            yield
+    finally:
+        random.setstate(of_python)
+        np.random.set_state(of_numpy)
+
+
+def _are_equal(one: Any, other: Any) -> bool:
+    """Return whether two samples have the same numbers and words; other objects are not compared."""
+    if isinstance(one, Mapping | tuple | list):
+        items, others = _name_items(one), _name_items(other)
+        return items.keys() == others.keys() and all(_are_equal(items[key], others[key]) for key in items)
+    if isinstance(one, Tensor | np.ndarray | np.generic | Image.Image | int | float | str):
+        first, second = convert_array(one), convert_array(other)
+        return first.dtype == object or np.array_equal(first, second, equal_nan=first.dtype.kind == "f")
+    return True
+
+
+def _read_hub_data(data: Any) -> Fields:
+    """Return the columns, with classes by their names, and images and clips as the files that they are."""
+    features = data.features or {}
+    kinds = {name: type(one).__name__ for name, one in features.items()}
+    if not hasattr(data, "__len__"):
+        fields = _split_samples(_read_stream(data))
+    elif data.format["type"] == "custom":  # a transform of the program's
+        samples = [data[i] for i in range(len(data))]
+        _warn_of_randomness(data, samples)
+        fields = _split_samples(samples)
+    else:
+        fields = data.with_format("arrow", columns=data.format["columns"])[:].to_pydict()
+    for name, values in fields.items():
+        if kinds.get(name) == "ClassLabel":
+            classes = dict(enumerate(features[name].names))
+            fields[name] = [classes.get(one) for one in convert_array(values).tolist()]
+        elif kinds.get(name) in ("Image", "Audio") and values and isinstance(values[0], dict):
+            fields[name] = [_hold_file(one, f"{name} {k}") for k, one in enumerate(values)]
+    return fields
+
+
+def _hold_file(cell: dict[str, Any] | None, name: str) -> HeldFile:
+    """Return the file in a cell of a data set of Hugging Face."""
+    if cell is None:
+        raise UsageError(f"{name} is missing in the data set: remove its row.")
+    return HeldFile.hold(name, cell["bytes"]) if cell.get("bytes") else HeldFile.read(cell["path"])
+
+
+def choose_fields(
+    fields: Fields, flags: Mapping[str, Any], notes: list[str], has_labels: bool = True, large: Sequence[str] = ()
+) -> Part:
+    """Return the part that has these fields: a DataFrame where all are cells of a table, and else the one field of
+    arrays or images with the labels. ``flags``: the keywords that name columns; ``large``: the fields that are no
+    cells."""
+    ignored = flags.get("ignore_columns") or ()
+    ignored = [ignored] if isinstance(ignored, str) else list(map(str, ignored))
+    if len({len(values) for values in fields.values()}) != 1 or not len(next(iter(fields.values()))):
+        counts = listed([f"{name}: {len(values):,}" for name, values in fields.items()], 5)
+        raise UsageError(f"the columns of the data are empty or differ in length ({counts}): give each a value a row.")
+    large = large or [name for name, values in fields.items() if not _is_cell(next(iter(values)))]
+    is_tuple = list(fields) == list(map(str, range(len(fields))))
+    if not is_tuple and (not large or flags.get("text_column")):
+        notes += [f"these items of the samples are left out: {listed(list(large), 5)}"] * bool(large)
+        cells = {name: _read_cells(values) for name, values in fields.items() if name not in large}
+        return make_part(pd.DataFrame(cells))
+    owner = _find_field(fields, flags.get("owner_column"), "owner_column")
+    names = [name for name in fields if name not in ignored and name != owner]
+    label = _find_field(fields, flags.get("label_column"), "label_column") or _guess_label(fields, names, is_tuple)
+    if label is None and has_labels and not (is_tuple and len(names) == 1):
+        raise UsageError(f"the samples are dictionaries of {listed(names, 8)}: name the label with label_column=.")
+    others = [name for name in names if name != label]
+    inputs = others[:1] if is_tuple else [name for name in others if name in large]
+    if is_tuple and label is not None:
+        inputs += [name for name in others[1:] if name in large and int(name) < int(label)]
+    if len(inputs) > 1:
+        raise UsageError(
+            f"each sample has several inputs (the items {listed(inputs, 5)}): {JOIN}; or leave some out with "
+            "ignore_columns=."
+        )
+    if not inputs:
+        raise UsageError(f"the samples have the items {listed(list(fields), 8)}, and none is left as their input.")
+    if unused := [name for name in others if name != inputs[0]]:
+        notes.append(
+            f"item {inputs[0]} of a sample is its input and item {label} its label; left out: {listed(unused, 5)} "
+            "(label_column= chooses another label, owner_column= the owner)"
+        )
+    values = stack_inputs(fields[inputs[0]])
+    part = make_part(values, None if label is None or not has_labels else _read_cells(fields[label]))
+    return replace(part, owners=None if owner is None else name_owners(_read_cells(fields[owner])), has_fields=True)
+
+
+def _is_cell(value: Any) -> bool:
+    return is_scalar(value) and not isinstance(value, HeldFile)
+
+
+def _read_cells(values: Any) -> Any:
+    """Return a field with numbers in place of tensors."""
+    has_arrays = isinstance(values, list) and isinstance(values[0], Tensor | np.ndarray)
+    return convert_array(values) if has_arrays or isinstance(values, Tensor) else values
+
+
+def _find_field(fields: Fields, asked: Any, flag: str) -> str | None:
+    """Return the field that a keyword names. Pairs have had no use for ``label_column``."""
+    if asked is None or str(asked) in fields:
+        return None if asked is None else str(asked)
+    if list(fields) == ["0", "1"]:
+        warnings.warn(f"{flag} has no effect: the samples are pairs of input and label", stacklevel=2)
+        return None
+    raise UsageError(f"{flag} is {asked!r}, but the samples have the items {listed(list(fields), 8)}.")
+
+
+def _guess_label(fields: Fields, names: Sequence[str], is_tuple: bool) -> str | None:
+    """Return the field with a usual name. Of tuples it is the first single value after the input that does not number
+    the samples, or else the second item."""
+    if not is_tuple:
+        lower = {name.lower(): name for name in names}
+        return next((lower[name] for name in (*LABELS, *OUTCOMES, "targets") if name in lower), None)
+    for name in names[1:] if len(names) > 2 else ():
+        if _is_cell(fields[name][0]):
+            values = convert_array(_read_cells(fields[name]))
+            if values.dtype.kind == "f" or len(set(map(str, values))) < len(values):
+                return name
+    return names[1] if len(names) > 1 else None
+
+
+def stack_inputs(values: Any) -> Any:
+    """Return inputs as one tensor where they are numbers of one shape, and else as they are."""
+    if not isinstance(values, list) or isinstance(values[0], str):
+        return values
+    with contextlib.suppress(RuntimeError, TypeError, ValueError):
+        return torch.stack([one if isinstance(one, Tensor) else torch.tensor(np.asarray(one)) for one in values])
+    first = values[0]
+    if isinstance(first, Mapping) or isinstance(first, tuple | list) and not all(map(is_scalar, first)):
+        with contextlib.suppress(ValueError, TypeError, RuntimeError):  # sequences of different lengths
+            return [np.asarray(one, np.float32) for one in values]
+        raise UsageError(f"the input of each sample is {describe_object(first)} with several inputs: {JOIN}.")
+    return values
+
+
+def name_owners(values: Any) -> np.ndarray:
+    """Return the name of each sample's owner. Raises UsageError where one is missing."""
+    owners = convert_array(values, "owners")
+    owners = owners[:, 0] if owners.shape[1:] == (1,) else owners
+    if owners.ndim != 1:
+        raise UsageError(f"owners is {describe_object(values)}: pass the name or the number of each sample's owner.")
+    names = [str(int(one) if isinstance(one, float) and one.is_integer() else one).strip() for one in owners.tolist()]
+    if missing := int((pd.isna(np.asarray(values, object).ravel()) | (np.array(names) == "")).sum()):
+        raise UsageError(f"{missing:,} samples have no owner: name one, or remove them.")
+    return np.array(names, object)

@@ -1,0 +1,195 @@
+"""Images and audio clips that a program passes as objects or paths: they are decoded as the files of a folder are."""
+
+from __future__ import annotations
+
+import hashlib
+import io
+import os
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Any, ClassVar
+
+import numpy as np
+import torch
+from PIL import Image, ImageOps
+
+from decentralized.api.inputs.given_parts import Gathered, convert_array, describe_object, list_objects, measure_shapes
+from decentralized.api.inputs.held_data import HeldData
+from decentralized.api.inputs.user_data import find_owners, read_labels, shape_targets
+from decentralized.data.core.arrays import Arrays, ReadOptions
+from decentralized.data.core.held_files import HeldFile, read_content
+from decentralized.data.core.holdout import split_validation
+from decentralized.data.labelling.folder_layouts import TEST_SHARE
+from decentralized.data.labelling.sample_list import Kind
+from decentralized.data.readers.audio import AUDIO, RATE
+from decentralized.data.readers.feature_table import TableData
+from decentralized.data.readers.image_folders import IMAGES
+from decentralized.data.tasks.classification import Classification
+from decentralized.utils.errors import UsageError
+
+CHANNELS = (1, 3, 4)
+MODES = ("1", "L", "LA", "P", "RGB", "RGBA", "CMYK", "I", "I;16", "F")  # that a TIFF file holds
+
+
+class Media(HeldData):
+    """Hold files of one ``kind`` with their labels and owners."""
+
+    kind: ClassVar[Kind]
+
+    def __init__(self, gathered: Gathered, rate: int = RATE):
+        super().__init__(gathered)
+        if any(part.labels is None for part in gathered.parts):
+            raise UsageError(f"the {self.kind.many} have no labels: pass ({self.kind.many.split()[-1]}, labels).")
+        items = [one for part in gathered.parts for one in list_objects(part.inputs) or convert_array(part.inputs, "X")]
+        self._names = gathered.name_samples()
+        self._files = hold_files(items, self._names, self.kind, rate)
+        targets, self._task, self._label_type = read_labels([part.labels for part in gathered.parts])
+        self._targets_k = torch.cat(targets)
+
+    def list_content(self) -> Iterable[bytes]:
+        """Return the labels, the parts, the owners and the bytes of the files."""
+        yield repr([self._task.record(), self.gathered.list_splits(), self.gathered.list_owners()]).encode()
+        yield self._targets_k.numpy().tobytes()
+        for file in self._files:
+            yield hashlib.sha256(read_content(file, f"the {self.kind.one}")).digest()
+
+    def make_samples(self, options: ReadOptions) -> TableData:
+        """Return the samples in the order of class folders, or with owners in that of a manifest."""
+        task, targets_k, label_type, notes = self._task, self._targets_k, self._label_type, []
+        order_k = np.arange(len(targets_k))
+        if isinstance(task, Classification):  # folders are sorted as words
+            targets_k = torch.from_numpy(np.argsort(np.argsort(task.names)))[targets_k]
+            task = Classification(sorted(task.names))
+            order_k = order_k if self.gathered.has_owners else np.argsort(targets_k.numpy(), kind="stable")
+        split_k = np.array(self.gathered.list_splits(), object)
+        if len(self.gathered.parts) == 1:
+            _, drawn = split_validation(task.strata(shape_targets(targets_k, task))[order_k], TEST_SHARE, seed=0)
+            split_k[order_k[drawn.numpy()]] = "test"
+            notes.append(
+                f"there is no test set: {len(drawn):,} of {len(split_k):,} {self.kind.many} are drawn at random, the "
+                "same in every run"
+            )
+        order_k = order_k[np.argsort(split_k[order_k] == "test", kind="stable")]
+        files = [self._files[k] for k in order_k]
+        decoded = self.kind.read(files, options)
+        kept_k = np.array(decoded.kept(order_k.tolist()))
+        n = int((split_k[kept_k] != "test").sum())
+        rows_n, rows_m, owner_k = kept_k[:n], kept_k[n:], np.array(self.gathered.list_owners(), object)
+        is_val_n = torch.from_numpy(split_k[rows_n] == "val")
+        arrays = Arrays(
+            decoded.inputs[:n], targets_k[rows_n], decoded.inputs[n:], targets_k[rows_m], task,
+            skipped=self.kind.say_damaged(Path.cwd(), files, decoded), notes=(*notes, *decoded.notes),
+            sources=tuple(self._names[k] for k in rows_n), test_sources=tuple(self._names[k] for k in rows_m),
+            val_n=is_val_n if is_val_n.any() else None, reading={**decoded.reading, "labels": label_type},
+        )  # fmt: skip
+        if self.gathered.has_owners:
+            owners = find_owners(owner_k[rows_n], owner_k[rows_m])
+            arrays = replace(arrays, owners=owners, test_owners=tuple(owner_k[rows_m]))
+        return TableData(arrays, rows_n, rows_m)
+
+
+class Pictures(Media):
+    """Hold images."""
+
+    reader, kind = IMAGES.dataset, IMAGES
+
+
+class Clips(Media):
+    """Hold audio clips."""
+
+    reader, kind = AUDIO.dataset, AUDIO
+
+
+def hold_files(items: Sequence[Any], names: Sequence[str], kind: Kind, rate: int = RATE) -> list[str]:
+    """Return a file for each path, image or waveform. ``rate``: of waveforms, in Hz."""
+    files: list[str] = []
+    for item, name in zip(items, names, strict=True):
+        if isinstance(item, HeldFile):
+            files.append(item)
+        elif isinstance(item, str | os.PathLike):
+            files.append(os.path.abspath(os.path.expanduser(item)))
+        else:
+            files.append(
+                HeldFile.hold(name, encode_image(item, name) if kind is IMAGES else encode_clip(item, name, rate))
+            )
+    return files
+
+
+def encode_image(item: Any, name: str) -> bytes:
+    """Return an image of PIL, or an array of pixels, as a file that loses nothing."""
+    image = item if isinstance(item, Image.Image) else convert_pixels(item, name)
+    file = io.BytesIO()
+    try:
+        image = ImageOps.exif_transpose(image)  # a copy, which has none of the settings of its file
+        if image.mode not in MODES or "transparency" in image.info:
+            image = image.convert("RGBA" if image.has_transparency_data else "I" if image.mode[0] == "I" else "RGB")
+        image.info = {}
+        image.save(file, "TIFF")
+    except (OSError, ValueError, SystemError) as error:
+        raise UsageError(f"cannot read the image in {name} ({error}): replace or remove it.") from error
+    return file.getvalue()
+
+
+def convert_pixels(item: Any, name: str) -> Image.Image:
+    """Return the image of an array [H, W], [H, W, C] or [C, H, W]."""
+    pixels = convert_array(item, name)
+    if pixels.ndim == 3 and pixels.shape[2] not in CHANNELS:
+        pixels = np.moveaxis(pixels, 0, 2)
+    is_shaped = pixels.ndim == 2 or pixels.ndim == 3 and pixels.shape[2] in CHANNELS
+    if not is_shaped or not pixels.size or pixels.dtype.kind not in "biuf":
+        raise UsageError(
+            f"{name} is {describe_object(item)}, but an image is one of PIL, a path, or an array [H, W], [H, W, C] or "
+            "[C, H, W] with 1, 3 or 4 channels."
+        )
+    pixels = pixels[:, :, 0] if pixels.shape[2:] == (1,) else pixels
+    if pixels.dtype == np.uint8 or pixels.dtype == np.uint16 and pixels.ndim == 2:
+        return Image.fromarray(np.ascontiguousarray(pixels))
+    low, high = float(pixels.min()), float(pixels.max())
+    if pixels.dtype.kind in "bf" and 0 <= low <= high <= 1:
+        pixels = pixels * 255.0
+    elif not 0 <= low <= high <= 255:
+        raise UsageError(
+            f"the pixels of {name} range from {low:.3g} to {high:.3g}: pass bytes, or numbers from 0 to 1 (a run "
+            "normalizes them)."
+        )
+    return Image.fromarray(np.ascontiguousarray(pixels.round(), np.uint8))
+
+
+def encode_clip(item: Any, name: str, rate: int) -> bytes:
+    """Return a waveform [S], [S, C] or [C, S] as a file that loses nothing."""
+    import soundfile
+
+    sound = convert_array(item, name)
+    if sound.ndim not in (1, 2) or not sound.size or sound.dtype.kind != "f" and sound.dtype != np.int16:
+        raise UsageError(f"{name} is {describe_object(item)}, but a clip is a path, or a waveform of floats or int16.")
+    sound = sound / 32768.0 if sound.dtype == np.int16 else sound.astype(np.float64)
+    file = io.BytesIO()
+    mono = sound if sound.ndim == 1 else sound.mean(int(np.argmin(sound.shape)))
+    soundfile.write(file, mono, rate, "DOUBLE", format="AU")  # WAV would note the time
+    return file.getvalue()
+
+
+def find_media(items: Sequence[Any] | None) -> type[Media] | None:
+    """Return the kind of files that these objects are; None where they are none, or are one array."""
+    if not items:
+        return None
+    first = items[0]
+    if isinstance(first, HeldFile):
+        try:
+            return Image.open(io.BytesIO(first.content)) and Pictures
+        except OSError:
+            return Clips
+    if isinstance(first, str | os.PathLike):
+        suffixes = [os.path.splitext(one)[1].lower() for one in items if isinstance(one, str | os.PathLike)]
+        kinds = (
+            one for one in (Pictures, Clips) if 2 * sum(map(one.kind.suffixes.__contains__, suffixes)) > len(items)
+        )
+        return next(kinds, None)
+    shapes = measure_shapes(items)
+    if len(shapes) == 1:
+        return None
+    if any(isinstance(one, Image.Image) for one in items):
+        return Pictures
+    is_bytes = str(getattr(first, "dtype", "")).endswith(("uint8", "uint16"))
+    return Pictures if all(shape and (len(shape) == 3 or len(shape) == 2 and is_bytes) for shape in shapes) else None

@@ -1,0 +1,127 @@
+"""Texts that a program passes, in lists or in a column of a DataFrame: the reader of tables of texts reads them."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pandas as pd
+
+from decentralized.api.inputs.given_parts import LABELS, Gathered, are_words, describe_object, list_objects
+from decentralized.api.inputs.held_data import HeldData, keep_whole_classes, list_cells, spell_classes
+from decentralized.api.inputs.user_frames import add_owner_column, join_labels, tabulate_part
+from decentralized.data.columns.row_parts import NOBODY
+from decentralized.data.columns.row_sources import tabulate_frame
+from decentralized.data.core.arrays import ReadOptions
+from decentralized.data.core.file_search import listed
+from decentralized.data.labelling.label_columns import find_column, find_label_columns
+from decentralized.data.labelling.sample_list import LABEL_COLUMNS, PART_COLUMNS
+from decentralized.data.readers.feature_table import TableData
+from decentralized.data.readers.text_dataset import make_samples
+from decentralized.data.readers.text_files import OWNER_COLUMNS, TEXT_COLUMNS, Text, is_in_words, read_rows
+from decentralized.data.tables.table_files import SAMPLE, plain_name, write_cell
+from decentralized.utils.errors import UsageError
+
+PIECE = re.compile(r", part \d+ of \d+$")  # of a text that a language model reads in pieces
+FOLDERS = "; use folders train/ and test/ to choose them"
+
+
+class Texts(HeldData):
+    """Hold texts, with their labels and owners where they have some."""
+
+    reader = "text"
+
+    def __init__(self, gathered: Gathered):
+        parts = [replace(part, inputs=frame_texts(part.inputs)) for part in gathered.parts]
+        super().__init__(gathered := replace(gathered, parts=parts))
+        found = join_labels(gathered, parts[0].inputs)
+        assert found is not None  # all parts are DataFrames
+        self._frames, owner = add_owner_column(gathered, [frame.copy() for frame in found[0]])
+        self._label, self.flags = found[1], {"owner_column": owner} if owner else {}
+        self._text = find_text_column(parts[0].inputs)
+        self._tables = []
+        splits = gathered.list_splits()
+        for k, (part, frame) in enumerate(zip(parts, self._frames, strict=True)):
+            table, start = tabulate_part(part, frame), k * len(parts[0].names)
+            cells = table.cells.map(write_cell).astype(object)
+            table = replace(table, file=Path("the data"), cells=cells, line_R=table.line_R + start)
+            for split in dict.fromkeys(own := splits[start : start + len(frame)]):
+                self._tables.append((table.select([row for row, one in enumerate(own) if one == split]), split))
+
+    def list_content(self) -> Iterable[bytes]:
+        """Return the cells."""
+        return list_cells((table for table, _ in self._tables), self._label)
+
+    def make_samples(self, options: ReadOptions) -> TableData:
+        """Return a sample for each text, or for each piece of it."""
+        frame, names = self._frames[0], self.gathered.name_samples()
+        labels = find_label_columns(frame, self._label or options.label_column, (*LABEL_COLUMNS, *LABELS))
+        text = options.text_column or find_text_column(frame, *labels, options.owner_column) or self._text
+        options = replace(options, label_column=",".join(labels) or None, text_column=text)
+        if not labels and not options.language and frame.shape[1] == 1 + self.gathered.has_owners:
+            raise UsageError("the texts have no labels: pass (texts, labels), or model='gpt' for a language model.")
+        options, notes = keep_whole_classes(frame, options.label_column, options)
+        found = read_rows(Path("the data"), self._tables, options, names)
+        if any(isinstance(one, Text) and one.owner for one in found.samples) and self.gathered.has_owners:
+            found.samples = [
+                replace(one, owner=one.owner or NOBODY) if isinstance(one, Text) else one for one in found.samples
+            ]
+        owner = find_column(frame, options.owner_column, OWNER_COLUMNS, "owner_column")
+        used = {plain_name(name) for name in (text, owner, *labels, *PART_COLUMNS) if name}
+        if labels and (unused := [name for name in frame if plain_name(name) not in used]):
+            notes.append(f"columns beside the texts are left out: {listed(unused, 5)}; dataset_name='table' reads them")
+        found.notes = [*(note.removesuffix(FOLDERS) for note in found.notes), *notes]
+        arrays = make_samples(found, options, "the data")
+        places = {name: k for k, name in enumerate(names)}
+        rows_n, rows_m = (
+            np.array([places[name if name in places else PIECE.sub("", name)] for name in sources])
+            for sources in (arrays.sources, arrays.test_sources)
+        )
+        data = TableData(arrays, rows_n, rows_m)
+        if not arrays.task.one_class or len(labels) != 1 or self.gathered.parts[0].file is not None:
+            return data
+        spelled = spell_classes(data, pd.concat([one[labels[0]].astype(object) for one in self._frames]))
+        return replace(data, arrays=replace(arrays, reading={**arrays.reading, "labels": spelled}))
+
+
+def frame_texts(values: Any) -> pd.DataFrame:
+    """Return texts as a table. Raises UsageError for other objects."""
+    if isinstance(values, pd.DataFrame):
+        tabulate_frame(values[:0])  # refuses a name that two columns have
+        return values
+    if not are_words(items := list_objects(values)):
+        raise UsageError(f"X is {describe_object(values)}, but texts are expected: pass a list of strings.")
+    return pd.DataFrame({"text": pd.Series(items, dtype=object)})
+
+
+def find_text_column(frame: pd.DataFrame, *others: Any) -> str | None:
+    """Return the column of texts: one that is called so and has sentences, or the only one beside labels, owners and
+    ``others`` where it has either; None where the DataFrame is a table of features."""
+    taken = {*LABELS, *LABEL_COLUMNS, *OWNER_COLUMNS, *PART_COLUMNS, *(plain_name(str(one)) for one in others if one)}
+    columns = {str(name): column for name, column in frame.items() if plain_name(str(name)) not in taken}
+    found = {}
+    for name, column in columns.items():
+        upper = column.iloc[:SAMPLE]
+        if not isinstance(column.dtype, pd.CategoricalDtype) and are_words(list_objects(upper)):
+            is_named, has_sentences = plain_name(name) in TEXT_COLUMNS, is_in_words(upper.dropna().astype(str))
+            is_alone = len(columns) == 1 and (is_named or has_sentences and 2 * upper.nunique() > len(upper))
+            if is_named and has_sentences or is_alone:
+                found[plain_name(name)] = name
+    return next((found[name] for name in (*TEXT_COLUMNS, *found) if name in found), None)
+
+
+def has_texts(gathered: Gathered, flags: Mapping[str, Any]) -> bool:
+    """Return whether the inputs are texts."""
+    inputs = gathered.parts[0].inputs
+    if not isinstance(inputs, pd.DataFrame):
+        return are_words(list_objects(inputs))
+    if flags.get("text_column"):
+        return not all(kind.kind in "biuf" for kind in inputs.dtypes)
+    if any(flags.get(name) for name in ("columns", "ignore_columns", "category_columns", "group_column")):
+        return False
+    labels = str(flags.get("label_column") or "").split(",")
+    return find_text_column(inputs, *labels, flags.get("owner_column")) is not None
