@@ -20,7 +20,7 @@ from decentralized.api.inputs.containers import gather_data
 from decentralized.api.inputs.data_choice import hold_data, unpack_column
 from decentralized.api.inputs.given_parts import Gathered, fill_owners
 from decentralized.api.inputs.held_data import HeldData
-from decentralized.api.inputs.user_data import GivenData, register_data
+from decentralized.api.inputs.user_data import GivenData, check_shape, register_data
 from decentralized.api.inputs.user_frames import Frames
 from decentralized.api.keywords import make_arguments, name_keywords
 from decentralized.api.module_inputs import fit_inputs
@@ -113,6 +113,8 @@ def take_data(data: Any, owners: Any, settings: dict[str, Any]) -> tuple[GivenDa
     if held is not None and not (isinstance(held, Frames) and takes_as_array(data, held, settings)):
         return held, settings | {"dataset_name": held.register()} | held.flags
     given, found = name_data(data, settings)
+    if given is not None and isinstance(NETWORKS.get(name := settings.get("model") or "mlp"), str) and not is_own(name):
+        check_shape(given)
     return given, {"model": choose_network(given, settings), **settings, **found}
 
 

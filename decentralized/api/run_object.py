@@ -125,7 +125,7 @@ class Run:
         """The test samples, as the program calls them; :meth:`explain` takes their numbers, from 0."""
         data = self._data
         is_given = data is not None and len(data.rows) == len(data.index)  # and not drawn
-        if data is None or is_given and data.name.startswith(("data", "table")) and data.arrays.owners is None:
+        if data is None or is_given and data.name.startswith(("data", "table")) and data.index.names[0] != "owner":
             return pd.RangeIndex(self.summary["test_samples"])
         return data.test_index
 

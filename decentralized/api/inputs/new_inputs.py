@@ -41,9 +41,8 @@ from decentralized.data.tables.table_files import plain_name, shortened, write_c
 from decentralized.training.prediction.trained_model import TrainedModel
 from decentralized.utils.errors import UsageError
 
-LIKE_PATH = re.compile(
-    r"\S*\w\.[A-Za-z]\w{1,6}|(?:[.~]{0,2}|[A-Za-z]:)[/\\]\S*|\S+[/\\]\S*|\S*[/\\].*\w\.[A-Za-z]\w{1,6}"
-)
+ENDING = r"\w\.[A-Za-z]\w{1,6}"
+LIKE_PATH = re.compile(rf"\S*{ENDING}|\S*[/\\]\S*|\S*[/\\].*{ENDING}|.*[/\\]\S*{ENDING}")  # blanks only in part of it
 TAKEN = {
     "text": "a sentence, a list or Series of texts, a DataFrame with their column, or files",
     "table": "a DataFrame, one row as a Series, dictionary or list, or files",

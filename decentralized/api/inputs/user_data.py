@@ -111,12 +111,8 @@ def _read(data: Any, label_column: str | None) -> tuple[Arrays, pd.Index, np.nda
         raise UsageError(
             f"the samples of X have the shape {shapes[0]}, but those of X_test {shapes[-1]}: pass equal shapes."
         )
-    if not 1 <= len(shapes[0]) <= 3 or 0 in shapes[0]:
-        advice = "X.reshape(-1, 1) makes rows of one number" if not shapes[0] else "reshape it"
-        raise UsageError(
-            f"X has the shape {tuple(inputs[0].shape)}, but rows [n, F], sequences [n, T, F] or images [n, C, H, W] "
-            f"are taken: {advice}."
-        )
+    if 0 in shapes[0]:
+        raise UsageError(f"X has the shape {tuple(inputs[0].shape)}, so its samples are empty: {NUMBERS}.")
     index, test_index, raw_inputs = gathered.parts[0].names, gathered.parts[-1].names, inputs[-1]
     unchanged = [part.float() if part.dim() == 4 and part.is_floating_point() else part for part in inputs]
     inputs, reading = _scale_images(inputs)
@@ -144,6 +140,17 @@ def _read(data: Any, label_column: str | None) -> tuple[Arrays, pd.Index, np.nda
             arrays, owners=find_owners(owner_k[rows], owner_k[test_rows]), test_owners=tuple(owner_k[test_rows])
         )
     return arrays, index, rows, test_index
+
+
+def check_shape(data: GivenData) -> None:
+    """Raise UsageError where samples have a shape that only a network of the program's may take."""
+    shape = tuple(data.arrays.inputs_n.shape[1:])
+    if not 1 <= len(shape) <= 3:
+        advice = "reshape it, or pass a module" if shape else "X.reshape(-1, 1) makes rows of one number"
+        raise UsageError(
+            f"a sample of X has the shape {shape}, but the built-in networks take rows [n, F], sequences [n, T, F] or "
+            f"images [n, C, H, W]: {advice}."
+        )
 
 
 def find_owners(name_n: np.ndarray, name_m: np.ndarray) -> Owners:
@@ -280,15 +287,17 @@ def store_inputs(values: Any, input_shape: tuple[int, ...], reading: Mapping[str
     if reading.get("kind") == "table" and is_table_of(values, reading):
         return encode_frame(values.to_frame().T.infer_objects() if isinstance(values, pd.Series) else values, reading)
     samples, items = describe_samples(input_shape, reading), list_objects(values)
-    if len(input_shape) == 2 and input_shape[0] > 1 and items:  # sequences may be shorter
+    if len(input_shape) == 2 and input_shape[0] > 1 and items and "form" not in reading:  # sequences may be shorter
         T, F = samples.raw_shape
         if all(shape and shape[1:] == (F,) and shape[0] <= T for shape in measure_shapes(items)):
             values = fill_steps(items, T)
     inputs = _to_tensor(take_columns(values, reading), "the inputs")
+    if "form" in reading:
+        return samples.store(inputs)
     if inputs.dim() not in {1: (1, 2), 2: (1, 2, 3), 3: (2, 3, 4)}[len(input_shape)] or 0 in inputs.shape[1:]:
         raise UnfitInputs(describe_object(inputs))
     if not len(inputs) and len(input_shape) == 3:
-        return samples.store(inputs.to(torch.uint8))
+        return torch.empty(0, *input_shape, dtype=torch.uint8)
     if "tokenizer" in reading:
         size = Tokenizer(reading["tokenizer"]).size
         if not bool(((inputs >= 0) & (inputs < size) & (inputs == inputs.long())).all()):
@@ -352,7 +361,7 @@ def read_labels(parts: Sequence[Any]) -> tuple[list[Tensor], Task, str | None]:
 def _check_labels(parts: Sequence[Any], arrays: Sequence[np.ndarray]) -> None:
     """Raise UsageError unless labels are a word or a number for each sample, or a row of numbers."""
     for part, array in zip(parts, arrays, strict=True):
-        is_plain = array.dtype.kind in "biufUSMT" or array.dtype == object and all(map(is_scalar, array.flat))
+        is_plain = array.dtype.kind in "biufmMSTU" or array.dtype == object and all(map(is_scalar, array.flat))
         has_columns = array.shape[1:] not in ((), (1,))
         if has_columns and array.dtype.kind not in "biuf":
             is_plain = array.dtype == object and all(isinstance(one, int | float | np.number) for one in array.flat)
