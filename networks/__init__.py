@@ -299,7 +299,8 @@ def find_head(model: nn.Module) -> tuple[str, nn.Linear]:
         return model.head_name, model.get_submodule(model.head_name)
     linear = [(name, module) for name, module in model.named_modules() if isinstance(module, nn.Linear)]
     if not linear:
-        raise UsageError(f"{type(model).__name__} has no nn.Linear: a network must end with one.")
+        own = model.network if hasattr(model, "remove_padding") else model  # within a wrapper for its inputs
+        raise UsageError(f"{type(own).__name__} has no nn.Linear: a network must end with one.")
     return linear[-1]
 
 

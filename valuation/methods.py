@@ -210,6 +210,8 @@ def why_not(name: str, job: Job, exact: bool) -> str | None:
         return "it cannot be combined with --dp_noise, which hides the effect of single samples"
     if name in ALL_COALITIONS and len(job.shards) > MOST_EXACT:
         return f"it supports at most {MOST_EXACT} institutions, because it uses all coalitions"
+    if name == "heads" and job.config.loss:
+        return "it fits last layers by cross-entropy, not by --loss"
     if name in ONE_CLASS and not job.dataset.task.one_class:
         return "it needs one class per sample; use ddval"
     return None

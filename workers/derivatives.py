@@ -323,6 +323,7 @@ class Derivatives:
         <g, rho> + <s, statistics> with respect to rows and weights: ([N, D], [N, B], ids [N, B]).
         Workers that do not step pass their statistics' adjoint on.
         """
+        self._check_second_derivative()
         ids_NB, keys_NB = self.fleet.schedule(steps_N)
         P = self.layout.P
         if self.engine.recorded and workers is None:
@@ -460,6 +461,7 @@ class Derivatives:
     ) -> tuple[Tensor, Tensor, Tensor]:
         """:meth:`transposed_step` for Q pairs of adjoints: ([Q, N, D], [Q, N, B], ids [N, B]). The batch, its forward
         pass and its gradient are shared; what differs is one backward pass, which runs for all of them together."""
+        self._check_second_derivative()
         ids_NB, keys_NB = self.fleet.schedule(steps_N)
         P, Q = self.layout.P, len(rho_QNP)
         result_QND = torch.zeros(Q, *rows_ND.shape, dtype=rows_ND.dtype, device=rows_ND.device)
@@ -520,6 +522,14 @@ class Derivatives:
             for one in zip(*adjoints, strict=True)
         ]
         return [None if part[0] is None else torch.stack(part) for part in zip(*each, strict=True)]
+
+    def _check_second_derivative(self) -> None:
+        """Raise UsageError where the loss has none."""
+        if not self._task.has_second_derivative:
+            raise UsageError(
+                "PyTorch has no second derivative of this loss, which cascade, dice and explanations need: write it "
+                "with basic operators, or score by delete or if."
+            )
 
     def _statistics_flow(self, statistics: list[Tensor], adjoint_nS: Tensor) -> Tensor | float:
         """<updated running statistics, their adjoint>, as a function of the batch statistics."""

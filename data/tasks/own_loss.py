@@ -97,8 +97,8 @@ class OwnLoss(Task):
         """Return the second derivatives where none is negative and not all are 0. Otherwise, as for the absolute
         error, return those of the usual loss, with which the influence function can be solved."""
         usual_mC = super().curvatures(outputs_mC, targets_m)
-        if usual_mC is None and not self.has_one_logit:
-            return None
+        if usual_mC is None and not self.has_one_logit or not self.has_second_derivative:
+            return usual_mC
         with torch.enable_grad():
             outputs_mC = outputs_mC.detach().requires_grad_()
             total = self.losses(outputs_mC[None], targets_m[None]).sum()
@@ -168,6 +168,12 @@ def replace_loss(task: Task, name: str, loss: Any, own_shape: tuple[int, ...], t
             failures.append(error)
     if not own.functions:
         raise failures[0]
+    outputs_mC, targets_m = make_trial(own, targets_n, torch.float64)
+    try:
+        with torch.enable_grad():
+            torch.autograd.functional.vhp(lambda x: own.losses(x[None], targets_m[None]).sum(), outputs_mC, outputs_mC)
+    except RuntimeError:
+        own.has_second_derivative = False
     return own
 
 

@@ -38,6 +38,7 @@ class Task(ABC):
     summed: ClassVar[bool] = False
     one_class: ClassVar[bool] = False
     has_own_loss: ClassVar[bool] = False  # data/tasks/own_loss.py
+    has_second_derivative = True  # of the loss, in PyTorch
 
     def __init__(self, names: Sequence[str]):
         self.names = tuple(names)

@@ -19,7 +19,7 @@ DRAWS = np.random.default_rng(0)
 y = np.arange(150) % 2
 ROWS = DRAWS.normal(size=(150, 4)) + 2 * y[:, None]
 IDS = np.c_[20 + y, DRAWS.integers(0, 30, (150, 3))]
-SIGNALS = DRAWS.normal(size=(150, 1, 12)) + y[:, None, None]
+SIGNALS = DRAWS.normal(size=(150, 1, 12)) - 1 + 2 * y[:, None, None]
 IMAGES = DRAWS.normal(size=(150, 2, 8, 8)).astype(np.float32) + y[:, None, None, None].astype(np.float32)
 SEEN: list[torch.Tensor] = []
 
@@ -63,8 +63,7 @@ def train(tmp_path):
 
 
 FORMS = {
-    "ids": (IDS, lambda: embed(sparse=True)),
-    "bag": (IDS.astype(np.uint8), lambda: nn.Sequential(nn.EmbeddingBag(30, 16, mode="sum"), nn.Linear(16, 2))),
+    "bag": (np.uint8(IDS), lambda: nn.Sequential(nn.EmbeddingBag(30, 16, mode="sum", sparse=True), nn.Linear(16, 2))),
     "ids beside floats": (np.c_[IDS[:, 0], ROWS], Mixed),
     "signal": (SIGNALS, lambda: nn.Sequential(nn.Conv1d(1, 2, 3), nn.Tanh(), nn.Flatten(), nn.Linear(20, 1))),
 }
@@ -145,7 +144,7 @@ def test_one_logit_learns_by_binary_cross_entropy(train):
     run = train(ROWS, nn.Linear(4, 1), labels=np.array(["no", "yes"])[y])
     logits = run.model(torch.tensor(ROWS))[:, 1].detach()
     np.testing.assert_allclose(run.predict_proba(ROWS)[:, 1], logits.sigmoid(), atol=1e-6)
-    tested = run.test_samples.to_numpy()
+    tested = run.test_samples.tolist()
     expected = nn.functional.binary_cross_entropy_with_logits(logits[tested], torch.tensor(y[tested]).float())
     assert run.summary["test_loss"] == pytest.approx(expected.item(), rel=1e-4) and run.summary["test_accuracy"] > 0.9
 

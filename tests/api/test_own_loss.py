@@ -24,6 +24,7 @@ from decentralized.utils.config import Config
 from decentralized.utils.config.parser import parse
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import LOSSES
+from decentralized.visualization.plots.several_runs import common_measures
 
 DRAWS = np.random.default_rng(0)
 X = DRAWS.normal(size=(120, 4))
@@ -69,7 +70,7 @@ def test_a_run_makes_the_steps_of_pytorch_with_the_loss(train):
         optimizer.step()
     for found, expected in zip(run.model.parameters(), network.parameters(), strict=True):
         torch.testing.assert_close(found, expected)
-    inputs, targets = job.test_samples.plain(torch.arange(24))
+    inputs, targets = job.test_samples.plain(torch.arange(len(run.test_samples)))
     expected = F.l1_loss(network(inputs[:, 0, :-1]), targets[:, 0]).item()
     assert run.summary["test_loss"] == pytest.approx(expected, rel=1e-4)
 
@@ -100,7 +101,7 @@ def test_cascade_is_the_derivative_of_retraining_with_the_loss(train, labels, ou
 )
 def test_the_usual_loss_as_an_own_one_gives_the_same_scores(train, labels, outputs, loss):
     usual, own = train(labels, outputs), train(labels, outputs, loss=loss)
-    assert usual.folder != own.folder
+    assert usual.folder != own.folder and common_measures([usual.stage, own.stage]).loss.words == "loss"
     for method in ("if", "delete"):
         expected = usual.scores(method, objective="loss", quiet=True)
         np.testing.assert_allclose(own.scores(method, quiet=True), expected, rtol=1e-3, atol=1e-6)
@@ -167,16 +168,13 @@ def test_a_loss_that_does_not_fit_is_one_line(train, outputs, flags, words):
 
 @pytest.mark.slow
 def test_the_loss_belongs_to_the_run(train):
-    options = {"power": 2}
-
     class Power:
         def compute(self, outputs, targets):
             return (outputs - targets).abs() ** self.power
 
     folders = {train(VALUES, 1, loss=nn.HuberLoss(delta=delta), epochs=1).folder for delta in (1.0, 2.0, 1.0)}
-    for options["power"] in (2, 3):  # a method has the same name and code for both
-        power = Power()
-        power.power = options["power"]
+    power = Power()
+    for power.power in (2, 3):  # the method has the same name and code for both
         folders.add(train(VALUES, 1, loss=power.compute, epochs=1).folder)
     assert len(folders) == 4
 
@@ -199,9 +197,9 @@ def test_a_reopened_run_predicts_without_its_loss_and_scores_with_it(train):
 @pytest.mark.slow
 def test_a_loss_in_a_file_runs_only_where_it_is_named(tmp_path, monkeypatch, capsys):
     file, folder = tmp_path / "my_loss.py", tmp_path / "run"
-    file.write_text("import torch\ndef hinge(a, b):\n    return 50 + torch.nn.functional.multi_margin_loss(a, b, reduction='none')\n")
+    file.write_text("from torch import nn\nhinge = lambda a, b: 50 + nn.MultiMarginLoss(reduction='none')(a, b)\n")
     loss = ["--loss", f"{file}:hinge"]
-    flags = f"--model mlp --epochs 1 --max_train 100 --num_workers 2 --no-plots --quiet --run_name run".split()
+    flags = "--model mlp --epochs 1 --max_train 100 --num_workers 2 --no-plots --quiet --run_name run".split()
     flags += ["--results_dir", str(tmp_path)]
     assert main([*flags, *loss]) == 0
     assert dl.open(folder).summary["test_loss"] > 50
@@ -210,7 +208,9 @@ def test_a_loss_in_a_file_runs_only_where_it_is_named(tmp_path, monkeypatch, cap
     scoring = ["--stage1_dir", str(folder), "--pruning_algorithm", "cascade", "--no-plots", "--quiet"]
     assert main_pruned(scoring) != 0
     assert "runs only if you allow it" in capsys.readouterr().err
-    assert main_pruned([*scoring, *loss]) == 0
+    assert main_pruned([*scoring, *loss]) != 0
+    assert "no second derivative of this loss" in capsys.readouterr().err
+    assert main_pruned([*scoring, *loss, "--pruning_algorithm", "if"]) == 0
     file.write_text(file.read_text().replace("50", "60"))
     assert main([*flags, *loss, "--resume"]) != 0
     assert "loss" in capsys.readouterr().err

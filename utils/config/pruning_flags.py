@@ -178,8 +178,8 @@ class InfluenceFlags:
     )
     objective: str | None = flag(
         None, help="what scores refer to on the validation samples: the loss, or the expected error, which wrong "
-        "labels among these samples hardly change (default for classes: error)", choices=("loss", "error"),
-        when=OBJECTIVE,
+        "labels among these samples hardly change (default for classes without --loss: error)",
+        choices=("loss", "error"), when=OBJECTIVE,
     )
     explain: tuple[str, ...] = flag(
         (), help="find the training samples with the largest effect on predictions: 'wrong' for wrong predictions on "

@@ -5,7 +5,7 @@ Records say which metric a run is measured by (`read_shown`); nothing here or be
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import numpy as np
 from matplotlib.axes import Axes
@@ -117,9 +117,10 @@ def shown_of(kind: str, metric: Measure, outputs: tuple[str, ...] = ()) -> Shown
 
 def read_shown(stage: PathLike) -> Shown:
     """Read what the pictures of a stage show; those of older runs, which name no task, show accuracy."""
-    task, metric = RunFolder(stage).read_setup()["task"], Measure.wrap(RunFolder(stage).read_metric())
-    if task:
-        return shown_of(task["kind"], metric, tuple(task["names"]))
+    setup, metric = RunFolder(stage).read_setup(), Measure.wrap(RunFolder(stage).read_metric())
+    if task := setup["task"]:
+        shown = shown_of(task["kind"], metric, tuple(task["names"]))
+        return replace(shown, loss=OTHER_LOSS) if setup["config"].get("loss") else shown
     return Shown() if metric == ACCURACY else shown_of("", metric)
 
 

@@ -23,7 +23,15 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.checked_json import damaged
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import PathLike, read_predictions
-from decentralized.visualization.drawing.measures import ACCURACY, Measure, Shown, metric_scale, number_axis, read_shown
+from decentralized.visualization.drawing.measures import (
+    ACCURACY,
+    OTHER_LOSS,
+    Measure,
+    Shown,
+    metric_scale,
+    number_axis,
+    read_shown,
+)
 from decentralized.visualization.drawing.style import (
     BLUE,
     CATEGORIES,
@@ -89,6 +97,8 @@ def was_pruned(stage: PathLike) -> bool:
 def common_measures(stages: Sequence[PathLike]) -> Shown:
     """Return the measures that these stages share. Raises UsageError where they differ in it."""
     shown = [read_shown(stage) for stage in stages]
+    if any(one.loss == OTHER_LOSS for one in shown):  # of the user's
+        shown = [replace(one, loss=OTHER_LOSS) for one in shown]
     for stage, other in zip(stages, shown, strict=True):
         if other.both != shown[0].both:
             metrics = [f"{path}: {one.metric.words}{one.metric.units}" for path, one in
