@@ -484,8 +484,8 @@ def describe_job(job: Job, rounds: int) -> list[str]:
     is_row = len(lengths) == 2 and lengths[0] == 1
     shape = " x ".join(map(str, lengths)) + " tokens" * bool(data.vocabulary)
     shape = f"{lengths[1]} feature{'s' * (lengths[1] != 1)}" if is_row else shape
-    if "form" in data.reading:
-        shape = " x ".join(map(str, data.reading["form"]["shape"])) or "one number"
+    if len(given := data.reading.get("form", {}).get("shape", ())) > 1:
+        shape = " x ".join(map(str, given))
     shape += ", not scaled" * (not config.scale)
     graph = f" (graph: {config.mode})" if asks_graph(config) else ""
     sizes = f"{int(sizes_N.min()):,} to {int(sizes_N.max()):,}" if sizes_N.min() < sizes_N.max() else f"{sizes_N[0]:,}"

@@ -561,6 +561,10 @@ class Derivatives:
                 raise
         if len(results) == 2 and (results[0] - results[1]).norm() < 1e-6 * results[1].norm():
             return self._by_forward_mode
+        for entry in self.layout.parameters:  # the vector for padding gets no gradient, so training never moves it
+            layer = self.engine.model.get_submodule(entry.name.rpartition(".")[0])
+            if isinstance(layer, nn.Embedding | nn.EmbeddingBag) and layer.padding_idx is not None:
+                entry.view(random_1D[0])[layer.padding_idx] = 0
         try:
             self._compare(row_1D, random_1D[:, : self.layout.P], few)
         except RuntimeError as error:  # a tensor that is no buffer stays in float32, say

@@ -136,6 +136,8 @@ def remove_reduction(name: str, loss: Any) -> Loss:
                 f"the loss {name} takes probabilities or their logarithms, but gets logits: pass {other}(), and let "
                 "the network end with its last linear layer."
             )
+    if type(loss) is nn.PoissonNLLLoss or function is F.poisson_nll_loss:
+        raise UsageError(f"the loss {name} needs counts, but losses get standardized values: pass another one.")
     if isinstance(loss, nn.Module):
         if any(parameter.requires_grad for parameter in loss.parameters()):
             raise UsageError(f"the loss {name} has parameters, which are not trained: call its requires_grad_(False).")
@@ -198,11 +200,10 @@ def check_loss(task: OwnLoss, name: str, function: Loss, dtype: torch.dtype, tar
     if not isinstance(found, Tensor):
         raise UsageError(f"the loss {name} returns a {type(found).__name__}: it must return a tensor [B] of PyTorch.")
     if found.shape[:1] != (TRIED,) or last.shape != (2, *found.shape[1:]):
-        what = "one number for a batch" if found.numel() == 1 else describe_tensor(found)
-        raise UsageError(
-            f"the loss {name} returns {what}, of {given}: return a loss for each sample, [B], without a mean or sum "
-            "over the batch (reduction='none')."
-        )
+        what, remedy = describe_tensor(found), "and keep outputs and targets in the same shape"
+        if found.numel() == 1:
+            what, remedy = "one number for a batch", "without a mean or sum over the batch (reduction='none')"
+        raise UsageError(f"the loss {name} returns {what}, of {given}: return a loss for each sample, [B], {remedy}.")
     if not found.isfinite().all():
         raise UsageError(f"the loss {name} is not finite for {given}: it must accept negative numbers too.")
     if not torch.allclose(found[-2:], last, rtol=1e-4, atol=1e-6):

@@ -29,7 +29,7 @@ class Mixed(nn.Module):
 
     def __init__(self, is_clamped: bool = False):
         super().__init__()
-        self.embedding, self.last, self.is_clamped = nn.Embedding(30, 3), nn.Linear(7, 1), is_clamped
+        self.embedding, self.last, self.is_clamped = nn.Embedding(30, 3, 20), nn.Linear(7, 1), is_clamped
 
     def forward(self, x):
         ids = x[:, 0].long()
@@ -86,6 +86,7 @@ def test_a_module_that_fails_on_scaled_inputs_gets_them_unchanged(train, capsys,
     del NETWORKS[run.config["model"]], DATASETS[run.config["dataset_name"]]
     np.testing.assert_array_equal(dl.open(run.folder, model=network).predict_proba(inputs), probabilities)
     assert dl.open(run.folder, data=(inputs, y), model=network).scores("cascade", quiet=True).abs().max() > 0
+    assert "second derivatives differ" not in capsys.readouterr().err
 
 
 @pytest.mark.slow

@@ -151,6 +151,8 @@ def test_a_loss_with_a_tensor_of_one_precision_takes_both(dtype):
         (3, {"loss": lambda a: a}, r"does not accept outputs float32 \[B, 3\] and targets int64 \[B\]"),
         (3, {"loss": nn.BCEWithLogitsLoss()}, "does not accept outputs"),
         (3, {"loss": nn.NLLLoss()}, "gets logits: pass nn.CrossEntropyLoss"),
+        (3, {"loss": nn.PoissonNLLLoss()}, "needs counts"),
+        (1, {"loss": lambda a, b: a[:, 0] - b}, r"returns float32 \[B, B\].*in the same shape"),
         (3, {"loss": lambda a, b: 1.0}, "returns a float"),
         (3, {"loss": lambda a, b: (a.argmax(1) != b).float()}, "has no gradient"),
         (3, {"loss": lambda a, b: a.log()}, "not finite"),
