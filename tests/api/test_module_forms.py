@@ -17,7 +17,7 @@ from decentralized.workers.stateless_layers import OpenEmbeddingBag
 
 DRAWS = np.random.default_rng(0)
 y = np.arange(150) % 2
-ROWS = DRAWS.normal(size=(150, 4)) + 2 * y[:, None]
+ROWS = DRAWS.normal(size=(150, 4)) - 1 + 2 * y[:, None]
 IDS = np.c_[20 + y, DRAWS.integers(0, 30, (150, 3))]
 SIGNALS = DRAWS.normal(size=(150, 1, 12)) - 1 + 2 * y[:, None, None]
 IMAGES = DRAWS.normal(size=(150, 2, 8, 8)).astype(np.float32) + y[:, None, None, None].astype(np.float32)
@@ -108,7 +108,7 @@ class Cast(nn.Module):
 @pytest.mark.parametrize(
     "inputs",
     [IMAGES, IMAGES.transpose(0, 2, 3, 1), IMAGES[:, None], (IMAGES > 0).astype(np.uint8), IDS.astype(np.int32),
-     np.where(ROWS > 3, np.nan, ROWS).astype(np.float32)],
+     np.where(ROWS > 2, np.nan, ROWS).astype(np.float32)],
 )  # fmt: skip
 def test_unchanged_inputs_keep_their_numbers_shape_and_type(train, monkeypatch, inputs):
     network = nn.Sequential(Cast(), nn.Linear(inputs[0].size, 2))
@@ -179,7 +179,7 @@ def test_the_embedding_bag_for_derivatives_is_that_of_pytorch(mode):
         (IDS, lambda: embed(22), {}, "outside the embedding of the network, which has 22"),
         (IDS, embed, {"scale": True}, "standardized floats, and scale=False passes ids unchanged"),
         (IDS + 2**25, embed, {}, "only up to 16,777,216"),
-        (np.where(ROWS > 3, np.nan, ROWS), lambda: nn.Linear(4, 2), {"scale": False}, "some inputs are NaN"),
+        (np.where(ROWS > 2, np.nan, ROWS), lambda: nn.Linear(4, 2), {"scale": False}, "some inputs are NaN"),
         (ROWS, lambda: nn.Linear(4, 2), {"scale": False, "augment": "noise"}, "does not fit unchanged inputs"),
     ],
 )
