@@ -8,6 +8,7 @@ from typing import Any
 
 from decentralized.api.keywords import UnknownKeyword
 from decentralized.api.modules.code_digest import digest_code
+from decentralized.api.modules.user_loss import register_loss, reopen_loss
 from decentralized.attribution.method import Method
 from decentralized.training.protocols import Protocol
 from decentralized.utils.errors import UsageError
@@ -22,6 +23,8 @@ def register_ideas(settings: dict[str, Any]) -> dict[str, Any]:
     settings = dict(settings)
     if settings.get("protocol") is not None:
         settings["protocol"] = name_protocol(settings["protocol"])
+    if "loss" in settings:
+        settings["loss"] = register_loss(settings["loss"])
     names: list[str] = []
     if settings.get("pruning_algorithm") is not None:
         names.append(name_method(settings["pruning_algorithm"]))
@@ -89,6 +92,7 @@ def reopen_ideas(config: dict[str, Any], ideas: dict[str, Any]) -> None:
     ideas = dict(ideas)
     if (protocol := ideas.pop("protocol", None)) is not None:
         reopen_protocol(config["protocol"], protocol)
+    reopen_loss(config, ideas.pop("loss", None))
     if ideas:
         raise UnknownKeyword(f"unknown keyword {next(iter(ideas))}.")
 

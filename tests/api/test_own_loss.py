@@ -58,6 +58,7 @@ def build_job(run):
     return build(parse(Config, ["--config", str(run.stage / "config.json")], ""))
 
 
+@pytest.mark.slow
 def test_a_run_makes_the_steps_of_pytorch_with_the_loss(train):
     flags = {"workers": 1, "batch_size": 200, "epochs": 3, "scheduler": "constant", "momentum": 0.0, "wd": 0.0}
     run = train(VALUES, 1, loss=F.l1_loss, lr=0.1, **flags)

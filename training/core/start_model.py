@@ -82,8 +82,8 @@ def adapt_data(config: Config, dataset: Dataset, start: Meaning) -> tuple[Datase
     inputs. Warn of what cannot be matched."""
     kind, own = find_kind(dataset.inputs_n.shape[1:]), (dataset.mean_C, dataset.std_C)
     if bool(start.reading.get("is_unscaled")) == config.scale:
-        then = "unchanged inputs: add --no-scale" if config.scale else "scaled inputs: remove --no-scale"
-        raise UsageError(f"the model that is trained further has learned from {then}.")
+        known = "unchanged inputs: add --no-scale" if config.scale else "scaled inputs: remove --no-scale"
+        raise UsageError(f"the model that is trained further has learned from {known}.")
     if "form" in start.reading:
         shape, columns = start.reading["form"]["shape"], start.reading.get("columns")
         has_other_columns = columns and dataset.reading.get("columns", columns) != columns
