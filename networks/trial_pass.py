@@ -52,9 +52,11 @@ def check_network(name: str, model: nn.Module, inputs_B: Tensor, outputs: tuple[
         hint = "; --image_size N resizes images" if inputs_B.dim() == 4 else ""
         if isinstance(error, UsageError):
             raise
-        if inputs_B.dim() == 3 and not isinstance(model, AsGiven):
-            has_embedding = any(isinstance(layer, EMBEDDINGS) for layer in model.modules())
-            hint = "; inputs are standardized floats, and --no-scale passes ids unchanged" * has_embedding
+        if inputs_B.dim() == 3 and any(isinstance(layer, EMBEDDINGS) for layer in model.modules()):
+            if not isinstance(model, AsGiven):
+                hint = "; inputs are standardized floats, and --no-scale passes ids unchanged"
+            elif model.dtype is None:
+                hint = "; the inputs are floats: ids must be whole numbers, and short sequences padded with an id"
         raise UsageError(f"{name} does not accept samples of shape {shape} ({in_short(error)}){hint}.") from error
     if not isinstance(outputs_BC, Tensor):
         raise UsageError(f"{name} returns a {type(outputs_BC).__name__}: it must return only the outputs, as a tensor.")

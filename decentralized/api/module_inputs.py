@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import re
 import warnings
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -26,6 +27,7 @@ from decentralized.training.core.start_model import read_meaning_of_file
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say
 from decentralized.utils.registry import DATASETS, NETWORKS
+from decentralized.utils.user_code import format_options, parse_options
 
 TRIED, MOST_EXTREMES = 5, 256  # samples
 OF_SCALED = ("image_size", "augment", "config", "pretrained")  # flags with which inputs stay scaled
@@ -63,9 +65,11 @@ def fit_inputs(model: Any, settings: dict[str, Any]) -> dict[str, Any]:
     is_usual = inputs_n.shape == arrays.inputs_n.shape if arrays.pictures else is_usual
     if is_usual and not isinstance(model, nn.Module):
         return settings  # a function is not called once more without a reason
+    options = parse_options(format_options(settings.get("option") or ()))
+    build = partial(load_model, name, arrays.task.num_outputs, seed=0, options=options)
     with leave_no_trace():
-        is_taken, has_cut = try_scaled(name, arrays)
-        is_unchanged = not is_taken and try_unchanged(name, arrays)
+        is_taken, has_cut = try_scaled(build, arrays)
+        is_unchanged = not is_taken and try_unchanged(build, arrays)
     if is_unchanged:
         what = f"{str(inputs_n.dtype).removeprefix('torch.')} {list(inputs_n.shape[1:])}"
         say(f"the module fails on standardized inputs, so it gets them unchanged (scale=False): samples of {what}")
@@ -101,7 +105,7 @@ def has_whole_numbers(inputs_n: Tensor) -> bool:
     return bool((first_mF == first_mF.round()).all(0).any())
 
 
-def try_scaled(name: str, arrays: Arrays) -> tuple[bool, bool]:
+def try_scaled(build: Callable[..., nn.Module], arrays: Arrays) -> tuple[bool, bool]:
     """Return whether a network takes the scaled samples, and whether it cuts them to whole numbers. One that does is
     also tried on the extremes of each feature, which may lie outside an embedding."""
     try:
@@ -109,7 +113,7 @@ def try_scaled(name: str, arrays: Arrays) -> tuple[bool, bool]:
         kind = find_kind(stored_n.shape[1:])
         scaling = kind.measure_scaling(stored_n)
         samples = kind.batches(stored_n[:TRIED], arrays.targets_n, *scaling)
-        network = load_model(name, arrays.task.num_outputs, samples.shape, seed=0)
+        network = build(samples.shape)
     except UsageError:
         return False, False
     with CastWatch() as watch:
@@ -122,13 +126,13 @@ def try_scaled(name: str, arrays: Arrays) -> tuple[bool, bool]:
     return is_taken, watch.has_cut
 
 
-def try_unchanged(name: str, arrays: Arrays) -> bool:
+def try_unchanged(build: Callable[..., nn.Module], arrays: Arrays) -> bool:
     """Return whether a network takes the samples as they were given, or is made for their ids."""
     kept = keep_form(arrays, Unscaled(takes_any_shape=True))
     assert kept is not None
     inputs_m = nn.functional.pad(kept.inputs_n[:TRIED].nan_to_num(), (0, 1), value=1.0)
     try:
-        network = load_model(name, arrays.task.num_outputs, inputs_m.shape[1:], seed=0, form=kept.reading["form"])
+        network = build(inputs_m.shape[1:], form=kept.reading["form"])
     except UsageError:
         return False
     has_embedding = any(isinstance(layer, EMBEDDINGS) for layer in network.modules())

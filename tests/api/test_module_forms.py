@@ -121,6 +121,15 @@ def test_unchanged_inputs_keep_their_numbers_shape_and_type(train, monkeypatch, 
     SEEN.clear()
 
 
+def test_a_function_with_options_gets_the_ids_of_owners(train):
+    def build(outputs, shape, *, width):
+        return nn.Sequential(nn.Embedding(30, width), nn.Flatten(), nn.Linear(width * shape[0], outputs))
+
+    owners = {"a": (IDS[:70], y[:70]), "b": (IDS[70:], y[70:])}
+    run = train(owners, build, labels=None, option={"width": 3}, partition="natural", max_rounds=1)
+    assert not run.config["scale"] and run.predict(IDS).shape == y.shape
+
+
 def test_what_takes_scaled_inputs_gets_them(train, capsys):
     channels = SIGNALS.reshape(-1, 3, 4)
     for inputs, network in ((IDS, nn.Linear(4, 2)), (channels, nn.Sequential(nn.Conv1d(3, 2, 4), nn.Flatten()))):
@@ -178,6 +187,7 @@ def test_the_embedding_bag_for_derivatives_is_that_of_pytorch(mode):
         (ROWS, lambda: nn.Linear(4, 1), {"trainable": "head"}, "an output for each class"),
         (IDS, lambda: embed(22), {}, "outside the embedding of the network, which has 22"),
         (IDS, embed, {"scale": True}, "standardized floats, and scale=False passes ids unchanged"),
+        (np.where(IDS == 5, np.nan, IDS), embed, {}, "ids must be whole numbers"),
         (IDS + 2**25, embed, {}, "only up to 16,777,216"),
         (np.where(ROWS > 2, np.nan, ROWS), lambda: nn.Linear(4, 2), {"scale": False}, "some inputs are NaN"),
         (ROWS, lambda: nn.Linear(4, 2), {"scale": False, "augment": "noise"}, "does not fit unchanged inputs"),

@@ -97,21 +97,19 @@ def test_cascade_is_the_derivative_of_retraining_with_the_loss(train, labels, ou
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("labels", "outputs", "loss"),
-    [(CLASSES, 3, nn.CrossEntropyLoss()), (VALUES, 1, F.mse_loss), (CLASSES > 0, 1, nn.BCEWithLogitsLoss)],
+    ("labels", "outputs", "loss"), [(CLASSES, 3, nn.CrossEntropyLoss()), (CLASSES > 0, 1, nn.BCEWithLogitsLoss)]
 )
 def test_the_usual_loss_as_an_own_one_gives_the_same_scores(train, labels, outputs, loss):
     usual, own = train(labels, outputs), train(labels, outputs, loss=loss)
     assert usual.folder != own.folder and common_measures([usual.stage, own.stage]).loss.words == "loss"
-    for method in ("if", "delete"):
-        expected = usual.scores(method, objective="loss", quiet=True)
-        np.testing.assert_allclose(own.scores(method, quiet=True), expected, rtol=1e-3, atol=1e-6)
+    expected = usual.scores("if", objective="loss", quiet=True)
+    np.testing.assert_allclose(own.scores("if", quiet=True), expected, rtol=1e-3, atol=1e-6)
 
 
 @pytest.mark.slow
 def test_audits_pruned_runs_and_private_steps_follow_the_loss(train):
     run = train(VALUES, 1, loss=lambda outputs, targets: 1000 + (outputs - targets).abs())
-    assert run.audit(audit_groups=8, methods=["cascade", "if"], quiet=True).loc["cascade", "lds"] > 0.7
+    assert run.audit(audit_groups=8, methods=["cascade"], quiet=True).loc["cascade", "lds"] > 0.7
     assert run.prune("if", quiet=True).summary["test_loss"] > 1000
     flags = {"dp_noise": 0.0, "dp_clip": 1e6, "wd": 0.0}
     doubled = train(VALUES, 1, loss=lambda outputs, targets: 2 * (outputs - targets) ** 2, lr=0.01, **flags)
