@@ -11,6 +11,7 @@ Legend: n train samples, m test samples, k = n + m, C channels, H height, W widt
 from __future__ import annotations
 
 import gzip
+import importlib.util
 import math
 import shutil
 import tempfile
@@ -31,12 +32,18 @@ from decentralized.utils.errors import UsageError
 
 @cache
 def _read_digits() -> tuple[torch.Tensor, torch.Tensor]:
-    """Read the images and labels of scikit-learn's digits, which takes longer than a short training."""
-    from sklearn.datasets import load_digits
+    """Read the images and labels of scikit-learn's digits: from its file, since the package takes longer to load
+    than a short training."""
+    spec = importlib.util.find_spec("sklearn")
+    if spec and spec.origin and (path := Path(spec.origin).parent / "datasets/data/digits.csv.gz").is_file():
+        table = np.loadtxt(path, delimiter=",")
+        pixels, labels = table[:, :-1], table[:, -1]
+    else:
+        from sklearn.datasets import load_digits
 
-    bunch = load_digits()
-    images = torch.from_numpy(bunch.images * (255 / 16)).round().to(torch.uint8)[:, None]  # values are 0..16
-    return images, torch.from_numpy(bunch.target).long()
+        pixels, labels = load_digits(return_X_y=True)
+    images = torch.from_numpy(pixels.reshape(-1, 8, 8) * (255 / 16)).round().to(torch.uint8)  # values are 0..16
+    return images[:, None], torch.from_numpy(labels).long()
 
 
 def digits(path: Path, options: ReadOptions) -> Arrays:
