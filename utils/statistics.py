@@ -1,12 +1,12 @@
 """Statistics of scores and results: rank correlation, detection of known bad samples, confidence intervals.
 
-Legend: M groups of the audit, n samples.
+Legend: M groups of the audit, B draws of them, n samples.
 """
 
 from __future__ import annotations
 
 import numpy as np
-from scipy import stats
+import scipy  # its statistics take a second to load, at their first use
 
 BOOTSTRAP = 2000
 
@@ -15,7 +15,17 @@ def spearman(predicted_M: np.ndarray, actual_M: np.ndarray) -> float:
     """Return Spearman's rank correlation; 0 where one side is constant (no information)."""
     if (predicted_M == predicted_M[0]).all() or (actual_M == actual_M[0]).all():
         return 0.0
-    return float(stats.spearmanr(predicted_M, actual_M).statistic)
+    return float(scipy.stats.spearmanr(predicted_M, actual_M).statistic)
+
+
+def correlate_rows(predicted_BM: np.ndarray, actual_BM: np.ndarray) -> np.ndarray:
+    """Return :func:`spearman` of each pair of rows [B], rounded as it is."""
+    M = predicted_BM.shape[1]
+    x_BM, y_BM = (scipy.stats.rankdata(side_BM, axis=1) - (M + 1) / 2 for side_BM in (predicted_BM, actual_BM))
+    pairs = (x_BM, y_BM), (x_BM, x_BM), (y_BM, y_BM)
+    xy_B, xx_B, yy_B = ((a_BM * b_BM).sum(1) * (1 / max(1, M - 1)) for a_BM, b_BM in pairs)
+    with np.errstate(invalid="ignore"):
+        return np.where((xx_B == 0) | (yy_B == 0), 0.0, (xy_B / np.sqrt(yy_B) / np.sqrt(xx_B)).clip(-1, 1))
 
 
 def lds(predicted_M: np.ndarray, actual_M: np.ndarray, seed: int = 0) -> tuple[float, tuple[float, float]]:
@@ -26,14 +36,13 @@ def lds(predicted_M: np.ndarray, actual_M: np.ndarray, seed: int = 0) -> tuple[f
     rng = np.random.default_rng(seed)
     count = len(actual_M)
     draws = rng.integers(count, size=(BOOTSTRAP, count))
-    values = [spearman(predicted_M[d], actual_M[d]) for d in draws]
-    low, high = np.quantile(values, [0.025, 0.975])
+    low, high = np.quantile(correlate_rows(predicted_M[draws], actual_M[draws]), [0.025, 0.975])
     return spearman(predicted_M, actual_M), (float(low), float(high))
 
 
 def auroc(scores_n: np.ndarray, bad_n: np.ndarray) -> float:
     """Return the probability that a bad sample scores below a good one (ties count half)."""
-    ranks_n = stats.rankdata(scores_n)
+    ranks_n = scipy.stats.rankdata(scores_n)
     bad, good = int(bad_n.sum()), int((~bad_n).sum())
     if bad == 0 or good == 0:
         return float("nan")
@@ -97,5 +106,5 @@ def mean_interval(values: list[float]) -> tuple[float, float, float]:
     mean = float(array.mean())
     if len(array) < 2:
         return mean, float("nan"), float("nan")
-    half = float(stats.t.ppf(0.975, len(array) - 1) * array.std(ddof=1) / np.sqrt(len(array)))
+    half = float(scipy.stats.t.ppf(0.975, len(array) - 1) * array.std(ddof=1) / np.sqrt(len(array)))
     return mean, mean - half, mean + half
