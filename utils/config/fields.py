@@ -149,6 +149,7 @@ def read_type_hints(config_class: type[Any]) -> dict[str, Any]:
     return typing.get_type_hints(config_class)
 
 
+@cache
 def marked(config_class: type, mark: str) -> tuple[str, ...]:
     """The names of the flags with a mark."""
     return tuple(f.name for f in dataclasses.fields(config_class) if mark in declared(config_class, f.name, "marks"))

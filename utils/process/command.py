@@ -9,8 +9,10 @@ exceptions stay the notebook's, and the settings that a command changes are rest
 
 from __future__ import annotations
 
+import atexit
 import contextlib
 import functools
+import gc
 import os
 import signal
 import sys
@@ -28,6 +30,7 @@ if TYPE_CHECKING:
 NOT_DETERMINISTIC = "does not have a deterministic implementation"  # in PyTorch's errors under --deterministic
 OUT_OF_MEMORY = ("can't allocate memory", "out of memory")  # in PyTorch's errors, on a CPU and on a GPU
 INTERRUPTED = 130  # the exit code after Ctrl-C
+FULL_COLLECTION = 100  # younger collections before a full one; with Python's 10, imports spend a second in them
 
 _loaded_since = time.time()  # modules of this project were loaded later
 _changed_settings: contextlib.ExitStack | None = None  # of the command that is running
@@ -46,10 +49,18 @@ def begin() -> None:
         _forget_changed_modules()
         return
     use_one_thread()
+    gc.set_threshold(*gc.get_threshold()[:2], FULL_COLLECTION)
+    atexit.register(_skip_last_collection)
     sys.excepthook = _end_process
     signal.signal(signal.SIGINT, _interrupt)
     if hasattr(sys.stdout, "reconfigure"):  # it is None where stdout is closed
         sys.stdout.reconfigure(errors="backslashreplace")  # names of files need not be text in any encoding
+
+
+def _skip_last_collection() -> None:
+    """Spare the process a second of collecting its libraries at the end, unless a user's code may have files open."""
+    if not any(name.startswith("own_code_") for name in list(sys.modules)):
+        gc.freeze()
 
 
 def use_one_thread() -> None:
