@@ -23,12 +23,29 @@ settings.register_profile("same", derandomize=True, **untimed)
 settings.register_profile("random", derandomize=False, **untimed)
 settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "same"))
 
+os.fsync = lambda descriptor: None  # no test cuts the power, and waiting for the disk leaves a core idle
+memory_limit = 1.5e9  # bytes from which on memory is given back
+
+
+def pytest_collection_finish():
+    """Spare the garbage collector the imported modules and the collected tests, which stay to the end."""
+    gc.collect()
+    gc.freeze()
+
+
+def measure_memory():
+    """Return the resident bytes of this process."""
+    return int(Path("/proc/self/statm").read_text().split()[1]) * mmap.PAGESIZE
+
 
 def pytest_runtest_logfinish():
-    """Gives memory back: glibc keeps what large networks free, 8 GB a process in the end."""
-    if sys.platform == "linux" and int(Path("/proc/self/statm").read_text().split()[1]) * mmap.PAGESIZE > 1.5e9:
+    """Give memory back: glibc keeps what large networks free, 8 GB a process in the end. What stays in use raises the
+    limit, or every further test would pay for a collection."""
+    global memory_limit
+    if sys.platform == "linux" and measure_memory() > memory_limit:
         gc.collect()
         getattr(ctypes.CDLL(None), "malloc_trim", int)(0)
+        memory_limit = max(1.5e9, measure_memory() + 3e8)
 
 
 # --- runs that are trained once; a test that changes one takes a copy

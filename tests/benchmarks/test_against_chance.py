@@ -7,6 +7,7 @@ import pytest
 
 from decentralized.benchmarks.pruning import against_chance, cover_cost
 from decentralized.benchmarks.pruning.ccs import draw_evenly
+from decentralized.utils.registry import INFLUENCE
 from tests.command import load
 
 
@@ -17,7 +18,12 @@ def measure_means(tmp_path, *flags):
 
 
 @pytest.mark.slow
-def test_a_fifth_of_the_digits_beats_chance_with_each_method(tmp_path):
+def test_a_fifth_of_the_digits_beats_chance_with_each_method(tmp_path, monkeypatch):
+    def list_compared(*arguments):  # the next test trains on the other selections too
+        return (one for one in list_all(*arguments) if one[0] in INFLUENCE)
+
+    list_all = against_chance.list_selections
+    monkeypatch.setattr(against_chance, "list_selections", list_compared)
     means = measure_means(tmp_path, "--shares", "0.2")
     assert all(means[f"{name}, 0.2"] > means["random, 0.2"] + 0.01 for name in ("if", "cascade", "dice", "delete"))
     assert means["if, 0.2"] > means["all, 1"] - 0.015

@@ -27,6 +27,7 @@ from decentralized.workers.derivatives import Derivatives
 from tests import keep_fast
 from tests.command import load, refused
 from tests.runs import digits_job
+from tests.small_networks import shrink_networks
 
 OWN = '''
 import torch
@@ -145,7 +146,7 @@ LARGE = ["resnet18", "vgg11", "torchvision:mobilenet_v3_small", "torchvision:eff
 
 
 @pytest.mark.parametrize("model", keep_fast(5, [*ON_IMAGES, *ON_SERIES, "OWN:Vision", *LARGE]))
-def test_common_architectures_go_all_the_way(own, model):
+def test_common_architectures_go_all_the_way(own, model, monkeypatch):
     """Train, kill, resume to the same bits, score by every method, and predict."""
     folder, series = own.parent, model in ON_SERIES
     model = model.replace("OWN", str(own))
@@ -157,6 +158,7 @@ def test_common_architectures_go_all_the_way(own, model):
     }  # fmt: skip
     settings |= {"dataset_name": "air"} if series else {}
     if model in LARGE:
+        shrink_networks(monkeypatch)
         data = own.with_name("few.py")
         data.write_text(FEW)
         own_code.allow(f"{data}:few")

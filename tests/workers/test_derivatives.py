@@ -13,6 +13,7 @@ from decentralized.networks import load_model
 from decentralized.utils.registry import NETWORKS
 from decentralized.workers import derivatives
 from tests.runs import digits_job, finite_difference, recorded
+from tests.small_networks import shrink_networks
 
 SHAPE = (1, 8, 8)
 
@@ -40,7 +41,9 @@ FOR_PICTURES = [n for n in NETWORKS if n not in SLOW and not n.startswith(("lstm
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", FOR_PICTURES + [pytest.param(n, marks=pytest.mark.slow) for n in SLOW])
-def test_forward_mode_is_the_double_backward(name):
+def test_forward_mode_is_the_double_backward(name, monkeypatch):
+    if name in ("resnet34", "resnet50", "densenet121", "vgg11"):  # resnet18 stands for those of full size
+        shrink_networks(monkeypatch)
     network = load_model(name, 10, SHAPE, seed=0).double()
     for module in network.modules():
         if isinstance(module, nn.Dropout):

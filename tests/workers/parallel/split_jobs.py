@@ -64,13 +64,16 @@ def counted(method, sent):
 
 
 if __name__ == "__main__":
+    import pytest
     import torch
     from torch.distributed.pipelining import PipelineStage
 
     from decentralized.training.runner import train_run
     from decentralized.training.storage.run_folder import find_run_folder
     from decentralized.workers.parallel import distributed
+    from tests.small_networks import shrink_networks
 
+    shrink_networks(pytest.MonkeyPatch())
     distributed.join(torch.device("cpu"))
     sent = [0]
     for name in ("get_fwd_send_ops", "get_bwd_send_ops"):

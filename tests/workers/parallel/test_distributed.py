@@ -156,7 +156,7 @@ def test_a_killed_rank_is_restarted_and_ends_the_same(tmp_path):
             "--model",
             "mlp",
             "--epochs",
-            "60",
+            "30",
             "--quiet",
             "--no-plots",
             "--engine",

@@ -15,6 +15,7 @@ from decentralized.training.runner import train_run
 from decentralized.training.storage import checkpoint
 from decentralized.training.storage.run_folder import find_run_folder
 from tests.command import load, same_tensors, summary
+from tests.small_networks import shrink_networks
 from tests.workers.parallel.split_jobs import CASES, config_of
 from tests.workers.parallel.test_distributed import ENVIRONMENT, ODD_RANK, ROOT, TORCHRUN
 from tests.workers.parallel.test_split import without_costs
@@ -24,7 +25,8 @@ SLOW = pytest.mark.slow
 
 
 @pytest.mark.parametrize("processes", [pytest.param(2, marks=SLOW), *(pytest.param(p, marks=MESH) for p in (3, 4))])
-def test_stages_over_processes_are_the_whole_network(tmp_path, processes):
+def test_stages_over_processes_are_the_whole_network(tmp_path, monkeypatch, processes):
+    shrink_networks(monkeypatch)  # as the script does
     script = ROOT / "tests" / "workers" / "parallel" / "split_jobs.py"
     command = [*TORCHRUN, f"--nproc-per-node={processes}", str(script), str(tmp_path / "many")]
     (tmp_path / "many").mkdir()
