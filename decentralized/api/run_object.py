@@ -87,6 +87,11 @@ class Run:
         return self._stage
 
     @property
+    def _home(self) -> Path:
+        """The folder that holds the stages of the run."""
+        return next(home for home in self.stage.parents if not is_stage(home))
+
+    @property
     def _has_ended(self) -> bool:
         return RunFolder(self._stage or self.folder).is_finished
 
@@ -179,7 +184,7 @@ class Run:
 
     def _store(self, inputs: Any) -> Tensor:
         """Return inputs as data sets hold them."""
-        return make_inputs(inputs, self._check_network(), RunFolder(self.stage).columns_path)
+        return make_inputs(inputs, self._check_network(), RunFolder(self._home).columns_path)
 
     def _check_network(self) -> TrainedModel:
         """Return the model. Raises UsageError where the open network reads what has changed."""
@@ -332,7 +337,7 @@ class Run:
         from decentralized.visualization.plots.figures import plot_folder
         from decentralized.visualization.report import draw_run
 
-        folder = self.folder if self.seeds else next(home for home in self.stage.parents if not is_stage(home))
+        folder = self.folder if self.seeds else self._home
         plot_folder(folder)
         return draw_run([run.stage for run in self.seeds] or stages_of(folder)[:1], folder)
 

@@ -44,6 +44,9 @@ def test_a_table_of_each_owner(tmp_path):
     for one in (of_files, run):
         for form in (row, row.to_dict(), row.tolist(), [row.to_dict()], row.to_numpy(), frame[:1].to_dict("list")):
             np.testing.assert_array_equal(one.predict_proba(form), expected)
+    np.testing.assert_array_equal(of_files.predict_proba(frame.iloc[0].tolist()), expected)
+    with pytest.raises(UsageError, match="a row has 5 values, but the model reads the 2 columns age, sex"):
+        run.predict([*frame.iloc[0], 1])
     found = compare_scores(of_files, run, tmp_path / "new.csv", row.to_dict())
     assert [data[owner].label[k] for owner, k in found["sample"]] == found["label"].tolist()
     assert [owner for owner, _ in found["sample"]] == found["owner"].tolist()

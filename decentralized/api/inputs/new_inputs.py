@@ -232,11 +232,13 @@ def frame_rows(values: Any, model: TrainedModel, columns_file: Path) -> Any:
     orders = [
         [name for name, kind in kinds.items() if kind not in LABELS], list(kinds),
         [name for name, kind in kinds.items() if kind in (*FEATURES, LEFT_OUT)], known,
+        [name for name, kind in kinds.items() if kind != "owner"],
     ]  # fmt: skip
-    names = next((order for order in orders if len(order) == width), None)
-    if names is None:
+    fitting = [order for order in orders if len(order) == width]
+    places = {tuple(order.index(name) if name in order else -1 for name in known) for order in fitting}
+    if len(places) != 1:  # none fits, or several that disagree
         raise UsageError(
             f"a row has {width} values, but the model reads the {len(known)} columns {listed(known, 20)}: pass these, "
             "or name them in a dictionary or DataFrame."
         )
-    return pd.DataFrame(cells, columns=names).infer_objects()
+    return pd.DataFrame(cells, columns=fitting[0]).infer_objects()

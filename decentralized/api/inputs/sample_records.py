@@ -7,7 +7,7 @@ import contextlib
 import random
 import sys
 import warnings
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence, Sized
 from dataclasses import replace
 from typing import Any
 
@@ -85,7 +85,7 @@ def _read_stream(stream: Iterable[Any]) -> list[Any]:
         samples.append(sample)
         if len(samples) == 1:
             size = sum(4 * np.prod(shape or 1) for shape in measure_shapes(list(_name_items(sample).values())))
-            most = min(len(stream) if hasattr(stream, "__len__") else most, int(memory() / COPIES / max(size, 1)))
+            most = min(len(stream) if isinstance(stream, Sized) else most, int(memory() / COPIES / max(size, 1)))
         if len(samples) > most:
             raise UsageError(
                 f"the stream has more than {most:,} samples, and all are held in memory: pass a part of it, as with "

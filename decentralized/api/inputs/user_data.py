@@ -87,7 +87,7 @@ def register_data(data: Any, label_column: str | None = None) -> GivenData:
     arrays, index, rows, test_index = _read(data, label_column)
     tensors = {"inputs": arrays.inputs_n, "targets": arrays.targets_n}
     tensors |= {"test_inputs": arrays.test_inputs_m, "test_targets": arrays.test_targets_m}
-    content = [digest_tensors(tensors), arrays.task.record(), arrays.reading]
+    content: list[Any] = [digest_tensors(tensors), arrays.task.record(), arrays.reading]
     if isinstance(data, Gathered) and (data.has_owners or data.parts[0].val_count):
         content += [data.list_owners(), data.parts[0].val_count]
     name = f"data-{digest_json(content)[:6]}"
