@@ -97,8 +97,8 @@ class OwnLoss(Task):
         """Return the second derivatives where none is negative and not all are 0. Otherwise, as for the absolute
         error, return those of the usual loss, with which the influence function can be solved."""
         usual_mC = super().curvatures(outputs_mC, targets_m)
-        if usual_mC is None and not self.has_one_logit:
-            return None
+        if usual_mC is None and not self.has_one_logit or not self.has_second_derivative:
+            return usual_mC
         with torch.enable_grad():
             outputs_mC = outputs_mC.detach().requires_grad_()
             total = self.losses(outputs_mC[None], targets_m[None]).sum()
@@ -136,6 +136,8 @@ def remove_reduction(name: str, loss: Any) -> Loss:
                 f"the loss {name} takes probabilities or their logarithms, but gets logits: pass {other}(), and let "
                 "the network end with its last linear layer."
             )
+    if type(loss) is nn.PoissonNLLLoss or function is F.poisson_nll_loss:
+        raise UsageError(f"the loss {name} needs counts, but losses get standardized values: pass another one.")
     if isinstance(loss, nn.Module):
         if any(parameter.requires_grad for parameter in loss.parameters()):
             raise UsageError(f"the loss {name} has parameters, which are not trained: call its requires_grad_(False).")
@@ -168,6 +170,12 @@ def replace_loss(task: Task, name: str, loss: Any, own_shape: tuple[int, ...], t
             failures.append(error)
     if not own.functions:
         raise failures[0]
+    outputs_mC, targets_m = make_trial(own, targets_n, torch.float64)
+    try:
+        with torch.enable_grad():
+            torch.autograd.functional.vhp(lambda x: own.losses(x[None], targets_m[None]).sum(), outputs_mC, outputs_mC)
+    except RuntimeError:
+        own.has_second_derivative = False
     return own
 
 
@@ -192,11 +200,10 @@ def check_loss(task: OwnLoss, name: str, function: Loss, dtype: torch.dtype, tar
     if not isinstance(found, Tensor):
         raise UsageError(f"the loss {name} returns a {type(found).__name__}: it must return a tensor [B] of PyTorch.")
     if found.shape[:1] != (TRIED,) or last.shape != (2, *found.shape[1:]):
-        what = "one number for a batch" if found.numel() == 1 else describe_tensor(found)
-        raise UsageError(
-            f"the loss {name} returns {what}, of {given}: return a loss for each sample, [B], without a mean or sum "
-            "over the batch (reduction='none')."
-        )
+        what, remedy = describe_tensor(found), "and keep outputs and targets in the same shape"
+        if found.numel() == 1:
+            what, remedy = "one number for a batch", "without a mean or sum over the batch (reduction='none')"
+        raise UsageError(f"the loss {name} returns {what}, of {given}: return a loss for each sample, [B], {remedy}.")
     if not found.isfinite().all():
         raise UsageError(f"the loss {name} is not finite for {given}: it must accept negative numbers too.")
     if not torch.allclose(found[-2:], last, rtol=1e-4, atol=1e-6):
