@@ -27,7 +27,8 @@ OF_SIMULATION = ("results_dir", "run_name", "device", "threads", "deterministic"
 OF_OWNER = ("dataset_path", *OF_SIMULATION, "checkpoint_every", "plots", "compare_alone")
 OF_TEAM = (  # those that --help shows
     "model pretrained weights trainable protocol mode local_steps epochs batch_size lr optimizer class_weights seed "
-    "val_fraction image_size label_column label_kind ignore_columns category_columns missing_values text_column tokenizer"
+    "val_fraction image_size label_column label_kind ignore_columns category_columns missing_values text_column "
+    "tokenizer"
 ).split()
 HELP = {
     "dataset_path": "your own folder of images, table, or texts (default: as in your last command)",

@@ -101,12 +101,13 @@ def describe_agreement(job: TeamJob, team: Team, traffic: Traffic) -> list[str]:
     task, (_, _, training, model) = job.dataset.task, describe_job(job, count_rounds(job))
     sizes = ", ".join(f"{team.names[k]} {one.train:,}" for k, one in job.outlines.items())
     to = f"; your parameters go to {', '.join(team.names[k] for k in traffic.receivers)}" * bool(traffic.receivers)
+    sent, stored = format_bytes(traffic.sent), format_bytes(traffic.stored)
     return [
         f"agreed    training samples: {sizes}",
         f"labels    {TASKS[task.kind]}: {listed([show_text(name) for name in task.names], most=12)}",
         training,
         model,
-        f"traffic   about {format_bytes(traffic.sent)} of your own to send, {format_bytes(traffic.stored)} to store{to}",
+        f"traffic   about {sent} of your own to send, and {stored} to store{to}",
     ]
 
 

@@ -121,7 +121,7 @@ def make_report(folder: Path) -> Report:
     has_scores = run.locate_scores("cascade").is_dir()
     summary += [Text(make_sentence(describe_scores(run)))] if has_scores else []
     facts = [line.split(None, 1) for key in ("team", "agreed") for line in agreed.get(key, list[str])]
-    title, *leaving = agreed.get("leaving", list[str])
+    leaving = [Text(make_sentence(line.strip(" :"))) for line in agreed.get("leaving", list[str])]
     sections = [
         Section("Training", draw_curves(run, own)),
         Section("Scores", tabulate_scores(run) if has_scores else []),
@@ -130,7 +130,7 @@ def make_report(folder: Path) -> Report:
             Table("The team and its run", ["", ""], facts),
             *(Text(make_sentence(note), "note") for note in agreed.get("notes", list[str])),
         ]),
-        Section("What left this machine", [Text(title.capitalize()), *(Text(make_sentence(one.strip())) for one in leaving)]),
+        Section("What left this machine", leaving),
     ]  # fmt: skip
     return Report(folder.resolve().name, summary, [one for one in sections if one.parts], headlines=headlines)
 

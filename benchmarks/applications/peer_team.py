@@ -72,13 +72,14 @@ def main(options: Options) -> Report:
     if not can_make_namespaces():
         raise UsageError("this benchmark makes network namespaces, which needs Linux, iproute2 and root.")
     count, first, last = options.owners, options.rounds // 10, options.rounds - 30
-    words = "-m decentralized.peers train ../team.json --dataset_path images --run_name run --no-plots --no-compare_alone"
+    words = "-m decentralized.peers train ../team.json --dataset_path images --run_name run --no-plots"
     settings = os.environ | {"PYTHONPATH": str(Path(decentralized.__file__).parent.parent)}
     with make_namespaces(count) as machines, contextlib.ExitStack() as stack:
         homes = write_team(options.folder, [f"{machines.get_address(k)}:7400" for k in range(count)], options.rounds)
         processes, begun = [], time.monotonic()
         for k, home in enumerate(homes):
             command, quiet = [*machines.get_prefix(k), sys.executable, *words.split()], subprocess.DEVNULL
+            command.append("--no-compare_alone")
             processes.append(subprocess.Popen(command, cwd=home, env=settings, stdout=quiet, stderr=quiet))
             stack.callback(processes[-1].wait)
             stack.callback(processes[-1].kill)
@@ -98,4 +99,4 @@ def main(options: Options) -> Report:
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    raise SystemExit(main())

@@ -42,8 +42,10 @@ def test_each_owner_writes_its_table_in_its_own_way(tmp_path):
     (lambda table: table.drop(columns="pulse"), "the column pulse is at bonn, lyon, but not at graz.*--ignore_columns"),
     (lambda table: table.assign(age=np.where(table.age > 50, "old", "young")),
      r"kind of the column age \(bonn, lyon: number; graz: category\).*--category_columns"),
-    (lambda table: table.assign(label=table.pulse), r"kind of the labels \(bonn, lyon: classes; graz: values\).*--label_kind"),
-    (lambda table: table.rename(columns={"label": "outcome"}), r"column to predict \(bonn, lyon: label; graz: outcome\)"),
+    (lambda table: table.assign(label=table.pulse),
+     r"kind of the labels \(bonn, lyon: classes; graz: values\).*--label_kind"),
+    (lambda table: table.rename(columns={"label": "outcome"}),
+     r"column to predict \(bonn, lyon: label; graz: outcome\)"),
 ])  # fmt: skip
 def test_a_disagreement_names_the_owners_and_what_settles_it(tmp_path, change, line):
     with pytest.raises(Disagreement, match=line):

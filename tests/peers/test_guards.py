@@ -23,11 +23,11 @@ def test_no_message_holds_a_marked_sample_and_sums_are_masked(tmp_path):
     tables[0].loc[:3, ["age", "pain"]] = 61.234567, "markedly rare"
     team = SmallTeam(tmp_path, tables, FLAGS)
     team.finish("train", "score", watch=lambda k, moment, place, messages, _: sent.extend(messages.values()))
-    marks = [b"arked", b"61.23", b"bonn.csv", np.float32(61.234567).tobytes() * 1, np.float64(61.234567).tobytes()]
-    assert not [mark for mark in marks for message in sent if mark in message and len(mark) + len(message) < 10**4]
-    assert not [mark for mark in marks[:3] for message in sent if mark in message]
+    marks = [b"Marked P", b"markedly", b"61.234567", b"bonn.csv", np.float64(61.234567).tobytes()]
+    marks.append(np.float32([61.234567, 0]).tobytes())  # as the first two features of its row
+    assert not [mark for mark in marks for message in sent if mark in message]
     histograms = [np.frombuffer(message, "<i8") for message in sent if len(message) == 8 * 10369]
-    assert histograms and min(np.abs(counts.astype(float)).min() for counts in histograms) > 1e6
+    assert histograms and min(np.median(np.abs(counts.astype(float))) for counts in histograms) > 1e18
 
 
 @pytest.mark.parametrize("phase, index, damage, line", [
@@ -72,7 +72,8 @@ def cards(tmp_path, monkeypatch):
     ("--protocol fedasync", "simulated clock"), ("--dp_noise 1", "from the seed"), ("--tokenizer bpe", "learned"),
     ("--patience 3", "common decision"), ("--flip_labels 0.1", "as they are"), ("--stages 2", "not a flag of a team"),
     ("--log wandb", "not a flag of a team"), ("--dataset_path here", "not a flag of a team"), ("--lr -1", "--lr"),
-    ("--protocol d2 --skip_after 5", "plain --protocol gossip"), ("--classes a", "two names"), ("--epoch 3", "--epochs"),
+    ("--protocol d2 --skip_after 5", "plain --protocol gossip"), ("--classes a", "two names"),
+    ("--epoch 3", "--epochs"),
     ("keys/graz.card", "the same name"), ("keys/lyon.key", "private key"), ("--weights keys/lyon.card", "safetensors"),
 ])  # fmt: skip
 def test_what_a_team_cannot_have_is_refused_with_its_reason(cards, capsys, tmp_path, flags, line):

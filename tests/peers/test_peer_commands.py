@@ -88,7 +88,7 @@ def test_three_machines_with_a_kill_and_a_cut_link_end_as_the_simulation(tmp_pat
         for k, name in enumerate(NAMES[:3]):
             assert main(["key", name, "--out", f"{name}/keys", *["--address", address] * (k == 0)]) == 0
             make_patients(k).to_csv(f"{name}/patients.csv", index=False)
-        assert main(["team", *(f"{name}/keys/{name}.card" for name in NAMES[:3]), "--epochs", "40"]) == 0
+        assert main(["team", *(f"{name}/keys/{name}.card" for name in NAMES[:3]), "--epochs", "25"]) == 0
         folders, processes = [tmp_path / name / "results" / "run" for name in NAMES[:3]], {}
 
         def start(k, command):

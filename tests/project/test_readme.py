@@ -11,6 +11,7 @@ import pytest
 
 from decentralized import main, main_pruned
 from decentralized.data import index as data_index, resize as data_resize
+from decentralized.peers.__main__ import make_parser as make_peers_parser
 from decentralized.training.grid import cells_of
 from decentralized.utils.config import Config
 from decentralized.utils.config.parser import parse
@@ -70,6 +71,14 @@ def test_commands_of_rooms_are_understood(room, typed):
             assert visualization_runs.parser().parse_args(words).folder == "results"
         else:
             {"data.index": data_index, "data.resize": data_resize}[room]._parser().parse_args(words)
+
+
+OF_PEERS = {found for page in PAGES for found in re.findall(rf"python -m peers({WORDS})", page.read_text())}
+
+
+@pytest.mark.parametrize("typed", sorted(filter(None, map(in_one_line, OF_PEERS))))
+def test_commands_of_real_owners_are_understood(typed):
+    assert make_peers_parser().parse_args(shlex.split(typed)).command == typed.split()[0]
 
 
 NOT_HERE = ("dataset_name", "...", *ELSEWHERE)
