@@ -23,6 +23,7 @@ from decentralized.utils.config import Config
 from decentralized.utils.errors import show_text
 
 PLANNED = 200  # rounds that are counted; the others are taken to be like them
+SHOWN = 100  # names of classes or columns
 BLOCK = 4096  # bytes that a small file takes
 
 
@@ -50,10 +51,10 @@ def describe_leaving(config: Config, own: OwnSamples, team: Team) -> list[str]:
     task, is_ridge = own.arrays.task, not load_protocol(config).has_steps
     plain = ["how many samples you have, and their shape"]
     if team.terms.classes is None:
-        plain.append(f"the names of your {TASKS[task.kind]}: {listed(list(task.names), most=8)}")
+        plain.append(f"the names of your {TASKS[task.kind]}: {listed(list(task.names), most=SHOWN)}")
     masked = ["the result on your test samples"]
     if own.table is not None:
-        names = listed([one.name for one in list_headings(own.table).columns], most=8)
+        names = listed([one.name for one in list_headings(own.table).columns], most=SHOWN)
         plain += [f"the names, kinds and notations of your columns: {names}"]
         plain += [f"the categories that you have {OFTEN} times or more"]
         masked.insert(0, "counts of categories and histograms of numbers")

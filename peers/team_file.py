@@ -108,7 +108,8 @@ def make_team(
     paths = {name: file_of(value) if is_own(value) else Path(value) for name, value in list_files(given).items()}
     flags = {**given, **{name: short(given[name]) for name in paths}}
     files = {name: digest_file(file, name) for name, file in paths.items()}
-    terms = Terms(FORMAT, secrets.token_hex(8), flags, files, None if classes is None else list(classes), skip_after, has_scores)
+    fixed = None if classes is None else list(classes)
+    terms = Terms(FORMAT, secrets.token_hex(8), flags, files, fixed, skip_after, has_scores)
     record = {**dataclasses.asdict(terms), "owners": [card.record() for card in cards]}
     text = f"{json.dumps(record, indent=2)}\n".encode()
     team = parse_team(path, text)

@@ -39,7 +39,7 @@ from decentralized.peers.exchange.pools import Disagreement, Pool
 from decentralized.utils.errors import show_text
 
 OFTEN = 5  # times that an owner has a category before it names it to the others
-FAR = 3.0  # interquartile ranges between an owner's median and the team's
+FAR = 2.0  # interquartile ranges between an owner's median and the team's
 NAMING = (guesses.IDENTIFIER, guesses.ROW_NUMBER)
 NEW_TEAM = "make a new team file with"
 
