@@ -170,7 +170,8 @@ def hold_media(values: Any, model: TrainedModel) -> list[str] | None:
     """Return images or clips as files; None for arrays that the model takes as they are."""
     if isinstance(values, pd.DataFrame) and (columns := [one for _, one in values.items() if one.dtype.kind == "O"]):
         values = columns[0]
-    shape, items = get_shape(values), [values] if isinstance(values, Image.Image) else list_objects(values)
+    shape = get_shape(values)
+    items: list[Any] | None = [values] if isinstance(values, Image.Image) else list_objects(values)
     if model.kind == "audio":
         if shape and len(shape) < 3 and shape[-1] != model.samples.channels and items is None:
             items = [values] if len(shape) == 1 or min(shape) == 1 or shape[1] == 2 else list(values)

@@ -24,6 +24,7 @@ from decentralized.data.labelling.folder_layouts import TEST_SHARE
 from decentralized.data.labelling.sample_list import Kind
 from decentralized.data.readers.audio import AUDIO, RATE
 from decentralized.data.readers.feature_table import TableData
+from decentralized.data.readers.image_files import PICTURE_FORMATS
 from decentralized.data.readers.image_folders import IMAGES
 from decentralized.data.tasks.classification import Classification
 from decentralized.utils.errors import UsageError
@@ -177,7 +178,8 @@ def find_media(items: Sequence[Any] | None) -> type[Media] | None:
     first = items[0]
     if isinstance(first, HeldFile):
         try:
-            return Image.open(io.BytesIO(first.content)) and Pictures
+            with Image.open(io.BytesIO(first.content), formats=PICTURE_FORMATS):
+                return Pictures
         except OSError:
             return Clips
     if isinstance(first, str | os.PathLike):
