@@ -15,6 +15,7 @@ import shutil
 import subprocess
 import sys
 import wave
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import numpy as np
@@ -156,6 +157,31 @@ def run(words: list[str]) -> None:
         raise SystemExit(f"exit code {done.returncode}")
 
 
+def store_team(folder: Path) -> None:
+    """Train two real owners on the loopback, and leave their runs before the scores, beside their simulation."""
+    table(folder)
+    header, *rows = (folder / "patients.csv").read_text().splitlines()
+    (folder / "patients.csv").unlink()
+    peers, names, team = ["-m", "peers"], ("north", "south"), str(folder / "team.json")
+    for name, address in zip(names, (["--address", "127.0.0.1:7400"], []), strict=True):
+        (folder / f"{name}.csv").write_text("\n".join([header, *(row for row in rows if name in row), ""]))
+        run([*peers, "key", name, "--out", str(folder / "keys"), *address])
+    cards = [str(folder / "keys" / f"{name}.card") for name in names]
+    run([*peers, "team", *cards, "--out", team, *"--model mlp --epochs 2 --batch_size 8 --val_fraction 0.2".split()])
+    place = ["--results_dir", str(folder), "--threads", "1", "--quiet", "--run_name"]
+    commands = [
+        [*peers, "train", team, "--key", str(folder / "keys" / f"{name}.key"), "--no-plots", "--no-compare_alone",
+         "--dataset_path", str(folder / f"{name}.csv"), *place, name]
+        for name in names
+    ]  # fmt: skip
+    with ThreadPoolExecutor(2) as threads:
+        list(threads.map(run, commands))
+    run([*peers, "simulate", team, *(f"{name}={folder / name}.csv" for name in names), *place, "simulated"])
+    shutil.rmtree(folder / "keys")
+    for path in folder.glob("*/owner.json"):
+        path.write_text(path.read_text().replace(f"{Path.cwd()}/", ""))
+
+
 def trim(folder: Path) -> None:
     """Leave few states, as in a run that lost the others, and no private keys."""
     for path in folder.rglob("*.pem"):
@@ -197,7 +223,7 @@ def main() -> None:
             run([*words, *place, name])
     if not Path("ledger").is_dir():  # d28febd knows no more
         return
-    newer = [make for make in (text, table) if Path(f"data/{make.__name__}.py").is_file()]
+    newer = [make for make in (text, table) if Path(f"data/{make.__name__}.py").is_file() or Path("peers").is_dir()]
     for make in (pictures, sound, series, *newer, *[hub] * is_known("hub")):
         if not asked or make.__name__ in asked:
             data = folder / "data" / make.__name__
@@ -208,6 +234,8 @@ def main() -> None:
     for name, command in ROOMS.items():
         if not asked or name in asked:
             run([*command.format(folder=folder).split(), "--no-plots", "--quiet", *place, name])
+    if "team" in asked or (not asked and Path("peers").is_dir()):
+        store_team(folder / "team")
     trim(folder)
 
 
