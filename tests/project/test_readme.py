@@ -37,13 +37,21 @@ PLACEHOLDERS = re.compile(rf"\b({NAMES})\b")
 ELSEWHERE = ("--config", "--resume", "--stage1_dir")
 
 
+@pytest.fixture
+def place_ideas(tmp_path):
+    """Return a function that lets the words of a command name a file with the code of docs/manual/own-ideas.md."""
+    blocks = re.findall(r"```python\n(.*?)```", (ROOT / "docs/manual/own-ideas.md").read_text(), re.S)
+    (tmp_path / "ideas.py").write_text(blocks[0].partition("small =")[0] + blocks[2].partition("hardest =")[0])
+    return lambda words: [word.replace("ideas.py", str(tmp_path / "ideas.py")) for word in words]
+
+
 def test_the_readme_has_commands():
     assert len(TYPED) >= 15
 
 
 @pytest.mark.parametrize("typed", TYPED)
-def test_every_command_is_understood_and_every_flag_counts(typed):
-    program, *words = shlex.split(typed)[1:]
+def test_every_command_is_understood_and_every_flag_counts(typed, place_ideas):
+    program, *words = place_ideas(shlex.split(typed)[1:])
     if "..." in words or any(word.startswith("--help") for word in words) or "--config" in words:
         pytest.skip("stands for flags of the user's own, or names a run")
     kinds = {"IMAGES": "imagefolder", "REVIEWS": "text", "TEXTS": "text", "PATIENTS.csv": "table"}
@@ -59,8 +67,8 @@ OF_ROOMS = sorted({(room, in_one_line(words)) for page in PAGES for room, words 
 
 
 @pytest.mark.parametrize("room,typed", [(room, typed) for room, typed in OF_ROOMS if typed])
-def test_commands_of_rooms_are_understood(room, typed):
-    words = shlex.split(typed)
+def test_commands_of_rooms_are_understood(room, typed, place_ideas):
+    words = place_ideas(shlex.split(typed))
     with warnings.catch_warnings():
         warnings.simplefilter("error")
         if room == "valuation":
@@ -89,9 +97,9 @@ FEWER = ("--audit_groups", "3", "--methods", "cascade", "random")
 
 @pytest.mark.slow
 @pytest.mark.parametrize("typed", [t for t in ON_DIGITS if "--help" not in t])
-def test_commands_on_the_digits_run(typed, tmp_path: Path):
+def test_commands_on_the_digits_run(typed, tmp_path: Path, place_ideas):
     """Each with fewer epochs, samples and groups."""
-    program, *words = shlex.split(typed)[1:]
+    program, *words = place_ideas(shlex.split(typed)[1:])
     network = re.search(r"```python\n(# my_net\.py\n.*?)```", (ROOT / "docs/manual/networks.md").read_text(), re.S)
     (tmp_path / "my_net.py").write_text(network[1])
     words = [word.replace("my_net.py", str(tmp_path / "my_net.py")) for word in words]
