@@ -63,7 +63,7 @@ def check_owner(asked: Namespace) -> None:
         config, own = read_owner(team, choices)
         say("\n".join(disclosure.describe_reading(config, own) + disclosure.describe_leaving(config, own, team)))
         return
-    key = find_key(team, asked.key)
+    key = find_key(team, asked.key, asked.listen)
     with explain_interrupt(AGAIN), join_team(team, key, find_folder(team, key.name, asked), choices) as owner:
         owner.say_agreement()
         print(f"all owners agree, and nothing was trained; next: {spell_command('train', asked)}")
@@ -72,7 +72,7 @@ def check_owner(asked: Namespace) -> None:
 def train_owner(asked: Namespace) -> None:
     """Train with the others, and print the result."""
     team, choices = open_team(asked)
-    key = find_key(team, asked.key)
+    key = find_key(team, asked.key, asked.listen)
     from decentralized.peers.owner_run import join_team
     from decentralized.peers.page import describe_result
 
@@ -86,7 +86,7 @@ def train_owner(asked: Namespace) -> None:
 def score_owner(asked: Namespace) -> None:
     """Score the own samples with the others, and print the lowest."""
     team, choices = open_team(asked)
-    key = find_key(team, asked.key)
+    key = find_key(team, asked.key, asked.listen)
     run = RunFolder(find_folder(team, key.name, asked))
     if not team.terms.has_scores:
         raise UsageError(f"{team.path} was made with --no_scores, so the owners have not kept what scores need.")
@@ -156,8 +156,9 @@ def open_team(asked: Namespace) -> tuple[Team, Choices]:
     return team, Choices(path, asked.code, listen, without, flags)
 
 
-def find_key(team: Team, path: Path | None) -> Key:
-    """Return the key that a flag names, or else the only one in keys/ that is of this team."""
+def find_key(team: Team, path: Path | None, listen: str | None) -> Key:
+    """Return the key that a flag names, or else the only one in keys/ that is of this team. Raise UsageError where the
+    team's file would open a port that its owner has not named."""
     paths = [path] if path else [file for name in team.names if (file := KEYS / f"{name}.key").exists()]
     certificates = {card.certificate for card in team.cards}
     keys = [key for key in map(read_key, paths) if key.card.certificate in certificates]
@@ -167,7 +168,13 @@ def find_key(team: Team, path: Path | None) -> Key:
         raise UsageError(f"the card of {paths[0]} is not in {team.path}: send it to the owner who makes that file.")
     if not keys:
         raise UsageError(f"{KEYS.resolve()} has no key of {', '.join(team.names)}: name yours with --key FILE.")
-    return keys[0]
+    [key], addresses = keys, {card.name: card.address for card in team.cards}
+    if listen is None and addresses[key.name] not in (None, key.card.address):
+        raise UsageError(
+            f"{team.path} lets you listen at {addresses[key.name]}, which your card does not say: if that is right, "
+            f"run 'key {key.name} --address' with it, or add --listen."
+        )
+    return key
 
 
 def find_folder(team: Team, owner: str, asked: Namespace) -> Path:

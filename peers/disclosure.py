@@ -49,22 +49,23 @@ def describe_reading(config: Config, own: OwnSamples) -> list[str]:
 def describe_leaving(config: Config, own: OwnSamples, team: Team) -> list[str]:
     """Return what an owner sends, before it sends anything."""
     task, is_ridge = own.arrays.task, not load_protocol(config).has_steps
-    plain = ["how many samples you have, and their shape"]
+    plain = ["how many samples you have, their shape, the unit of their labels, and your version"]
     if team.terms.classes is None:
         plain.append(f"the names of your {TASKS[task.kind]}: {listed(list(task.names), most=SHOWN)}")
     masked = ["the result on your test samples"]
     if own.table is not None:
         names = listed([one.name for one in list_headings(own.table).columns], most=SHOWN)
         plain += [f"the names, kinds and notations of your columns: {names}"]
+        plain += [f"the name of your label, {own.table.rows.label}"]
         plain += [f"the categories that you have {OFTEN} times or more"]
         masked.insert(0, "counts of categories and histograms of numbers")
     elif own.arrays.pictures:
         masked.insert(0, "histograms of pixels")
     masked += ["counts of classes"] * bool(config.class_weights) + ["moments of labels"] * (task.kind == "regression")
     masked += ["moments of features"] * (config.trainable == "head") + ["the sums of the regression"] * is_ridge
-    masked += ["with 'score', the gradient on your validation samples"] * team.terms.has_scores
+    masked += ["with 'score', your validation loss, its gradient, and the norm of your scores"] * team.terms.has_scores
     lines = ["this leaves the machine, encrypted; no sample, name of a file or score does:"]
-    lines += [f"  to all owners: {what}" for what in [*plain, "your final model"]]
+    lines += [f"  to all owners: {what}" for what in [*plain, "your final model, and whom you left out"]]
     lines.append(f"  to all owners, masked so that they learn only the total: {'; '.join(masked)}")
     if not is_ridge:
         back = ", and with 'score' their derivatives" * team.terms.has_scores
@@ -72,6 +73,15 @@ def describe_leaving(config: Config, own: OwnSamples, team: Team) -> list[str]:
     if len(team.cards) == 2:
         lines.append("  two owners hide nothing by masks: the total less one's own part is the other's")
     return [*lines, "  messages depend on your samples and can reveal them: this is no privacy (docs/manual/peers.md)"]
+
+
+def describe_loss(team: Team, without: frozenset[int]) -> str:
+    """Return what it means to go on without some owners."""
+    pair = "; the two that remain hide nothing from each other by masks" * (len(team.cards) - len(without) == 2)
+    return (
+        f"without   {', '.join(team.names[k] for k in sorted(without))}: all others repeat the same command, 'train' "
+        f"if any of them has not finished it. A sum that is made again shows the part of those that left{pair}"
+    )
 
 
 def estimate_traffic(job: TeamJob, fleet: PeerFleet, is_scored: bool) -> Traffic:

@@ -20,7 +20,7 @@ from decentralized.peers.agreement.own_samples import OwnSamples, read_own_sampl
 from decentralized.peers.exchange.journal import Journal
 from decentralized.peers.exchange.peer_fleet import PeerFleet
 from decentralized.peers.exchange.pools import LARGEST_RECORD, Disagreement, LinkedPool
-from decentralized.peers.exchange.post import AGREE, FINISH, SCORE, Post
+from decentralized.peers.exchange.post import AGREE, FINISH, Post
 from decentralized.peers.learning import own_results
 from decentralized.peers.learning.own_rounds import count_rounds, measure_own_model, train_rounds
 from decentralized.peers.learning.team_job import TeamJob, build_team_job, check_undirected
@@ -35,7 +35,7 @@ from decentralized.training.protocols import check_differentiable, find_derivati
 from decentralized.training.storage.described_columns import say_columns, write_columns
 from decentralized.utils.config import Config
 from decentralized.utils.digest import digest_json
-from decentralized.utils.errors import UsageError
+from decentralized.utils.errors import UsageError, show_text
 from decentralized.utils.process.lock import locked
 from decentralized.utils.process.progress import say
 from decentralized.utils.stored.folder_reader import RunFolder
@@ -81,15 +81,13 @@ def join_team(
         is_new = not RunFolder(folder).stage1.has_run
         choices = dataclasses.replace(choices, dataset_path=choices.dataset_path or state.dataset_path or None)
         config, own = read_owner(team, choices)
-        if state.data not in ("", own.digest):
-            raise UsageError(
-                f"the data in {choices.dataset_path} have changed since the owners agreed on them: restore them, or "
-                "start a new run with a new team file."
-            )
+        check_same_data(state, own, choices, folder)
         state.dataset_path = str(Path(str(choices.dataset_path)).expanduser().resolve())
         state.leave_out(find_absent(team, me, choices.without, folder), journal.position)
         without = frozenset(state.without)
         lines = disclosure.describe_reading(config, own) + disclosure.describe_leaving(config, own, team)
+        if without:
+            say(disclosure.describe_loss(team, without))
         routes = " ".join(describe_routes(team.cards, me, without))
         say("\n".join([*(lines if is_new else lines[:1]), f"links     {routes}"]))
         state.save(folder)
@@ -113,6 +111,16 @@ def join_team(
             with contextlib.suppress(UsageError):  # of a full disk, which has been said
                 state.save(folder)
             links.close(linger=is_served)
+
+
+def check_same_data(state: OwnerState, own: OwnSamples, choices: Choices, folder: Path) -> None:
+    """Raise UsageError where the data are not those that the others know of."""
+    if state.data not in ("", own.digest):
+        has_agreed = (folder / AGREED).is_file()
+        raise UsageError(
+            f"the data in {choices.dataset_path} have changed since the owners {'agreed' if has_agreed else 'met'}: "
+            f"restore them{'' if has_agreed else ' until this command has ended'}, or start anew with a new team file."
+        )
 
 
 def find_absent(team: Team, me: int, names: Sequence[str], folder: Path) -> frozenset[int]:
@@ -140,8 +148,8 @@ class OwnerRun:
         self.team, self.run, self.state, self.links = team, run, state, links
         names, me, without = team.names, team.names.index(key.name), frozenset(state.without)
 
-        def derive_secret(k: int, name: bytes) -> bytes:
-            return key.derive_secret(team.cards[k], b"masks " + name)
+        def derive_secret(k: int, name: str) -> bytes:
+            return key.derive_secret(team.cards[k], f"masks {name}".encode())
 
         all_owners = LinkedPool(Post(names, me, links, journal), derive_secret)
         self.job = self._agree(all_owners, config, own)
@@ -164,7 +172,7 @@ class OwnerRun:
     def _agree(self, pool: LinkedPool, config: Config, own: OwnSamples) -> TeamJob:
         pool.enter(AGREE, self.state.attempt)
         nonces = [greeting.nonce for greeting in pool.share([Greeting(self.state.nonce)]).values()]
-        pool.run = digest_json([self.team.digest, nonces]).encode()
+        pool.run = digest_json([self.team.digest, nonces])
         if not self.state.data:
             self.state.data = own.digest
             self.state.save(self.run.path)
@@ -181,7 +189,7 @@ class OwnerRun:
         say("\n".join(lines))
         say_columns(job)
         for note in notes:
-            say(note)
+            say(show_text(note, 1000))
         if not self.run.stage1.has_run and traffic.stored > (free := shutil.disk_usage(self.run).free):
             needed, there = map(disclosure.format_bytes, (traffic.stored, free))
             raise UsageError(
@@ -231,15 +239,18 @@ class OwnerRun:
         return 0.0
 
     def score(self) -> None:
-        """Compute the scores of the own samples with the others, unless they are there."""
+        """Compute the scores of the own samples with the others, unless they are there. An owner that has some from
+        more owners keeps these, and only does its part for the others."""
         check_differentiable(self.job.config)
-        self.post.enter(SCORE)
-        phase, path = self.post.place.phase, self.run.locate_scores("cascade")
-        if path.is_dir() and self.post.journal.position.phase == phase and not self.post.journal.list_places(phase)[1:]:
-            return
-        self._reach_end()
-        unfinished = Unfinished(path.with_name(f"cascade-{phase}.unfinished"))
-        scores_n = score_own_samples(self.job, self.fleet, self.pool, self.run.stage1.path, unfinished)
-        own_results.write_own_scores(self.job, self.run, scores_n, [self.team.names[k] for k in self.state.without])
-        self.post.journal.delete_before(self.post.journal.position)
+        path, journal = self.run.locate_scores("cascade"), self.post.journal
+        unfinished = Unfinished(path.with_name(f"cascade-{len(self.state.without)}.unfinished"))
+        if self.state.scored_without != self.state.without:
+            self._reach_end()
+            scores_n = score_own_samples(self.job, self.fleet, self.pool, self.run.stage1.path, unfinished)
+            if self.state.scored_without is None:
+                absent = [self.team.names[k] for k in self.state.without]
+                own_results.write_own_scores(self.job, self.run, scores_n, absent)
+            self.state.scored_without = self.state.without
+            self.state.save(self.run.path)
+        journal.delete_before(journal.position)
         unfinished.remove()

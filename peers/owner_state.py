@@ -21,7 +21,8 @@ FILE, AGREED = "owner.json", "agreed.json"
 class OwnerState:
     """Hold the digest of the ``team`` and the name of the ``owner``; the ``attempt`` to agree, with its ``nonce`` and,
     once all have greeted, the digest of the own ``data``; the owners that the run goes on ``without``, the position
-    ``since`` which it does, and those ``before`` it; and the bytes of earlier commands."""
+    ``since`` which it does, and those ``before`` it; the bytes of earlier commands; and without whom it has
+    scored, once it has."""
 
     team: str
     owner: str
@@ -34,6 +35,7 @@ class OwnerState:
     before: Ids
     sent_bytes: Count
     received_bytes: Count
+    scored_without: Ids | None = None
 
     def save(self, folder: Path) -> None:
         """Write the file."""

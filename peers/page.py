@@ -67,11 +67,17 @@ def compare_with_alone(own: Result, team: TeamResult) -> Text:
     return Text(f"{line}: {verdict}, {metric.format_change((mean, low, high))}", kind)
 
 
+def describe_scope(own: Result, team: TeamResult) -> str:
+    """Return what the team's figure is of. Areas under curves do not add up over owners."""
+    is_sum = own.metric.name in ("accuracy", "rmse")
+    return f"on the {team.test_samples:,} test samples of all owners" if is_sum else "as a weighted mean over owners"
+
+
 def describe_model(run: RunFolder, own: Result, team: TeamResult) -> list[str]:
     """Return the result of the whole team, and the digest of the model."""
     whose = "all owners have this file" if team.is_common else "yours alone: the owners have not all communicated"
     return [
-        f"{own.metric.words} on the {team.test_samples:,} test samples of all owners: {own.metric.format(team.value)}",
+        f"{own.metric.words} {describe_scope(own, team)}: {own.metric.format(team.value)}",
         f"model {digest_model(run.stage1)} ({whose}): {run.stage1.model_path}",
     ]
 
@@ -110,7 +116,7 @@ def make_report(folder: Path) -> Report:
     headlines = [Headline(f"{metric.words} together", metric.format(own.value), "on your test samples")]
     if team.alone is not None:
         headlines.append(Headline(f"{metric.words} alone", metric.format(team.alone), "on the same samples"))
-    headlines.append(Headline(f"{metric.words} of the team", metric.format(team.value), "on all owners' test samples"))
+    headlines.append(Headline(f"{metric.words} of the team", metric.format(team.value), describe_scope(own, team)))
     summary = [
         Text(f"{team.owner} is one of the owners {', '.join(team.owners)}."),
         Text(make_sentence(compared.text), compared.kind),

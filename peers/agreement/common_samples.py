@@ -27,6 +27,7 @@ from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import show_text
 from decentralized.utils.stored.checked_json import Count, Positive
 
+MOST_SAMPLES = 10**7  # of an owner: every other one keeps the order of so many
 TASKS = {"classification": "classes", "regression": "values", "multilabel": "findings"}
 
 
@@ -58,6 +59,9 @@ class Agreement:
 def agree_on_samples(own: Sequence[OwnSamples], pool: Pool, classes: Sequence[str] | None = None) -> Agreement:
     """Return the samples as all owners have them. ``classes``: as the team file lists them. Raise Disagreement."""
     outlines = pool.share([outline_samples(part, has_names=classes is None) for part in own])
+    for k, one in outlines.items():
+        if len(one.shape) != own[0].arrays.inputs_n.dim() - 1 or max(one.train, *one.shape) > MOST_SAMPLES:
+            raise Disagreement(f"{pool.names[k]} has samples of another form, or over {MOST_SAMPLES:,}: use fewer.")
     kinds = {k: TASKS.get(one.task, one.task) for k, one in outlines.items()}
     pool.require_equal(kinds, "the kind of the labels", f"correct them, or {NEW_TEAM} --label_kind")
     parts, is_table = [part.arrays for part in own], own[0].table is not None

@@ -32,11 +32,13 @@ class Disagreement(UsageError):
 
 
 class Pool(ABC):
-    """Bring together what the owners have. ``names``: of all; ``present``: those that take part."""
+    """Bring together what the owners have. ``names``: of all; ``present``: those that take part; ``run``: names
+    the run, and so its masks, once the owners have greeted each other."""
 
     names: tuple[str, ...]
     here: tuple[int, ...]
     present: tuple[int, ...]
+    run = ""
 
     @abstractmethod
     def enter(self, phase: int, step: int = 0) -> None:
@@ -99,10 +101,10 @@ class LocalPool(Pool):
 
 class LinkedPool(Pool):
     """Pool what one owner has with the others, over its post. ``derive_secret(k, run)``: what it has in common with
-    owner k alone; ``run``: names the run, once the owners have greeted each other."""
+    owner k alone."""
 
-    def __init__(self, post: Post, derive_secret: Callable[[int, bytes], bytes]):
-        self.post, self.derive_secret, self.run = post, derive_secret, b""
+    def __init__(self, post: Post, derive_secret: Callable[[int, str], bytes]):
+        self.post, self.derive_secret = post, derive_secret
         self.names, self.here, self.present = post.names, (post.me,), tuple(sorted([post.me, *post.others]))
 
     def enter(self, phase: int, step: int = 0) -> None:

@@ -79,7 +79,7 @@ def write_result(job: TeamJob, run: RunFolder, ending: Ending, seconds: float, t
     the team."""
     alone, ids_m = isolate_job(job), torch.arange(len(job.dataset.test_targets_m))
     figures = evaluate_rows(job.engine, ending.model_1D, job.test_samples, ids_m)
-    summary = {f"test_{name}": value_1.item() for name, value_1 in figures.items()}
+    summary: dict[str, Any] = {f"test_{name}": value_1.item() for name, value_1 in figures.items()}
     summary |= {f"worker_test_{name}": value_1.tolist() for name, value_1 in figures.items()}
     summary |= {
         "test_samples": len(ids_m), "metric": vars(job.dataset.task.metric), "has_consensus": True,
@@ -119,7 +119,7 @@ def write_own_scores(job: TeamJob, run: RunFolder, scores_n: Tensor, without: Se
     [share], ids = job.shares, job.train_ids.numpy()
     if has_rows(job.dataset):
         run_files.write_sources(run, describe_inputs(job.dataset, job.dataset.inputs_n), RunFolder.rows_path)
-    settings = {"method": "cascade", "options": {"target": "nodes", "objective": job.objective}}
+    settings: dict[str, Any] = {"method": "cascade", "options": {"target": "nodes", "objective": job.objective}}
     settings |= {"run": job.identity["digest"], "rounds": count_rounds(job), "without": list(without)}
     arrays = {"scores": scores_n.numpy()[ids], "sample_id": ids, "worker": np.full(len(ids), share.owner)}
     write_scores(run.locate_scores("cascade"), arrays, settings | describe_weights(vars(job.config), "cascade"))

@@ -81,8 +81,8 @@ def measure_own_model(job: Job, fleet: PeerFleet, done: int, rounds: int, losses
     found = {
         name: one.item() for name, one in evaluate_rows(job.engine, fleet.rows_RD, job.samples, job.val_ids).items()
     }
-    line = {"round": done, "epoch": job.config.epochs * done / rounds, "lr": 0.0, "seconds": 0.0}
-    line["train_loss"] = sum(losses) / len(losses) if losses else None
+    line: dict[str, Any] = {"round": done, "epoch": job.config.epochs * done / rounds, "lr": 0.0}
+    line |= {"seconds": 0.0, "train_loss": sum(losses) / len(losses) if losses else None}
     return line | {f"val_{name}": value for name, value in found.items()}
 
 

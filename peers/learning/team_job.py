@@ -39,8 +39,9 @@ SAME_VERSION = "install the same version of the project"
 
 @dataclass(frozen=True)
 class Settings:
-    """Say how an owner has read the team file: the kind of its data, and the flags with the defaults for these."""
+    """Say what an owner takes the run for: its name, the kind of its data, and the flags with their defaults."""
 
+    run: str
     version: str
     kind: str
     flags: dict[str, str]
@@ -93,6 +94,8 @@ def build_team_job(config: Config, own: Sequence[OwnSamples], pool: Pool, classe
     data, published = job.dataset, (job.published or {}).get("digest", "")
     meaning = digest_json([data.task.record(), dict(data.reading), job.blueprint, job.engine.layout.D])
     found = pool.share([Digests(meaning[:12], published[:12])] * len(own))
+    if found[pool.here[0]].published != published[:12]:  # the record comes from the journal
+        raise UsageError(f"the weights of {config.model} have changed since the owners agreed: restore that revision.")
     pool.require_equal({k: one.published for k, one in found.items()}, "the published weights", "download them again")
     pool.require_equal({k: one.meaning for k, one in found.items()}, "the network", SAME_VERSION)
     fields = {one.name: getattr(job, one.name) for one in dataclasses.fields(job)}
@@ -102,7 +105,10 @@ def build_team_job(config: Config, own: Sequence[OwnSamples], pool: Pool, classe
 def compare_settings(config: Config, pool: Pool) -> None:
     """Raise Disagreement unless all owners have the same version, kind of data and flags."""
     flags = {name: str(value) for name, value in list_changed_settings(config).items()}
-    found = pool.share([Settings(decentralized.__version__, KINDS[config.dataset_name], flags)] * len(pool.here))
+    own = Settings(pool.run, decentralized.__version__, KINDS[config.dataset_name], flags)
+    found = pool.share([own] * len(pool.here))
+    runs = {k: one.run[:8] for k, one in found.items()}  # with other names masks would not cancel
+    pool.require_equal(runs, "the run, since one has begun in a new folder", "let all repeat their command")
     pool.require_equal({k: one.version for k, one in found.items()}, "the version", SAME_VERSION)
     pool.require_equal({k: one.kind for k, one in found.items()}, "the kind of data", "check --dataset_path")
     for name in sorted({name for one in found.values() for name in one.flags}):

@@ -30,7 +30,7 @@ def split_address(address: object, where: str, may_be_wildcard: bool = False) ->
             f"{where} is {reprlib.repr(address)}: write HOST:PORT or [IPv6]:PORT with a port from 1 to 65535, as in "
             "bonn.example.org:7400."
         )
-    if number is not None and number.is_unspecified and not may_be_wildcard:
+    if number is not None and _is_wildcard(number) and not may_be_wildcard:
         raise UsageError(f"{where} is {address}, which nobody can dial: give the name or the number of the machine.")
     return host, int(found[3])
 
@@ -54,7 +54,7 @@ def find_own_addresses(address: str, may_be_wildcard: bool) -> list[str]:
     own = []
     for family, kind, _, _, target in candidates:
         number = str(target[0])
-        if ipaddress.ip_address(number).is_unspecified and not may_be_wildcard:
+        if _is_wildcard(ipaddress.ip_address(number)) and not may_be_wildcard:
             continue
         try:
             with socket.socket(family, kind) as probe:
@@ -71,6 +71,10 @@ def find_own_addresses(address: str, may_be_wildcard: bool) -> list[str]:
     if not own:
         raise UsageError(f"cannot listen at {address}: it is not an address of this machine; {advice}.")
     return list(dict.fromkeys(own))
+
+
+def _is_wildcard(number: ipaddress.IPv4Address | ipaddress.IPv6Address) -> bool:
+    return (getattr(number, "ipv4_mapped", None) or number).is_unspecified
 
 
 def _parse_number(host: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:

@@ -91,6 +91,8 @@ class Presence:
         was itself cut off so gives all the others that time to be heard again."""
         if self.skip_after is None or not self._hears_anybody():
             return False
+        if set(self.withouts.values()) != {self.routes.without}:  # a listener then tells nothing of its other callers
+            return False
         return time.monotonic() - max(self.heard[owner], self._hearing_since) >= self.skip_after
 
     def raise_failure(self) -> None:

@@ -9,12 +9,14 @@ from scipy import sparse
 
 from decentralized.attribution.cascade import differentiate_run
 from decentralized.attribution.method import score_samples
+from decentralized.peers.exchange.journal import Journal
 from decentralized.peers.exchange.post import AGREE, FINISH, SCORE, TRAIN
 from decentralized.peers.learning.team_result import find_stretches
 from decentralized.peers.page import describe_result, describe_scores
 from decentralized.training.protocols.gossip import Gossip
 from decentralized.training.scoring.recorded_run import RecordedRun
 from decentralized.utils.registry import PROTOCOLS
+from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.visualization.report import write_report
 from tests.peers.teams import Killed, SmallTeam, make_patients
 
@@ -62,7 +64,7 @@ def test_a_finished_owner_needs_nobody_and_changes_nothing(tmp_path):
     assert read_results() == before and not exchanges
 
     team.write(0, make_patients(0).assign(age=lambda table: table.age + 1))
-    assert "have changed since the owners agreed" in str(team.run("train", owners=[0])[0])
+    assert "have changed since the owners agreed: restore" in str(team.run("train", owners=[0])[0])
 
 
 def test_a_full_disk_and_a_damaged_journal_are_lines(tmp_path, monkeypatch):
@@ -146,3 +148,33 @@ def test_only_gossip_on_an_undirected_graph_goes_on_without_an_owner(tmp_path):
 
 def test_stretches_of_rounds_are_counted_from_one():
     assert find_stretches({0, 1, 2, 5, 7, 8}) == [1, 3, 6, 6, 8, 9] and find_stretches([]) == []
+
+
+def test_an_owner_that_greets_from_a_new_folder_is_noticed(tmp_path):
+    """Its first greeting is still in the mailboxes, so the owners would draw different masks."""
+    team = make_team(tmp_path, count=2)
+
+    def lose_folder(k, moment, place, messages, senders):
+        if (k, moment, place) == (1, "received", (AGREE, 0, 0)) and not (tmp_path / "lost").exists():
+            team.runs[1].path.rename(tmp_path / "lost")
+            team.runs[1] = RunFolder(tmp_path / "new")
+            raise Killed
+
+    assert all("one has begun in a new folder" in str(error) for error in team.run(watch=lose_folder))
+    assert 40 < team.finish()[0].job.dataset.reading["columns"][0]["scales"][0][0] < 60
+
+
+@pytest.mark.slow
+def test_scores_survive_a_kill_while_the_journal_is_cleared_and_a_later_loss_of_an_owner(tmp_path, monkeypatch):
+    team, delete_before = make_team(tmp_path), Journal.delete_before
+
+    def delete_one(journal, place):
+        monkeypatch.setattr(Journal, "delete_before", delete_before)
+        delete_before(journal, place._replace(step=1, index=0))
+        raise Killed
+
+    monkeypatch.setattr(Journal, "delete_before", delete_one)
+    owners, exact = team.finish("train", "score"), team.read_scores()
+    assert all(len(owner.post.journal.list_places(SCORE)) == 1 for owner in owners)
+    team.finish("score", owners=[0, 1], without=["lyon"])
+    assert np.array_equal(team.read_scores(), exact) and "approximate" not in describe_scores(team.runs[0])

@@ -108,6 +108,13 @@ def test_the_file_runs_no_code_and_names_no_place(cards, tmp_path):
     assert not (tmp_path / "ran").exists()
 
 
+def test_an_owner_listens_only_where_it_has_said(cards, tmp_path, capsys):
+    assert main(f"team {cards}") == 0
+    path = tmp_path / "team.json"
+    path.write_text(path.read_text().replace('"address": null', '"address": "127.0.0.1:7401"'))
+    assert "which your card does not say" in refused(capsys, main("train team.json --key keys/graz.key"))
+
+
 def test_an_owner_may_move_but_nothing_else_may_change(cards, tmp_path):
     assert main(f"team {cards} --epochs 3") == 0
     path = tmp_path / "team.json"

@@ -44,7 +44,7 @@ def test_bad_names_are_refused(name, tmp_path):
 
 @pytest.mark.parametrize("address", [
     "bonn", "bonn:0", "bonn:65536", ":1", "::1:7", "[1.2.3.4]:1", "1.2.3:4", "0:1", "a b:1", "a:1\n", "http://a:1",
-    "unix:/x", "0.0.0.0:1", "[::]:1", "a." * 200 + "a:1", 7,
+    "unix:/x", "0.0.0.0:1", "[::]:1", "[::ffff:0.0.0.0]:1", "a." * 200 + "a:1", 7,
 ])  # fmt: skip
 def test_bad_addresses_are_refused(address):
     with pytest.raises(UsageError, match="^it is .{1,200}$"):
