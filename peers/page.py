@@ -40,6 +40,7 @@ class TeamResult:
     sent_bytes: Count
     received_bytes: Count
     alone: Number | None
+    alone_auroc: Number | None
     lead: Estimate | None
 
 
@@ -67,6 +68,14 @@ def compare_with_alone(own: Result, team: TeamResult) -> Text:
     return Text(f"{line}: {verdict}, {metric.format_change((mean, low, high))}", kind)
 
 
+def compare_further(own: Result, team: TeamResult) -> list[str]:
+    """Return the AUROC of two classes, together and alone, and what simple models of the own samples reach."""
+    areas = own.others.get("auroc"), team.alone_auroc
+    lines = ["AUROC: {:.3f} together, {:.3f} alone".format(*areas)] if None not in areas else []
+    simple = ", ".join(f"{name} {own.metric.format(value)}" for name, value in own.forecasts.items())
+    return lines + [f"simple models of your own samples: {simple}"] * bool(simple)
+
+
 def describe_scope(own: Result, team: TeamResult) -> str:
     """Return what the team's figure is of. Areas under curves do not add up over owners."""
     is_sum = own.metric.name in ("accuracy", "rmse")
@@ -85,7 +94,7 @@ def describe_model(run: RunFolder, own: Result, team: TeamResult) -> list[str]:
 def describe_result(run: RunFolder) -> tuple[list[str], list[str]]:
     """Return the lines that end a training, and those on owners that were left out."""
     own, team = read_results(run)
-    lines = [compare_with_alone(own, team).text, *describe_model(run, own, team)]
+    lines = [compare_with_alone(own, team).text, *compare_further(own, team), *describe_model(run, own, team)]
     if check := run.read_label_check():
         lines.append(f"{check['lines'][0]}; {run.label_table_path}")
     return [*lines, describe_traffic(own, team)], team.absences
@@ -120,6 +129,7 @@ def make_report(folder: Path) -> Report:
     summary = [
         Text(f"{team.owner} is one of the owners {', '.join(team.owners)}."),
         Text(make_sentence(compared.text), compared.kind),
+        *(Text(make_sentence(line)) for line in compare_further(own, team)),
         *([Text(f"{line}.", "bad") for line in team.absences] or [Text("No owner was left out of any round.", "good")]),
         *summarize_check(check),
         *(Text(make_sentence(line)) for line in (describe_model(run, own, team)[1], describe_traffic(own, team))),
