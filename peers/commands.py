@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import shlex
+import sys
 from argparse import Namespace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -189,7 +190,8 @@ def spell_command(name: str, asked: Namespace) -> str:
     words = [name, str(asked.team), *(["--code", *asked.code] if asked.code else [])]
     for flag in ("key", "listen", "results_dir", "run_name"):
         words += [f"--{flag}", str(value)] if (value := getattr(asked, flag, None)) else []
-    return f"python -m decentralized peers {shlex.join(words)}"
+    program = "peers" if sys.orig_argv[1:3] == ["-m", "peers"] else "decentralized peers"
+    return f"python -m {program} {shlex.join(words)}"
 
 
 def publish_report(run: RunFolder, config: Config) -> str:

@@ -64,7 +64,7 @@ def write_digits(folder: Path) -> None:
 def start_command(folder: Path, words: str, is_shown: bool) -> Iterator[subprocess.Popen[bytes]]:
     """Yield the process of a command in a folder, which ends with the block. Unless it is shown, its output goes to
     log.txt there."""
-    print(f"\n{folder.name}$ python -m peers {words}", flush=True)
+    print(f"\n{folder.name}$ python -m decentralized peers {words}", flush=True)
     paths = [str(Path(decentralized.__file__).parent.parent), *filter(None, [os.environ.get("PYTHONPATH")])]
     with open(folder / "log.txt", "ab") as log:
         process = subprocess.Popen(

@@ -8,7 +8,7 @@ from scipy import sparse
 
 from decentralized.communication.linear_round import Line
 from decentralized.data.core.file_search import listed
-from decentralized.peers.agreement.common_columns import OFTEN, list_headings
+from decentralized.peers.agreement.common_columns import OFTEN, list_headings, list_own_categories
 from decentralized.peers.agreement.common_samples import TASKS
 from decentralized.peers.agreement.own_samples import KINDS, OwnSamples
 from decentralized.peers.exchange.peer_fleet import PeerFleet
@@ -54,14 +54,19 @@ def describe_leaving(config: Config, own: OwnSamples, team: Team) -> list[str]:
         plain.append(f"the names of your {TASKS[task.kind]}: {listed(list(task.names), most=SHOWN)}")
     masked = ["the result on your test samples"]
     if own.table is not None:
-        names = listed([one.name for one in list_headings(own.table).columns], most=SHOWN)
+        names = listed([f"{one.name} ({one.kind})" for one in list_headings(own.table).columns], most=SHOWN)
         plain += [f"the names, kinds and notations of your columns: {names}"]
         plain += [f"the name of your label, {own.table.rows.label}"]
-        plain += [f"the categories that you have {OFTEN} times or more"]
+        often = {name: found for name, found in list_own_categories(own.table).values.items() if found}
+        plain += [
+            f"values of {name} that you have {OFTEN} times: {listed(one, most=SHOWN)}" for name, one in often.items()
+        ]
         masked.insert(0, "counts of categories and histograms of numbers")
     elif own.arrays.pictures:
         masked.insert(0, "histograms of pixels")
-    masked += ["counts of classes"] * bool(config.class_weights) + ["moments of labels"] * (task.kind == "regression")
+    masked += ["counts of classes"] * bool(config.class_weights) + ["a histogram of labels"] * (
+        task.kind == "regression"
+    )
     masked += ["moments of features"] * (config.trainable == "head") + ["the sums of the regression"] * is_ridge
     masked += ["with 'score', your validation loss, its gradient, and the norm of your scores"] * team.terms.has_scores
     lines = ["this leaves the machine, encrypted; no sample, name of a file or score does:"]
@@ -118,7 +123,7 @@ def describe_agreement(job: TeamJob, team: Team, traffic: Traffic) -> list[str]:
         f"labels    {TASKS[task.kind]}: {listed([show_text(name) for name in task.names], most=12)}",
         training,
         model,
-        f"traffic   about {sent} of your own to send, and {stored} to store{to}",
+        f"traffic   about {sent} to send in training, plus what you carry for others; {stored} to store{to}",
     ]
 
 

@@ -29,7 +29,7 @@ from decentralized.peers.learning.team_ridge import add_sums, solve_together
 from decentralized.peers.learning.team_scores import score_own_samples
 from decentralized.peers.links.network_links import NetworkLinks, describe_routes
 from decentralized.peers.links.owner_keys import Key
-from decentralized.peers.owner_state import AGREED, OwnerState, read_state
+from decentralized.peers.owner_state import OwnerState, read_state
 from decentralized.peers.team_file import Team, check_gossip, configure_owner, describe_team
 from decentralized.training.protocols import check_differentiable, find_derivative_obstacle, load_protocol
 from decentralized.training.storage.described_columns import say_columns, write_columns
@@ -116,7 +116,7 @@ def join_team(
 def check_same_data(state: OwnerState, own: OwnSamples, choices: Choices, folder: Path) -> None:
     """Raise UsageError where the data are not those that the others know of."""
     if state.data not in ("", own.digest):
-        has_agreed = (folder / AGREED).is_file()
+        has_agreed = RunFolder(folder).agreed_path.is_file()
         raise UsageError(
             f"the data in {choices.dataset_path} have changed since the owners {'agreed' if has_agreed else 'met'}: "
             f"restore them{'' if has_agreed else ' until this command has ended'}, or start anew with a new team file."
@@ -129,7 +129,7 @@ def find_absent(team: Team, me: int, names: Sequence[str], folder: Path) -> froz
     if not absent:
         return absent
     check_gossip(team.terms, "--without")
-    if not (folder / AGREED).is_file():
+    if not RunFolder(folder).agreed_path.is_file():
         raise UsageError("the owners have not agreed yet, so --without saves nothing: make a new team file.")
     if me in absent or len(team.cards) - len(absent) < 2:
         raise UsageError("--without must leave you and another owner. Your own model is in the last checkpoint.")
@@ -166,7 +166,7 @@ class OwnerRun:
         features = 0 if self.has_steps else self.job.samples.shape[0] + 1
         links.largest = max(links.largest, 2 * len(names) * self.fleet.rows_RD.nbytes + 8 * features**2)
         self._own, self._is_said = own, False
-        if not (run.path / AGREED).is_file():
+        if not run.agreed_path.is_file():
             self.say_agreement()
 
     def _agree(self, pool: LinkedPool, config: Config, own: OwnSamples) -> TeamJob:
@@ -198,7 +198,7 @@ class OwnerRun:
             )
         write_columns(job, self.run.stage1.path)
         leaving = disclosure.describe_leaving(job.config, own, self.team)
-        write_json(self.run.path / AGREED, {
+        write_json(self.run.agreed_path, {
             "team": describe_team(self.team), "agreed": lines, "notes": [*own.arrays.notes, *notes],
             "leaving": leaving, "task": job.dataset.task.record(), "columns": job.dataset.reading.get("columns"),
         })  # fmt: skip

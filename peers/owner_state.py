@@ -14,7 +14,7 @@ from decentralized.utils.stored.checked_json import Count, Ids, Record, read_jso
 from decentralized.utils.stored.formats import FORMAT
 from decentralized.utils.stored.run_files import write_json
 
-FILE, AGREED = "owner.json", "agreed.json"
+FILE = "owner.json"
 
 
 @dataclass

@@ -8,10 +8,10 @@ from typing import Any
 
 import numpy as np
 
+from decentralized.peers.agreement.slips import WARNING
 from decentralized.peers.disclosure import format_bytes
 from decentralized.peers.learning.own_results import digest_model
-from decentralized.peers.owner_state import AGREED
-from decentralized.utils.errors import UsageError
+from decentralized.utils.errors import UsageError, show_text
 from decentralized.utils.stored.checked_json import Count, Estimate, Number, Record, read_json
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_metrics
@@ -97,7 +97,13 @@ def describe_result(run: RunFolder) -> tuple[list[str], list[str]]:
     lines = [compare_with_alone(own, team).text, *compare_further(own, team), *describe_model(run, own, team)]
     if check := run.read_label_check():
         lines.append(f"{check['lines'][0]}; {run.label_table_path}")
-    return [*lines, describe_traffic(own, team)], team.absences
+    return [*lines, describe_traffic(own, team), *list_slips(run)], team.absences
+
+
+def list_slips(run: RunFolder) -> list[str]:
+    """Return the warnings of the agreement, which every result repeats."""
+    notes = Record(run.agreed_path, read_json(run.agreed_path)).get("notes", list[str])
+    return [show_text(note, 1000) for note in notes if note.startswith(WARNING)]
 
 
 def describe_traffic(own: Result, team: TeamResult) -> str:
@@ -119,7 +125,8 @@ def describe_scores(run: RunFolder) -> str:
 
 def make_report(folder: Path) -> Report:
     """Return the report of an owner."""
-    run, agreed = RunFolder(folder), Record(folder / AGREED, read_json(folder / AGREED))
+    run = RunFolder(folder)
+    agreed = Record(run.agreed_path, read_json(run.agreed_path))
     (own, team), check = read_results(run), run.read_label_check()
     metric, compared = own.metric, compare_with_alone(own, team)
     headlines = [Headline(f"{metric.words} together", metric.format(own.value), "on your test samples")]
@@ -131,6 +138,7 @@ def make_report(folder: Path) -> Report:
         Text(make_sentence(compared.text), compared.kind),
         *(Text(make_sentence(line)) for line in compare_further(own, team)),
         *([Text(f"{line}.", "bad") for line in team.absences] or [Text("No owner was left out of any round.", "good")]),
+        *(Text(make_sentence(line.removeprefix(WARNING)), "bad") for line in list_slips(run)),
         *summarize_check(check),
         *(Text(make_sentence(line)) for line in (describe_model(run, own, team)[1], describe_traffic(own, team))),
     ]
@@ -173,9 +181,10 @@ def draw_curves(run: RunFolder, own: Result) -> list[Panel]:
 def tabulate_scores(run: RunFolder) -> list[Any]:
     """Return the samples with the lowest and the highest scores."""
     rows = sorted(load_rows(run.path, "cascade"), key=lambda row: row.score)
+    harmed, helped = [row for row in rows if row.score < 0], [row for row in reversed(rows) if row.score > 0]
     has_text = any(row.text for row in rows)
     return [
         Table(f"The samples that {verb} most", ["score", "label", "source", *["sample"] * has_text],
               [[number(row.score, "+.3g"), row.label, row.source, *[row.text] * has_text] for row in some])
-        for verb, some in (("harmed", rows[:SHOWN]), ("helped", rows[: -SHOWN - 1 : -1]))
+        for verb, some in (("harmed", harmed[:SHOWN]), ("helped", helped[:SHOWN])) if some
     ]  # fmt: skip

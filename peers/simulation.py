@@ -27,7 +27,8 @@ from decentralized.peers.team_file import Team
 from decentralized.training.measuring.final_result import write_model
 from decentralized.training.measuring.round_losses import list_mean_loss
 from decentralized.training.protocols import find_derivative_obstacle, load_protocol
-from decentralized.utils.process.progress import bar
+from decentralized.utils.errors import UsageError
+from decentralized.utils.process.progress import bar, say
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.visualization.spreadsheet import write_table
 from decentralized.workers.fleet import Fleet
@@ -48,11 +49,21 @@ class Simulation:
 def simulate_team(team: Team, paths: Sequence[str], choices: Choices) -> Simulation:
     """Agree, train and score. ``paths``: the data of each owner."""
     pool = LocalPool(team.names)
-    configs, own = zip(
-        *(read_owner(team, dataclasses.replace(choices, dataset_path=one)) for one in paths), strict=True
-    )
+    configs, own = [], []
+    for name, path in zip(team.names, paths, strict=True):
+        try:
+            config, samples = read_owner(team, dataclasses.replace(choices, dataset_path=path))
+        except UsageError as error:
+            raise UsageError(f"{name}: {error}") from error
+        configs.append(config)
+        own.append(samples)
     pool.require_equal({k: KINDS[one.dataset_name] for k, one in enumerate(configs)}, "the kind of data", "check it")
     job = build_team_job(configs[0], own, pool, team.terms.classes)
+    skipped = (
+        f"{name}: left out: {note}" for name, one in zip(team.names, own, strict=True) for note in one.arrays.skipped
+    )
+    for note in (*skipped, *job.dataset.notes):
+        say(note)
     fleet, protocol = job.make_fleet(), load_protocol(job.config)
     if protocol.has_steps:
         with bar(count_rounds(job), f"{job.config.protocol}, simulated", "round", job.config.quiet) as ticks:

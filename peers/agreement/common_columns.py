@@ -26,7 +26,6 @@ from decentralized.data.columns.encoding import (
     encode_values,
     read_values,
     split_quantities,
-    write_value,
 )
 from decentralized.data.columns.quantiles import measure_scale
 from decentralized.data.columns.row_sources import join_cells
@@ -35,11 +34,11 @@ from decentralized.data.core.file_search import listed
 from decentralized.data.readers.feature_table import say_leaks, say_left_out
 from decentralized.data.tables.table_files import plain_name
 from decentralized.peers.agreement.own_samples import OwnSamples, OwnTable
+from decentralized.peers.agreement.slips import compare_medians, compare_words
 from decentralized.peers.exchange.pools import Disagreement, Pool
 from decentralized.utils.errors import show_text
 
 OFTEN = 5  # times that an owner has a category before it names it to the others
-FAR = 2.0  # interquartile ranges between an owner's median and the team's
 NAMING = (guesses.IDENTIFIER, guesses.ROW_NUMBER)
 NEW_TEAM = "make a new team file with"
 
@@ -89,13 +88,20 @@ def agree_on_columns(parts: Sequence[OwnSamples], pool: Pool) -> list[Arrays]:
         for table, own in zip(tables, values, strict=True)
     ]
     often = pool.share([list_categories(own, features) for own in trained])
-    fitted = {one.name: fit_together(one, [own[one.name] for own in trained], often, pool) for one in features}
+    fitted = {}
+    for column in features:
+        own_values, histograms = [own[column.name] for own in trained], list[np.ndarray]()
+        fitted[column.name] = fit_together(column, own_values, often, pool, histograms)
+        words = {k: one.values.get(column.name, []) for k, one in often.items()}
+        for own_notes, values_R in zip(notes, own_values, strict=True):
+            own_notes += compare_words(show_text(column.name), words, pool)
+            own_notes += compare_medians(column.name, values_R, histograms[0]) if column.kind == "number" else []
     columns = [fitted.get(column.name, column) for column in columns]
     if not any(column.kind in FEATURES for column in columns):
         raise Disagreement(f"the owners' tables have no column to learn from: {'; '.join(say_left_out(columns))}.")
-    label, of_team = next(iter(headings.values())).label, say_other_categories(often, pool)
+    label = next(iter(headings.values())).label
     return [
-        encode_own_table(part.arrays, table, own, columns, label, [*own_notes, *of_team])
+        encode_own_table(part.arrays, table, own, columns, label, own_notes)
         for part, table, own, own_notes in zip(parts, tables, values, notes, strict=True)
     ]
 
@@ -150,8 +156,23 @@ def list_categories(values: Values, features: Sequence[Column]) -> Categories:
     return Categories({name: sorted(count.index[:MOST_CATEGORIES]) for name, count in often.items()})
 
 
-def fit_together(column: Column, parts: Sequence[np.ndarray], often: Mapping[int, Categories], pool: Pool) -> Column:
-    """Return a column with the categories or the scales of all owners' training rows; left out where it is constant."""
+def list_own_categories(table: OwnTable) -> Categories:
+    """Return the categories that an owner will name, before it has met the others."""
+    columns = [one for one in table.columns if one.kind == "category"]
+    values = read_own_values(table, columns)[0]
+    return list_categories({name: one_R[table.rows.part_R != "test"] for name, one_R in values.items()}, columns)
+
+
+def fit_together(
+    column: Column, parts: Sequence[np.ndarray], often: Mapping[int, Categories], pool: Pool, totals: list[np.ndarray]
+) -> Column:
+    """Return a column with the categories or the scales of all owners' training rows; left out where it is constant.
+    ``totals`` gets its summed histograms, of which the first is of the values as they are."""
+
+    def add_histograms(histograms: list[np.ndarray]) -> np.ndarray:
+        totals.append(pool.count(histograms))
+        return totals[-1]
+
     constant = replace(column, kind=LEFT_OUT, remark=guesses.ONE_VALUE)
     if column.kind == "category":
         named = sorted({value for one in often.values() for value in one.values.get(column.name, ())})
@@ -167,24 +188,9 @@ def fit_together(column: Column, parts: Sequence[np.ndarray], often: Mapping[int
         [[len(part), np.isnan(part).sum(), is_date and (part[np.isfinite(part)] % 1).any()] for part in parts]
     ).tolist()
     quantities = zip(*(split_quantities(column, part)[: 3 + bool(timed)] for part in parts), strict=True)
-    scales = tuple(measure_scale(one, pool.count) for one in quantities)
+    scales = tuple(measure_scale(one, add_histograms) for one in quantities)
     is_constant = scales[0].low == scales[0].high and gaps in (0, rows)
     return constant if is_constant else replace(column, scales=scales, has_gaps=gaps > 0)
-
-
-def say_other_categories(often: Mapping[int, Categories], pool: Pool) -> list[str]:
-    """Say where an owner seems to spell the categories of a column in its own way."""
-    notes = []
-    for name in next(iter(often.values())).values:
-        found = {k: set(one.values.get(name, ())) for k, one in often.items()}
-        for k, own in found.items():
-            others = set().union(*(values for j, values in found.items() if j != k))
-            if len(own) > 1 and len(others) > 1 and not own & others:
-                theirs, usual = (show_text(", ".join(sorted(values))) for values in (own, others))
-                notes.append(
-                    f"{show_text(name)} is {theirs} at {pool.names[k]}, but {usual} elsewhere: are they the same?"
-                )
-    return notes
 
 
 def encode_own_table(
@@ -198,7 +204,7 @@ def encode_own_table(
     for own in table.columns:
         common = own if own.kind in LABELS else agreed.get(plain_name(own.name), own)
         described.append(replace(own, kind=common.kind, values=common.values, remark=common.remark))
-    notes = [*notes, *say_left_out(columns), *say_oddities(values, features)]
+    notes = [*notes, *say_left_out(columns), *say_rare(values, features)]
     notes += say_leaks(table.tables, described, values, table.rows)
     reading = {"kind": "table", "columns": [one.record() for one in features], "label": label}
     return replace(
@@ -208,16 +214,7 @@ def encode_own_table(
     )  # fmt: skip
 
 
-def say_oddities(values: Values, features: Sequence[Column]) -> list[str]:
-    """Say which own categories have no feature, and which own numbers are far from the team's."""
-    notes, rare = [], []
-    for column in features:
-        values_R = values[column.name]
-        if column.kind == "category":
-            rare += [column.name] * (not set(values_R) <= {*column.values, ""})
-        elif column.kind == "number" and np.isfinite(values_R).any():
-            own, scale = float(np.nanmedian(values_R)), column.scales[0]
-            if abs(own - scale.median) > FAR * scale.spread:
-                here, there = (write_value(column, value, 3) for value in (own, scale.median))
-                notes.append(f"the median of {column.name} is {here} here and {there} in the team: check its unit")
-    return notes + [f"values that no owner has {OFTEN} times have no feature, in {listed(rare, most=5)}"] * bool(rare)
+def say_rare(values: Values, features: Sequence[Column]) -> list[str]:
+    """Say in which columns some own categories have no feature."""
+    rare = [one.name for one in features if one.kind == "category" and not set(values[one.name]) <= {*one.values, ""}]
+    return [f"values that no owner has {OFTEN} times have no feature, in {listed(rare, most=5)}"] * bool(rare)

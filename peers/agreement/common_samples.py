@@ -13,6 +13,7 @@ import torch
 from torch import Tensor
 
 from decentralized.data.columns.encoding import find_scaling
+from decentralized.data.columns.quantiles import count_on_grid
 from decentralized.data.columns.targets import rank_class
 from decentralized.data.core.arrays import Arrays
 from decentralized.data.core.kinds import Images, Tokens
@@ -22,9 +23,9 @@ from decentralized.data.tasks.multilabel import UNKNOWN, Multilabel
 from decentralized.data.tasks.regression import Regression
 from decentralized.peers.agreement.common_columns import NEW_TEAM, agree_on_columns
 from decentralized.peers.agreement.own_samples import OwnSamples
+from decentralized.peers.agreement.slips import WARNING, check_truth_words, compare_medians, compare_words
 from decentralized.peers.exchange.pools import Disagreement, Pool
 from decentralized.utils.digest import digest_json
-from decentralized.utils.errors import show_text
 from decentralized.utils.stored.checked_json import Count, Positive
 
 MOST_SAMPLES = 10**7  # of an owner: every other one keeps the order of so many
@@ -80,7 +81,9 @@ def agree_on_samples(own: Sequence[OwnSamples], pool: Pool, classes: Sequence[st
         names = list(classes or sorted(found, key=rank_class if is_table else None))
         if parts[0].task.one_class and len(names) < 2:
             raise Disagreement("all owners have the same single class, so there is nothing to learn: add others.")
-        notes = [*say_alike(names), *say_other_classes(outlines, pool)]
+        words = {k: one.names for k, one in outlines.items()}
+        check_truth_words(words, pool)
+        notes = [*(WARNING + note for note in say_alike(names)), *compare_words("the label", words, pool)]
         parts = [rename_labels(replace(part, notes=(*part.notes, *notes)), names) for part in parts]
     return Agreement(parts, mean_C, std_C, outlines)
 
@@ -142,6 +145,11 @@ def agree_on_values(
     task = Regression(names, mean_K.tolist(), std_K.where(std_K > 0, 1.0).tolist(), unit, names[0])
     if is_bounded and not pool.count([[int((values_nK < 0).sum())] for values_nK in values])[0]:
         task = task.bound_by(torch.zeros(1))
+    total_G = pool.count([count_on_grid(values_nK[:, 0].numpy()) for values_nK in values])
+    parts = [
+        replace(one, notes=(*one.notes, *compare_medians(names[0], values_nK[:, 0].numpy(), total_G)))
+        for one, values_nK in zip(parts, values, strict=True)
+    ]
 
     def forecast_mean(targets: Tensor) -> Tensor:
         return torch.stack([targets[:, 0], mean_K.float().expand_as(targets[:, 0])], 1)
@@ -174,13 +182,3 @@ def rename_labels(data: Arrays, names: Sequence[str]) -> Arrays:
         for part in (data.targets_n, data.test_targets_m)
     )
     return replace(data, task=Multilabel(names), targets_n=targets_n, test_targets_m=test_targets_m)
-
-
-def say_other_classes(outlines: Mapping[int, Outline], pool: Pool) -> list[str]:
-    """Say where an owner has several classes, and shares none with the others."""
-    notes = []
-    for k, own in outlines.items():
-        others = {name for j, one in outlines.items() if j != k for name in one.names}
-        if len(own.names) > 1 and not others & set(own.names):
-            notes.append(f"no other owner has a class of {pool.names[k]} ({show_text(', '.join(own.names))})")
-    return notes

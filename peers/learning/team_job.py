@@ -22,6 +22,7 @@ from decentralized.peers.agreement.common_samples import Agreement, Outline, agr
 from decentralized.peers.agreement.own_samples import KINDS, OwnSamples
 from decentralized.peers.exchange.pools import Pool
 from decentralized.training.core.data_split import DataSplit
+from decentralized.training.core.frozen_features import CONSTANT
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.core.run_identity import list_changed_settings
 from decentralized.training.protocols import check_algorithm
@@ -135,7 +136,8 @@ def split_samples(config: Config, agreement: Agreement, shares: Sequence[Share],
         tensors = ("inputs_n", "targets_n", "test_inputs_m", "test_targets_m")
         joined = {name: torch.cat([getattr(part, name) for part in parts]) for name in tensors}
         sources = {name: sum((getattr(part, name) for part in parts), ()) for name in ("sources", "test_sources")}
-        arrays = dataclasses.replace(arrays, **joined, **sources)  # type: ignore[arg-type]
+        notes = tuple(f"{pool.names[k]}: {note}" for k, part in enumerate(parts) for note in part.notes)
+        arrays = dataclasses.replace(arrays, notes=notes, **joined, **sources)  # type: ignore[arg-type]
     scaling = {"mean_C": agreement.mean_C, "std_C": agreement.std_C}
     dataset = Dataset(**vars(arrays) | scaling | {"name": config.dataset_name, "fingerprint": take_fingerprint(arrays)})
     val_ids = torch.cat([share.val_ids for share in shares])
@@ -148,6 +150,8 @@ def split_samples(config: Config, agreement: Agreement, shares: Sequence[Share],
 
     def measure_features(features_nF: Tensor) -> tuple[Tensor, Tensor]:
         mean_F, std_F = measure_moments([features_nF[share.ids.start : share.ids.stop] for share in shares], pool)
+        is_constant_F = std_F.float() < CONSTANT  # what is left of these would be rounded to noise in masked sums
+        features_nF[:, is_constant_F] = mean_F.float()[is_constant_F]
         return mean_F.float(), std_F.float()
 
     train_ids = torch.cat(list(own_ids.values()))

@@ -1,5 +1,7 @@
 """Owners agree on classes, columns and scaling as if their data were pooled, or learn who differs and what to do."""
 
+import re
+
 import numpy as np
 import pandas as pd
 import pytest
@@ -75,10 +77,18 @@ def test_another_version_is_a_disagreement(tmp_path, monkeypatch):
 def test_what_looks_like_a_slip_is_said(tmp_path):
     graz = make_patients(1).assign(age=lambda table: 12 * table.age)
     graz = graz.replace({"mild": "leicht", "severe": "stark", "none at all": "ohne", "sick": "krank", "well": "gesund"})
-    team = SmallTeam(tmp_path, [make_patients(0, 200), graz], f"{FLAGS} --ignore_columns name,pulse")
+    team = SmallTeam(tmp_path, [make_patients(0), graz], f"{FLAGS} --ignore_columns name,pulse")
     notes = "\n".join(team.finish()[1].job.dataset.notes)
-    assert "pain is leicht, ohne, stark at graz" in notes and "no other owner has a class of graz" in notes
-    assert "the median of age is 6" in notes
+    assert "pain is leicht, ohne, stark at graz" in notes and "the label is gesund, krank at graz" in notes
+    assert re.search(r"the median of age is about 6\d\d here and \d\d at the other owners", notes)
+
+
+def test_another_unit_is_noticed_by_two_owners_of_one_size_and_no_slip_by_none(tmp_path):
+    bonn, graz = (make_patients(k, 60).assign(label=lambda table: 2 * table.pulse) for k in range(2))
+    assert not [note for note in agree(tmp_path / "same", [bonn, graz]).dataset.notes if "warning" in note]
+    notes = agree(tmp_path / "other", [bonn, graz.assign(label=graz.label / 60, age=12 * graz.age)]).dataset.notes
+    slips = {re.sub(r": warning: the median of (\w+) .*", r" \1", note) for note in notes if "warning" in note}
+    assert slips == {"bonn age", "graz age", "bonn label", "graz label"}
 
 
 def test_values_are_standardized_by_those_of_all_owners(tmp_path):
@@ -129,3 +139,10 @@ def test_texts_of_any_length_with_a_tokenizer_from_a_file(tmp_path):
     owners, simulated = team.finish("train", "score"), team.simulate()
     assert owners[0].job.samples.shape == owners[1].job.samples.shape and len(team.read_models()) == 1
     assert np.array_equal(team.read_scores(), simulated.scores_n[simulated.job.train_ids].numpy())
+
+
+def test_yes_and_no_in_two_spellings_are_a_disagreement(tmp_path):
+    spellings = {"sick": "yes", "well": "no"}, {"sick": "1", "well": "0"}
+    tables = [make_patients(k).replace(words) for k, words in enumerate(spellings)]
+    with pytest.raises(Disagreement, match=r"yes and no in different ways \(bonn: no, yes; graz: 0, 1\)"):
+        agree(tmp_path, tables)

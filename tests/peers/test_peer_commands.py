@@ -20,7 +20,7 @@ from decentralized.peers.page import describe_result
 from decentralized.training import predict
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.score_files import read_scores
-from decentralized.visualization import runs, samples
+from decentralized.visualization import plot_utils, runs, samples
 from decentralized.visualization.report import write_report
 from tests import ROOT
 from tests.command import refused
@@ -55,6 +55,7 @@ def test_an_owner_gets_a_report_a_check_of_its_labels_and_a_model_that_predicts(
     assert "bonn.csv, line" in said.getvalue()
     assert "one owner's part of a team's run" in refused(capsys, main_pruned.main(["--stage1_dir", run.path]))
     assert "one owner's part of a team's run" in refused(capsys, check_labels.main([run.path]))
+    assert "one owner's part of a team's run" in refused(capsys, plot_utils.main([run.path]))
 
 
 def test_check_says_what_will_leave_before_anything_does(tmp_path, capsys, monkeypatch):
@@ -63,8 +64,9 @@ def test_check_says_what_will_leave_before_anything_does(tmp_path, capsys, monke
     assert main("check team.json --dataset_path bonn.csv --offline") == 0
     said = capsys.readouterr().err
     assert "32 training, 4 validation and 9 test samples" in said and "your classes: sick, well" in said
+    assert "values of pain that you have 5 times: mild, none at all, severe" in said
     assert (
-        "your columns: age, pain\n" in said
+        "your columns: age (number), pain (category)\n" in said
         and "two owners hide nothing" in said
         and not (tmp_path / "results").exists()
     )
@@ -132,3 +134,27 @@ def test_three_machines_with_a_kill_and_a_cut_link_end_as_the_simulation(tmp_pat
             read_scores(run.locate_scores("cascade"))["scores"].tolist()
             == simulated.score[simulated.owner == name].tolist()
         )
+
+
+FAINT = """
+import torch
+class Faint(torch.nn.Module):
+    def forward(self, rows):
+        return torch.cat([rows, 1e-8 * rows.sin()], -1).flatten(1)
+def build(outputs, shape):
+    return torch.nn.Sequential(Faint(), torch.nn.Linear(2 * shape[1], outputs))
+build.takes = "sequences"
+"""
+
+
+@pytest.mark.slow
+def test_ridge_checks_labels_by_the_sums_of_all_although_features_are_all_but_constant(tmp_path):
+    """Pretrained networks have such features, of which masked sums would keep only the rounding."""
+    (tmp_path / "net.py").write_text(FAINT)
+    tables = [make_patients(k, 120).assign(label=lambda table: table.age > 52) for k in range(2)]
+    tables[0].loc[row := tables[0].age.idxmax(), "label"] = False
+    code = [f"{tmp_path}/net.py:build"]
+    team = SmallTeam(tmp_path, tables, f"--protocol ridge --model {code[0]}")
+    job = team.finish("train", code=code)[0].job
+    assert not job.samples.inputs_n[:, 6:].any() and job.samples.inputs_n[:, :5].any(0).all()
+    assert pd.read_csv(team.runs[0].label_table_path).source[0] == f"bonn.csv, line {row + 2}"

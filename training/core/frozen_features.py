@@ -35,6 +35,7 @@ from decentralized.workers.parallel import distributed
 BATCH = 32  # samples whose features are computed at once
 SECONDS_BETWEEN_WRITES = 60  # of features, while others are computed
 SHARE_OF_MEMORY = 0.6  # that features may take
+CONSTANT = 1e-6  # deviation below which a feature is not scaled
 CPU = torch.device("cpu")
 
 
@@ -123,7 +124,7 @@ def freeze_network(
     features = collect_features(frozen, parts, wanted, threads, quiet)
     used_mF = features["train"][used_ids]
     frozen.mean_F, frozen.std_F = measure(features["train"]) if measure else (used_mF.mean(0), used_mF.std(0))
-    frozen.std_F[frozen.std_F < 1e-6] = 1.0  # of a constant feature
+    frozen.std_F[frozen.std_F < CONSTANT] = 1.0
     found = [
         FeatureSamples(
             features[name].sub_(frozen.mean_F).div_(frozen.std_F).nan_to_num_(0.0),  # padding takes any sample

@@ -75,6 +75,7 @@ class RunFolder:
     label_table_path = _Entry("label_check.csv")
     columns_path = _Entry("columns.csv")
     report_path = _Entry("report.html")
+    agreed_path = _Entry("agreed.json")  # of a real owner
     # above the runs of a grid
     grid_path = _Entry("grid.json")
 

@@ -14,6 +14,7 @@ from typing import Any
 import numpy as np
 
 from decentralized.utils.config.conditions import asks_graph, has_flags_of
+from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import SERVERS
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.owner_results import OwnerGains, compare_owners
@@ -34,6 +35,8 @@ class Records:
     def __init__(self, folder: Path, stage: Path | None = None) -> None:
         self.folder, self.stage = folder, stage or RunFolder(folder).stage1.path
         self.run_folder, self.stage_folder = RunFolder(self.folder), RunFolder(self.stage)
+        if self.run_folder.agreed_path.is_file():
+            raise UsageError(f"{folder} is one owner's part of a team's run: its curves are in its report.html.")
 
     def find(self, pattern: str) -> list[Path]:
         """Return the files of this name, with or without a star, in the folder of the stage or in that of the run."""
