@@ -27,8 +27,9 @@ from decentralized.api.module_inputs import fit_inputs
 from decentralized.api.own_ideas import register_ideas, reopen_ideas
 from decentralized.api.run_object import Run
 from decentralized.api.stored_answers import check_answers, find_first_stage, read_answers, write_answers
-from decentralized.api.user_graph import register_graph, reopen_graph
+from decentralized.api.user_graph import match_owners, register_graph, reopen_graph
 from decentralized.api.user_network import keep_network, register_network, reopen_network, trim_start, write_start
+from decentralized.communication.graph_objects import count_dimensions
 from decentralized.data.core.arrays import Arrays, ReadOptions
 from decentralized.data.readers.tokens import rules_of
 from decentralized.networks.model_files import read_metadata
@@ -74,15 +75,17 @@ def train(
     settings.setdefault("resume", not settings.get("overwrite"))
     with restore_settings(), name_keywords():
         settings = register_ideas(settings)
-        if graph is not None and not isinstance(graph, str | os.PathLike):
-            graph, workers = register_graph(graph, workers)
-        settings |= {name: value for name, value in (("num_workers", workers), ("mode", graph)) if value is not None}
+        is_named = isinstance(graph, str | os.PathLike | None)
+        mode, workers = (graph, workers) if is_named else register_graph(graph, workers)
+        settings |= {name: value for name, value in (("num_workers", workers), ("mode", mode)) if value is not None}
         if model is not None:
             settings["model"] = model if isinstance(model, str) else register_network(model)
         if isinstance(settings.get("label_column"), list | tuple):
             settings["label_column"] = ",".join(map(str, settings["label_column"]))
         given, settings = take_data(data, owners, settings)
         settings = fit_inputs(model, settings)
+        if not is_named and given is not None and not isinstance(data, Arrays) and count_dimensions(graph):
+            settings["mode"], _ = register_graph(match_owners(graph, configure_run(settings)), workers)
         config = choose_run(configure_run(settings), lambda name: configure_run(settings | {"run_name": name}))
         folder = find_run_folder(config)
         with lock_run_folder(folder):

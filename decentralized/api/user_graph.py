@@ -5,13 +5,20 @@ Legend: N workers.
 
 from __future__ import annotations
 
+import sys
 from pathlib import Path
 from typing import Any
 
+import pandas as pd
+
 from decentralized.api.modules.code_digest import digest_code
-from decentralized.communication.graph_objects import count_dimensions, read_graph
+from decentralized.communication.graph_objects import count_dimensions, is_networkx_graph, read_graph
 from decentralized.communication.topology import Topology
+from decentralized.data.core.file_search import listed
+from decentralized.training.core.data_split import load_data
+from decentralized.utils.config import Config
 from decentralized.utils.digest import digest_tensors
+from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import TOPOLOGIES, knows
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_json
@@ -31,6 +38,26 @@ def register_graph(graph: Any, workers: int | None) -> tuple[str, int | None]:
     name = f"{digest_tensors(parts)[:6]}-graph"  # the number of workers follows it in the names of runs
     TOPOLOGIES[name] = matrices
     return name, workers
+
+
+def match_owners(graph: Any, config: Config) -> Any:
+    """Return a graph whose nodes are called as the owners in the order of the workers, and any other as it is. Raises
+    UsageError where only some nodes have the name of an owner."""
+    if isinstance(graph, tuple | list):
+        return [match_owners(one, config) for one in graph]
+    if config.partition_kind != "natural" or not (is_networkx_graph(graph) or isinstance(graph, pd.DataFrame)):
+        return graph
+    owners, nodes = load_data(config).owners, {str(node): node for node in graph}
+    if owners is None or len(owners.names) != len(nodes):
+        return graph
+    if missing := [name for name in owners.names if name not in nodes]:
+        if any(isinstance(nodes.get(name), str) for name in owners.names):
+            raise UsageError(f"the graph names owners, but not {listed(missing, 5)}: call its nodes as the owners.")
+        return graph
+    order = [nodes[name] for name in owners.names]
+    if isinstance(graph, pd.DataFrame):  # rows without these names are in the order of the columns
+        return (graph if set(graph.index) == set(order) else graph.set_axis(graph.columns)).loc[order, order]
+    return sys.modules["networkx"].relabel_nodes(graph, {node: k for k, node in enumerate(order)})
 
 
 def reopen_graph(name: str, stage: Path) -> None:

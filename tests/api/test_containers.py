@@ -2,6 +2,7 @@
 
 import itertools
 
+import networkx as nx
 import numpy as np
 import pandas as pd
 import pytest
@@ -13,9 +14,11 @@ from torch.utils.data import DataLoader, Dataset, IterableDataset, Subset, Subse
 import decentralized as dl
 from decentralized.api import take_data
 from decentralized.api.inputs.held_data import HeldData
+from decentralized.communication.topology import Topology
 from decentralized.data.core.arrays import ReadOptions
 from decentralized.data.readers.text_dataset import text
 from decentralized.utils.errors import UsageError
+from decentralized.utils.stored.run_files import read_json
 from tests.api.small_data import OWNERS, QUICK, make_blobs, make_images, make_reviews, make_rows
 
 X, y = make_blobs()
@@ -136,11 +139,38 @@ def test_parts_keep_their_samples_and_owners(inputs):
     assert len(found.test_targets_m) == 10 and found.owners.test_owner_m is None and len(found.owners.names) == 3
 
 
+@pytest.mark.parametrize("inputs", [X, pd.DataFrame(X).assign(sex=["f", "m"] * 30)], ids=["array", "table"])
+def test_owners_have_the_order_of_the_dictionary_or_of_their_numbers(inputs):
+    data = {site: (inputs[SITES == site], y[SITES == site]) for site in ("linz", "bonn", "graz")}
+    tested = {site: (*pair, *pair) for site, pair in data.items()}
+    found = read(tested, options={"owner_column": "owner"})
+    assert found.owners.names == tuple(data)
+    assert found.owners.owner_n.tolist() == found.owners.test_owner_m.tolist() == [0] * 20 + [1] * 20 + [2] * 20
+    found = read((inputs, y), np.arange(60) % 12, {"owner_column": "owner"})
+    assert found.owners.names == tuple(map(str, range(12)))
+
+
+def test_numbers_of_owners_stay_numbers():
+    given, _ = take_data({10: (X, y), 2: (X, y)}, None, {})
+    assert given.index[-1] == (2, 59) and given.arrays.owners.names == ("10", "2")
+
+
+@pytest.mark.slow
+def test_a_graph_of_owners_is_matched_by_name(tmp_path):
+    star = nx.Graph([("linz", "graz"), ("linz", "bonn")])
+    for graph in (star, nx.to_pandas_adjacency(star)):
+        run = dl.train((X, y), owners=SITES, graph=graph, results_dir=tmp_path, **QUICK)
+        [matrix] = Topology.from_json(read_json(run.stage / "topology.json")).matrices
+        assert run.workers[2].name == "linz" and matrix[0, 1] == 0 < matrix[0, 2]
+    with pytest.raises(UsageError, match="the graph names owners, but not bonn"):
+        dl.train((X, y), owners=SITES, graph=nx.relabel_nodes(star, {"bonn": "Bonn"}), results_dir=tmp_path)
+
+
 @pytest.mark.slow
 def test_owners_of_arrays_are_the_workers(tmp_path):
     data = {site: (X[SITES == site], y[SITES == site]) for site in OWNERS[::-1]}
     run = dl.open(dl.train(data, results_dir=tmp_path, **QUICK).folder, data=data)
-    assert [worker.name for worker in run.workers] == OWNERS == [one["name"] for one in run.summary["owners"]]
+    assert [worker.name for worker in run.workers] == list(data) == [one["name"] for one in run.summary["owners"]]
     assert {owner for owner, _ in run.workers[1].samples} == {"graz"}
     assert run.scores("dice", quiet=True)["graz"].index.tolist() == list(range(20))
     checked = run.check_labels(quiet=True)

@@ -161,6 +161,7 @@ def _read_inputs(inputs: Any) -> Any:
 
 def _read_dictionary(data: Mapping[Any, Any], flags: Flags, notes: list[str]) -> Splits:
     """Return the parts of a dictionary of columns, of parts, or of owners."""
+    of_owners = {key if isinstance(key, int | np.integer) else str(key): value for key, value in data.items()}
     data = {str(key): value for key, value in data.items()}
     if {"data", "target"} <= data.keys() and hasattr(data["data"], "shape"):  # as scikit-learn loads them
         return {"train": make_part(data["data"], data["target"])}
@@ -172,7 +173,7 @@ def _read_dictionary(data: Mapping[Any, Any], flags: Flags, notes: list[str]) ->
         return {"train": choose_fields(fields, flags, notes)}
     if any(PARTS.get(key.lower()) == "train" for key in data):
         return _read_parts(data, flags, notes)
-    return _read_owners(data, flags, notes)
+    return _read_owners(of_owners, flags, notes)
 
 
 def _is_column(value: Any) -> bool:
@@ -207,9 +208,10 @@ def _has_no_labels(part: Part) -> bool:
     return bool(labels) and all(column.isna().all() for column in labels)
 
 
-def _read_owners(data: Mapping[str, Any], flags: Flags, notes: list[str]) -> Splits:
+def _read_owners(data: Mapping[Any, Any], flags: Flags, notes: list[str]) -> Splits:
     """Return the parts of all owners together. A sample is called by its owner and its row there."""
     of_splits: dict[str, dict[str, Part]] = {"train": {}, "val": {}, "test": {}}
+    order = tuple(name_owners(list(data)))
     for owner, value in data.items():
         try:
             splits = _read_splits(value, flags, notes)
@@ -220,8 +222,9 @@ def _read_owners(data: Mapping[str, Any], flags: Flags, notes: list[str]) -> Spl
                 raise UsageError(f"the data of the owner {owner!r} name owners again: name them in one place.")
             rows = part.names.to_flat_index()
             names = pd.MultiIndex.from_arrays([[owner] * len(rows), rows], names=["owner", "row"])
-            of_splits[split][owner] = replace(part, names=names, owners=name_owners([owner] * len(rows)))
-    if of_splits["test"] and (untested := [owner for owner in data if owner not in of_splits["test"]]):
+            owners = name_owners([owner] * len(rows))
+            of_splits[split][str(owner)] = replace(part, names=names, owners=owners, owner_order=order)
+    if of_splits["test"] and (untested := [one for one in map(str, data) if one not in of_splits["test"]]):
         notes.append(f"owners without test samples: {listed(untested, 5)}; the test set is that of the others")
     return {split: join_parts(parts) for split, parts in of_splits.items() if parts}
 
@@ -239,7 +242,8 @@ def _add_owners(splits: Splits, owners: Any) -> Splits:
     for name, values in zip(order, owners if is_nested else [owners], strict=False):
         names = name_owners(values)
         check_labels_fit(splits[name].inputs, values, "owners", "owner")
-        splits = splits | {name: replace(splits[name], owners=names)}
+        numbers = sorted(set(names), key=int) if convert_array(values, "owners").dtype.kind in "iu" else ()
+        splits = splits | {name: replace(splits[name], owners=names, owner_order=tuple(numbers))}
     return splits
 
 

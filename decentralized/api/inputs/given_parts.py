@@ -40,7 +40,8 @@ class Part:
     """Hold the samples for training, or for testing. ``inputs``: a DataFrame, an array, or a list of objects;
     ``labels``: None where the DataFrame has them, or nobody; ``names``: what the program calls the samples; ``owners``:
     the name of each one's owner; ``val_count``: how many of the last ones are for validation; ``file``: the table whose
-    cells the DataFrame has; ``has_fields``: the inputs were chosen among named items."""
+    cells the DataFrame has; ``has_fields``: the inputs were chosen among named items; ``owner_order``: the owners as
+    workers, where the program has implied an order."""
 
     inputs: Any
     labels: Any
@@ -49,6 +50,7 @@ class Part:
     val_count: int = 0
     file: Table | None = None
     has_fields: bool = False
+    owner_order: tuple[str, ...] = ()
 
     def list_splits(self, name: str) -> list[str]:
         """Return what each sample is for, in a part of this name."""
@@ -66,6 +68,11 @@ class Gathered:
     def has_owners(self) -> bool:
         """Return whether the program has named the owners."""
         return self.parts[0].owners is not None
+
+    @property
+    def owner_order(self) -> tuple[str, ...]:
+        """Return the owners as workers; nothing where they have the order of the reader."""
+        return self.parts[0].owner_order
 
     def list_splits(self) -> list[str]:
         """Return what each sample of all parts is for; '' where nothing says so."""

@@ -13,7 +13,7 @@ import pandas as pd
 from pandas.api.types import infer_dtype
 
 from decentralized.api.inputs.given_parts import Gathered
-from decentralized.api.inputs.user_data import GivenData
+from decentralized.api.inputs.user_data import GivenData, order_owners
 from decentralized.data.columns.cell_counts import FEW
 from decentralized.data.core.arrays import ReadOptions
 from decentralized.data.readers.feature_table import TableData
@@ -44,6 +44,7 @@ class HeldData(ABC):
         digest = hashlib.sha256()
         for content in self.list_content():
             digest.update(content)
+        digest.update("\n".join(self.gathered.owner_order).encode())
         self.name = f"{self.reader}-{digest.hexdigest()[:6]}"
         DATASETS[self.name] = lambda path, options: self.read(options).arrays
         return self.name
@@ -54,7 +55,7 @@ class HeldData(ABC):
         if self._last is None or self._last[0] != key:
             data = self.make_samples(options)
             arrays = dataclasses.replace(data.arrays, notes=(*self.gathered.notes, *data.arrays.notes))
-            self._last = key, dataclasses.replace(data, arrays=arrays)
+            self._last = key, dataclasses.replace(data, arrays=order_owners(arrays, self.gathered.owner_order))
         return self._last[1]
 
     def describe(self, options: ReadOptions) -> GivenData:

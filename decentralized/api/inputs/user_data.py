@@ -2,7 +2,7 @@
 
 They are registered under a name of their own, by which the code of the commands finds them.
 
-Legend: n given samples, C channels, H height, W width, T steps, F features.
+Legend: n given samples, m test samples, G owners, C channels, H height, W width, T steps, F features.
 """
 
 from __future__ import annotations
@@ -89,7 +89,7 @@ def register_data(data: Any, label_column: str | None = None) -> GivenData:
     tensors |= {"test_inputs": arrays.test_inputs_m, "test_targets": arrays.test_targets_m}
     content: list[Any] = [digest_tensors(tensors), arrays.task.record(), arrays.reading]
     if isinstance(data, Gathered) and (data.has_owners or data.parts[0].val_count):
-        content += [data.list_owners(), data.parts[0].val_count]
+        content += [data.list_owners(), data.parts[0].val_count, *data.owner_order]
     name = f"data-{digest_json(content)[:6]}"
     DATASETS[name] = lambda path, options: arrays
     return GivenData(name, arrays, index, rows, test_index)
@@ -139,7 +139,7 @@ def _read(data: Any, label_column: str | None) -> tuple[Arrays, pd.Index, np.nda
         arrays = replace(
             arrays, owners=find_owners(owner_k[rows], owner_k[test_rows]), test_owners=tuple(owner_k[test_rows])
         )
-    return arrays, index, rows, test_index
+    return order_owners(arrays, gathered.owner_order), index, rows, test_index
 
 
 def check_shape(data: GivenData) -> None:
@@ -161,6 +161,19 @@ def find_owners(name_n: np.ndarray, name_m: np.ndarray) -> Owners:
         for one in (np.where(name_n == "", NOBODY, name_n), name_m)
     )
     return Owners(owner_n, tuple(names), test_owner_m=owner_m if bool((owner_m >= 0).all()) else None)
+
+
+def order_owners(arrays: Arrays, order: Sequence[str]) -> Arrays:
+    """Return the data with their owners in this order. Owners that it does not name keep theirs, after the others."""
+    if (owners := arrays.owners) is None or not order:
+        return arrays
+    places = {name: k for k, name in enumerate(order)}
+    old_G = torch.tensor([places.get(name, len(order)) for name in owners.names]).argsort(stable=True)
+    new_G = old_G.argsort()
+    positions_GX = None if owners.positions_GX is None else owners.positions_GX[old_G]
+    test_owner_m = None if owners.test_owner_m is None else new_G[owners.test_owner_m]
+    names = tuple(owners.names[g] for g in old_G.tolist())
+    return replace(arrays, owners=Owners(new_G[owners.owner_n], names, positions_GX, test_owner_m))
 
 
 def _split_part(part: Part, label_column: str | None) -> tuple[Any, Any]:
