@@ -126,7 +126,7 @@ def settle_columns(gathered: Gathered, settings: dict[str, Any]) -> dict[str, An
     part = gathered.parts[0]
     used = {"label_column"} if part.labels is not None else set()
     if not isinstance(part.inputs, pd.DataFrame):
-        used |= {"ignore_columns"} if part.has_fields else set()
+        used |= {"ignore_columns"} if part.input_field is not None else set()
         used |= {"owner_column"} if gathered.has_owners else set()
     elif gathered.has_owners and settings.get("owner_column"):
         raise UsageError("the data name their owners already: remove owner_column=.")

@@ -184,7 +184,8 @@ class Run:
 
     def _store(self, inputs: Any) -> Tensor:
         """Return inputs as data sets hold them."""
-        return make_inputs(inputs, self._check_network(), RunFolder(self._home).columns_path)
+        input_field = None if self._data is None else self._data.input_field
+        return make_inputs(inputs, self._check_network(), RunFolder(self._home).columns_path, input_field)
 
     def _check_network(self) -> TrainedModel:
         """Return the model. Raises UsageError where the open network reads what has changed."""

@@ -216,3 +216,25 @@ def test_data_sets_of_hugging_face(tmp_path):
     assert torch.equal(
         read(datasets.Dataset.from_dict({"x": X, "label": y})).inputs_n.float(), read((X, y)).inputs_n.float()
     )
+
+
+@pytest.mark.slow
+def test_new_samples_have_their_input_where_the_training_samples_had_it(tmp_path):
+    label_first = Made(lambda i: (y[i], X[i]))
+    run = dl.train(label_first, label_column=0, workers=2, results_dir=tmp_path, **QUICK)
+    np.testing.assert_array_equal(run.predict_proba(Subset(label_first, range(4))), run.predict_proba(X[:4]))
+    masked = Made(lambda i: {"mask": np.ones(4), "x": X[i], "label": y[i]})
+    run = dl.open(run.folder, data=masked, ignore_columns=["mask"])
+    for form in (masked[0], [masked[0]], Subset(masked, [0]), {"mask": np.ones(4), "x": X[0]}):
+        np.testing.assert_array_equal(run.predict_proba(form), run.predict_proba(X[0]))
+    with pytest.raises(UsageError, match="several inputs.*pass only the one"):
+        dl.open(run.folder).predict(masked)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("column", ["age", "age in years"])
+def test_the_index_of_a_named_tuple_is_no_cell(column, tmp_path):
+    frame = make_rows().rename(columns={"age": column})
+    run, new = dl.train(frame, workers=2, results_dir=tmp_path, **QUICK), frame.drop(columns="label")[:2]
+    np.testing.assert_array_equal(run.predict_proba(new.itertuples()), run.predict_proba(new))
+    np.testing.assert_array_equal(run.predict_proba(next(new.itertuples())), run.predict_proba(new[:1]))

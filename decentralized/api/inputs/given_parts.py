@@ -40,8 +40,8 @@ class Part:
     """Hold the samples for training, or for testing. ``inputs``: a DataFrame, an array, or a list of objects;
     ``labels``: None where the DataFrame has them, or nobody; ``names``: what the program calls the samples; ``owners``:
     the name of each one's owner; ``val_count``: how many of the last ones are for validation; ``file``: the table whose
-    cells the DataFrame has; ``has_fields``: the inputs were chosen among named items; ``owner_order``: the owners as
-    workers, where the program has implied an order."""
+    cells the DataFrame has; ``input_field``: which of several named items the inputs are; ``owner_order``: the owners
+    as workers, where the program has implied an order."""
 
     inputs: Any
     labels: Any
@@ -49,7 +49,7 @@ class Part:
     owners: np.ndarray | None = None
     val_count: int = 0
     file: Table | None = None
-    has_fields: bool = False
+    input_field: str | None = None
     owner_order: tuple[str, ...] = ()
 
     def list_splits(self, name: str) -> list[str]:

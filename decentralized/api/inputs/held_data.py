@@ -63,7 +63,7 @@ class HeldData(ABC):
         data, parts = self._last[1] if self._last else self.read(options), self.gathered.parts
         first, last = parts[0].names, parts[-1].names
         test_index = last[data.rows_m - len(first) * (len(parts) - 1)]
-        return GivenData(self.name, data.arrays, first, data.rows_n, test_index)
+        return GivenData(self.name, data.arrays, first, data.rows_n, test_index, parts[0].input_field)
 
 
 def list_cells(tables: Iterable[Table], label: str | None = None) -> Iterable[bytes]:

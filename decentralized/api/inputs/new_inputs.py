@@ -25,7 +25,7 @@ from decentralized.api.inputs.given_parts import (
     make_plain,
     measure_shapes,
 )
-from decentralized.api.inputs.sample_records import choose_fields, is_dataset, read_fields
+from decentralized.api.inputs.sample_records import choose_fields, is_dataset, read_fields, stack_inputs
 from decentralized.api.inputs.user_data import store_inputs
 from decentralized.api.inputs.user_media import hold_files
 from decentralized.api.inputs.user_texts import find_text_column
@@ -51,13 +51,14 @@ TAKEN = {
 }
 
 
-def make_inputs(values: Any, model: TrainedModel, columns_file: Path) -> Tensor:
-    """Return new inputs, one or several, as data sets hold them. ``columns_file``: of the run, if it has a table.
-    Raises UsageError for what the model cannot take."""
+def make_inputs(values: Any, model: TrainedModel, columns_file: Path, input_field: str | None = None) -> Tensor:
+    """Return new inputs, one or several, as data sets hold them. ``columns_file``: of the run, if it has a table;
+    ``input_field``: the item that was the input of the training samples. Raises UsageError for what the model cannot
+    take."""
     if (files := find_files(values, model)) is not None:
         return model.decode(files)
     try:
-        values = unpack_inputs(values, model)
+        values = unpack_inputs(values, model, input_field)
         if values is None or is_scalar(values) and not isinstance(values, str) or isinstance(values, set):
             raise UnfitInputs(describe_object(values))
         if isinstance(values, list | tuple) and not values:
@@ -116,10 +117,11 @@ def is_like_path(text: str) -> bool:
     return text.lower().endswith((".txt", *TABLES)) or bool(LIKE_PATH.fullmatch(text)) or os.path.isfile(text)
 
 
-def unpack_inputs(values: Any, model: TrainedModel) -> Any:
+def unpack_inputs(values: Any, model: TrainedModel, input_field: str | None = None) -> Any:
     """Return the inputs of a data set, of a dictionary or of a list of dictionaries; a row of cells as a DataFrame."""
     if isinstance(values, Iterator):
         values = list(values)
+    values = name_cells(values, model)
     if isinstance(values, Mapping) and values:
         is_row = any(map(is_scalar, values.values()))
         fields = {str(key): [one] if is_row else list_objects(make_plain(one)) or one for key, one in values.items()}
@@ -131,9 +133,23 @@ def unpack_inputs(values: Any, model: TrainedModel) -> Any:
         fields = read_fields(values, [])
     else:
         return make_plain(values)
+    if input_field in fields and len(fields[input_field]):
+        return stack_inputs(fields[input_field])
     flags = {"text_column": model.reading.get("text_column", "text") if model.kind == "text" else None}
     has_texts = model.kind == "text" and any(isinstance(next(iter(one), None), str) for one in fields.values())
     return choose_fields(fields, flags if has_texts else {}, [], has_labels=False).inputs
+
+
+def name_cells(values: Any, model: TrainedModel) -> Any:
+    """Return named tuples, as ``itertuples`` gives them, as dictionaries where they name the model's columns, and else
+    without their index."""
+    rows = values if isinstance(values, list) else [values]
+    if "columns" not in model.reading or not rows or not all(hasattr(row, "_asdict") for row in rows):
+        return values
+    known = [one if isinstance(one, str) else one["name"] for one in model.reading["columns"]]
+    if set(map(plain_name, known)) <= set(map(plain_name, rows[0]._fields)):
+        return [row._asdict() for row in rows]
+    return [row[1:] for row in rows] if rows[0]._fields[0] == "Index" else values
 
 
 def find_texts(values: Any, model: TrainedModel) -> list[str] | None:

@@ -210,10 +210,8 @@ def choose_fields(
     if is_tuple and label is not None:
         inputs += [name for name in others[1:] if name in large and int(name) < int(label)]
     if len(inputs) > 1:
-        raise UsageError(
-            f"each sample has several inputs (the items {listed(inputs, 5)}): {JOIN}; or leave some out with "
-            "ignore_columns=."
-        )
+        other = "leave some out with ignore_columns=" if has_labels else "pass only the one that the model takes"
+        raise UsageError(f"each sample has several inputs (the items {listed(inputs, 5)}): {JOIN}; or {other}.")
     if not inputs:
         raise UsageError(f"the samples have the items {listed(list(fields), 8)}, and none is left as their input.")
     if unused := [name for name in others if name != inputs[0]]:
@@ -223,7 +221,8 @@ def choose_fields(
         )
     values = stack_inputs(fields[inputs[0]])
     part = make_part(values, None if label is None or not has_labels else _read_cells(fields[label]))
-    return replace(part, owners=None if owner is None else name_owners(_read_cells(fields[owner])), has_fields=True)
+    owners = None if owner is None else name_owners(_read_cells(fields[owner]))
+    return replace(part, owners=owners, input_field=inputs[0])
 
 
 def _is_cell(value: Any) -> bool:

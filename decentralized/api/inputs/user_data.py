@@ -64,13 +64,15 @@ NUMBERS = "pass numbers, a DataFrame, a list of texts, or a list of images"
 @dataclass(frozen=True, eq=False)
 class GivenData:
     """Samples of a program. ``index``: what the program calls each of them; ``rows``: which of them each training
-    sample is; ``test_index``: what the program calls each test sample."""
+    sample is; ``test_index``: what the program calls each test sample; ``input_field``: which item of a sample is its
+    input, where samples have items."""
 
     name: str
     arrays: Arrays
     index: pd.Index
     rows: np.ndarray
     test_index: pd.Index = field(default_factory=lambda: pd.RangeIndex(0))
+    input_field: str | None = None
 
     @property
     def usual_model(self) -> str | None:
@@ -92,7 +94,8 @@ def register_data(data: Any, label_column: str | None = None) -> GivenData:
         content += [data.list_owners(), data.parts[0].val_count, *data.owner_order]
     name = f"data-{digest_json(content)[:6]}"
     DATASETS[name] = lambda path, options: arrays
-    return GivenData(name, arrays, index, rows, test_index)
+    input_field = data.parts[0].input_field if isinstance(data, Gathered) else None
+    return GivenData(name, arrays, index, rows, test_index, input_field)
 
 
 def _read(data: Any, label_column: str | None) -> tuple[Arrays, pd.Index, np.ndarray, pd.Index]:
