@@ -23,6 +23,7 @@ Progress = Callable[[int], object]  # called with the number of ticks that were 
 
 _SAID: set[str] = set()
 _AROUND: contextvars.ContextVar[tuple[str, ...]] = contextvars.ContextVar("around", default=())
+_SPELL: contextvars.ContextVar[Callable[[str], str]] = contextvars.ContextVar("spell", default=str)
 
 
 @contextlib.contextmanager
@@ -77,7 +78,17 @@ def has_terminal() -> bool:
 
 def say(line: str) -> None:
     """Print a line on stderr, above the bars that are open."""
-    tqdm.write(line, file=sys.stderr)
+    tqdm.write(_SPELL.get()(line), file=sys.stderr)
+
+
+@contextlib.contextmanager
+def respell_lines(spell: Callable[[str], str]) -> Iterator[None]:
+    """Pass what the block says through a function."""
+    token = _SPELL.set(spell)
+    try:
+        yield
+    finally:
+        _SPELL.reset(token)
 
 
 def say_once(line: str) -> None:
