@@ -228,6 +228,7 @@ def main() -> None:
         if not asked or make.__name__ in asked:
             data = folder / "data" / make.__name__
             flags = [*make(data), "--dataset_path", str(data), "--stage", "1"]
+            flags += ["--model", "mlp_table"] * (make is table and Path("peers").is_dir())
             run(["main_pruned.py", *SCORED, *flags, *place, make.__name__])
     if "objects" in asked or (not asked and is_known("objects")):
         run(["-m", "tests.released.objects", str(folder / "objects")])
