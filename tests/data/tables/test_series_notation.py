@@ -9,10 +9,14 @@ from decentralized.data.readers.time_series.series_files import read_series
 from decentralized.data.readers.time_series.site_positions import read_places
 from decentralized.data.readers.time_series.windows import series_files
 from decentralized.data.tables.table_files import read_table
-from decentralized.training.prediction.forecast import _series
+from decentralized.training.prediction.forecast import choose_options
 from decentralized.utils.errors import UsageError
 
 DAYS = pd.date_range("2023-01-16", periods=12).strftime("%Y-%m-%d").tolist()
+
+
+def read_new_series(file, reading):
+    return read_series([file], choose_options(reading), reading)
 
 
 def write(folder, header, *columns, name="s.csv", separator=";"):
@@ -57,17 +61,17 @@ def test_a_model_keeps_the_notation_of_each_column(tmp_path):
     reading = read(write(tmp_path, "date;sold;rate", ["3.570", "1.200,5"], ["0.5 %", "2.25 %"])).read
     new = write(tmp_path, "date;rate;sold", ["1.125 %", "2.250 %"], ["3.570", "1.200"], name="new.csv")
     with pytest.warns(UserWarning, match="column 'sold': 3.570 is read as thousands"):
-        assert list_first(_series(new, reading)) == [[3570, 1200], [1.125, 2.25]]
+        assert list_first(read_new_series(new, reading)) == [[3570, 1200], [1.125, 2.25]]
     other = write(tmp_path, "date,sold,rate", ["3.570", "1.200"], ["1", "2"], name="new.csv", separator=",")
-    assert list_first(_series(other, reading))[0] == [3.57, 1.2]
+    assert list_first(read_new_series(other, reading))[0] == [3.57, 1.2]
     with pytest.raises(UsageError, match="'rate' is in ppm, but the model was trained on %"):
-        _series(write(tmp_path, "date;sold;rate", ["1", "2"], ["1 ppm", "2 ppm"]), reading)
+        read_new_series(write(tmp_path, "date;sold;rate", ["1", "2"], ["1 ppm", "2 ppm"]), reading)
 
 
 def test_an_older_model_reads_as_it_did(tmp_path):
     file = write(tmp_path, "date;price;rate", ["20,5", "3,25"], ["2.345", "1.500"])
     reading = read(file, rules=7).read
-    assert "notation" not in reading and list_first(_series(file, reading))[1] == [2345, 1500]
+    assert "notation" not in reading and list_first(read_new_series(file, reading))[1] == [2345, 1500]
 
 
 def test_months_in_columns_are_one_series(tmp_path):
