@@ -121,7 +121,7 @@ def describe_agreement(job: TeamJob, team: Team, traffic: Traffic) -> list[str]:
     return [
         f"agreed    training samples: {sizes}",
         f"labels    {TASKS[task.kind]}: {listed([show_text(name) for name in task.names], most=12)}",
-        training,
+        training if load_protocol(job.config).has_steps else "training  ridge, by one masked sum",
         model,
         f"traffic   about {sent} to send in training, plus what you carry for others; {stored} to store{to}",
     ]

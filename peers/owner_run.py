@@ -63,7 +63,7 @@ class Greeting:
 
 
 def read_owner(team: Team, choices: Choices) -> tuple[Config, OwnSamples]:
-    """Return the configuration and the samples of an owner, and say what they are and what will be sent."""
+    """Return the configuration and the samples of an owner."""
     if choices.dataset_path is None:
         raise UsageError("give your own data with --dataset_path: a folder of images, a table, or texts.")
     config = configure_owner(team, choices.code, dataset_path=choices.dataset_path, **choices.flags)
@@ -252,5 +252,7 @@ class OwnerRun:
                 own_results.write_own_scores(self.job, self.run, scores_n, absent)
             self.state.scored_without = self.state.without
             self.state.save(self.run.path)
+        elif not path.is_dir():
+            raise UsageError(f"{path} was deleted, and the others have ended their part of the scores: restore it.")
         journal.delete_before(journal.position)
         unfinished.remove()

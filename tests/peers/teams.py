@@ -11,7 +11,6 @@ import numpy as np
 import pandas as pd
 from PIL import Image
 
-from decentralized.peers.links.memory_links import Aborted, make_memory_links
 from decentralized.peers.links.owner_keys import make_key
 from decentralized.peers.owner_run import Choices, join_team
 from decentralized.peers.simulation import simulate_team
@@ -21,6 +20,7 @@ from decentralized.utils.config.parser import read_flags
 from decentralized.utils.process.command import restore_settings
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.score_files import read_scores
+from tests.peers.memory_links import Aborted, make_memory_links
 
 NAMES = ("bonn", "graz", "lyon", "oslo", "riga")
 QUIET = {"quiet": True, "plots": False, "compare_alone": False, "threads": 1}

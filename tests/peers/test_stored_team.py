@@ -11,11 +11,11 @@ import torch
 
 import decentralized as dl
 from decentralized.peers.__main__ import main
-from decentralized.peers.links.memory_links import make_memory_links
 from decentralized.peers.team_file import read_team
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.visualization.report import write_report
 from tests import ROOT
+from tests.peers.memory_links import make_memory_links
 from tests.peers.teams import SmallTeam
 
 STORED = sorted(ROOT.glob("tests/released/*/team"))

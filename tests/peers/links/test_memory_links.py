@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from decentralized.peers.links.memory_links import Aborted, make_memory_links
 from decentralized.utils.errors import UsageError
 from tests.peers.links.conftest import PATIENCE, at, begin
+from tests.peers.memory_links import Aborted, make_memory_links
 
 
 def test_a_call_may_be_repeated_until_it_is_passed():
