@@ -245,7 +245,7 @@ class CoverFlags:
     )
 
 
-@flag_group("influence", changes_results=False)
+@flag_group("own methods", changes_results=False)
 class LaterOptionFlags:
     """Hold the options that are no part of stage 1."""
 
