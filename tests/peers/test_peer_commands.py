@@ -158,3 +158,11 @@ def test_ridge_checks_labels_by_the_sums_of_all_although_features_are_all_but_co
     job = team.finish("train", code=code)[0].job
     assert not job.samples.inputs_n[:, 6:].any() and job.samples.inputs_n[:, :5].any(0).all()
     assert pd.read_csv(team.runs[0].label_table_path).source[0] == f"bonn.csv, line {row + 2}"
+
+
+@pytest.mark.slow
+def test_the_demo_ends_with_one_model_file(tmp_path, capfd):
+    assert main(["demo", "--results_dir", tmp_path]) == 0
+    said = capfd.readouterr().out
+    assert "graz is killed" in said and "have the same model file" in said
+    assert len(list(tmp_path.glob("peers-demo/*/results/*/influence/cascade.zarr"))) == 3
