@@ -93,7 +93,7 @@ def make_parser() -> argparse.ArgumentParser:
         one.add_argument("--key", type=Path, metavar="FILE", help="your key (default: the team's one in keys/)")
         one.add_argument("--listen", metavar="HOST:PORT", help="the address to bind, behind a forwarded port")
         if name == "check":
-            one.add_argument("--offline", action="store_true", help="only read the data; connect to nobody")
+            one.add_argument("--offline", action="store_true", help="only read the data; open no connection")
         else:
             one.add_argument("--without", nargs="+", default=[], metavar="OWNER", help="finish without owners that "
                              "will not return; all others must say the same")  # fmt: skip

@@ -1,4 +1,4 @@
-"""What the commands of ``python -m peers`` do and print. ``key`` and ``team`` load no PyTorch."""
+"""Run the commands of ``python -m peers``, and print their results. ``key`` and ``team`` load no PyTorch."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What an owner remembers between its commands, beside its journal: owner.json in its run folder."""
+"""Keep an owner's state between its commands, in owner.json beside its journal."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the links between real owners cost, and how soon they recover. It needs root, for network namespaces.
+"""Measure the cost of the links between real owners, and their recovery. It needs root, for network namespaces.
 
     python -m benchmarks.applications.peer_links                         all parts, in about two minutes
     python -m benchmarks.applications.peer_links --parts small --owners 16

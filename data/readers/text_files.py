@@ -175,7 +175,7 @@ def _with_texts(path: Path, found: Found) -> Found:
 def read_rows(
     path: Path, tables: Iterable[tuple[Table, str]], options: ReadOptions, row_names: Sequence[str] = ()
 ) -> Found:
-    """Return the rows of tables, each with the part that the table is ('': its rows say, or nobody does).
+    """Return the rows of tables, each with the part that the table is ('': its rows say it, if at all).
     ``row_names``: what a program calls each line."""
     found, tables = Found([], []), list(tables)
     made_up = [table.file for table, _ in tables if SUBMISSION.match(table.file.name)]

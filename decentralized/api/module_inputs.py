@@ -1,4 +1,4 @@
-"""How the module of a program takes its samples: scaled, as all networks do, or unchanged where it fails on those.
+"""Choose the inputs of a program's module: scaled, as for all networks, or unchanged where it fails on those.
 
 Legend: n samples, m tried samples, F features.
 """

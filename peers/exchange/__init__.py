@@ -1,1 +1,1 @@
-"""What owners exchange over their links: rows, records and masked sums, and the journal of the results."""
+"""Exchange rows, records and masked sums over the links, and keep the results in a journal."""

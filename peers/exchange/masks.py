@@ -2,7 +2,7 @@
 
 Each pair of owners draws the same stream from its secret: the one with the lower number adds it, and the other one
 subtracts it (Bonawitz et al. 2017, without recovery after a dropout). Words have 64 bits, or 256 for the few statistics
-whose size nobody knows beforehand.
+whose size is not known in advance.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""How owners share small records, and add up numbers without showing their own.
+"""Share small records between owners, and add up numbers without showing any owner's part.
 
 Functions that take a pool take a list with an entry for each owner that is ``here``: one of a real owner, and all in a
 simulation. Both get the same bits.

@@ -1,4 +1,4 @@
-"""What a real owner keeps of a run, as an ordinary run has it: the record, the model, its result beside that of
+"""Write the files of a real owner, as an ordinary run has them: the record, the model, its result beside that of
 training alone, the check of its labels, and its scores.
 
 Legend: n samples of the owner, D floats of a row.

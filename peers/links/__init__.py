@@ -1,1 +1,1 @@
-"""How bytes get from one owner to another: keys, mailboxes and connections. Nothing here knows tensors or training."""
+"""Carry bytes from one owner to another: keys, mailboxes and connections. Nothing here knows tensors or training."""

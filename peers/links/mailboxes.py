@@ -1,4 +1,4 @@
-"""What an owner keeps on its disk for the links: the messages in its mailboxes, and every position that it knows.
+"""Keep the messages of an owner's mailboxes on its disk, with every position that it knows.
 
 A message is a file, which appears whole and flushed or not at all, and is deleted when its receiver's position has
 passed it. Positions only grow. They are overwritten in place, which needs no room on the disk, and are not flushed:

@@ -1,4 +1,4 @@
-"""Who an owner is: a private key, which stays on its machine, and a card, which it sends to the others.
+"""Identify an owner by a private key, which stays on its machine, and a card, which it sends to the others.
 
 A certificate has a P-256 key (gRPC refuses Ed25519), names the owner and not its host, is no authority, and is valid
 from 2020 to 9999, so clocks do not matter. The exchange key, X25519, gives each pair of owners a common secret.

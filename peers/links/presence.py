@@ -1,4 +1,4 @@
-"""What an owner knows of the others: when it heard them, what is wrong with them, and who counts as absent.
+"""Track the other owners: when each was last heard, what is wrong with it, and whether it counts as absent.
 
 Both ends of a connection send the same head, and both read it here. Each end judges only itself to be behind, by what
 the other one has seen of it, and then says so. Calls overtake each other, so an earlier position in one proves nothing.

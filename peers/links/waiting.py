@@ -96,7 +96,7 @@ class Waiting:
             return f"it no longer dials {keeper.address}"
         if presence.withouts[owner] != routes.without:
             theirs, ours = routes.join_names(presence.withouts[owner]), routes.join_names(routes.without)
-            return f"it goes on without {theirs}, and this owner without {ours}: all must name the same owners"
+            return f"its --without names {theirs}, and this owner's names {ours}: all must name the same owners"
         return None
 
 

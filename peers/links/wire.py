@@ -1,4 +1,4 @@
-"""What callers and listeners say to each other over gRPC, and how many bytes that takes.
+"""Encode the gRPC calls between callers and listeners, and count their bytes.
 
     Status   once a second: only the heads
     Room     wait until a message may be put; asked before a long message, and after a refusal

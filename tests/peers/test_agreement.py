@@ -146,3 +146,15 @@ def test_yes_and_no_in_two_spellings_are_a_disagreement(tmp_path):
     tables = [make_patients(k).replace(words) for k, words in enumerate(spellings)]
     with pytest.raises(Disagreement, match=r"yes and no in different ways \(bonn: no, yes; graz: 0, 1\)"):
         agree(tmp_path, tables)
+
+
+def test_dates_in_two_orders_and_several_findings(tmp_path):
+    tables, days = [], pd.date_range("2024-01-13", periods=45, freq="5D")
+    for k, written in enumerate(("%Y-%m-%d", "%d.%m.%Y")):
+        table = make_patients(k, 45).drop(columns="label").assign(seen=days.strftime(written))
+        tables.append(table.assign(old=(table.age > 52).astype(int), fast=(table.pulse > 70).astype(int)))
+    job = agree(tmp_path, tables, f"{FLAGS} --label_column old,fast")
+    data, seen = job.dataset, job.dataset.reading["columns"][-1]
+    assert data.task.kind == "multilabel" and data.task.names == ("fast", "old") and seen["kind"] == "date"
+    assert seen["order"] == "dmy"  # dates that begin with their year fit any order
+    assert set(data.inputs_n[:, 0, -3].tolist()) <= set((days - pd.Timestamp(0)).days)

@@ -38,7 +38,7 @@ class UnfitInputs(UsageError):
 @dataclass(frozen=True, eq=False)
 class Part:
     """Hold the samples for training, or for testing. ``inputs``: a DataFrame, an array, or a list of objects;
-    ``labels``: None where the DataFrame has them, or nobody; ``names``: what the program calls the samples; ``owners``:
+    ``labels``: None if in the DataFrame, or not given; ``names``: what the program calls the samples; ``owners``:
     the name of each one's owner; ``val_count``: how many of the last ones are for validation; ``file``: the table whose
     cells the DataFrame has; ``input_field``: which of several named items the inputs are; ``owner_order``: the owners
     as workers, where the program has implied an order."""
@@ -80,7 +80,7 @@ class Gathered:
         return [split for part, name in zip(self.parts, names, strict=True) for split in part.list_splits(name)]
 
     def list_owners(self) -> list[str]:
-        """Return the owner of each sample of all parts; '' where nobody knows."""
+        """Return the owner of each sample of all parts; '' where it is unknown."""
         return [str(one) for part in self.parts for one in fill_owners(part)]
 
     def name_samples(self) -> list[str]:
@@ -94,7 +94,7 @@ class Gathered:
 
 
 def fill_owners(part: Part) -> np.ndarray:
-    """Return the owner of each sample; '' where nobody knows."""
+    """Return the owner of each sample; '' where it is unknown."""
     return np.full(len(part.names), "", object) if part.owners is None else part.owners
 
 

@@ -87,9 +87,9 @@ def test_owners_that_name_different_sets_wait_and_say_so(make_team):
     tasks = [team.swap(0, 0, [1], True), team.swap(1, 0, [0, 2], True), team.swap(2, 0, [1], True)]
     unserved = team.swap(3, 0, [0])
     for k in (0, 2):
-        team.await_line(k, "it goes on without nobody, and this owner without oslo")
+        team.await_line(k, "its --without names nobody, and this owner's names oslo")
     for k in (1, 3):
-        team.await_line(k, "it goes on without oslo, and this owner without nobody")
+        team.await_line(k, "its --without names oslo, and this owner's names nobody")
     assert not any(task.done() for task in (*tasks, unserved))
     for k, task in ((1, tasks[1]), (3, unserved)):
         team.links[k]._presence.failure = "the test ends this wait"
