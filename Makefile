@@ -5,16 +5,18 @@ VENV := .venv
 unexport PYTHONDONTWRITEBYTECODE
 
 RUN := OMP_NUM_THREADS=1 $(VENV)/bin/python
+# With uv, from where the user's pip would install; with pip where uv fails.
+INSTALL := $(VENV)/bin/python requirements/install.py -c requirements/constraints.txt
 
 .PHONY: demo example-air example-defects example-speech example-text homogeneous ledger peers privacy test test-all test-numpy1 test-numpy1-all test-federated test-slurm test-anvil test-split test-report lint federated clean
 
 $(VENV)/core: requirements.txt requirements/constraints.txt
 	$(PYTHON) -m venv $(VENV)
-	$(VENV)/bin/pip install --quiet --upgrade-strategy only-if-needed -r requirements.txt -c requirements/constraints.txt
+	$(INSTALL) -r requirements.txt
 	@touch $@
 
 $(VENV)/dev: $(VENV)/core requirements/dev.txt
-	$(VENV)/bin/pip install --quiet -r requirements/dev.txt -c requirements/constraints.txt
+	$(INSTALL) -r requirements/dev.txt
 	@touch $@
 
 demo: $(VENV)/core  ## train 8 workers on the embedded digits, leave plots
@@ -33,43 +35,43 @@ example-text: $(VENV)/core  ## a language model with a worker for each book of t
 	$(RUN) examples/text/compare.py results/text/books
 
 $(VENV)/elpv: $(VENV)/core
-	$(VENV)/bin/pip install --quiet elpv-dataset==1.0.0.post1 -c requirements/constraints.txt
+	$(INSTALL) elpv-dataset==1.0.0.post1
 	@touch $@
 
 example-defects: $(VENV)/elpv  ## defective solar cells (91 MB, CC BY-NC-SA 4.0); minutes (examples/defects/)
 	$(RUN) examples/defects/compare.py
 
 $(VENV)/homogeneous: $(VENV)/core requirements/homogeneous.txt
-	$(VENV)/bin/pip install --quiet -r requirements/homogeneous.txt -c requirements/constraints.txt
+	$(INSTALL) -r requirements/homogeneous.txt
 	@touch $@
 
 homogeneous: $(VENV)/homogeneous  ## an agent learns which node trains next (docs/manual/homogeneous.md)
 	$(RUN) -m homogeneous --resume
 
 $(VENV)/privacy: $(VENV)/core requirements/privacy.txt
-	$(VENV)/bin/pip install --quiet -r requirements/privacy.txt -c requirements/constraints.txt
+	$(INSTALL) -r requirements/privacy.txt
 	@touch $@
 
 privacy: $(VENV)/privacy  ## what --dp_noise needs: Opacus counts epsilon (docs/manual/privacy.md)
 
 $(VENV)/ledger: $(VENV)/core requirements/ledger.txt
-	$(VENV)/bin/pip install --quiet -r requirements/ledger.txt -c requirements/constraints.txt
+	$(INSTALL) -r requirements/ledger.txt
 	@touch $@
 
 ledger: $(VENV)/ledger  ## what records, contracts and payouts need (docs/manual/ledger.md)
 
 $(VENV)/peers: $(VENV)/core requirements/peers.txt
-	$(VENV)/bin/pip install --quiet -r requirements/peers.txt -c requirements/constraints.txt
+	$(INSTALL) -r requirements/peers.txt
 	@touch $@
 
 peers: $(VENV)/peers  ## what real owners need, each on its own machine (docs/manual/peers.md)
 
-test: $(VENV)/dev  ## the fast tests, one process a core
+test: $(VENV)/dev $(VENV)/peers  ## the fast tests, one process a core
 	$(RUN) -m pytest -n auto --dist worksteal
 
 $(VENV)-numpy1/done: requirements/numpy1.txt requirements/constraints-numpy1.txt requirements.txt requirements/dev.txt
 	$(PYTHON) -m venv $(VENV)-numpy1
-	$(VENV)-numpy1/bin/pip install --quiet -r requirements/numpy1.txt -c requirements/constraints-numpy1.txt
+	$(VENV)-numpy1/bin/python requirements/install.py -r requirements/numpy1.txt -c requirements/constraints-numpy1.txt
 	@touch $@
 
 NUMPY1 := OMP_NUM_THREADS=1 $(VENV)-numpy1/bin/python -m pytest -n auto --dist worksteal
@@ -84,7 +86,7 @@ test-all: $(VENV)/dev $(VENV)/homogeneous $(VENV)/ledger $(VENV)/peers $(VENV)/p
 	$(RUN) -m pytest tests -n auto --dist worksteal -m "not deployment and not slurm and not anvil and not mesh and not browser"
 
 $(VENV)/slurm: $(VENV)/core requirements/slurm.txt
-	$(VENV)/bin/pip install --quiet -r requirements/slurm.txt -c requirements/constraints.txt
+	$(INSTALL) -r requirements/slurm.txt
 	@touch $@
 
 test-slurm: $(VENV)/dev $(VENV)/slurm  ## coalitions as jobs of a SLURM of one node (Debian: slurmctld slurmd slurm-client munge)
@@ -103,7 +105,7 @@ test-split: $(VENV)/dev  ## meshes of pipelines, and stages that are killed, sto
 	$(RUN) -m pytest tests/workers/parallel/test_split_processes.py -n auto -m mesh
 
 $(VENV)/browser: $(VENV)/dev requirements/browser.txt
-	$(VENV)/bin/pip install --quiet -r requirements/browser.txt -c requirements/constraints.txt
+	$(INSTALL) -r requirements/browser.txt
 	@touch $@
 
 test-report: $(VENV)/browser  ## reports in headless Chromium, which must be installed (Debian: apt install chromium); a minute
@@ -114,7 +116,7 @@ test-federated: $(VENV)/dev $(VENV)-federated/done  ## the Flower deployment on 
 
 $(VENV)-federated/done: requirements/federated.txt requirements.txt
 	$(PYTHON) -m venv $(VENV)-federated
-	$(VENV)-federated/bin/pip install --quiet -r requirements/federated.txt
+	$(VENV)-federated/bin/python requirements/install.py -r requirements/federated.txt
 	@touch $@
 
 federated: $(VENV)-federated/done  ## Flower, in an environment of its own (docs/manual/federated.md)
