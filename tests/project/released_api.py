@@ -27,6 +27,7 @@ import types
 import warnings
 from collections.abc import Collection, Iterator, Mapping
 from functools import cache
+from pathlib import Path
 from typing import Any
 from unittest import mock
 
@@ -45,7 +46,9 @@ class Reached(BaseException):
 
 
 def parser_of(command: str) -> argparse.ArgumentParser:
-    """The first parser that a command asks: 'python main.py', 'python -m data.index' or one of pyproject.toml."""
+    """The first parser that a command asks: 'python main.py', 'python -m data.index', or a script of pyproject.toml,
+    which may have a subcommand: 'decentralized export'."""
+    words = [command] if command.startswith("python ") else command.split()
 
     def reached(parser: argparse.ArgumentParser, *_: object, **__: object) -> None:
         raise Reached(parser)
@@ -54,7 +57,7 @@ def parser_of(command: str) -> argparse.ArgumentParser:
         for what, name, new in (
             (argparse.ArgumentParser, "parse_known_args", reached),
             (signal, "signal", mock.DEFAULT),
-            (sys, "argv", [command, "--help"]),
+            (sys, "argv", [*words, "--help"]),
             (sys, "path", [str(ROOT), *sys.path]),
             (sys, "excepthook", sys.excepthook),
         ):
@@ -65,7 +68,7 @@ def parser_of(command: str) -> argparse.ArgumentParser:
             if command.startswith("python "):
                 runpy.run_module(command.split()[-1].removesuffix(".py"), run_name="__main__")
             else:
-                place = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["scripts"][command]
+                place = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["scripts"][words[0]]
                 module, _, function = place.partition(":")
                 getattr(importlib.import_module(module), function)()
         except Reached as found:
@@ -113,6 +116,7 @@ def about(action: argparse.Action, setting: Flag) -> Flag:
     choices = setting.get("choices") or action.choices
     default = setting.get("default", None if action.default is argparse.SUPPRESS else action.default)
     default = list(default) if isinstance(default, tuple) else default
+    default = default.as_posix() if isinstance(default, Path) else default
     found: Flag = {"takes": taken(action)}
     if default is not None:
         found["default"] = ALL if choices and default == list(choices) else default

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import ast
 import contextlib
+import re
 from collections.abc import Iterator
 from typing import Any
 from unittest import mock
@@ -56,10 +57,16 @@ def changed_flags(then: dict[str, Flag], here: dict[str, Flag]) -> Iterator[str]
         if "required" in found and "required" not in flag:
             yield f"{name} has to be given"
     known = {name for names in then for name in names.split(", ")}
+    subcommands = {find_subcommand(names) for names in then}
     for names, flag in here.items():
-        if not known & set(names.split(", ")):
+        if find_subcommand(names) in ("", *subcommands) and not known & set(names.split(", ")):
             if "required" in flag or ("argument" in names and flag["takes"][-1] not in "?*"):
                 yield f"{names} has to be given"
+
+
+def find_subcommand(names: str) -> str:
+    """Return the words before a flag or an argument: 'train' of 'train --key'."""
+    return re.split(r"-|argument", names)[0].strip()
 
 
 def changed(then: Any, here: Any) -> Iterator[str]:
@@ -213,11 +220,14 @@ def test_what_breaks_programs_is_said(then, here, what):
         ({"argument 1": {"takes": "text", "required": True}}, "argument 1 has to be given"),
         ({"argument 2": {"takes": "text"}}, "argument 2 has to be given"),
         ({"--new": {"takes": "text", "required": True}}, "--new has to be given"),
+        ({"train argument 2": {"takes": "text"}}, "train argument 2 has to be given"),
+        ({"invite argument 1": {"takes": "text"}}, None),
     ],
 )
 def test_what_breaks_commands_is_said(change, what):
     then = {
         "argument 1": {"takes": "text"},
+        "train argument 1": {"takes": "text"},
         "--lr": {"takes": "number", "default": 0.1, "choices": [0.1, 1]},
         "--quiet, --no-quiet": {"takes": "True or False?"},
     }
