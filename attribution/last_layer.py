@@ -264,8 +264,8 @@ def load_ekfac() -> Any:
             from pydvl.influence.torch import EkfacInfluence
     except (ImportError, AttributeError) as error:  # AttributeError: of names that NumPy 2 has no more
         raise UsageError(
-            "--if_backend pydvl needs pyDVL, which needs NumPy 1: run 'make .venv-numpy1/done' (or install "
-            "requirements/numpy1.txt in a new environment), then run this command with .venv-numpy1/bin/python."
+            "--if_backend pydvl needs pyDVL, which needs NumPy 1: run 'make .venv-numpy1/done' in the project's "
+            "folder, then run this command with .venv-numpy1/bin/python."
         ) from error
     return EkfacInfluence
 

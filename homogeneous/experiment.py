@@ -19,7 +19,7 @@ from decentralized.homogeneous.world import World
 from decentralized.training.runner import check_packages
 from decentralized.training.storage.application_folder import begin_results, open_results
 from decentralized.utils.config.parser import Given
-from decentralized.utils.errors import UsageError
+from decentralized.utils.errors import UsageError, advise_extra
 from decentralized.utils.process.progress import bar
 from decentralized.utils.random import derive_seed
 from decentralized.utils.stored.run_files import MetricsLog, read_record, write_json
@@ -69,7 +69,7 @@ def check_agent(config: WalkConfig) -> None:
     missing = [name for name in ("gymnasium", "stable_baselines3") if importlib.util.find_spec(name) is None]
     if missing and config.agent != "none" and not config.paper:
         raise UsageError(
-            f"the agent needs {' and '.join(missing)}: pip install -r requirements/homogeneous.txt (or --agent none)."
+            f"the agent needs {' and '.join(missing)}: {advise_extra('homogeneous')}, or use --agent none."
         )
 
 

@@ -29,7 +29,7 @@ def main(argv: list[str]) -> int:
     from decentralized.utils.errors import LEDGER, check_installed
 
     arguments = _parser().parse_args(argv)
-    check_installed(LEDGER, "requirements/ledger.txt", "the ledger")
+    check_installed(LEDGER, "ledger", "the ledger")
     from decentralized.ledger.commands import COMMANDS
 
     with explain_interrupt("what was recorded is kept"):

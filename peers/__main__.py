@@ -43,7 +43,7 @@ def main(argv: list[str]) -> None:
     from decentralized.utils.errors import check_installed
 
     asked = make_parser().parse_args(argv)
-    check_installed(["cryptography", "grpc"], "requirements/peers.txt", "a team")
+    check_installed(["cryptography", "grpc"], "peers", "a team")
     from decentralized.peers.commands import COMMANDS
 
     COMMANDS[asked.command](asked)

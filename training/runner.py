@@ -84,7 +84,7 @@ def check_packages(config: Config) -> None:
                 f"--ledger cannot be combined with --protocol {config.protocol}, which sends more than parameters: "
                 "remove --ledger."
             )
-        check_installed(LEDGER, "requirements/ledger.txt", "--ledger")
+        check_installed(LEDGER, "ledger", "--ledger")
     check_accountant(config)
 
 

@@ -9,6 +9,7 @@ import difflib
 import importlib.util
 import sys
 from collections.abc import Iterable, Mapping
+from pathlib import Path
 from typing import TypeVar
 
 T = TypeVar("T")
@@ -20,11 +21,18 @@ class UsageError(ValueError):
     """Bad input. The message is one line: what is wrong, and what to do about it."""
 
 
+def advise_extra(extra: str) -> str:
+    """Return how to install an extra of pyproject.toml. The advice fits a clone and an installed package alike."""
+    return f"""run pip install ".[{extra}]" in the project's folder"""
+
+
 def check_installed(packages: Iterable[str], requirements: str, who: str) -> None:
-    """Raises UsageError where a package is missing that ``who`` needs, with the file that lists it."""
+    """Raise UsageError if a package that ``who`` needs is missing. ``requirements`` names the extra that has the
+    packages, or the file that lists them."""
+    extra = Path(requirements).stem
     for name in packages:
         if importlib.util.find_spec(name) is None:
-            raise UsageError(f"{who} needs the package '{name}': pip install -r {requirements}.")
+            raise UsageError(f"{who} needs the package '{name}': {advise_extra(extra)}.")
 
 
 def refusal(error: Exception | str) -> int:

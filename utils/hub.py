@@ -8,10 +8,10 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from decentralized.utils.errors import UsageError, in_short
+from decentralized.utils.errors import UsageError, advise_extra, in_short
 from decentralized.utils.files import read_bytes
 
-PACKAGES = "pip install -r requirements/pretrained.txt"
+PACKAGES = advise_extra("pretrained")
 CONFIG, WEIGHTS = "config.json", "model.safetensors"  # the files of a network
 
 

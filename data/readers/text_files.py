@@ -48,7 +48,7 @@ from decentralized.data.tables.table_files import (
     suffix_of,
     text_of,
 )
-from decentralized.utils.errors import UsageError, in_short
+from decentralized.utils.errors import UsageError, advise_extra, in_short
 from decentralized.utils.files import parse_json, read_bytes
 from decentralized.utils.stored.formats import FORMAT, Rules
 
@@ -371,7 +371,7 @@ def _saved(path: Path) -> tuple[list[tuple[Table, str]], list[str]]:
     try:
         import pyarrow as pa
     except ImportError as error:
-        raise UsageError(f"{path}: reading this file needs a package: pip install pyarrow") from error
+        raise UsageError(f"{path}: reading this file needs the package 'pyarrow': {advise_extra('text')}.") from error
     whole, found = path / "dataset_dict.json", []
     try:
         splits = parse_json(read_bytes(whole))["splits"] if whole.is_file() else [""]

@@ -13,7 +13,7 @@ from typing import Any
 
 import numpy as np
 
-from decentralized.utils.errors import UsageError, in_short
+from decentralized.utils.errors import UsageError, advise_extra, in_short
 from decentralized.utils.files import read_bytes
 from decentralized.utils.hub import read_settings, read_tokenizer
 from decentralized.utils.stored.formats import FORMAT, Rules
@@ -120,7 +120,5 @@ def _library() -> Any:
         import tokenizers.pre_tokenizers
         import tokenizers.trainers
     except ImportError as error:
-        raise UsageError(
-            "--tokenizer: all choices except bytes need a package: pip install -r requirements/text.txt"
-        ) from error
+        raise UsageError(f"--tokenizer: all choices except bytes need a package: {advise_extra('text')}.") from error
     return tokenizers

@@ -12,11 +12,11 @@ from pathlib import Path
 from typing import Any
 
 from decentralized.data.cache import default_cache_dir
-from decentralized.utils.errors import UsageError
+from decentralized.utils.errors import UsageError, advise_extra
 from decentralized.utils.files import replaced
 
 CONTRACTS = Path(__file__).parents[1] / "contracts"
-INSTALL = "'make ledger' installs it, or 'pip install -r requirements/ledger.txt'"
+INSTALL = advise_extra("ledger")
 PARTS = ("abi", "bytecode")
 
 

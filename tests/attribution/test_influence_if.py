@@ -331,7 +331,7 @@ def test_without_pydvl_a_line_says_what_to_install(tmp_path, capsys, monkeypatch
     """Before anything is trained."""
     monkeypatch.setitem(sys.modules, "pydvl.influence.torch", None)
     words = arguments(tmp_path, "--pruning_algorithm", "if", "--if_backend", "pydvl")
-    assert "requirements/numpy1.txt" in refused(capsys, main_pruned.main(words))
+    assert "make .venv-numpy1/done" in refused(capsys, main_pruned.main(words))
     assert not (tmp_path / "run" / "stage1").exists()
 
 

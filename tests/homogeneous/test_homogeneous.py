@@ -152,7 +152,7 @@ def test_not_arriving_counts_twice(small):
 def test_the_policies_alone_need_no_further_package(tmp_path, monkeypatch, capsys):
     monkeypatch.setattr("importlib.util.find_spec", lambda name: None)
     flags = [*SMALL, "--results_dir", str(tmp_path), "--run_name", "r", "--policies", "random", "tour"]
-    assert "requirements/homogeneous.txt" in refused(capsys, main(flags))
+    assert 'pip install ".[homogeneous]"' in refused(capsys, main(flags))
     assert main([*flags, "--agent", "none"]) == 0
     found = json.loads((tmp_path / "r/homogeneous/policies.json").read_text())
     assert set(found["policies"]) == {"random", "tour"} and set(found["reduction"]) == {"tour"}

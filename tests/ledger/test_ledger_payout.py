@@ -147,7 +147,7 @@ def test_what_was_compiled_is_kept(tmp_path, monkeypatch):
 def test_a_package_that_is_missing(monkeypatch, tmp_path, package):
     monkeypatch.setitem(sys.modules, package, None)
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
-    with pytest.raises(UsageError, match=f"missing package '{package}': 'make ledger'"):
+    with pytest.raises(UsageError, match=rf"missing package '{package}': run pip install .\.\[ledger\]"):
         compiled.__wrapped__("VNX") if package == "vyper" else Chain.embedded()
 
 

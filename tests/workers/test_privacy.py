@@ -449,7 +449,7 @@ def test_without_the_accountant_a_line_says_what_to_install(tmp_path, capsys, mo
     monkeypatch.setitem(sys.modules, "opacus.accountants", None)
     flags = ["--dp_noise", "1", "--quiet", "--results_dir", str(tmp_path)]
     for command in (main.main, valuation__main.main):
-        assert "pip install -r requirements/privacy.txt" in refused(capsys, command(flags))
+        assert 'pip install ".[privacy]"' in refused(capsys, command(flags))
     assert not [f for f in tmp_path.rglob("*") if f.is_file() and f.name != ".lock"]
 
 

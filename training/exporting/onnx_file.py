@@ -60,7 +60,7 @@ def keep_lengths_free() -> Iterator[None]:
 def export_onnx(trained: TrainedModel, path: Path) -> None:
     """Write a model as an ONNX file; weights that do not fit into one go beside it, as NAME.onnx.data, and so does
     the description of a table, as NAME.columns.json."""
-    check_installed(PACKAGES, "requirements/export.txt", "the export to ONNX")
+    check_installed(PACKAGES, "export", "the export to ONNX")
     if os.path.isdir(path):
         raise UsageError(f"{path} is a folder: choose another name for the file.")
     with open_draft(path, explain_failure) as draft, avoid_fused_attention():

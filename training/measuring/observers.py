@@ -106,4 +106,4 @@ def logs_of(config: Config) -> tuple[str, ...]:
 def check_logs(config: Config) -> None:
     """Raises :class:`UsageError` where a package of theirs is missing."""
     for name in logs_of(config):
-        check_installed([name], "requirements/log.txt", f"--log {name}")
+        check_installed([name], "log", f"--log {name}")

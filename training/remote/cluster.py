@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from decentralized.training.remote.job_files import Recipe, collected, done, hand_out
-from decentralized.utils.errors import UsageError
+from decentralized.utils.errors import UsageError, advise_extra
 
 if TYPE_CHECKING:
     from dask.distributed import Client
@@ -150,7 +150,7 @@ def slurm_cluster(cluster: str, memory_gb: float) -> SLURMCluster:
     try:
         from dask_jobqueue import SLURMCluster
     except ImportError as error:
-        raise UsageError("--cluster slurm:K needs dask-jobqueue: pip install -r requirements/slurm.txt.") from error
+        raise UsageError(f"--cluster slurm:K needs dask-jobqueue: {advise_extra('slurm')}.") from error
     count, _, file = cluster.removeprefix("slurm:").partition("?")
     options = slurm_options(file, memory_gb)
     try:

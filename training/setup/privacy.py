@@ -21,7 +21,7 @@ from torch import Tensor, nn
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import load_protocol
 from decentralized.utils.config import Config
-from decentralized.utils.errors import UsageError
+from decentralized.utils.errors import UsageError, advise_extra
 from decentralized.workers.private_step import Privacy
 from decentralized.workers.tuning import splits
 
@@ -44,9 +44,7 @@ def check_accountant(config: Config) -> None:
     try:
         import opacus.accountants  # noqa: F401
     except ImportError as error:
-        raise UsageError(
-            "--dp_noise needs a package that computes epsilon: pip install -r requirements/privacy.txt."
-        ) from error
+        raise UsageError(f"--dp_noise needs a package that computes epsilon: {advise_extra('privacy')}.") from error
 
 
 def make_private(config: Config, model: nn.Module) -> None:

@@ -170,7 +170,7 @@ class InfluenceFlags:
     )
     if_backend: str = flag(
         "own", help="if: use this project's implementation (own), or EkfacInfluence of pyDVL, which needs a separate "
-        "environment (requirements/numpy1.txt)", choices=("own", "pydvl"), when=IF,
+        "environment ('make .venv-numpy1/done')", choices=("own", "pydvl"), when=IF,
     )
     target: str = flag(
         "nodes", help="models that scores refer to: those of all workers (nodes), their average (consensus), or that "

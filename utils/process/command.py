@@ -181,9 +181,9 @@ def _print_reason(error: BaseException) -> int | None:
         print(error.what_to_do())
         return AWAITS
     if isinstance(error, ModuleNotFoundError) and error.name and "." not in error.name:  # not a file of the project
-        install = "'source .venv/bin/activate' first ('make demo' sets it up), or 'pip install -r requirements.txt'"
+        install = "'source .venv/bin/activate' first ('make demo' sets it up), or 'pip install .' in the clone"
         if in_notebook():
-            install = "'%pip install -r requirements.txt' in the project's folder"
+            install = "'%pip install .' in the project's folder"
         return refusal(f"{sys.executable or 'this Python'} lacks the package '{error.name}': {install}.")
     if isinstance(error, UsageError | OSError):  # OSError: a path that cannot be used, a full disk
         return refusal(error)

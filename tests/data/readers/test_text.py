@@ -261,7 +261,7 @@ def test_learned_tokens_are_the_same_each_time_and_stand_for_the_text(tmp_path):
 def test_without_the_library_there_is_a_line(tmp_path, capsys, monkeypatch):
     monkeypatch.setitem(sys.modules, "tokenizers", None)
     flags = ["--dataset_name", "text", "--dataset_path", str(folders(tmp_path / "data")), "--tokenizer", "bpe"]
-    assert "pip install -r requirements/text.txt" in refused(capsys, main.main(flags))
+    assert 'pip install ".[text]"' in refused(capsys, main.main(flags))
 
 
 def test_language_is_every_token_once(tmp_path):

@@ -256,5 +256,5 @@ def test_wrong_commands_are_one_line_and_leave_no_file(finished_run, copy_run, t
     ):
         assert said in refused(capsys, export.main(words))
     monkeypatch.setitem(sys.modules, "onnxscript", None)
-    assert "pip install -r requirements/export.txt" in refused(capsys, export.main([finished_run, out / "model.onnx"]))
+    assert 'pip install ".[export]"' in refused(capsys, export.main([finished_run, out / "model.onnx"]))
     assert sorted(path.name for path in out.rglob("*")) == ["file", "folder.onnx"]

@@ -221,7 +221,7 @@ def test_tensorboard_is_asked_for_before_a_pruning_too(tmp_path, capsys, monkeyp
     monkeypatch.setattr("importlib.util.find_spec", lambda name: None)
     for flags in (("--stage", "1"), PRUNE, ("--audit",)):
         line = refused(capsys, main_pruned.main(arguments(tmp_path, *flags, "--tensorboard")))
-        assert "pip install -r requirements/log.txt" in line and list(tmp_path.iterdir()) == []
+        assert 'pip install ".[log]"' in line and list(tmp_path.iterdir()) == []
 
 
 @pytest.mark.slow
