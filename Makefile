@@ -15,7 +15,7 @@ $(VENV)/core: requirements.txt requirements/constraints.txt
 	$(INSTALL) -r requirements.txt
 	@touch $@
 
-$(VENV)/dev: $(VENV)/core requirements/dev.txt
+$(VENV)/dev: $(VENV)/core requirements/dev.txt requirements/peers.txt
 	$(INSTALL) -r requirements/dev.txt
 	@touch $@
 
@@ -66,10 +66,10 @@ $(VENV)/peers: $(VENV)/core requirements/peers.txt
 
 peers: $(VENV)/peers  ## what real owners need, each on its own machine (docs/manual/peers.md)
 
-test: $(VENV)/dev $(VENV)/peers  ## the fast tests, one process a core
+test: $(VENV)/dev  ## the fast tests, one process a core
 	$(RUN) -m pytest -n auto --dist worksteal
 
-$(VENV)-numpy1/done: requirements/numpy1.txt requirements/constraints-numpy1.txt requirements.txt requirements/dev.txt
+$(VENV)-numpy1/done: requirements/numpy1.txt requirements/constraints-numpy1.txt requirements.txt requirements/dev.txt requirements/peers.txt
 	$(PYTHON) -m venv $(VENV)-numpy1
 	$(VENV)-numpy1/bin/python requirements/install.py -r requirements/numpy1.txt -c requirements/constraints-numpy1.txt
 	@touch $@
@@ -82,7 +82,7 @@ test-numpy1: $(VENV)-numpy1/done  ## part of the fast tests with NumPy 1, and th
 test-numpy1-all: $(VENV)-numpy1/done  ## all fast tests with NumPy 1
 	$(NUMPY1)
 
-test-all: $(VENV)/dev $(VENV)/homogeneous $(VENV)/ledger $(VENV)/peers $(VENV)/privacy  ## the slow tests too, and those of rooms with packages of their own
+test-all: $(VENV)/dev $(VENV)/homogeneous $(VENV)/ledger $(VENV)/privacy  ## the slow tests too, and those of rooms with packages of their own
 	$(RUN) -m pytest tests -n auto --dist worksteal -m "not deployment and not slurm and not anvil and not mesh and not browser"
 
 $(VENV)/slurm: $(VENV)/core requirements/slurm.txt

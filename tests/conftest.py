@@ -1,20 +1,35 @@
 """One intra-op thread everywhere, subprocesses included: two threads spin at OpenMP barriers. Hypothesis draws the
 same examples each time, so that a change is what makes a test fail; HYPOTHESIS_PROFILE=random draws others."""
 
+import atexit
 import ctypes
 import gc
 import mmap
 import os
 import shutil
 import sys
+import tempfile
+from collections import Counter
 from pathlib import Path
 
 os.environ["OMP_NUM_THREADS"] = "1"
 os.environ["PYTHONWARNINGS"] = "error:the stored model is not the one that was tested"
 
+# Tests leave the user's caches alone. Decoded data are kept for one run of the tests, whose processes inherit the
+# folder. Downloaded networks and Matplotlib's list of fonts depend on no code of ours, so they stay for the next run.
+if "PYTEST_XDIST_WORKER" not in os.environ:
+    os.environ["XDG_CACHE_HOME"] = tempfile.mkdtemp(prefix="decentralized-tests-")
+    atexit.register(shutil.rmtree, os.environ["XDG_CACHE_HOME"], ignore_errors=True)
+LASTING_CACHE = Path(__file__).parent.parent / ".pytest_cache"
+os.environ["HF_HOME"] = str(LASTING_CACHE / "huggingface")
+os.environ["HF_HUB_CACHE"] = str(LASTING_CACHE / "huggingface" / "hub")
+os.environ["MPLCONFIGDIR"] = str(LASTING_CACHE / "matplotlib")
+
 import pytest  # noqa: E402
 import torch  # noqa: E402
 from hypothesis import HealthCheck, settings  # noqa: E402
+
+from tests import import_beside_torchvision  # noqa: E402
 
 torch.set_num_threads(1)
 
@@ -46,6 +61,36 @@ def pytest_runtest_logfinish():
         gc.collect()
         getattr(ctypes.CDLL(None), "malloc_trim", int)(0)
         memory_limit = max(1.5e9, measure_memory() + 3e8)
+
+
+# --- libraries that take seconds to import: only a process that runs such a test pays for them
+
+
+@pytest.fixture(scope="session")
+def transformers():
+    return import_beside_torchvision("transformers")
+
+
+@pytest.fixture(scope="session")
+def peft():
+    return import_beside_torchvision("peft")
+
+
+@pytest.fixture(scope="session")
+def tokenizers():
+    return pytest.importorskip("tokenizers")
+
+
+# --- scikit-learn's baselines, which take longer than the small networks that they are compared with
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_protocol(item):
+    """Switch the baselines off for a test and for the fixtures that it sets up, unless it is marked simple_models."""
+    with pytest.MonkeyPatch.context() as patch:
+        if not item.get_closest_marker("simple_models"):
+            patch.setattr("decentralized.training.measuring.final_result.predict_by_simple_models", lambda *_: {})
+        return (yield)
 
 
 # --- runs that are trained once; a test that changes one takes a copy
@@ -91,6 +136,18 @@ def copy_run(tmp_path):
 # --- tests that take too long for `make test`
 
 LONGEST = 2.0  # CPU seconds
+
+
+@pytest.hookimpl(tryfirst=True)  # before -m chooses
+def pytest_collection_modifyitems(items):
+    """Mark the cases of a test with fast_cases(n) as slow, except the first n that are not slow anyway."""
+    seen_cases = Counter()
+    for item in items:
+        marker = item.get_closest_marker("fast_cases")
+        if marker and not item.get_closest_marker("slow"):
+            seen_cases[item.function] += 1
+            if seen_cases[item.function] > marker.args[0]:
+                item.add_marker(pytest.mark.slow)
 
 
 @pytest.hookimpl(wrapper=True)

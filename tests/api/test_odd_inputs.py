@@ -19,7 +19,7 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say
 from tests.api.small_data import QUICK, TINY, make_blobs, make_images, make_reviews, make_rows
 
-pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("ignore")]
+pytestmark = [pytest.mark.slow, pytest.mark.simple_models, pytest.mark.filterwarnings("ignore")]
 N = 30
 X, y = make_blobs(N)
 ROWS, TEXTS, (IMAGES, _) = make_rows(N), make_reviews(N), make_images(N)

@@ -11,7 +11,6 @@ from decentralized.attribution.adjoint import Adjoint, compute_gradient_adjoint,
 from decentralized.attribution.cascade import differentiate_run
 from decentralized.attribution.method import Options, compute_objective, score_samples
 from decentralized.attribution.trajectory import Step
-from tests import keep_fast
 from tests.runs import digits_job, finite_difference, recorded
 
 # Finite differences need a gradient's sign to stay where it is: eps smooths where it is nearly 0.
@@ -45,7 +44,8 @@ def assert_exact(job, scores_n):
     assert any(found)
 
 
-@pytest.mark.parametrize("name", keep_fast(1, CASES))
+@pytest.mark.fast_cases(1)
+@pytest.mark.parametrize("name", CASES)
 def test_cascade_is_the_derivative_of_the_whole_training(name):
     job = digits_job(**(SMOOTH | CASES[name]))
     assert_exact(job, score_samples("cascade", recorded(job)))

@@ -59,7 +59,7 @@ def job_with(settings, changed=None):
     "name", [name if name in ("d2 with momentum", "BatchNorm", "adamw") else pytest.param(name, marks=pytest.mark.slow)
              for name in MIXED]
 )  # fmt: skip
-@pytest.mark.filterwarnings("ignore:--mode ring has a mixing matrix")
+@pytest.mark.filterwarnings("ignore:--protocol d2 adjusts the weights")
 def test_edges_are_finite_differences(name):
     torch.manual_seed(3)
     job, protocol = job_with(MIXED[name])

@@ -14,7 +14,6 @@ from decentralized.attribution.adjoint import Adjoint, backpropagate_step
 from decentralized.attribution.dice import compute_direction, replay_states, score_worker_pairs
 from decentralized.attribution.method import Options, compute_objective, score_samples
 from decentralized.training.scoring.recorded_run import RecordedRun
-from tests import keep_fast
 from tests.runs import digits_job, final_objective, recorded, torch_gradient
 
 EXACT = [
@@ -34,7 +33,8 @@ def directed(tmp_path):
     return str(path)
 
 
-@pytest.mark.parametrize("settings", keep_fast(3, EXACT), ids=lambda s: f"{s['model']}-{s.get('mode', 'ring')}")
+@pytest.mark.fast_cases(3)
+@pytest.mark.parametrize("settings", EXACT, ids=lambda s: f"{s['model']}-{s.get('mode', 'ring')}")
 @pytest.mark.parametrize("target", ["nodes", "consensus", "worker:2"])
 def test_cascade_is_the_derivative_of_the_whole_training(settings, target, directed):
     if settings.get("mode") == "file":

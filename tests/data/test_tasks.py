@@ -28,7 +28,6 @@ from decentralized.data.tasks.regression import BINS, Regression
 from decentralized.data.tasks.task import task_of
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import DATASETS, TASKS
-from tests import keep_fast
 from tests.data.task_data import FINDINGS, findings, series
 from tests.runs import digits_job, finite_difference, recorded
 
@@ -169,7 +168,8 @@ EVERY_TASK = [
 ]
 
 
-@pytest.mark.parametrize("settings", keep_fast(2, EVERY_TASK), ids=lambda s: f"{s['model']}-{s['engine']}")
+@pytest.mark.fast_cases(2)
+@pytest.mark.parametrize("settings", EVERY_TASK, ids=lambda s: f"{s['model']}-{s['engine']}")
 def test_cascade_is_the_derivative_for_every_task(toys, settings):
     job = digits_job(**settings)
     scores_n = score_samples("cascade", recorded(job))
@@ -179,8 +179,9 @@ def test_cascade_is_the_derivative_for_every_task(toys, settings):
         assert -scores_n[i].item() == pytest.approx(difference, rel=1e-5, abs=1e-12)
 
 
+@pytest.mark.fast_cases(2)
 @pytest.mark.slow
-@pytest.mark.parametrize("settings", keep_fast(2, EVERY_TASK), ids=lambda s: f"{s['model']}-{s['engine']}")
+@pytest.mark.parametrize("settings", EVERY_TASK, ids=lambda s: f"{s['model']}-{s['engine']}")
 def test_every_method_scores_every_task(toys, settings):
     run = recorded(digits_job(**settings))
     held = run.worker_of_n >= 0

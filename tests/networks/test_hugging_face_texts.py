@@ -11,19 +11,16 @@ from decentralized import main
 from decentralized.networks import load_model
 from decentralized.networks.architectures.hugging_face import read_text_ends
 from decentralized.networks.lora import add_lora
-from decentralized.utils.torchvision_shim import torchvision  # noqa: F401, transformers and peft import it
 from tests.command import refused
 
-transformers = pytest.importorskip("transformers")
-tokenizers = pytest.importorskip("tokenizers")
-pytest.importorskip("peft")
+pytestmark = pytest.mark.usefixtures("peft")
 
 WORDS = "the film was good bad fine dull a story plot and".split()
 SIZES = dict(hidden_size=16, num_hidden_layers=2, num_attention_heads=2, intermediate_size=32)
 
 
 @pytest.fixture(scope="module")
-def encoder(tmp_path_factory):
+def encoder(tmp_path_factory, transformers, tokenizers):
     """Return the folder of a BERT that knows a dozen words."""
     folder = tmp_path_factory.mktemp("encoder")
     vocabulary = {word: i for i, word in enumerate(["[PAD]", "[UNK]", "[CLS]", "[SEP]", *WORDS])}
@@ -38,7 +35,7 @@ def encoder(tmp_path_factory):
 
 
 @pytest.fixture(scope="module")
-def decoder(tmp_path_factory):
+def decoder(tmp_path_factory, transformers, tokenizers):
     """Return the folder of a small GPT-2 over bytes."""
     folder = tmp_path_factory.mktemp("decoder")
     rules = tokenizers.Tokenizer(tokenizers.models.BPE())
@@ -94,7 +91,7 @@ def test_texts_are_classified_with_the_tokenizer_of_the_network(encoder, reviews
     assert run.workers[0].model(torch.full((2, 8), 4)).shape == (2, 2)
 
 
-def test_a_language_model_begins_as_published_and_learns(decoder, tmp_path):
+def test_a_language_model_begins_as_published_and_learns(decoder, tmp_path, transformers):
     (tmp_path / "texts").mkdir()
     for k in range(2):
         (tmp_path / "texts" / f"{k}.txt").write_text("the film was good and the plot was bad. " * 40)

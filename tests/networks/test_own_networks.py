@@ -24,7 +24,6 @@ from decentralized.utils import user_code as own_code
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.registry import NETWORKS
 from decentralized.workers.derivatives import Derivatives
-from tests import keep_fast
 from tests.command import load, refused
 from tests.runs import digits_job
 from tests.small_networks import shrink_networks
@@ -145,7 +144,9 @@ ON_SERIES = ["OWN:Steps", "OWN:Recurrent"]
 LARGE = ["resnet18", "vgg11", "torchvision:mobilenet_v3_small", "torchvision:efficientnet_b0", "densenet121"]
 
 
-@pytest.mark.parametrize("model", keep_fast(5, [*ON_IMAGES, *ON_SERIES, "OWN:Vision", *LARGE]))
+@pytest.mark.filterwarnings("ignore:scores of 'if' may be unreliable")
+@pytest.mark.fast_cases(5)
+@pytest.mark.parametrize("model", [*ON_IMAGES, *ON_SERIES, "OWN:Vision", *LARGE])
 def test_common_architectures_go_all_the_way(own, model, monkeypatch):
     """Train, kill, resume to the same bits, score by every method, and predict."""
     folder, series = own.parent, model in ON_SERIES
@@ -280,6 +281,7 @@ NETS = {
 }
 
 
+@pytest.mark.filterwarnings("ignore:`torch.nn.utils.weight_norm` is deprecated")
 @pytest.mark.parametrize("name", NETS)
 def test_a_network_is_checked_before_it_trains(monkeypatch, name):
     monkeypatch.setitem(NETWORKS, "mine", NETS[name][0])
@@ -374,7 +376,8 @@ def test_a_network_may_ask_for_its_device_when_its_mode_changes(monkeypatch, eng
 def test_a_start_from_own_weights(tmp_path, capsys):
     source = load_model("mlp", 7, (1, 8, 8), seed=5)
     torch.save({"state_dict": {f"module.{k}": v for k, v in source.state_dict().items()}}, tmp_path / "a.pt")
-    job = digits_job(model="mlp", weights=str(tmp_path / "a.pt"))
+    with pytest.warns(UserWarning, match="initialized at random: 3.weight, 3.bias"):
+        job = digits_job(model="mlp", weights=str(tmp_path / "a.pt"))
     layers = dict(source.named_parameters())
     same = [torch.equal(e.view(job.initial_ND[0]).float(), layers[e.name]) for e in job.engine.layout.parameters
             if layers[e.name].shape == e.shape]  # fmt: skip

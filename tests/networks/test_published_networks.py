@@ -23,11 +23,8 @@ from decentralized.networks.trial_pass import check_network
 from decentralized.training.prediction.text_output import written
 from decentralized.utils.config.defaults import find_defaults
 from decentralized.utils.errors import UsageError
-from decentralized.utils.torchvision_shim import torchvision  # noqa: F401, transformers and peft import it
+from tests import import_beside_torchvision
 
-transformers = pytest.importorskip("transformers")
-tokenizers = pytest.importorskip("tokenizers")
-peft = pytest.importorskip("peft")
 pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("error:hf.*(no weights that fit|not resized)")]
 
 WORDS = "<s> <pad> </s> <unk> the film was good bad fine dull a".split()
@@ -63,6 +60,8 @@ PROCESSORS = {
 
 def publish(folder, name, seed=0):
     """Write one of the NETWORKS with its tokenizer or processor, and return it."""
+    transformers = import_beside_torchvision("transformers")
+    tokenizers = pytest.importorskip("tokenizers")
     kind, options = getattr(transformers, NETWORKS[name][0]), NETWORKS[name][1]
     torch.manual_seed(seed)
     network = kind(kind.config_class(**options)).eval()
@@ -258,7 +257,7 @@ def test_positions_that_begin_after_the_padding_are_counted(tmp_path, name, rule
         load(tmp_path, shape=(9,), rules=rules)
 
 
-def test_an_adapter_is_merged_into_its_base(tmp_path):
+def test_an_adapter_is_merged_into_its_base(tmp_path, transformers, peft):
     base, folder = tmp_path / "base", tmp_path / "adapter"
     publish(base, "distilbert")
     network = transformers.AutoModelForSequenceClassification.from_pretrained(base, num_labels=3)
@@ -317,7 +316,7 @@ def draw_image(model, channels):
 
 @pytest.mark.parametrize("channels", [1, 3])
 @pytest.mark.parametrize("name", PROCESSORS)
-def test_images_are_prepared_as_by_their_processor(tmp_path, name, channels):
+def test_images_are_prepared_as_by_their_processor(tmp_path, name, channels, transformers):
     publish(tmp_path, name)
     model = load(tmp_path, shape=(channels, 12, 10))
     image, given_1CHW = draw_image(model, channels)
@@ -385,7 +384,7 @@ def test_a_frozen_network_of_timm_is_pretrained(flags, is_pretrained):
         ("ViTImageProcessor", {"size": {"height": 16, "width": 16}, "do_rescale": False}),
     ],
 )
-def test_processors_with_steps_of_their_own_are_followed(tmp_path, kind, settings):
+def test_processors_with_steps_of_their_own_are_followed(tmp_path, kind, settings, transformers):
     publish(tmp_path, "resnet")
     (processor := getattr(transformers, kind)(**settings)).save_pretrained(tmp_path)
     model = load(tmp_path, shape=(3, 12, 12))
@@ -416,7 +415,7 @@ def test_a_broken_file_is_one_line(tmp_path, file, content):
         load(tmp_path)
 
 
-def test_a_network_with_two_heads_gets_both_anew(tmp_path):
+def test_a_network_with_two_heads_gets_both_anew(tmp_path, transformers):
     publish(tmp_path, "vit")
     config = transformers.DeiTConfig(**NETWORKS["vit"][1])
     transformers.DeiTForImageClassificationWithTeacher(config).save_pretrained(tmp_path)

@@ -34,7 +34,7 @@ from decentralized.utils.stored.score_files import read_scores
 from decentralized.valuation.__main__ import main as valuation
 from decentralized.valuation.args import ValuationConfig
 from decentralized.visualization import plot_utils, report, runs
-from tests import ROOT, keep_fast
+from tests import ROOT
 from tests.command import load, refused
 
 STORED = ROOT / "tests" / "released"
@@ -86,7 +86,8 @@ def results(run_dir: Path) -> dict:
     return {k: v for k, v in load(run_dir / "summary.json").items() if k not in ("seconds", "samples_per_second")}
 
 
-@pytest.mark.parametrize("name", keep_fast(6, RUNS))
+@pytest.mark.fast_cases(6)
+@pytest.mark.parametrize("name", RUNS)
 def test_a_finished_run_is_gone_on_with(copied, name, capsys):
     run, words = copied(name)
     assert main.main([*words, "--resume"]) == 0
@@ -125,7 +126,8 @@ def test_a_finished_run_gets_more_epochs(copied, name):
     assert record["execution"].get("rules", 2) == (1 if name.startswith("d28") else 2)
 
 
-@pytest.mark.parametrize("name", keep_fast(4, KILLED))
+@pytest.mark.fast_cases(4)
+@pytest.mark.parametrize("name", KILLED)
 def test_a_killed_run_ends_as_it_would_have(copied, name):
     run, words = copied(name)
     *_, last = sorted((run / "stage1" / "checkpoints").iterdir())
@@ -135,7 +137,8 @@ def test_a_killed_run_ends_as_it_would_have(copied, name):
     torch.testing.assert_close(rows(run / "stage1"), rows(STORED / name / "stage1"), rtol=0, atol=1e-5)
 
 
-@pytest.mark.parametrize("name", keep_fast(6, RUNS))
+@pytest.mark.fast_cases(6)
+@pytest.mark.parametrize("name", RUNS)
 def test_a_run_is_replayed(copied, tmp_path, name):
     _, words = copied(name)
     assert main.main([*words, "--results_dir", str(tmp_path), "--run_name", "again"]) == 0
@@ -169,7 +172,8 @@ def test_a_pruned_run_is_replayed(copied, tmp_path, name):
     torch.testing.assert_close(again, rows(STORED / name / "stage2_if_0.6"), rtol=0, atol=1e-5)
 
 
-@pytest.mark.parametrize("name", keep_fast(4, RUNS))
+@pytest.mark.fast_cases(4)
+@pytest.mark.parametrize("name", RUNS)
 def test_a_run_is_scored(copied, name):
     """By what reads states from the middle of it, too; where the version left scores, they come out the same."""
     run, words = copied(name)

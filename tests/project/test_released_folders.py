@@ -20,7 +20,7 @@ from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.formats import FORMAT
 from decentralized.utils.user_code import is_own
-from tests import ROOT, keep_fast
+from tests import ROOT
 from tests.command import load, read_files
 
 STORED = ROOT / "tests" / "released"
@@ -55,7 +55,8 @@ def read_model(stage):
     return safetensors.torch.load_file(stage / "model.safetensors")
 
 
-@pytest.mark.parametrize("name", keep_fast(len(FIRST), FINISHED))
+@pytest.mark.fast_cases(len(FIRST))
+@pytest.mark.parametrize("name", FINISHED)
 def test_a_finished_run_is_returned_and_not_written(copy_stage, name):
     stage, config = copy_stage(name)
     before = read_files(stage.parent)
@@ -63,7 +64,9 @@ def test_a_finished_run_is_returned_and_not_written(copy_stage, name):
     assert read_files(stage.parent) == before
 
 
-@pytest.mark.parametrize("name", keep_fast(len(FIRST), FINISHED))
+@pytest.mark.filterwarnings("ignore:.* was written by an older version")
+@pytest.mark.fast_cases(len(FIRST))
+@pytest.mark.parametrize("name", FINISHED)
 def test_an_interrupted_run_ends_as_it_would_have(copy_stage, name):
     """From its last checkpoint but one, or from the start."""
     stage, config = copy_stage(name)
@@ -101,6 +104,7 @@ def test_observers_see_the_end_of_a_finished_run(copy_stage):
     assert Trainer(build(config), stage).job.execution.rules == 3
 
 
+@pytest.mark.filterwarnings("ignore:--protocol d2 adjusts the weights")
 def test_runs_beside_a_stored_one_follow_its_rules(copy_stage):
     """The baseline, and a stage 2 with another network."""
     stage, config = copy_stage("05e8e03/d2/stage1", PruningConfig)

@@ -15,7 +15,6 @@ from decentralized.training.scoring.stage1 import open_stage1
 from decentralized.training.storage import checkpoint
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
-from tests import keep_fast
 from tests.command import Killed, arguments, metrics, refused, summary, train
 from tests.runs import digits_job, finite_difference, recorded
 
@@ -76,10 +75,11 @@ def test_the_average_leaves_out_isolated_workers_only():
     assert fleet.consensus_distance() < 1e-9
 
 
-@pytest.mark.parametrize("flags", keep_fast(2, [
+@pytest.mark.fast_cases(2)
+@pytest.mark.parametrize("flags", [
     "--protocol gossip", "--protocol tracking --absent_workers 0.3", "--protocol d2", "--protocol qg --eval_every 1",
     "--optimizer adam --lr 0.01 --lost_messages 0.2",
-]))  # fmt: skip
+])  # fmt: skip
 def test_patience_ends_as_max_rounds_at_the_best_round(flags, tmp_path):
     """To the bit, and so do the replay and a retraining."""
     flags = [*PATIENT, *flags.split()]

@@ -18,7 +18,6 @@ from tests.networks.test_published_networks import (
     of_timm,  # noqa: F401, a fixture
     publish,
     run_alone,
-    transformers,
 )
 from tests.training.setup.test_start_weights import STILL, UNMATCHED, continue_run, train
 
@@ -75,7 +74,7 @@ def test_the_folder_is_complete_and_its_model_trains_on(tmp_path, name, trainabl
     assert predict.open_model(third.folder).blueprint["model"] == model  # and not the name of an object
 
 
-def test_a_changed_processor_changes_no_stored_model_and_ends_the_run(tmp_path):
+def test_a_changed_processor_changes_no_stored_model_and_ends_the_run(tmp_path, transformers):
     model, data, _, inputs = prepare(tmp_path, "resnet")
     first = train(tmp_path, data, model, epochs=1)
     expected = first.model(inputs)

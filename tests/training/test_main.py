@@ -92,6 +92,7 @@ def test_every_flag_is_in_help_all_with_a_text(kind, capsys):
         assert len(words) >= 1 and " ".join(words) in shown, f.name
 
 
+@pytest.mark.filterwarnings("ignore:.* has no effect here")
 @pytest.mark.parametrize("name", BOOLEANS)
 def test_boolean_flags(name):
     for words, value in (
@@ -114,8 +115,8 @@ def test_partition_flags_work_together():
 
 
 def test_numbers_and_lists_are_parsed():
-    config = parse(PruningConfig, ["--lr", "1e-3", "--milestones", "3", "4.5", "--seed", "7", "--sweep", "0.9", "0.5",
-                                   "--methods", "if", "dice"], "")  # fmt: skip
+    words = "--lr 1e-3 --scheduler multistep --milestones 3 4.5 --seed 7 --sweep 0.9 0.5 --methods if dice".split()
+    config = parse(PruningConfig, words, "")
     assert (config.lr, config.milestones, config.seed) == (1e-3, (3.0, 4.5), 7)
     assert (config.sweep, config.methods) == ((0.9, 0.5), ("if", "dice"))
 

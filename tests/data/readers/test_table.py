@@ -70,6 +70,7 @@ def test_owners_are_workers_and_new_patients_get_predictions(tmp_path, capsys):
     assert "no column age" in refused(capsys, predict.main([str(tmp_path / "a"), str(tmp_path / "new.csv")]))
 
 
+@pytest.mark.simple_models
 def test_numbers_are_values_and_simple_models_are_compared(tmp_path):
     draw = np.random.default_rng(0)
     size, rooms = draw.uniform(30, 200, 400), draw.integers(1, 6, 400)
@@ -81,6 +82,7 @@ def test_numbers_are_values_and_simple_models_are_compared(tmp_path):
     assert summary["test_rmse"] < 0.2 * prices.price.std() and summary["simple_models"]["linear regression"] < 20
 
 
+@pytest.mark.simple_models
 def test_the_simple_model_is_that_of_scikit_learn(tmp_path):
     train, test = make_patients(200), make_patients(100, seed=1)
     (tmp_path / "data").mkdir()

@@ -10,10 +10,8 @@ from concurrent.futures import Future
 
 import pytest
 
-pytest.importorskip("cryptography")
-
-from decentralized.peers.links.messages import Place  # noqa: E402
-from decentralized.peers.links.owner_keys import make_key  # noqa: E402
+from decentralized.peers.links.messages import Place
+from decentralized.peers.links.owner_keys import make_key
 
 NAMES = ["bonn", "graz", "lyon", "oslo", *(f"owner{k}" for k in range(4, 16))]
 DIGEST = "ab" * 32
@@ -120,7 +118,6 @@ class Team:
 @pytest.fixture
 def make_team(tmp_path, monkeypatch):
     """Return a function that makes a team of a pattern."""
-    pytest.importorskip("decentralized.peers.links.wire", exc_type=ModuleNotFoundError)
     from decentralized.peers.links.caller import Caller
     from decentralized.peers.links.network_links import NetworkLinks
     from decentralized.peers.links.waiting import Waiting

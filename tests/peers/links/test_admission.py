@@ -10,15 +10,13 @@ from dataclasses import replace
 
 import pytest
 
-pytest.importorskip("decentralized.peers.links.wire", exc_type=ModuleNotFoundError)
-
-from decentralized.peers.links.listener import Listener  # noqa: E402
-from decentralized.peers.links.mailboxes import Outcome  # noqa: E402
-from decentralized.peers.links.owner_keys import TLS_HOST, make_key  # noqa: E402
-from decentralized.peers.links.wire import SERVICE, Head, grpc, read_frame, write_frames  # noqa: E402
-from decentralized.utils.errors import UsageError  # noqa: E402
-from tests import ROOT  # noqa: E402
-from tests.peers.links.conftest import DIGEST, PATIENCE, at  # noqa: E402
+from decentralized.peers.links.listener import Listener
+from decentralized.peers.links.mailboxes import Outcome
+from decentralized.peers.links.owner_keys import TLS_HOST, make_key
+from decentralized.peers.links.wire import SERVICE, Head, grpc, read_frame, write_frames
+from decentralized.utils.errors import UsageError
+from tests import ROOT
+from tests.peers.links.conftest import DIGEST, PATIENCE, at
 
 HEAD = Head(DIGEST, frozenset(), at(0), None, False, place=at(0), size=100)
 

@@ -10,12 +10,10 @@ import time
 
 import pytest
 
-pytest.importorskip("decentralized.peers.links.wire", exc_type=ModuleNotFoundError)
-
-from decentralized.benchmarks.applications import peer_links  # noqa: E402
-from decentralized.benchmarks.applications.link_owners import Ring, read_step  # noqa: E402
-from decentralized.benchmarks.namespaces import can_make_namespaces, make_namespaces  # noqa: E402
-from tests.peers.links.conftest import wait_until  # noqa: E402
+from decentralized.benchmarks.applications import peer_links
+from decentralized.benchmarks.applications.link_owners import Ring, read_step
+from decentralized.benchmarks.namespaces import can_make_namespaces, make_namespaces
+from tests.peers.links.conftest import wait_until
 
 pytestmark = pytest.mark.slow
 PROXY = """

@@ -27,9 +27,6 @@ from tests import ROOT
 from tests.command import refused, train
 from tests.training.exporting.consumer import run_consumer
 
-pytest.importorskip("onnxscript")
-onnxruntime = pytest.importorskip("onnxruntime")
-
 CONSUMER = """
 import glob, onnxruntime
 found = {}
@@ -45,6 +42,12 @@ from torch import nn
 def build(outputs, shape):
     return nn.Sequential(nn.Flatten(), nn.Linear(64, 16), nn.BatchNorm1d(16), nn.Dropout(), nn.Linear(16, outputs))
 """
+
+
+@pytest.fixture(scope="module", autouse=True)
+def onnxruntime():
+    pytest.importorskip("onnxscript")
+    return pytest.importorskip("onnxruntime")
 
 
 def write_texts(folder):
@@ -182,7 +185,7 @@ def test_features_of_tables_and_series_are_named_in_their_order():
 
 
 @pytest.mark.slow
-def test_the_command_exports_own_code_quietly(tmp_path, capsys):
+def test_the_command_exports_own_code_quietly(tmp_path, capsys, onnxruntime):
     (tmp_path / "exported_net.py").write_text(NETWORK)
     code, file = f"{tmp_path / 'exported_net.py'}:build", tmp_path / "new" / "model.onnx"
     run = train(tmp_path, "--model", code).parent
@@ -229,7 +232,7 @@ def test_a_network_that_onnx_cannot_hold_is_one_line_and_replaces_nothing(tmp_pa
 
 
 @pytest.mark.slow
-def test_weights_that_do_not_fit_into_one_file_lie_beside_it(tmp_path, monkeypatch):
+def test_weights_that_do_not_fit_into_one_file_lie_beside_it(tmp_path, monkeypatch, onnxruntime):
     save = torch.onnx.ONNXProgram.save
     monkeypatch.setattr(torch.onnx.ONNXProgram, "save", lambda program, path: save(program, path, external_data=True))
     trained = make_trained(Own(nn.Sequential(nn.Linear(2, 999), nn.Linear(999, 2))), {"width": 2, "places": [1, -1, 0]})

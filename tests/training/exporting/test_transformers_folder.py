@@ -21,9 +21,9 @@ from decentralized.training.export import export_model
 from decentralized.training.prediction.model_object import Model
 from decentralized.training.prediction.trained_model import TrainedModel, open_model
 from decentralized.utils.errors import UsageError
-from tests import ROOT
+from tests import ROOT, import_beside_torchvision
 from tests.command import read_files, refused
-from tests.networks.test_published_networks import V, add_modules, load, publish, transformers
+from tests.networks.test_published_networks import V, add_modules, load, publish
 from tests.training.exporting.consumer import run_consumer
 
 CONSUMER = """
@@ -95,6 +95,7 @@ def make_trained(source, name):
     """Return one of the CASES with weights as after a training, and delete its source."""
     network, task, shape, rules, reading = CASES[name]
     if network == "timm":
+        transformers = import_beside_torchvision("transformers")
         config = transformers.TimmWrapperConfig.from_dict({"architecture": "test_resnet", "num_classes": 2})
         model = transformers.TimmWrapperForImageClassification(config)
         config.pretrained_cfg = {**model.timm_model.pretrained_cfg, "input_size": [3, 32, 32]}
@@ -185,7 +186,7 @@ def test_transformers_gives_the_answers_of_the_run(exported, name):
 
 
 @pytest.mark.slow
-def test_what_needs_more_than_transformers_does_not_load_without_it(exported):
+def test_what_needs_more_than_transformers_does_not_load_without_it(exported, transformers):
     errors = run_consumer(exported[0], DISTRUSTFUL)
     own_code = {"pooled", "sentences", "t5", "trained", "dinov2", "grey", "older_vit", "timm"}
     assert errors.keys() == own_code | set(ADAPTERS)

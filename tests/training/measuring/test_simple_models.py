@@ -53,6 +53,7 @@ def test_boosting_is_as_good_as_either_kind_of_scikit_learn(tmp_path):
         assert found <= data.task.score(predicted, data.test_targets_m.numpy()) + 1e-9
 
 
+@pytest.mark.simple_models
 def test_texts_are_compared_whatever_the_tokenizer(tmp_path):
     texts = ROOT / "tests" / "released" / "5cf48c2" / "data" / "hub"
     flags = dict(layers=1, heads=1, width=8, workers=2, epochs=1, context=32, results_dir=tmp_path, quiet=True)
@@ -61,6 +62,7 @@ def test_texts_are_compared_whatever_the_tokenizer(tmp_path):
     assert run.summary["test_samples"] == 12 and "leads" not in run.summary  # too few for an interval
 
 
+@pytest.mark.simple_models
 @pytest.mark.slow
 def test_seeds_do_not_turn_a_small_lead_into_a_sure_one(tmp_path, capsys):
     table = write_table(tmp_path, *make_classification(200, 6, random_state=0))

@@ -15,7 +15,6 @@ from decentralized.training.protocols import RoundPlan, load_protocol, train_rou
 from decentralized.training.protocols.gossip import Relays
 from decentralized.utils.errors import UsageError
 from decentralized.workers.rounds import begin_round, end_round
-from tests import keep_fast
 from tests.runs import digits_job, finite_difference, recorded
 from tests.training.protocols.algorithms import World
 
@@ -79,8 +78,9 @@ PLAIN = {name: settings for name, settings in (CASES | LOSSY).items() if name no
     "server momentum", "scaffold with momentum")}  # fmt: skip
 
 
-@pytest.mark.parametrize("name", keep_fast(12, PLAIN))
-@pytest.mark.filterwarnings("ignore:--mode ring has a mixing matrix")
+@pytest.mark.fast_cases(12)
+@pytest.mark.parametrize("name", PLAIN)
+@pytest.mark.filterwarnings("ignore:--protocol d2 adjusts the weights")
 def test_it_is_its_papers_loop(name, directed):
     job = job_of(PLAIN[name], directed, epochs=7)
     total = load_protocol(job.config.protocol).rounds(job)
@@ -92,8 +92,9 @@ def test_it_is_its_papers_loop(name, directed):
     torch.testing.assert_close(fleet.rows_RD, expected, rtol=1e-12, atol=1e-12)
 
 
-@pytest.mark.parametrize("name", keep_fast(3, CASES))
-@pytest.mark.filterwarnings("ignore:--mode ring has a mixing matrix")
+@pytest.mark.fast_cases(3)
+@pytest.mark.parametrize("name", CASES)
+@pytest.mark.filterwarnings("ignore:--protocol d2 adjusts the weights")
 def test_cascade_is_exact(name, directed):
     """Against finite differences of the whole training."""
     job = job_of(CASES[name], directed, engine="loop", partition="dirichlet", max_train=200)
@@ -105,7 +106,7 @@ def test_cascade_is_exact(name, directed):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", [*CASES, *LOSSY])
-@pytest.mark.filterwarnings("ignore:--mode ring has a mixing matrix")
+@pytest.mark.filterwarnings("ignore:--protocol d2 adjusts the weights")
 def test_replicas_are_runs_of_their_own(name, directed):
     """What an audit retrains side by side is what it would retrain one after the other."""
     job = job_of((CASES | LOSSY)[name], directed, epochs=3)
@@ -121,9 +122,10 @@ def test_replicas_are_runs_of_their_own(name, directed):
     assert not torch.equal(ends[1], ends[2])
 
 
+@pytest.mark.fast_cases(2)
 @pytest.mark.parametrize("engine", ["vmap", "threads", "graph"])
-@pytest.mark.parametrize("name", keep_fast(2, ["d2", "scaffold", "fedprox", "relay"]))
-@pytest.mark.filterwarnings("ignore:--mode ring has a mixing matrix")
+@pytest.mark.parametrize("name", ["d2", "scaffold", "fedprox", "relay"])
+@pytest.mark.filterwarnings("ignore:--protocol d2 adjusts the weights")
 def test_on_every_engine(name, engine):
     """(On a CPU the recorded engine runs its code without a graph, on matrices that must not move.)"""
     settings = CASES[name] | ({"fraction_fit": 1.0} if "fraction_fit" in CASES[name] else {})
@@ -283,7 +285,7 @@ P, WIDTH = 16 * 3 + 3 + 3 * 10 + 10, 8
     ],
     ids=lambda value: "-".join(map(str, value.values())) if isinstance(value, dict) else "",
 )
-@pytest.mark.filterwarnings("ignore:--mode ring has a mixing matrix")
+@pytest.mark.filterwarnings("ignore:--protocol d2 adjusts the weights")
 def test_messages_and_bytes_are_exact(settings, messages, size):
     job = job_of(settings)
     event = trained(job, 1)[1][0]
@@ -292,8 +294,9 @@ def test_messages_and_bytes_are_exact(settings, messages, size):
     assert row == P * WIDTH and (event.messages, sent) == (messages, messages * size)
 
 
-@pytest.mark.parametrize("name", keep_fast(8, [*CASES, "top_k"]))
-@pytest.mark.filterwarnings("ignore:--mode ring has a mixing matrix")
+@pytest.mark.fast_cases(8)
+@pytest.mark.parametrize("name", [*CASES, "top_k"])
+@pytest.mark.filterwarnings("ignore:--protocol d2 adjusts the weights")
 def test_statistics_are_only_ever_averaged(name, directed):
     """Variances stay positive and every worker's statistics inside the range of those that were sent."""
     network = torch.nn.Sequential(torch.nn.Flatten(), torch.nn.Linear(64, 6), torch.nn.BatchNorm1d(6), torch.nn.Tanh(),

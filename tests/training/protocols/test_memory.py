@@ -19,7 +19,6 @@ from decentralized.training.setup.memory_check import check_memory
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process import command, machine
 from decentralized.utils.registry import PROTOCOLS
-from tests import keep_fast
 from tests.gpu.device_runs import a_job
 from tests.gpu.stand_in import stand_in
 from tests.runs import digits_job
@@ -57,9 +56,10 @@ class Held(TorchDispatchMode):
         self.now -= size
 
 
+@pytest.mark.fast_cases(4)
 @pytest.mark.parametrize("engine", ["loop", "vmap"])
-@pytest.mark.parametrize("protocol", keep_fast(4, [name for name in PROTOCOLS if name != "ridge"]))  # it trains none
-@pytest.mark.filterwarnings("ignore:--mode ring has a mixing matrix")
+@pytest.mark.parametrize("protocol", [name for name in PROTOCOLS if name != "ridge"])  # it trains none
+@pytest.mark.filterwarnings("ignore:--protocol d2 adjusts the weights")
 def test_a_retraining_takes_no_more_than_is_reserved(protocol, engine):
     """What a fleet of four holds at any time of two rounds, over one of two."""
     network = nn.Sequential(nn.Flatten(), nn.Linear(64, 600), nn.Tanh(), nn.Linear(600, 10)).double()

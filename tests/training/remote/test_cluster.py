@@ -185,7 +185,8 @@ def test_a_record_does_not_say_where_to_connect(tmp_path):
     config = tmp_path / "config.json"
     config.write_text(json.dumps({"config": {"cluster": "slurm:2", "cluster_options": "a.yaml", "model": "mlp"}}))
     assert parse(PruningConfig, ["--config", str(config)], "").cluster is None
-    assert parse(PruningConfig, ["--config", str(config), "--cluster", "local:2"], "").cluster == "local:2"
+    with pytest.warns(UserWarning, match="--cluster has no effect here"):
+        assert parse(PruningConfig, ["--config", str(config), "--cluster", "local:2"], "").cluster == "local:2"
 
 
 @pytest.mark.slow  # Dask tries for ten seconds

@@ -17,7 +17,6 @@ from decentralized.training.scoring.stage1 import open_stage1, select_options
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.registry import NETWORKS
-from tests import keep_fast
 from tests.command import arguments, load, refused
 from tests.runs import digits_job, recorded
 
@@ -30,12 +29,13 @@ def normalized(outputs, shape):
     )
 
 
+@pytest.mark.fast_cases(3)
 @pytest.mark.parametrize("engine", ["loop", "vmap"])
-@pytest.mark.parametrize("settings", keep_fast(3, [
+@pytest.mark.parametrize("settings", [
     {"model": "mlp_smooth"}, {"model": "mine"}, {"model": "mlp_smooth", "optimizer": "nesterov", "local_steps": 2},
     {"model": "mlp_smooth", "protocol": "fedavg", "fraction_fit": 0.7}, {"model": "mlp_smooth", "protocol": "d2"},
     {"model": "mlp_smooth", "protocol": "tracking"}, {"model": "cnn", "channels_last": True},
-]), ids=lambda s: " ".join(map(str, s.values())))  # fmt: skip
+], ids=lambda s: " ".join(map(str, s.values())))  # fmt: skip
 def test_scores_of_a_query_are_derivatives(monkeypatch, settings, engine):
     """Of the loss of each test sample under the averaged model, all queries at once."""
     monkeypatch.setitem(NETWORKS, "mine", normalized)
@@ -73,6 +73,7 @@ def test_networks_that_cannot_be_batched_have_gradients_of_samples(monkeypatch):
     torch.testing.assert_close(losses_Q.mean(), loss.mean())
 
 
+@pytest.mark.filterwarnings("ignore:scores of 'if' may be unreliable")
 @pytest.mark.parametrize("method", ["cascade", "dice", "delete", "if"])
 def test_scores_of_queries_add_up(folder, method):
     """Scores by the mean loss of some test samples are the means of those by each of them."""

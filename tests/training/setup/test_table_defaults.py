@@ -92,6 +92,7 @@ def test_values_near_zero_that_are_never_negative_bound_predictions(values, expe
     assert rmse == pytest.approx(task.score(predicted_m1.numpy(), targets_m21.numpy()), rel=1e-5)
 
 
+@pytest.mark.simple_models
 @pytest.mark.slow
 @pytest.mark.parametrize("model", ["mlp_table", "mlp"])
 def test_extreme_cells_do_not_flatten_a_column(tmp_path, model):
@@ -110,6 +111,7 @@ def test_skewed_costs_are_predicted_well_and_never_below_zero(tmp_path):
     assert run.predict(tmp_path / "rows.csv").min() >= 0 and summary["test_skill"] > 0.85
 
 
+@pytest.mark.simple_models
 @pytest.mark.slow
 def test_the_benchmark_compares_with_simple_models(tmp_path):
     assert table_defaults.main(["--tables", "wine", "--splits", "1", "--out", str(tmp_path / "found.json")]) == 0

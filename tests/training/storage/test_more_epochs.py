@@ -15,7 +15,7 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.scheduler import learning_rate
 from decentralized.utils.stored.run_files import read_json
 from decentralized.utils.stored.score_files import read_scores
-from tests import command, keep_fast
+from tests import command
 from tests.command import arguments, metrics, prune, refused, same_tensors, summary, train
 
 
@@ -76,7 +76,8 @@ class Killed(BaseException):
 STEPS = ["shutil.copytree", "bind_states", "shutil.rmtree", "write_json", "describe"]
 
 
-@pytest.mark.parametrize("name", keep_fast(2, STEPS))
+@pytest.mark.fast_cases(2)
+@pytest.mark.parametrize("name", STEPS)
 @pytest.mark.parametrize("call", [1, 2])
 def test_a_kill_on_the_way_loses_nothing(tmp_path, monkeypatch, name, call):
     """Each step is left out, or cut off when it has been done."""

@@ -21,7 +21,7 @@ from decentralized.training.measuring import final_result as training_result
 from decentralized.training.storage import checkpoint
 from decentralized.utils.stored import tensor_files
 from decentralized.utils.stored.score_files import read_scores
-from tests import ROOT, command, keep_fast
+from tests import ROOT, command
 from tests.command import (
     LONGER,
     Killed,
@@ -58,7 +58,8 @@ def assert_same_end(run_dir: Path, whole: Path) -> None:
     assert summary(run_dir) == summary(whole)
 
 
-@pytest.mark.parametrize("count", keep_fast(4, [1, 4, 12, 18, 2, 3, 7, 17]))
+@pytest.mark.fast_cases(4)
+@pytest.mark.parametrize("count", [1, 4, 12, 18, 2, 3, 7, 17])
 def test_resumed_run_ends_like_an_undisturbed_one(tmp_path, whole, count):
     train_until_killed(tmp_path, count)
     assert_same_end(train(tmp_path, *LONGER, "--resume"), whole)
@@ -174,7 +175,8 @@ RESUMED = [
 ]
 
 
-@pytest.mark.parametrize("flags", keep_fast(4, RESUMED), ids=lambda flags: " ".join(flags[:2]))
+@pytest.mark.fast_cases(4)
+@pytest.mark.parametrize("flags", RESUMED, ids=lambda flags: " ".join(flags[:2]))
 def test_other_runs_resume_too(tmp_path, flags):
     flags = (*LONGER, *flags)
     whole = train(tmp_path, *flags, name="whole")
@@ -262,7 +264,8 @@ def test_damaged_checkpoint_falls_back_to_the_one_before(tmp_path, whole, capsys
     run_dir = copy_run(killed_run) / "stage1"
     before, last = checkpoint.stored(run_dir / "checkpoints")
     damage(last)
-    assert checkpoint.latest(run_dir / "checkpoints").round == checkpoint.read(before).round == 8
+    with pytest.warns(UserWarning, match="is damaged or missing"):
+        assert checkpoint.latest(run_dir / "checkpoints").round == checkpoint.read(before).round == 8
     capsys.readouterr()
     assert_same_end(train(tmp_path, *LONGER, "--resume"), whole)
     assert "warning: " in (shown := capsys.readouterr().err) and last.name in shown

@@ -18,7 +18,6 @@ from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.valuation.args import ValuationConfig
-from tests import keep_fast
 from tests.command import metrics, refused, same_tensors, train
 
 # flag -> [(a command line in which it does nothing, one in which it counts)], as far as they show a condition that
@@ -397,7 +396,8 @@ def rest_of(words: str, name: str) -> tuple[str, ...]:
     )
 
 
-@pytest.mark.parametrize("words", keep_fast(10, sorted(HARMLESS)))
+@pytest.mark.fast_cases(10)
+@pytest.mark.parametrize("words", sorted(HARMLESS))
 def test_a_flag_that_is_said_to_do_nothing_does_nothing(words, without, tmp_path):
     name = words.split()[0].removeprefix("--").removeprefix("no-")
     plain = without(rest_of(words, name))

@@ -35,7 +35,6 @@ from decentralized.visualization.plots.several_runs import (
     plot_seeds,
 )
 from decentralized.visualization.plots.training_plots import draw_topology, draw_training, worker_figures
-from tests import keep_fast
 from tests.data.task_data import findings, series
 from tests.visualization.plots.test_influence_plots import audit_of
 from tests.visualization.plots.test_plots import assert_legible
@@ -85,7 +84,8 @@ def words_of(figure) -> str:
     return "\n".join(texts)
 
 
-@pytest.mark.parametrize("kind", keep_fast(1, KINDS))
+@pytest.mark.fast_cases(1)
+@pytest.mark.parametrize("kind", KINDS)
 def test_nothing_of_another_task_is_called_accuracy_and_axes_name_metric_and_unit(tmp_path, kind):
     stage = make_stage(tmp_path / "stage1", kind)
     shown, lines, metric = read_shown(stage), RunFolder(stage).read_evaluations(), KINDS[kind]

@@ -20,7 +20,6 @@ from decentralized.workers.engines.engine import Engine
 from decentralized.workers.engines.row_layout import RowLayout
 from decentralized.workers.parallel import distributed
 from decentralized.workers.parallel.stages import StagedFleet, balanced, bubble, cut, speedup
-from tests import keep_fast
 from tests.command import arguments, load, metrics, prune, refused, same_tensors, summary, train
 from tests.helpers import run_steps, small_fleet
 
@@ -143,8 +142,9 @@ def staged(fleet, count: int, parts: int = 1, threads: int = 1) -> StagedFleet:
     )  # fmt: skip
 
 
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize(("dtype", "tolerance"), [(torch.float64, 1e-9), (torch.float32, 1e-5)])
-@pytest.mark.parametrize("channels_last", keep_fast(1, [False, True]))
+@pytest.mark.parametrize("channels_last", [False, True])
 @pytest.mark.parametrize(("count", "parts", "threads"), [(1, 1, 1), (2, 1, 1), (3, 1, 2), (2, 3, 1), (3, 3, 2)])
 def test_stages_are_the_whole_network(count, parts, threads, channels_last, dtype, tolerance):
     weights_Mn = torch.linspace(0, 2, 60)[None]
@@ -263,6 +263,7 @@ def test_what_does_not_go_together(flags, words, tmp_path, capsys):
     assert words in refused(capsys, main.main(arguments(tmp_path, *SPLIT, "--dtype", "float32", *flags)))
 
 
+@pytest.mark.filterwarnings("ignore:--microbatches 1 is less than --stages 2")
 @pytest.mark.parametrize(
     ("settings", "world", "words"),
     [
