@@ -9,6 +9,7 @@
     6  (commit ebb0c73)
     7  (commit 1046402)
     8  (commit 5c3ca8e)
+    9  (not released yet: its rules may still change)
 
 What an older version stored opens in every later one, and a run continues by the rules that it began with
 (``Execution.rules``), as does its replay. :class:`Rules` says from which format on a rule holds, and other files ask
@@ -24,7 +25,7 @@ from typing import Any
 
 from decentralized.utils.errors import UsageError
 
-FORMAT = 8
+FORMAT = 9
 
 
 class Since:
@@ -149,6 +150,15 @@ class Rules(int):
     has_table_defaults = Since(8)
     # where workers are the owners of the data, samples count alike; before, workers did, and always under Adam
     has_weighted_owners = Since(8)
+
+    # ridge chooses a penalty that copies of samples do not mislead; before, an exact fit could look perfect
+    has_ridge_for_copies = Since(9)
+    # drawn test and validation sets follow the content of samples, and keep copies on one side; before, their order
+    has_draw_by_content = Since(9)
+    # image files and image tensors are cropped and padded at the same pixel; before, they could be a pixel apart
+    has_one_image_fit = Since(9)
+    # simple models get the class weights of the run, and are compared by the metric that these weights aim at
+    has_weighted_simple_models = Since(9)
 
 
 def resolve_network(name: str, rules: int) -> str:
