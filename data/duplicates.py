@@ -6,6 +6,8 @@ Legend: n train samples, m test samples, T tokens of a sample.
 from __future__ import annotations
 
 import hashlib
+from collections import Counter
+from dataclasses import dataclass
 
 import torch
 from torch import Tensor
@@ -13,6 +15,31 @@ from torch import Tensor
 from decentralized.data.core.arrays import Arrays
 from decentralized.data.core.file_search import listed
 from decentralized.data.tasks.language import NOTHING, Language
+
+
+@dataclass(frozen=True, eq=False)
+class Copies:
+    """The group of each sample of a data set: int64, counted from 0, and -1 for a sample without a copy.
+
+    Train and test samples share the numbers. ``group_n`` and ``test_group_m`` include near copies of images; the exact
+    groups hold equal samples alone.
+    """
+
+    group_n: Tensor
+    test_group_m: Tensor
+    exact_group_n: Tensor
+    test_exact_group_m: Tensor
+
+
+def find_copies(dataset: Arrays) -> Copies:
+    """Find the groups of copies among all train and test samples."""
+    n = len(dataset.inputs_n)
+    digests = _digests(dataset.inputs_n, dataset.targets_n, dataset)
+    digests += _digests(dataset.test_inputs_m, dataset.test_targets_m, dataset)
+    copied = [digest for digest, count in Counter(digests).items() if digest and count > 1]
+    numbers = {} if dataset.order_n is not None else {digest: number for number, digest in enumerate(copied)}
+    groups = torch.tensor([numbers.get(digest, -1) for digest in digests], dtype=torch.int64)
+    return Copies(groups[:n], groups[n:], groups[:n], groups[n:])
 
 
 def say_copies(arrays: Arrays) -> tuple[str, ...]:
