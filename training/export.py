@@ -4,20 +4,25 @@
     python -m training.export results/NAME FOLDER              of --model hf:NAME, a folder that transformers loads
     python -m training.export results/NAME FOLDER --adapter    of --trainable lora, an adapter that peft loads
 
+Beside the ONNX file of a model of images, model_predict.py answers for image files with onnxruntime and Pillow alone.
 The export is compared with the model before it takes its place (docs/manual/export.md).
 """
 
 from __future__ import annotations
 
 import argparse
+import shlex
 from pathlib import Path
 
+from decentralized.training.exporting.model_notes import takes_image_files
 from decentralized.training.exporting.onnx_file import export_onnx
+from decentralized.training.exporting.script_file import has_script, locate_script
 from decentralized.training.exporting.transformers_folder import export_folder
 from decentralized.training.prediction.trained_model import TrainedModel, open_model
 from decentralized.utils.config.parser import Parser
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.command import command, leave
+from decentralized.utils.process.progress import say
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.user_code import CODE, allow_all
 
@@ -45,11 +50,18 @@ def main(argv: list[str]) -> None:
     parser.add_argument("path", help="file that ends in .onnx, or a folder for transformers")
     parser.add_argument("--adapter", action="store_true", help="keep the matrices of LoRA apart, as an adapter of peft")
     parser.add_argument("--code", nargs="+", default=[], metavar="FILE.py:FUNCTION", help=CODE)
+    parser.add_argument("--quiet", action="store_true", help="do not say that the export has begun")
     arguments = parser.parse_args(argv)
     allow_all(arguments.code)
     if seeds := RunFolder(arguments.run).list_seeds():
         raise UsageError(f"{arguments.run} has a model for each seed: choose one, such as {Path(seeds[0])}.")
-    print(f"exported: {export_model(open_model(arguments.run), arguments.path, arguments.adapter)}")
+    trained = open_model(arguments.run)
+    if not arguments.quiet:
+        say("exporting the model, and comparing the export with it")
+    path = export_model(trained, arguments.path, arguments.adapter)
+    print(f"exported: {path}")
+    if path.is_file() and takes_image_files(trained) and has_script(path):
+        print(f"to apply it to image files: python {shlex.quote(str(locate_script(path)))} IMAGE...")
 
 
 if __name__ == "__main__":

@@ -15,6 +15,7 @@ from torch import Tensor
 from decentralized.utils.random import integers, uniform
 
 CLIPPING_BOUND = 3.0
+MOST_FLOAT_PIXELS = 2**22  # of images that are cropped at a time
 
 
 def normalize(images_BCHW: Tensor, mean_C: Tensor, std_C: Tensor, dtype: torch.dtype = torch.float32) -> Tensor:
@@ -121,18 +122,52 @@ def augment_sequences(inputs_BTF: Tensor, keys_B: Tensor, kind: str) -> Tensor:
 
 
 def resize(images_BCHW: Tensor, size: int, fit: str = "crop") -> Tensor:
-    """uint8 [B, C, H, W] -> uint8 [B, C, size, size], on the CPU (bilinear, antialiased, in PyTorch's integer
-    arithmetic). ``fit``: the shorter side becomes ``size`` and the centre is cropped, the longer side does and black
-    bars are added (pad), or both do (stretch)."""
+    """Return images [B, C, size, size] as Pillow makes them of files (bilinear, antialiased), up to the rounding of
+    bytes, which must be on the CPU. ``fit``: the shorter side becomes ``size`` and the centre is cropped, the longer
+    side does and black bars are added (pad), or both do (stretch)."""
     height, width = images_BCHW.shape[-2:]
     if height == width == size:
         return images_BCHW
-    scale = size / (torch.sym_max if fit == "pad" else torch.sym_min)(height, width)  # an export keeps both sides free
-    shape = (size, size) if fit == "stretch" else [torch.sym_max(1, round(side * scale)) for side in (height, width)]
-    resized_BCHW = F.interpolate(images_BCHW, shape, mode="bilinear", antialias=True)
+    if fit == "stretch" or height == width:
+        return F.interpolate(images_BCHW, (size, size), mode="bilinear", antialias=True).contiguous()
     if fit == "pad":
-        above, left = (size - shape[0]) // 2, (size - shape[1]) // 2
-        return F.pad(resized_BCHW, (left, size - shape[1] - left, above, size - shape[0] - above))
-    top, left = (shape[0] - size) // 2, (shape[1] - size) // 2
-    cuts = (-left, size + left - shape[1], -top, size + top - shape[0])  # an export does not know the size of a slice
-    return F.pad(resized_BCHW, cuts).contiguous()
+        return resize_between_bars(images_BCHW, size)
+    if torch.compiler.is_compiling():  # an export has batches of any size
+        return resize_centre(images_BCHW, size)
+    parts = images_BCHW.split(max(1, MOST_FLOAT_PIXELS // (height * width)))
+    return torch.cat([resize_centre(part, size) for part in parts])
+
+
+def resize_between_bars(images_BCHW: Tensor, size: int) -> Tensor:
+    """Return images whose longer side is ``size``, in the middle of a black square."""
+    height, width = images_BCHW.shape[-2:]
+    longer = torch.sym_max(height, width)  # an export keeps both sides free
+    new_height, new_width = (torch.sym_max(1, round(side / longer * size)) for side in (height, width))
+    resized_BCHW = F.interpolate(images_BCHW, (new_height, new_width), mode="bilinear", antialias=True)
+    above = round((size - new_height) / 2)  # as Pillow does: a margin of 3 is 2 + 1, and one of 5 is 2 + 3
+    left = round((size - new_width) / 2)
+    return F.pad(resized_BCHW, (left, size - new_width - left, above, size - new_height - above))
+
+
+def resize_centre(images_BCHW: Tensor, size: int) -> Tensor:
+    """Return the largest square in the middle of the images, resized. Its edges may lie inside pixels, which
+    ``F.interpolate`` cannot express."""
+    height, width = images_BCHW.shape[-2:]
+    shorter = torch.sym_min(height, width)
+    has_bytes = images_BCHW.dtype == torch.uint8
+    pixels = images_BCHW.float() if has_bytes else images_BCHW
+    for length in (width, height):  # rows first, as Pillow does
+        pixels = (pixels @ weigh_pixels(length, shorter, size).to(pixels)).transpose(-1, -2)
+        if has_bytes:
+            pixels = (pixels + 0.5).floor()
+    return pixels.to(images_BCHW.dtype).contiguous()
+
+
+def weigh_pixels(length: int, kept: int, size: int) -> Tensor:
+    """Return the weights [length, size] by which the ``kept`` pixels in the middle of a row become ``size`` pixels."""
+    step = torch.scalar_tensor(kept, dtype=torch.float64) / size
+    old_centres = torch.arange(length, dtype=torch.float64) + 0.5 - torch.scalar_tensor(length, dtype=torch.float64) / 2
+    new_centres = (torch.arange(size, dtype=torch.float64) + 0.5 - size / 2) * step
+    distances = (old_centres[:, None] - new_centres).abs() / step.clamp(min=1.0)
+    weights = (1 - distances).clamp(min=0.0)
+    return weights / weights.sum(0)

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from decentralized.data.columns.description import name_parts
+from decentralized.data.readers.image_files import PICTURE_FORMATS, Reading
 from decentralized.data.readers.tokens import Tokenizer
 from decentralized.data.tables.cell_values import MISSING
 from decentralized.data.tables.notation import UNKNOWN
@@ -40,6 +41,21 @@ def describe_inputs(trained: TrainedModel) -> dict[str, Any]:
         cells = {"categories": "lower case", "missing": missing} if reading.get("kind") == "table" else {}
         return {"features": reading.get("given") or name_features(reading, shape[1]), **cells}
     return {key: reading[key] for key in ("sample_rate", "seconds") if key in reading}
+
+
+def takes_image_files(trained: TrainedModel) -> bool:
+    """Return whether image files can become the inputs of an export."""
+    is_image = trained.kind == "images" and "form" not in trained.reading
+    return is_image and trained.input_shape[0] in (1, 3)
+
+
+def describe_image_files(trained: TrainedModel) -> dict[str, Any]:
+    """Return how ``predict`` reads image files, for the script beside an export; nothing for other models."""
+    if not takes_image_files(trained):
+        return {}
+    reading = Reading.of(trained.reading, size=None, channels=trained.input_shape[0])
+    settings = {"fit": reading.fit, "background": reading.ground, "levels": reading.levels, "formats": PICTURE_FORMATS}
+    return {"image_files": settings}
 
 
 def describe_table(trained: TrainedModel) -> dict[str, Any]:

@@ -18,7 +18,14 @@ import torch
 from torch import Tensor, nn
 
 from decentralized.training.exporting.draft import open_draft
-from decentralized.training.exporting.model_notes import describe_inputs, describe_outputs, describe_table
+from decentralized.training.exporting.model_notes import (
+    describe_image_files,
+    describe_inputs,
+    describe_outputs,
+    describe_table,
+    takes_image_files,
+)
+from decentralized.training.exporting.script_file import explain_image_inputs, try_script, write_script
 from decentralized.training.exporting.trial import TOLERANCE, check_answers, make_inputs
 from decentralized.training.prediction.model_object import Model
 from decentralized.training.prediction.trained_model import TrainedModel, avoid_fused_attention
@@ -59,7 +66,7 @@ def keep_lengths_free() -> Iterator[None]:
 
 def export_onnx(trained: TrainedModel, path: Path) -> None:
     """Write a model as an ONNX file; weights that do not fit into one go beside it, as NAME.onnx.data, and so does
-    the description of a table, as NAME.columns.json."""
+    the description of a table, as NAME.columns.json. A model of images gets the script NAME_predict.py."""
     check_installed(PACKAGES, "export", "the export to ONNX")
     if os.path.isdir(path):
         raise UsageError(f"{path} is a folder: choose another name for the file.")
@@ -68,6 +75,8 @@ def export_onnx(trained: TrainedModel, path: Path) -> None:
         path.parent.mkdir(parents=True, exist_ok=True)
         for file in sorted(draft.parent.iterdir(), reverse=True):  # weights before the file that names them
             os.replace(file, path.with_name(file.name))
+    if takes_image_files(trained):
+        write_script(path)
 
 
 def write_onnx(trained: TrainedModel, path: Path) -> None:
@@ -81,7 +90,9 @@ def write_onnx(trained: TrainedModel, path: Path) -> None:
     )  # fmt: skip
     passes = importlib.import_module("onnxscript.ir.passes.common")
     passes.ClearMetadataAndDocStringPass()(program.model)  # stack traces, with the paths of this machine
-    for key, value in (describe_outputs(trained) | describe_inputs(trained)).items():
+    if takes_image_files(trained):
+        program.model.doc_string = explain_image_inputs(trained)
+    for key, value in (describe_outputs(trained) | describe_inputs(trained) | describe_image_files(trained)).items():
         program.model.metadata_props[key] = value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)
     program.save(path)
     if trained.kind == "table":
@@ -94,6 +105,8 @@ def write_onnx(trained: TrainedModel, path: Path) -> None:
             expected = answers.model(inputs)
         found = torch.from_numpy(session.run(None, {"inputs": inputs.numpy()})[0])
         check_answers(found, expected, RESIZED if inputs.dtype == torch.uint8 and shape != usual else TOLERANCE)
+    if takes_image_files(trained):
+        try_script(trained, session)
 
 
 def find_input_shape(trained: TrainedModel) -> tuple[int, ...]:
@@ -125,10 +138,13 @@ def translate_sizes() -> dict[Any, Any]:
     def divide(number: Any, divisor: Any) -> Any:
         return op.Div(widen(number), widen(divisor))
 
+    def multiply(number: Any, factor: Any) -> Any:
+        return op.Mul(number, op.CastLike(factor, number))
+
     def round_number(number: Any, digits: None = None) -> Any:
         return op.Cast(op.Round(number), to=script.INT64.dtype)
 
-    return {torch.sym_float: widen, operator.truediv: divide, round: round_number}
+    return {torch.sym_float: widen, operator.truediv: divide, operator.mul: multiply, round: round_number}
 
 
 def open_session(path: Path) -> Any:

@@ -86,7 +86,7 @@ def exported(tmp_path_factory):
     def draw_heat(*shape):
         return draw.uniform(-40, 50, shape).astype(np.float32)
 
-    sizes = [(10, 10), (17, 31), (40, 13), (7, 5), (36, 45), (85, 68), (39, 156), (92, 69)]
+    sizes = [(10, 10), (17, 31), (40, 13), (7, 5), (36, 45), (85, 68), (39, 156), (92, 69), (117, 156)]
     for fit in ("crop", "pad"):  # some of the sides are halves before they are rounded
         batches = [draw_heat(2, 1, *size) for size in sizes]
         add(fit, (draw_heat(60, 1, 12, 12), pets), batches, model="mlp", image_size=10)
@@ -131,6 +131,7 @@ def test_outputs_are_probabilities_or_values_in_their_unit(exported):
 @pytest.mark.slow
 def test_the_file_says_what_inputs_and_outputs_mean(exported):
     notes = {name: one["notes"] for name, one in exported[1].items()}
+    assert json.loads(notes["images"].pop("image_files"))["fit"] == "stretch"
     assert notes["images"] == {
         "task": "classification", "classes": '["cat", "dog", "émeu"]', "pixel_range": "[0.0, 255.0]",
         "channels": "3", "image_size": "[12, 12]",
@@ -189,9 +190,9 @@ def test_the_command_exports_own_code_quietly(tmp_path, capsys, onnxruntime):
     (tmp_path / "exported_net.py").write_text(NETWORK)
     code, file = f"{tmp_path / 'exported_net.py'}:build", tmp_path / "new" / "model.onnx"
     run = train(tmp_path, "--model", code).parent
-    words = [sys.executable, "-m", "decentralized", "export", run, file, "--code", code]
+    words = [sys.executable, "-m", "decentralized", "export", run, file, "--code", code, "--quiet"]
     done = subprocess.run(words, cwd=ROOT, capture_output=True, text=True)
-    assert (done.returncode, done.stdout, done.stderr) == (0, f"exported: {file}\n", "")
+    assert (done.returncode, done.stdout.splitlines()[0], done.stderr) == (0, f"exported: {file}", "")
     assert b"exported_net" not in file.read_bytes()
     digits = torch.randint(256, (3, 1, 8, 8), dtype=torch.uint8)
     logits, _ = onnxruntime.InferenceSession(file).run(None, {"inputs": digits.numpy()})
