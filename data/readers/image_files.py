@@ -45,6 +45,10 @@ OUTSIDE = 0.001  # share of the darkest and of the brightest pixels that may be 
 FEW = 20  # where fewer than one picture in so many has colour, they become grey as the others are
 
 
+class NeedsImageSize(UsageError):
+    """Images cannot be samples as they are: they differ in size, or are too large for the memory."""
+
+
 @functools.cache
 def picture_suffixes() -> frozenset[str]:
     """The endings of picture files, '.jpg' and so on. An MPO is a JPEG with more pictures behind the first."""
@@ -60,7 +64,7 @@ def check_memory(count: int, channels: int, height: int, width: int) -> None:
     """Raises UsageError where ``count`` pictures take more bytes than the machine has, which would kill the
     process instead."""
     if count * channels * height * width > memory():
-        raise UsageError(
+        raise NeedsImageSize(
             f"{count:,} images of {width}x{height} pixels do not fit into memory: use a smaller --image_size"
         )
 
@@ -149,9 +153,9 @@ def _decode_all(
                 continue
             if picture_CHW.shape[1:] != shape_HW:
                 (height, width), (other_height, other_width) = shape_HW, picture_CHW.shape[1:]
-                raise UsageError(
+                raise NeedsImageSize(
                     f"images differ in size ({displayable(first)} is {width}x{height}, {displayable(files[i])} is "
-                    f"{other_width}x{other_height}): set a common size with --image_size"
+                    f"{other_width}x{other_height}): set a common size, such as --image_size 64"
                 )
             images_kCHW[i, : len(picture_CHW)] = picture_CHW
         return len(part)

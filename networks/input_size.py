@@ -1,0 +1,52 @@
+"""The size of the images that a pretrained network was trained on, read without its weights."""
+
+from __future__ import annotations
+
+import importlib
+
+from decentralized.networks.pretrained import PRETRAINED
+from decentralized.utils.registry import NETWORKS, load
+
+ANY_SHAPE = (3, 224, 224)  # what a processor gives does not depend on what it gets
+
+
+def read_input_size(name: str) -> int | None:
+    """Return the pixels a side that a published network takes, of an oblong input the longer side. Return None for
+    other networks."""
+    load(NETWORKS, name, "model")  # refuses an unknown name, and names a missing package
+    library, _, name_in_library = name.partition(":")
+    if name in PRETRAINED:
+        return read_torchvision_size(PRETRAINED[name])
+    if library == "torchvision":
+        return read_torchvision_size(name_in_library)
+    if library == "timm":
+        return read_timm_size(name_in_library)
+    if library == "hf":
+        return read_hub_size(name_in_library)
+    return None
+
+
+def read_torchvision_size(name: str) -> int:
+    """Return the size to which torchvision crops images for its default weights."""
+    from decentralized.utils.torchvision_shim import torchvision  # takes seconds
+
+    return int(max(torchvision.models.get_model_weights(name).DEFAULT.transforms().crop_size))
+
+
+def read_timm_size(name: str) -> int | None:
+    """Return the size that timm records for these weights."""
+    settings = importlib.import_module("timm").get_pretrained_cfg(name)
+    return None if settings is None else int(max(settings.input_size[1:]))
+
+
+def read_hub_size(name: str) -> int:
+    """Return the size of the images that the processor of a network on the hub, or in a folder, gives."""
+    from decentralized.networks.architectures.hub_settings import read_processor
+    from decentralized.networks.architectures.hub_weights import Source
+    from decentralized.utils.hub import ask_hub
+
+    owner = Source.open(name).find_owner("preprocessor_config.json")
+    processors = importlib.import_module("transformers").AutoImageProcessor
+    processor = ask_hub(owner, lambda: processors.from_pretrained(owner, trust_remote_code=False))
+    _, _, height, width = ask_hub(owner, lambda: read_processor(processor, ANY_SHAPE)).crop
+    return int(max(height, width))
