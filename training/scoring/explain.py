@@ -46,13 +46,14 @@ COPIES = 12  # of the queries' adjoints that a step back holds at once
 @dataclasses.dataclass
 class Queries:
     """Samples to be explained: which of ``samples`` they are, their names, whether their labels are known, and their
-    inputs as data sets hold them (default: those of ``samples``)."""
+    inputs as data sets hold them (default: those of ``samples``). ``sources``: where test samples lie."""
 
     samples: Samples
     ids_Q: Tensor
     names: list[str]
     labelled: bool = True
     inputs_Q: Tensor | None = None
+    sources: Sequence[str] = ()
 
     def read_inputs(self) -> Tensor:
         """Return their inputs as data sets hold them. (Under a frozen network ``samples`` hold features.)"""
@@ -99,6 +100,7 @@ def explain(stage1: Stage1, asked: Sequence[str] | Queries) -> dict[str, Any]:
         sums_N = torch.zeros(stage1.run.num_workers, dtype=torch.float64).index_add_(0, worker_n[ids], scores_n[ids])
         record["queries"].append({
             "query": name,
+            **({"source": queries.sources[q]} if queries.sources and queries.sources[q] != name else {}),
             **describe_text(data, read_Q[q]),
             "loss": losses_Q[q].item(),
             **predictions[q],
@@ -179,9 +181,10 @@ def find_queries(stage1: Stage1, asked: Sequence[str]) -> Queries:
 
 def select_test_samples(job: Job, ids: list[int]) -> Queries:
     """Return test samples as queries."""
-    return Queries(
-        job.test_samples, torch.tensor(ids), [f"test {i}" for i in ids], inputs_Q=job.dataset.test_inputs_m[ids]
-    )
+    data = job.dataset
+    names = [f"test {i}" for i in ids]
+    sources = [data.test_sources[i] for i in ids] if data.test_sources else []
+    return Queries(job.test_samples, torch.tensor(ids), names, inputs_Q=data.test_inputs_m[ids], sources=sources)
 
 
 def find_wrong_predictions(stage1: Stage1) -> list[int]:

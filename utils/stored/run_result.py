@@ -127,6 +127,7 @@ class Result:
     areas: under the ROC curve, by label
     model_difference: in what the model file, or that of a seed, differs from the model that was tested
     owners: of the data, where they are the workers; by the run's model or, without a consensus, by their workers'
+    compared_by: the metric of ``forecasts`` and ``leads``, where it is one of the ``others``
     own_value: the metric over the test samples of all owners that are workers, by the same models
     """
 
@@ -154,6 +155,7 @@ class Result:
     test_samples: Count = 0
     owners: list[OwnerResult] = field(default_factory=list)
     own_value: Annotated[Number | None, Key("own_test_{}")] = None
+    compared_by: str | None = None
 
     @classmethod
     def of(cls, summary: Mapping[str, Any], path: PathLike = "the summary") -> Result:

@@ -206,12 +206,14 @@ class Cause(TypedDict):
     label: str
     worker: Count
     text: str | None
+    source: str | None
 
 
 class Explanation(TypedDict):
     """An entry of explain.json: a prediction, and the training samples behind it."""
 
     query: str
+    source: str | None
     text: str | None
     predicted: str
     probability: float | None

@@ -22,6 +22,7 @@ FAR_APART = 0.05  # accuracies of the best and the worst worker, from which othe
 CLEANINGS = {"drop": "dropping wrong labels", "relabel": "replacing wrong labels"}  # by the value of --wrong_labels
 EQUAL_STEPS = "all samples for as many steps"
 MOST_LOSERS = 2  # classes, and workers, that a verdict names
+DRAWING = "drawing the plots and the report (--no-plots skips this)"
 LONGEST_NAME = 36  # letters of an owner's name that are printed
 
 # ---- a run ----------------------------------------------------------------------------------------------------------
@@ -111,10 +112,15 @@ def compare_forecasts(result: Result) -> tuple[str, bool] | None:
     """Return how a model compares with simple models on the same samples, and whether it is better than all of them;
     None where there are none. Without intervals there are only the values."""
     metric, own = result.metric, result.value
+    if result.compared_by:
+        metric = Metric(result.compared_by)
+        own = result.others.get(result.compared_by)
     if not result.forecasts or own is None:
         return None
     values = ", ".join(f"{name} {metric.format(value, False)}" for name, value in result.forecasts.items())
     values = f"{metric.words}: model {metric.format(own, False)}, {values}"
+    if result.compared_by:
+        values += " (all with the same class weights)"
     relations = relate_to_forecasts(result)
     if not relations:
         return f"test {values}", False
@@ -393,8 +399,8 @@ def describe_edge_scores(
     )
 
 
-def describe_explanations(record: Mapping[str, Any]) -> str:
-    """Return the training samples and the workers behind each prediction, in a few lines each."""
+def describe_explanations(record: Mapping[str, Any], most: int | None = None) -> str:
+    """Return the training samples and the workers behind each prediction, or behind the first ``most`` of them."""
 
     has_rows, names = record.get("has_rows"), [shorten_name(name) for name in record.get("owners", ())]
 
@@ -407,17 +413,19 @@ def describe_explanations(record: Mapping[str, Any]) -> str:
         return f"worker {k} ({names[k]})" if names else f"worker {k}"
 
     lines = []
-    for query in record["queries"]:
+    for query in record["queries"][:most]:
         probability = f" ({100 * query['probability']:.0f} %)" if "probability" in query else ""
         truth = f", label {query['truth']}" if query["truth"] is not None else ""
         name = query["query"].replace("test ", "test sample ", 1)
+        if "source" in query:
+            name += f" ({query['source']})"
         lines.append(f"{name}: predicted {query['predicted']}{probability}{truth}{quote(query)}")
         for key, effect in (("harmed", "lowest scores"), ("helped", "highest scores")):
             samples = [
                 f"sample {one['id']} (label {one['label']}, {name_worker(one['worker'])}, {one['source']}){quote(one)}"
                 for one in query[key][:3]
             ]
-            listed = "".join(f"\n    {one}" for one in samples) if has_rows else f" {', '.join(samples)}"
+            listed = "".join(f"\n    {one}" for one in samples)
             lines.append(f"  {effect}:{listed if samples else ' none'}")
         largest = sorted(enumerate(query["workers"]), key=lambda pair: -abs(pair[1]))[:3]
         lines.append(f"  by worker: {', '.join(f'{name_worker(k)} {total:+.2g}' for k, total in largest)}")

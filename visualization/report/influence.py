@@ -56,6 +56,11 @@ def _quoted(sample: Cause | Explanation) -> str:
     return f" “{sample['text'][:LETTERS]}”" if sample["text"] is not None else ""
 
 
+def _located(sample: Cause | Explanation) -> str:
+    """Return the file or the row of a sample in brackets; nothing where the record lacks it."""
+    return f" ({sample['source']})" if sample["source"] else ""
+
+
 def explanations(run: Records) -> list[Table]:
     """What ``--explain`` found: the samples to look at first for each prediction."""
     folder, rows = run.run_folder, []
@@ -67,10 +72,14 @@ def explanations(run: Records) -> list[Table]:
     for one in folder.read_explanations():
         probability = "" if one["probability"] is None else f" ({100 * one['probability']:.0f} %)"
         named = [
-            "; ".join(f"label {s['label']}, worker {owners.get(s['worker'], '?')}{_quoted(s)}" for s in causes[:3])
+            "; ".join(
+                f"label {s['label']}, worker {owners.get(s['worker'], '?')}{_located(s)}{_quoted(s)}"
+                for s in causes[:3]
+            )
             for causes in (one["harmed"], one["helped"])
         ]
-        rows.append([one["query"] + _quoted(one), one["predicted"] + probability, one["truth"] or "", *named])
+        name = one["query"] + _located(one) + _quoted(one)
+        rows.append([name, one["predicted"] + probability, one["truth"] or "", *named])
     of_scores = "training samples with the lowest scores for it", "with the highest scores"
     head = ["sample", "predicted", "label", *of_scores]
     return [Table("Training samples behind each prediction", head, rows)]
@@ -79,9 +88,9 @@ def explanations(run: Records) -> list[Table]:
 def tabulate_rows(one: Explanation, owners: Mapping[int, str]) -> Table:
     """Return the values of a row that is explained, and those of the training rows behind its prediction."""
     probability = "" if one["probability"] is None else f" ({100 * one['probability']:.0f} %)"
-    rows = [[one["query"], one["truth"] or "", "", one["text"] or ""]]
+    rows = [[one["query"] + _located(one), one["truth"] or "", "", one["text"] or ""]]
     for what, causes in ("lowest scores", one["harmed"]), ("highest scores", one["helped"]):
-        rows += [[what, s["label"], owners.get(s["worker"], "?"), s["text"] or ""] for s in causes[:3]]
+        rows += [[what + _located(s), s["label"], owners.get(s["worker"], "?"), s["text"] or ""] for s in causes[:3]]
     caption = f"{one['query']}: predicted {one['predicted']}{probability}, and the training rows behind it"
     return Table(caption, ["row", "label", "worker", "values"], rows)
 
