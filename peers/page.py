@@ -15,7 +15,7 @@ from decentralized.utils.errors import UsageError, show_text
 from decentralized.utils.stored.checked_json import Count, Estimate, Number, Record, read_json
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_metrics
-from decentralized.utils.stored.run_result import Result
+from decentralized.utils.stored.run_result import Result, spell_metric
 from decentralized.utils.stored.score_files import read_scores
 from decentralized.visualization.reading.sample_scores import load_rows
 from decentralized.visualization.report.checked_labels import list_check_parts, make_sentence, summarize_check
@@ -73,6 +73,8 @@ def compare_further(own: Result, team: TeamResult) -> list[str]:
     areas = own.others.get("auroc"), team.alone_auroc
     lines = ["AUROC: {:.3f} together, {:.3f} alone".format(*areas)] if None not in areas else []
     simple = ", ".join(f"{name} {own.metric.format(value)}" for name, value in own.forecasts.items())
+    if own.compared_by:
+        simple += f" ({spell_metric(own.compared_by)}, with the same class weights)"
     return lines + [f"simple models of your own samples: {simple}"] * bool(simple)
 
 

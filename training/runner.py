@@ -171,7 +171,7 @@ def summarize_seeds(summaries: list[dict[str, Any]]) -> dict[str, Any]:
         summary["leads"] = {name: leads_S3.mean(0).tolist() for name, leads_S3 in leads.items()}
     if all("owners" in one for one in summaries):
         summary |= average_owners(summaries, f"test_{metric.name}")
-    for key in ("constant_answer", "model_difference"):
+    for key in ("constant_answer", "model_difference", "compared_by"):
         if found := [one[key] for one in summaries if key in one]:
             summary[key] = found[0]
     if private := [one["privacy"] for one in summaries if "privacy" in one]:

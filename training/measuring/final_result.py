@@ -21,7 +21,12 @@ from decentralized.training.core.prepared_job import Job
 from decentralized.training.measuring.finetune import finetune
 from decentralized.training.measuring.model_check import check_model_file
 from decentralized.training.measuring.owner_figures import Answers, compute_answers, measure_owners
-from decentralized.training.measuring.simple_models import predict_by_simple_forecasts, predict_by_simple_models
+from decentralized.training.measuring.simple_models import (
+    predict_by_simple_forecasts,
+    predict_by_simple_models,
+    score_balanced_accuracy,
+    weigh_hits,
+)
 from decentralized.training.setup.privacy import spent, steps_made
 from decentralized.utils.statistics import paired_interval
 from decentralized.utils.stored.folder_reader import RunFolder
@@ -62,6 +67,8 @@ def compare_with_simple_models(job: Job, predicted_m: np.ndarray | None) -> dict
     the model with these predictions has (None: the result is a mean over several models)."""
     data, targets_m = job.dataset, job.dataset.test_targets_m.numpy()
     ids = job.train_ids[job.sample_weights_n[job.train_ids] > 0]
+    if job.config.class_weights and job.execution.rules.has_weighted_simple_models:
+        return compare_with_weighted_models(job, ids, predicted_m)
     for key, is_named, predict in (
         ("simple_forecasts", job.execution.rules.has_simple_forecasts, predict_by_simple_forecasts),
         ("simple_models", job.execution.rules.has_simple_models, predict_by_simple_models),
@@ -74,6 +81,26 @@ def compare_with_simple_models(job: Job, predicted_m: np.ndarray | None) -> dict
                 }
             return found
     return {}
+
+
+def compare_with_weighted_models(job: Job, train_ids: Tensor, predicted_m: np.ndarray | None) -> dict[str, Any]:
+    """Return the same of a run with ``--class_weights``. The simple models get its weights, and are compared by
+    balanced accuracy: plain accuracy favours a model that misses the rare classes."""
+    data, targets_m = job.dataset, job.dataset.test_targets_m.numpy()
+    weights_n = job.samples.task.weights(job.samples.targets_n).cpu()[train_ids].numpy()
+    predictions = predict_by_simple_models(data, train_ids, weights_n)
+    if not predictions:
+        return {}
+    comparison: dict[str, Any] = {
+        "simple_models": {name: score_balanced_accuracy(one_m, targets_m) for name, one_m in predictions.items()},
+        "compared_by": "balanced_accuracy",
+    }
+    if predicted_m is not None and len(targets_m) >= FEWEST_TO_COMPARE:
+        own_hits_m = weigh_hits(predicted_m, targets_m)
+        comparison["leads"] = {
+            name: list(paired_interval(own_hits_m, weigh_hits(one_m, targets_m))) for name, one_m in predictions.items()
+        }
+    return comparison
 
 
 def find_constant_answer(job: Job, predicted_m: np.ndarray) -> str | None:

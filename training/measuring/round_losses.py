@@ -5,13 +5,18 @@ Legend: R rows of the fleet.
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
+from collections.abc import Iterator
 
 import torch
 
-from decentralized.training.protocols import Round
+from decentralized.training.core.prepared_job import Job
+from decentralized.training.protocols import Round, check_algorithm
+from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.devices import fetch
+from decentralized.workers.parallel import distributed
 
 
 class WorkerFailed(UsageError):
@@ -61,6 +66,36 @@ def mean_loss(event: Round) -> float:
     if failed:
         raise WorkerFailed(
             f"the training loss of worker {failed[0]} is {event.train_loss_R[failed[0]].item()} in round {event.done}: "
-            "lower --lr, add --warmup_step, or continue without the worker with --on_bad_worker isolate."
+            "lower --lr."
         )
     return event.train_loss_R[event.trained_R].mean().item()
+
+
+@contextlib.contextmanager
+def advise_after_failure(job: Job) -> Iterator[None]:
+    """Add to a :class:`WorkerFailed` of the block the further remedies that this job accepts."""
+    try:
+        yield
+    except WorkerFailed as error:
+        remedies = [str(error).removesuffix(".")]
+        if not job.config.warmup_step:
+            remedies.append("add --warmup_step")
+        if may_isolate(job):
+            remedies.append("continue without the worker with --on_bad_worker isolate")
+        raise WorkerFailed(f"{', or '.join(remedies)}.") from None
+
+
+def may_isolate(job: Job) -> bool:
+    """Return whether ``--on_bad_worker isolate`` can be added to a job, and leaves it workers to train."""
+    config = job.config
+    is_split_over_processes = config.stages > 1 and distributed.world() > 1
+    if config.on_bad_worker == "isolate" or config.num_workers == 1 or is_split_over_processes:
+        return False
+    if isinstance(config, PruningConfig):  # a run that has lost a worker cannot be scored
+        return False
+    try:
+        isolating = dataclasses.replace(config, on_bad_worker="isolate")  # a configuration checks itself
+        check_algorithm(dataclasses.replace(job, config=isolating))
+    except UsageError:
+        return False
+    return True

@@ -31,9 +31,13 @@ def score_simple_models(data: Dataset, train_ids: Tensor) -> dict[str, float]:
     return {name: data.task.score(predicted_m, data.test_targets_m.numpy()) for name, predicted_m in found.items()}
 
 
-def predict_by_simple_models(data: Dataset, train_ids: Tensor) -> dict[str, np.ndarray]:
+def predict_by_simple_models(
+    data: Dataset, train_ids: Tensor, weights_n: np.ndarray | None = None
+) -> dict[str, np.ndarray]:
     """Fit each model to all of these samples, and return its predictions for the test samples; nothing for other data
-    than tables and classified texts. Of two models with one name the better one counts: the network must beat both."""
+    than tables and classified texts. Of two models with one name the better one counts: the network must beat both.
+    ``weights_n``: of these samples, where classes are balanced; then the better one has the higher balanced accuracy.
+    """
     is_classified, has_findings = isinstance(data.task, Classification), isinstance(data.task, Multilabel)
     is_value, parts = not (is_classified or has_findings), (data.inputs_n[train_ids], data.test_inputs_m)
     if data.reading.get("kind") == "table":
@@ -59,12 +63,35 @@ def predict_by_simple_models(data: Dataset, train_ids: Tensor) -> dict[str, np.n
             if has_findings:
                 predicted_m = predict_findings(model, inputs_n, targets_n, inputs_m)
             else:
-                predicted_m = model.fit(inputs_n, targets_n[:, 0, 0] if is_value else targets_n).predict(inputs_m)
+                fit_model(model, inputs_n, targets_n[:, 0, 0] if is_value else targets_n, weights_n)
+                predicted_m = model.predict(inputs_m)
         if isinstance(data.task, Regression) and data.task.is_nonnegative:  # as the network's predictions are
             predicted_m = predicted_m.clip(min=0)
         found.setdefault(name, []).append(predicted_m[:, None] if is_value else predicted_m)
     targets_m = data.test_targets_m.numpy()
-    return {name: max(each, key=lambda one: sign * data.task.score(one, targets_m)) for name, each in found.items()}
+    score = data.task.score if weights_n is None else score_balanced_accuracy
+    return {name: max(each, key=lambda one: sign * score(one, targets_m)) for name, each in found.items()}
+
+
+def fit_model(model: Any, inputs_n: np.ndarray, targets_n: np.ndarray, weights_n: np.ndarray | None) -> None:
+    """Fit a model of scikit-learn. Of a pipeline, the last step gets the weights of the samples."""
+    if weights_n is None:
+        model.fit(inputs_n, targets_n)
+        return
+    keyword = f"{model.steps[-1][0]}__sample_weight" if hasattr(model, "steps") else "sample_weight"
+    model.fit(inputs_n, targets_n, **{keyword: weights_n})
+
+
+def weigh_hits(predicted_m: np.ndarray, targets_m: np.ndarray) -> np.ndarray:
+    """Return 0 for each wrong prediction, and for each right one a weight by which all classes count alike."""
+    counts_C = np.bincount(targets_m)
+    weights_m = len(targets_m) / (np.count_nonzero(counts_C) * counts_C[targets_m])
+    return np.where(predicted_m == targets_m, weights_m, 0.0)
+
+
+def score_balanced_accuracy(predicted_m: np.ndarray, targets_m: np.ndarray) -> float:
+    """Return the mean over classes of their accuracy."""
+    return float(weigh_hits(predicted_m, targets_m).mean())
 
 
 def predict_findings(model: Any, inputs_n: np.ndarray, targets_nC: np.ndarray, inputs_m: np.ndarray) -> np.ndarray:
