@@ -1,7 +1,8 @@
 """Rank every labelled sample of a finished run by how likely its label is wrong, and estimate how many are.
 
     python -m decentralized check_labels results/NAME
-    python main_pruned.py --stage1_dir results/NAME --wrong_labels drop    then: train again without them
+    python main.py ... --corrections corrections.csv                       then: train with your choices in the report
+    python main_pruned.py --stage1_dir results/NAME --wrong_labels drop    or: train again without the suspects
 
 The ranking is written to results/NAME/label_check.csv, and the report shows its first samples. It covers training,
 validation and test samples, and changes none of your files. A sample is called wrong where the suggested label differs
@@ -76,6 +77,8 @@ def check_stage(stage: Path, asked: argparse.Namespace) -> None:
         folder = check.run.folder
         if asked.plots:
             publish_report(folder, stage)
+    if check.judgement.is_wrong_m.any():
+        print("correct them: choose in the report or edit label_check.csv, then train with --corrections FILE")
     if count_suspects(check):
         again = {"stage1_dir": folder if RunFolder(stage).is_stage1 else stage, "dataset_path": asked.dataset_path}
         again |= {name: value for name, value in vars(config).items() if is_own(value)}
@@ -120,13 +123,14 @@ def clean_labels(config: PruningConfig, action: str) -> dict[str, Any]:
 def publish_check(check: LabelCheck, has_plots: bool, shown: int = 0) -> None:
     """Write the results of a check, and print the verdict and so many samples."""
     from decentralized.api.label_results import write_results
-    from decentralized.training.labels.label_listing import tabulate_labels
+    from decentralized.training.labels.earlier_corrections import tabulate_for_review
 
-    table = tabulate_labels(check)
-    record = write_results(check, table, has_plots)
+    table = tabulate_for_review(check)
+    record = write_results(check, table, has_plots, has_review=True)
     print("\n".join(record["lines"]))
     if shown:
-        print(f"\n{format_rows(table.head(shown).to_dict('records'))}\n")
+        ranked = table.head(min(shown, len(check.ids_m))).drop(columns=["original", "leave_out"], errors="ignore")
+        print(f"\n{format_rows(ranked.to_dict('records'))}\n")
     print(f"all samples: {RunFolder(check.run.folder).label_table_path}")
 
 

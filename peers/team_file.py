@@ -42,6 +42,7 @@ REFUSED = {  # flags of main.py, and why a team cannot have them
         "max_train drop_samples keep_samples new_labels flip_labels worker_flips bad_data".split(),
         "each owner is one worker, with its data as they are",
     ),
+    "corrections": "each owner corrects the labels in its own files",
     "scale": "owners agree on one scaling",
     "init": "all owners start from the same model",
 }

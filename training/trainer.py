@@ -42,6 +42,7 @@ from decentralized.training.storage import checkpoint, kept_models
 from decentralized.training.storage.described_columns import say_columns, write_columns
 from decentralized.training.storage.legacy import rename_first_tensors
 from decentralized.training.storage.same_run import check_same_run, follow_stored_rules
+from decentralized.training.storage.stored_corrections import store_corrections
 from decentralized.utils.config.conditions import asks_graph
 from decentralized.utils.early_stopping import EarlyStopping
 from decentralized.utils.errors import UsageError
@@ -211,6 +212,8 @@ class Trainer:
             texts = texts_of(self.job.dataset, self.job.dataset.inputs_n, LONGEST_TEXT)
             write_sources(self.run_dir, texts, RunFolder.texts_path.name)
         write_columns(self.job, self.run_dir)
+        if self.config.corrections:
+            store_corrections(self.config.corrections, self.run_dir)
         if self.job.corruption:
             write_json(RunFolder(self.run_dir).corruption_path, self.job.corruption)
         # Last: a folder with this file is a run, whole but for its training.

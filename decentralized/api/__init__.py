@@ -16,6 +16,7 @@ from torch import nn
 
 from decentralized.api.behaviour import record_behaviour
 from decentralized.api.changed_code import check_same_code, choose_run, has_own_code, is_own_code
+from decentralized.api.correction_table import save_corrections
 from decentralized.api.inputs.containers import gather_data
 from decentralized.api.inputs.data_choice import hold_data, unpack_column
 from decentralized.api.inputs.given_parts import Gathered, fill_owners
@@ -64,6 +65,7 @@ def train(
     or paths. ``owners``: the owner of each sample. Owners become the workers. ``model``: an nn.Module, a function that
     makes one, or a name. ``graph``: a name, a networkx graph or a matrix. ``flags``: every flag of ``main.py``, such as
     ``epochs``, ``lr``, ``partition``, ``alpha``, ``protocol``, ``seed``, ``run_name`` and ``results_dir``.
+    ``corrections``: the file that a report has saved, or a DataFrame such as ``run.check_labels()`` returns.
 
     A run that is there already, with the same data and settings, is continued, or returned if it has ended;
     ``overwrite=True`` trains it again. Where the program's own code behaves otherwise than it did in that run, the new
@@ -74,6 +76,9 @@ def train(
         settings["results_dir"] = Path(settings["results_dir"]).expanduser()
     settings.setdefault("resume", not settings.get("overwrite"))
     with restore_settings(), name_keywords():
+        if settings.get("corrections") is not None:
+            results_dir = settings.get("results_dir", Config.results_dir)
+            settings["corrections"] = save_corrections(settings["corrections"], results_dir)
         settings = register_ideas(settings)
         is_named = isinstance(graph, str | os.PathLike | None)
         mode, workers = (graph, workers) if is_named else register_graph(graph, workers)

@@ -7,17 +7,26 @@ from typing import Any
 
 import pandas as pd
 
-from decentralized.data.display import as_plotted
+from decentralized.data.display import as_plotted, describe_inputs
+from decentralized.training.labels.earlier_corrections import list_corrections
 from decentralized.training.labels.label_check import LabelCheck
-from decentralized.training.labels.label_listing import format_cell, record_check
+from decentralized.training.labels.label_listing import RECORDED, format_cell, record_check
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import write_json
+from decentralized.visualization.drawing.thumbnails import draw_thumbnails
 from decentralized.visualization.spreadsheet import write_table
 
+MOST_REVIEWED = 300  # samples in the report: their pictures take up to half of a page's bytes
 
-def write_results(check: LabelCheck, table: pd.DataFrame, has_plots: bool = True) -> dict[str, Any]:
-    """Write label_check.csv, label_check.json and, of images and sequences, label_check.png. Return the record."""
-    folder, record = RunFolder(check.run.folder), record_check(check, table)
+
+def write_results(
+    check: LabelCheck, table: pd.DataFrame, has_plots: bool = True, has_review: bool = False
+) -> dict[str, Any]:
+    """Write label_check.csv, label_check.json and, of images and sequences, label_check.png. Return the record.
+    ``has_review``: the report lets the user choose corrections."""
+    folder, record = RunFolder(check.run.folder), record_check(check, table.head(len(check.ids_m)))
+    if has_review:
+        record["review"] = record_review(check, table)
     write_labels_csv(folder.label_table_path, table)
     write_json(folder.label_check_path, record)
     if has_plots and not any(suspect["content"] for suspect in record["suspects"]):
@@ -26,6 +35,29 @@ def write_results(check: LabelCheck, table: pd.DataFrame, has_plots: bool = True
         inputs_k = as_plotted(check.run.job.dataset, check.take_inputs(check.order_m[:SHOWN]))
         plot_suspects(inputs_k, record["suspects"][:SHOWN], folder.label_check_path.with_suffix(".png"))
     return record
+
+
+def record_review(check: LabelCheck, table: pd.DataFrame) -> dict[str, Any]:
+    """Return the samples that the report offers for review, and the run's corrections of all other samples."""
+    data, is_wrong_m = check.run.job.dataset, check.judgement.is_wrong_m
+    places_k = check.order_m[: min(max(RECORDED, int(is_wrong_m.sum())), MOST_REVIEWED)]
+    inputs_k = check.take_inputs(places_k)
+    contents = describe_inputs(data, inputs_k)
+    has_pictures = data.pictures or not (data.vocabulary or any(contents))
+    pictures = draw_thumbnails(as_plotted(data, inputs_k)) if has_pictures else [""] * len(places_k)
+
+    samples = []
+    for k, row in enumerate(table.head(len(places_k)).to_dict("records")):
+        sample = {name: format_cell(row[name]) for name in ("part", "sample", "source", "owner", "label", "suggested")}
+        sample["original"] = format_cell(row.get("original", row["label"]))
+        shown = {"probability": row["probability"], "content": contents[k], "picture": pictures[k]}
+        samples.append(sample | shown | {"is_wrong": bool(is_wrong_m[places_k[k]])})
+    return {
+        "kind": data.task.kind,
+        "names": list(data.task.names),
+        "samples": samples,
+        "earlier": list_corrections(table.iloc[len(places_k) :]),
+    }
 
 
 def write_labels_csv(path: str | os.PathLike[str], table: pd.DataFrame) -> None:

@@ -20,6 +20,7 @@ import torch
 from torch import Tensor
 
 from decentralized.api.changed_code import check_same_code, has_own_code
+from decentralized.api.correction_table import EARLIER
 from decentralized.api.inputs.new_inputs import find_files, find_texts, make_inputs, unpack_inputs
 from decentralized.api.inputs.user_data import GivenData, read_names
 from decentralized.api.inputs.user_series import forecast_series
@@ -31,8 +32,8 @@ from decentralized.api.user_network import restore_network
 from decentralized.networks import find_head
 from decentralized.training.core.frozen_features import take_raw_features
 from decentralized.training.export import export_model
-from decentralized.training.labels.label_check import TEST, check_labels
-from decentralized.training.labels.label_listing import tabulate_labels
+from decentralized.training.labels.earlier_corrections import list_corrections, tabulate_for_review
+from decentralized.training.labels.label_check import check_labels
 from decentralized.training.prediction.model_object import Model
 from decentralized.training.prediction.trained_model import TrainedModel, open_model
 from decentralized.training.scoring.audit import audit
@@ -128,11 +129,13 @@ class Run:
     @cached_property
     def test_samples(self) -> pd.Index:
         """The test samples, as the program calls them; :meth:`explain` takes their numbers, from 0."""
-        data = self._data
+        data, left_out = self._data, self.record.get("left_out_tests", [])
         is_given = data is not None and len(data.rows) == len(data.index)  # and not drawn
         if data is None or is_given and data.name.startswith(("data", "table")) and data.index.names[0] != "owner":
-            return pd.RangeIndex(self.summary["test_samples"])
-        return data.test_index
+            names: pd.Index = pd.RangeIndex(self.summary["test_samples"] + len(left_out))
+        else:
+            names = data.test_index
+        return names.delete(left_out) if left_out else names
 
     # ---- models -----------------------------------------------------------------------------------
 
@@ -197,16 +200,17 @@ class Run:
 
     def check_labels(self, **flags: Any) -> pd.DataFrame:
         """Return a row for every labelled sample, the most suspicious label first. Where ``suggested`` differs from
-        ``label`` that is probably wrong; ``attrs["estimate"]`` is the estimated number of wrong labels."""
+        ``label`` that is probably wrong; ``attrs["estimate"]`` is the estimated number of wrong labels. Edited or not,
+        the table can be passed to ``train`` as ``corrections``."""
         with self._configured(flags) as config:
             check = check_labels(open_finished_run(config))
             data = check.run.job.dataset
-            table = tabulate_labels(check, read_names(data.task.names, data.reading.get("labels")).tolist())
-            if self._data is not None:
-                names = self._data.index[self._data.rows].append(self._data.test_index)
-                places_m = check.ids_m + len(self._data.rows) * (check.part_m == TEST)
-                table["sample"] = names[places_m[check.order_m]].to_flat_index()
-            record = write_results(check, table)
+            classes = read_names(data.task.names, data.reading.get("labels")).tolist()
+            names_s = None if self._data is None else self._data.index[self._data.rows].append(self._data.test_index)
+            table = tabulate_for_review(check, classes, names_s)
+            record = write_results(check, table, has_review=True)
+            if earlier := list_corrections(table):
+                table.attrs[EARLIER] = earlier
             if not config.quiet:
                 say("\n".join(record["lines"]))
         return table

@@ -71,6 +71,7 @@ def cards(tmp_path, monkeypatch):
 @pytest.mark.parametrize("flags, line", [
     ("--protocol fedasync", "simulated clock"), ("--dp_noise 1", "from the seed"), ("--tokenizer bpe", "learned"),
     ("--patience 3", "common decision"), ("--flip_labels 0.1", "as they are"), ("--stages 2", "not a flag of a team"),
+    ("--corrections c.csv", "corrects the labels in its own files"),
     ("--log wandb", "not a flag of a team"), ("--dataset_path here", "not a flag of a team"), ("--lr -1", "--lr"),
     ("--protocol d2 --skip_after 5", "plain --protocol gossip"), ("--classes a", "two names"),
     ("--epoch 3", "--epochs"),

@@ -19,6 +19,9 @@ from torch import Tensor
 from decentralized.data.core.given_form import Unscaled
 from decentralized.data.core.holdout import subset, validation_split
 from decentralized.data.core.legacy import first_subset
+from decentralized.data.corrections.corrected_data import apply_corrections, remove_left_out
+from decentralized.data.corrections.correction_file import read_corrections
+from decentralized.data.corrections.matching import Corrections, match_corrections
 from decentralized.data.corruption import corrupt
 from decentralized.data.dataset_loader import Dataset, load_dataset
 from decentralized.data.partition import owners_by_size, partition
@@ -54,6 +57,7 @@ class DataSplit:
     corruption: dict[str, Any]
     all_labels: Tensor | None = None
     measure_features: Callable[[Tensor], tuple[Tensor, Tensor]] | None = None
+    corrections: Corrections | None = None
 
 
 def load_data(config: Config, **more: Any) -> Dataset:
@@ -155,12 +159,34 @@ def split_data(config: Config) -> DataSplit:
         dataset, shards, config.flip_labels, config.bad_data, derive_seed(config.seed, "corruption"),
         config.worker_flips,
     )
+    split = DataSplit(dataset, train_ids, val_ids, shards, owners, corruption)
+    if config.corrections:  # after all draws, so that parts and shards are those of the run that was reviewed
+        split = correct_split(split, match_corrections(read_corrections(config.corrections), dataset))
     if config.new_labels:
-        ids, labels = read_new_labels(config.new_labels, dataset)
-        warn_of_other_ids("--new_labels", ids, train_ids)
-        is_trained = torch.isin(ids, train_ids)
-        dataset = replace_labels(dataset, config.new_labels, ids[is_trained], labels[is_trained])
-    return DataSplit(dataset, train_ids, val_ids, shards, owners, corruption)
+        ids, labels = read_new_labels(config.new_labels, split.dataset)
+        warn_of_other_ids("--new_labels", ids, split.train_ids)
+        is_trained = torch.isin(ids, split.train_ids)
+        dataset = replace_labels(split.dataset, config.new_labels, ids[is_trained], labels[is_trained])
+        split = dataclasses.replace(split, dataset=dataset)
+    return split
+
+
+def correct_split(split: DataSplit, corrections: Corrections) -> DataSplit:
+    """Return the split with the new labels, and without the samples that are left out."""
+    dataset = apply_corrections(split.dataset, corrections)
+    shards = [remove_left_out(shard, corrections) for shard in split.shards]
+    for k, shard in enumerate(shards):
+        if len(shard) == 0:
+            raise UsageError(f"--corrections leaves out all samples of worker {k}: keep some, or use fewer workers.")
+    val_ids = remove_left_out(split.val_ids, corrections)
+    if len(val_ids) == 0:
+        raise UsageError("--corrections leaves out all validation samples: keep some, or raise --val_fraction.")
+    corruption = split.corruption
+    if corruption:  # a label that was flipped on purpose and then corrected is no longer one to find
+        is_corrected_s = corrections.is_changed_s | corrections.is_left_out_s
+        corruption = corruption | {"flipped": [i for i in corruption["flipped"] if not is_corrected_s[i]]}
+    train_ids = remove_left_out(split.train_ids, corrections)
+    return DataSplit(dataset, train_ids, val_ids, shards, split.owners, corruption, corrections=corrections)
 
 
 def check_inputs_differ(dataset: Dataset, train_ids: Tensor) -> None:

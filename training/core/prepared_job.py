@@ -19,6 +19,7 @@ from torch import Tensor, nn
 from decentralized.communication.topology import Topology
 from decentralized.communication.virtual_time import VirtualTime
 from decentralized.data.core.batches import Batches, Samples
+from decentralized.data.corrections.matching import Corrections
 from decentralized.data.dataset_loader import Dataset
 from decentralized.training.core.data_split import read_sample_ids, warn_of_other_ids
 from decentralized.training.core.frozen_features import FrozenNetwork
@@ -77,7 +78,7 @@ class Job:
     ``blueprint``: how the whole network is built again; ``published``: the revision and the digest of its weights.
     ``restarts``: rounds at which the schedule of the learning rate begins anew.
     ``decisions``: what was decided as the run went and does not follow from the configuration; checkpoints keep it, and
-    whoever replays the run reads it."""
+    whoever replays the run reads it. ``corrections``: what ``--corrections`` has done to ``dataset``."""
 
     config: Config
     execution: Execution
@@ -106,6 +107,7 @@ class Job:
     _kept: dict[str, Any] = field(default_factory=dict, repr=False)
     blueprint: dict[str, Any] = field(default_factory=dict, repr=False)
     published: dict[str, Any] | None = None
+    corrections: Corrections | None = None
 
     def once(self, name: str, compute: Callable[[], T]) -> T:
         """``compute()``, kept under a name: what a protocol derives from the configuration once."""

@@ -43,6 +43,7 @@ from decentralized.training.storage import checkpoint
 from decentralized.training.storage.legacy import use_stored_defaults
 from decentralized.training.storage.run_folder import find_run_folder
 from decentralized.training.storage.same_run import check_same_run
+from decentralized.training.storage.stored_corrections import use_stored_corrections
 from decentralized.training.storage.stored_run import StoredRun, read_stored_run
 from decentralized.training.trainer import train
 from decentralized.utils.config.from_record import read_recorded, recorded_fields, stage1_at
@@ -482,6 +483,7 @@ def sheet_of(job: Job, scores_m: np.ndarray) -> tuple[np.ndarray, np.ndarray, np
 def resolve_command(config: PruningCommand, given: Given) -> PruningConfig:
     """Return the configuration that trains and scores, with the defaults of the run that the command line names."""
     own = use_model_a(use_settings_of_run(use_stored_defaults(config, given, find_pruning_folder), given))
+    own = use_stored_corrections(own, find_pruning_folder)
     return find_run_of_main(own, given) or own
 
 

@@ -172,6 +172,7 @@ def build_on_split(
         frozen=frozen,
         blueprint=blueprint,
         published=published,
+        corrections=split.corrections,
     )
     return schedule_restarts(job)
 
@@ -372,6 +373,8 @@ def describe(job: Job) -> dict[str, Any]:
     record["task"] = {**task.record(), "metrics": [vars(metric) for metric in task.metrics]}
     if job.published:
         record["published"] = job.published
+    if job.corrections is not None:
+        record["left_out_tests"] = job.corrections.left_out_tests.tolist()
     if job.stages:
         record["stages"] = record_of(job.stages)
     if job.owners is not None and job.dataset.owners is not None:

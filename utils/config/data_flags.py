@@ -231,6 +231,10 @@ class SampleFlags:
         None, help="file with labels that replace those of training samples; a line has the id of a sample, then the "
         "number of its class, its findings or its values", metavar="FILE", marks="file",
     )
+    corrections: str | None = flag(
+        None, help="CSV file that changes labels or leaves samples out, in all parts of the data: the one that the "
+        "report saves after check_labels, or a label_check.csv", metavar="FILE", marks="file",
+    )
 
 
 @flag_group("data")

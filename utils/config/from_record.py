@@ -125,6 +125,12 @@ def _typed(source: str, name: str, value: Any, hint: Any) -> Any:
     raise UsageError(f"{source}: {name} is {reprlib.repr(value)}, which is not a valid value of --{name}.")
 
 
+def locate_copy(stage: Path, flag: str, file: str) -> Path:
+    """Return where the file of a flag lies if it is beside a record. A run copies its corrections there under a fixed
+    name: the user's own, such as label_check.csv, may be that of a result."""
+    return stage / (f"corrections{Path(file).suffix}" if flag == "corrections" else Path(file).name)
+
+
 def recorded_files(
     path: str, record: dict[str, dict[str, Any]], config: Config, given: Mapping[str, Any]
 ) -> dict[str, str]:
@@ -133,7 +139,7 @@ def recorded_files(
     then, moved = record["files"], {}
     for name in marked(type(config), "file"):
         file = getattr(config, name)
-        beside = Path(path).parent / Path(file or "").name
+        beside = locate_copy(Path(path).parent, name, file or "")
         if file and name not in given and beside.is_file():
             at_beside = file_digests(dataclasses.replace(config, **{name: str(beside)})).get(name)
             if at_beside == then.get(name) or not Path(file).is_file():

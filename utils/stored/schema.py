@@ -154,6 +154,24 @@ class Tally(TypedDict):
     called: Count
 
 
+class ReviewedSample(Suspect):
+    """A suspect with all digits of its labels. ``original``: its label before the run's corrections. ``picture``: what
+    follows 'data:image/' in the address of its picture, if it has one."""
+
+    original: str
+    picture: str
+
+
+class LabelReview(TypedDict):
+    """What the report offers for review. ``kind`` and ``names``: of the task. ``earlier``: the run's corrections of all
+    other samples, as rows of a file of corrections."""
+
+    kind: str
+    names: list[str]
+    samples: list[ReviewedSample]
+    earlier: list[dict[str, str]]
+
+
 class LabelCheck(TypedDict):
     """label_check.json. ``lines``: the result in sentences."""
 
@@ -163,6 +181,7 @@ class LabelCheck(TypedDict):
     parts: list[Tally]
     owners: list[Tally]
     suspects: list[Suspect]
+    review: LabelReview | None
 
 
 class Share(TypedDict):

@@ -46,6 +46,8 @@ def draw_suspects(inputs_k: np.ndarray, suspects: Sequence[Suspect]) -> Figure:
             (source if len(source) <= LETTERS else f"…{source[1 - LETTERS :]}", BLACK),
         )
         for k, (text, colour) in enumerate(lines):
+            if not text:
+                continue
             at = x / width, (y + side + 0.06 + 0.16 * (2 - k)) / height
             figure.text(*at, plain(text, LETTERS), color=colour, fontsize=8.5)
     return figure

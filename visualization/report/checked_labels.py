@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from typing import Any
 
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.schema import LabelCheck, Tally
-from decentralized.visualization.report.html_page import Cell, Picture, Table, Text, number
+from decentralized.utils.stored.schema import LabelCheck, LabelReview, Tally
+from decentralized.visualization.report.html_page import Cell, Picture, Review, Table, Text, number
 
 
 def summarize_check(check: LabelCheck | None) -> list[Text]:
@@ -22,6 +22,32 @@ def list_check_parts(check: LabelCheck | None, drawn: Sequence[Picture]) -> list
     """Return the sentences, the most suspicious samples, and the numbers by part and owner."""
     if check is None:
         return [*drawn]
+    review = check["review"]
+    return [
+        Text(" ".join(map(make_sentence, check["lines"]))),
+        *([*drawn, tabulate_suspects(check)] if review is None else list_review_parts(check, review)),
+        tabulate_counts("Wrong labels by part of the data", "part", check["parts"]),
+        tabulate_counts("Wrong labels by owner", "owner", check["owners"]),
+    ]
+
+
+def list_review_parts(check: LabelCheck, review: LabelReview) -> list[Text | Review]:
+    """Return the samples with their choices, and how to use them."""
+    shown, called = len(review["samples"]), sum(part["called"] for part in check["parts"])
+    sentences = [
+        f"These are the {shown:,} most suspicious samples. Choose what becomes of each, and save the file.",
+        "Then train again with the same flags, --corrections corrections.csv and, if you set one, another --run_name.",
+        "Your data are not changed.",
+    ]
+    if review["earlier"] or any(sample["original"] != sample["label"] for sample in review["samples"]):
+        sentences.append("The file includes the corrections of this run, so it replaces the earlier file.")
+    if called > shown:
+        sentences.append(f"{called - shown:,} more are probably wrong: {RunFolder.label_table_path} has all samples.")
+    return [Text(" ".join(sentences)), Review(review["kind"], review["names"], review["samples"], review["earlier"])]
+
+
+def tabulate_suspects(check: LabelCheck) -> Table:
+    """Return the most suspicious samples of a check without a review: that of a real owner, or of an older version."""
     has_content = any(one["content"] for one in check["suspects"])
     head = ["rank", "label", "suggested", "probability", *["sample"] * has_content, "source", "part", "owner"]
     rows: list[list[str | Cell]] = [
@@ -32,13 +58,7 @@ def list_check_parts(check: LabelCheck | None, drawn: Sequence[Picture]) -> list
         ]
         for rank, one in enumerate(check["suspects"], start=1)
     ]  # fmt: skip
-    return [
-        Text(" ".join(map(make_sentence, check["lines"]))),
-        *drawn,
-        Table(f"The most suspicious labels ({RunFolder.label_table_path} has all samples)", head, rows),
-        tabulate_counts("Wrong labels by part of the data", "part", check["parts"]),
-        tabulate_counts("Wrong labels by owner", "owner", check["owners"]),
-    ]
+    return Table(f"The most suspicious labels ({RunFolder.label_table_path} has all samples)", head, rows)
 
 
 def tabulate_counts(caption: str, name: str, tallies: Sequence[Tally]) -> Table:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 import math
 import os
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -84,6 +84,24 @@ class Table:
 
 
 @dataclass(frozen=True)
+class Review:
+    """Samples whose labels a reader keeps, changes or leaves out; the fields are those of ``schema.LabelReview``."""
+
+    kind: str
+    names: Sequence[str]
+    samples: Sequence[Mapping[str, Any]]
+    earlier: Sequence[Mapping[str, str]]
+    template: str = "review"
+
+    @property
+    def data(self) -> str:
+        """Return what the script needs to write the file of corrections."""
+        columns = "part", "sample", "source", "original", "label", "suggested"
+        samples = [{name: sample[name] for name in columns} for sample in self.samples]
+        return as_json({"kind": self.kind, "names": self.names, "samples": samples, "earlier": self.earlier})
+
+
+@dataclass(frozen=True)
 class Section:
     """A heading and what is under it; ``closed``: shown when asked for."""
 
@@ -125,9 +143,12 @@ def write(report: Report, path: PathLike) -> Path:
     """Render ``report`` and replace the file at ``path``. Pictures for which no room is left are linked, not shown."""
     path = Path(path)
     sections, linked = _fitting(report, path)
+    has_review = any(isinstance(part, Review) for section in sections for part in section.parts)
+    scripts = ["page.js", "page.review.js"] if has_review else ["page.js"]
+    script = "".join((HERE / name).read_text(encoding="utf-8") for name in scripts)
     text = render(
         "page.html", report=report, sections=sections, linked=linked, data=as_json(report.data),
-        css=(HERE / "page.css").read_text(encoding="utf-8"), script=(HERE / "page.js").read_text(encoding="utf-8"),
+        css=(HERE / "page.css").read_text(encoding="utf-8"), script=script,
     )  # fmt: skip
     write_atomically(path, lambda file: file.write(text.encode(errors="replace")))  # a folder need not be UTF-8
     return path

@@ -1,0 +1,9 @@
+"""Corrections of labels (``--corrections``): read the file, find its samples, and apply it to a data set in memory.
+
+    correction_file.py    the rows of the file, as text
+    label_cells.py        names and labels, as spreadsheets save them
+    matching.py           which sample each row names, and what becomes of it
+    corrected_data.py     the data set with these corrections
+
+Nothing here knows of workers or runs: one owner's samples are enough.
+"""

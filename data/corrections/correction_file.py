@@ -1,0 +1,71 @@
+"""Read a file of corrections: the one that the report saves, a label_check.csv, or a table with the same columns."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from pathlib import Path
+
+from decentralized.data.tables.notation import spell_category
+from decentralized.data.tables.table_files import plain_name, read_table, shortened
+from decentralized.utils.errors import UsageError
+
+COLUMNS = ("part", "sample", "source", "original", "label", "suggested", "leave_out")  # others are not read
+YES = ("yes", "y", "x", "1", "true")
+NO = ("", "no", "n", "0", "false")
+
+
+class BadRow(Exception):
+    """Say why a row cannot be applied. Whoever catches this adds the file and the line."""
+
+
+@dataclass(frozen=True)
+class CorrectionRow:
+    """A row as text. ``original``: the label in the data. ``label``: the one that was reviewed, which is another only
+    after an earlier correction."""
+
+    line: int
+    part: str
+    sample: str
+    source: str
+    original: str
+    label: str
+    suggested: str
+    leave_out: str
+
+    @property
+    def is_left_out(self) -> bool:
+        """Return whether the sample is to be left out."""
+        answer = spell_category(self.leave_out)
+        if answer not in (*YES, *NO):
+            raise BadRow(f"leave_out is {shortened(self.leave_out)}: write yes, or nothing")
+        return answer in YES
+
+
+@dataclass(frozen=True)
+class CorrectionFile:
+    """The rows of a file. ``separator``: of its columns; '' in a file that has types of its own."""
+
+    path: str
+    rows: list[CorrectionRow]
+    separator: str
+
+
+def read_corrections(path: str) -> CorrectionFile:
+    """Read the file. Raise :class:`UsageError` where it is no table or lacks a column."""
+    try:
+        table = read_table(Path(path)).with_names(("label", "suggested"))
+    except UsageError as error:
+        raise UsageError(f"--corrections: {error}") from error
+    names = [plain_name(name).replace(" ", "_") for name in table.cells.columns]
+    for name in COLUMNS:
+        if names.count(name) > 1:
+            raise UsageError(f"--corrections {path} has the column {name} twice: remove one.")
+    if "source" not in names and not {"part", "sample"} <= set(names):
+        raise UsageError(f"--corrections {path} names no samples: add a column source, or the columns part and sample.")
+
+    rows = []
+    for line, texts in zip(table.line_R.tolist(), table.cells.to_numpy().tolist(), strict=True):
+        cells = dict(zip(names, texts, strict=True))
+        cells.setdefault("original", cells["label"])
+        rows.append(CorrectionRow(line, **{name: cells.get(name, "") for name in COLUMNS}))
+    return CorrectionFile(path, rows, table.separator)

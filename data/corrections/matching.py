@@ -1,0 +1,149 @@
+"""Find the sample that each row of a file of corrections names, and check the row against the data.
+
+Legend: n training and validation samples, m test samples, s = n + m: all of them, in this order.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from functools import cached_property
+
+import numpy as np
+import torch
+
+from decentralized.data.core.arrays import Arrays
+from decentralized.data.corrections.correction_file import BadRow, CorrectionFile, CorrectionRow
+from decentralized.data.corrections.label_cells import LabelReader, NameIndex, make_label_reader
+from decentralized.data.tables.notation import spell_value
+from decentralized.data.tables.table_files import shortened
+from decentralized.utils.errors import UsageError
+
+PARTS = ("train", "val", "test")
+ROW_PREFIXES = ("row ", "test row ")  # of the sources of arrays and DataFrames; the program's own index follows
+
+
+@dataclass(frozen=True)
+class Corrections:
+    """What becomes of each sample of a data set. Labels are classes [s], or multi-label or regression targets [s, C].
+    ``first_test``: n, the place of the first test sample."""
+
+    sources: tuple[str, ...]
+    first_test: int
+    old_labels_s: np.ndarray
+    new_labels_s: np.ndarray
+    is_left_out_s: np.ndarray
+
+    @property
+    def is_changed_s(self) -> np.ndarray:
+        """Return which samples stay and get another label."""
+        old_sC = self.old_labels_s.reshape(len(self.sources), -1)
+        new_sC = self.new_labels_s.reshape(len(self.sources), -1)
+        is_same_sC = (old_sC == new_sC) | (np.isnan(old_sC) & np.isnan(new_sC))
+        return ~is_same_sC.all(1) & ~self.is_left_out_s
+
+    @property
+    def left_out_tests(self) -> np.ndarray:
+        """Return the numbers of the test samples that are left out."""
+        return np.flatnonzero(self.is_left_out_s[self.first_test :])
+
+    @property
+    def kept_tests(self) -> np.ndarray:
+        """Return the numbers that the remaining test samples had before the corrections."""
+        return np.flatnonzero(~self.is_left_out_s[self.first_test :])
+
+
+def match_corrections(file: CorrectionFile, data: Arrays) -> Corrections:
+    """Return what the file does to the data. Raise :class:`UsageError` where a row matches no sample, has another old
+    label than the data, or contradicts another row."""
+    reader = make_label_reader(data.task, file)
+    samples = SampleIndex(data)
+    targets_s = torch.cat([data.targets_n, data.test_targets_m]).numpy()
+    old_labels_s = targets_s[:, 0] if data.task.kind == "regression" else targets_s
+    new_labels_s = old_labels_s.copy()
+    is_left_out_s = np.zeros(len(old_labels_s), dtype=bool)
+
+    first_lines: dict[int, int] = {}
+    faults = []
+    for row in file.rows:
+        try:
+            places = select_by_label(row, samples.find(row), old_labels_s, reader)
+            place = places[0]
+            label = old_labels_s[place] if row.is_left_out else reader.read_new_label(row, old_labels_s[place])
+            if not row.is_left_out and np.array_equal(label, old_labels_s[place], equal_nan=True):
+                continue
+            if len(places) > 1:
+                raise BadRow(f"{name_sample(row)} names {len(places)} samples: give each a name or an index of its own")
+            is_same = np.array_equal(label, new_labels_s[place], equal_nan=True)
+            if place in first_lines and not (is_same and row.is_left_out == is_left_out_s[place]):
+                raise BadRow(f"line {first_lines[place]} corrects {name_sample(row)} differently: remove one of them")
+            first_lines.setdefault(place, row.line)
+            new_labels_s[place] = label
+            is_left_out_s[place] = row.is_left_out
+        except BadRow as fault:
+            faults.append(f"line {row.line}: {fault}")
+    if faults:
+        count = f" ({len(faults):,} of {len(file.rows):,} rows are refused)" if len(faults) > 1 else ""
+        raise UsageError(f"--corrections {file.path}, {faults[0]}{count}.")
+    return Corrections(samples.sources.names, samples.first_test, old_labels_s, new_labels_s, is_left_out_s)
+
+
+def select_by_label(row: CorrectionRow, places: list[int], labels_s: np.ndarray, reader: LabelReader) -> list[int]:
+    """Return the places whose sample has the old label of the row."""
+    fitting = [place for place in places if reader.has_label(row, labels_s[place])]
+    if not fitting:
+        label = reader.format_label(labels_s[places[0]])
+        raise BadRow(
+            f"the label of {name_sample(row)} is {shortened(label)} in the data, not {shortened(row.original)}: keep "
+            "the old label as it was, and write the new one under suggested"
+        )
+    return fitting
+
+
+def name_sample(row: CorrectionRow) -> str:
+    """Return the sample of a row for a message."""
+    return shortened(row.source or f"{row.part} {row.sample}")
+
+
+class SampleIndex:
+    """Find samples by their source, or else by ``part`` and ``sample``."""
+
+    def __init__(self, data: Arrays) -> None:
+        self.sources = NameIndex((*data.sources, *data.test_sources))
+        self.first_test = len(data.targets_n)
+
+    @cached_property
+    def _row_names(self) -> NameIndex | None:
+        """Return the program's own index of arrays and DataFrames; None for other data, whose samples have numbers."""
+        if not all(source.startswith(ROW_PREFIXES) for source in self.sources.names):
+            return None
+        return NameIndex(source.partition("row ")[2] for source in self.sources.names)
+
+    def find(self, row: CorrectionRow) -> list[int]:
+        """Return the places of the samples that a row may mean. Raise :class:`BadRow` where there is none."""
+        if row.source:
+            places = self.sources.find(row.source)
+            places = self._select_part(row, places) or places  # other data may have moved it to another part
+        elif row.part.lower() not in PARTS or not row.sample:
+            raise BadRow("the row names no sample: write its source, or its part (train, val or test) and sample")
+        elif self._row_names is not None:
+            places = self._select_part(row, self._row_names.find(row.sample))
+        else:
+            places = self._select_part(row, self._find_number(row))
+        if places:
+            return places
+        if "?" in row.source:  # what a spreadsheet writes for letters that its encoding lacks
+            raise BadRow(f"no sample is called {name_sample(row)}: save the file as CSV UTF-8")
+        raise BadRow(f"no sample is called {name_sample(row)}: use the data that were reviewed, or remove the row")
+
+    def _find_number(self, row: CorrectionRow) -> list[int]:
+        """Return the place of a sample id, or of the number of a test sample."""
+        number = spell_value(row.sample)
+        if not number.isdecimal() or len(number) > 18:
+            return []
+        place = int(number) + (self.first_test if row.part.lower() == "test" else 0)
+        return [place] if place < len(self.sources.names) else []
+
+    def _select_part(self, row: CorrectionRow, places: list[int]) -> list[int]:
+        """Return the places in the row's part. Training and validation count as one: the seed divides them."""
+        is_test = row.part.lower() == "test"
+        return [place for place in places if (place >= self.first_test) == is_test]
