@@ -26,6 +26,7 @@ from decentralized.data.corruption import corrupt
 from decentralized.data.dataset_loader import Dataset, load_dataset
 from decentralized.data.partition import owners_by_size, partition
 from decentralized.data.readers.tokens import rules_of
+from decentralized.training.core.image_size import choose_image_size
 from decentralized.training.core.new_labels import read_new_labels, replace_labels
 from decentralized.training.core.start_model import choose_read_options, find_start
 from decentralized.utils.config import Config
@@ -91,8 +92,9 @@ def split_ids(config: Config, dataset: Dataset) -> tuple[Tensor, Tensor]:
 
 
 def resolve_workers(config: C) -> C:
-    """Return the configuration with what it leaves to the data: its number of workers, and of tables the length of the
-    run and the smallest shard."""
+    """Return the configuration with what it leaves to the data: the size of images, its number of workers, and of
+    tables the length of the run and the smallest shard."""
+    config = choose_image_size(config, load_data)
     config = count_workers(config)
     if config.epochs is not None and config.min_shard is not None:
         return config

@@ -39,7 +39,7 @@ LABELLED = When(
     "it applies to your own labelled data",
 )
 SOUND = When(lambda c: get_reader_name(c.dataset_name) == "audiofolder", "it applies to audio")
-RESIZED = When(lambda c: c.image_size is not None, "it needs --image_size")
+RESIZED = When(lambda c: c.image_size is not None or bool(c.pretrained), "it needs --image_size")
 FIRST = When(
     lambda c: not (c.nonIID and c.dirichlet),
     "the default --dirichlet has priority (add --no-dirichlet, or use --partition preference)",
@@ -61,7 +61,8 @@ class FileFlags:
         common=True, when=DOWNLOADED,
     )
     image_size: int | None = flag(
-        None, help="resize images to N x N pixels (default: unchanged)", check=PIXELS, common=True,
+        None, help="resize images to N x N pixels (default: unchanged; if their sizes differ, the input size of a "
+        "pretrained network)", check=PIXELS, common=True,
     )
     image_fit: str | None = flag(
         None, help="--image_size: how images that are not square become square: cut off their ends (crop), add black "
