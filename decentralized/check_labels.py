@@ -20,6 +20,7 @@ from decentralized.utils.config.parser import Help, Parser, make_config
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.command import command, explain_interrupt, leave
+from decentralized.utils.process.progress import say
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.stage_folders import seeds_or_stage
 from decentralized.utils.user_code import CODE, allow_all, is_own
@@ -70,9 +71,12 @@ def check_stage(stage: Path, asked: argparse.Namespace) -> None:
     from decentralized.training.scoring.stage1 import find_pruning_folder, open_finished_run
     from decentralized.training.stage2.cleaned_run import count_suspects
     from decentralized.training.storage.run_folder import lock_run_folder
+    from decentralized.utils.stored.sentences import DRAWING
 
     with lock_run_folder(find_pruning_folder(config)):
         check = check_labels(open_finished_run(config))
+        if asked.plots and not asked.quiet:
+            say(DRAWING)
         publish_check(check, asked.plots, asked.show)
         folder = check.run.folder
         if asked.plots:
@@ -109,6 +113,8 @@ def clean_labels(config: PruningConfig, action: str) -> dict[str, Any]:
     if config.plots:
         from decentralized.visualization.plots.figures import plot_folder, plot_run
 
+        if not config.quiet:
+            say(sentences.DRAWING)
         plot_run(stage1.run_dir)
         folder = RunFolder(stage1.folder)
         if results:

@@ -46,9 +46,11 @@ from decentralized.utils.config.fields import read_type_hints
 from decentralized.utils.config.parser import make_config, read_flags
 from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.utils.process.command import restore_settings
+from decentralized.utils.process.progress import say
 from decentralized.utils.registry import DATASETS, NETWORKS, get_reader_name, knows, spell_dataset
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.formats import FORMAT, Rules
+from decentralized.utils.stored.sentences import DRAWING
 from decentralized.utils.user_code import is_own
 
 OF_TABLES = ("owner_column", "label_kind", *read_type_hints(DescriptionFlags))  # flags that arrays do not have
@@ -104,6 +106,8 @@ def train(
             if isinstance(given, HeldData):
                 given = given.describe(find_options(Run(folder)))
             if config.plots:
+                if not config.quiet:
+                    say(DRAWING)
                 Run(folder, given).report()
     return Run(folder, given)
 
@@ -236,7 +240,8 @@ def reopen_data(run: Run, data: Any, owners: Any, columns: dict[str, Any]) -> Gi
     name, held = run.config["dataset_name"], None
     flags = {flag: run.config.get(flag) for flag in ("text_column", "sample_rate")} | columns
     if not isinstance(data, str | os.PathLike | Arrays):
-        data = unpack_column(gather_data(data, owners, flags), flags)
+        rules = run.record.get("execution", {}).get("rules", FORMAT)
+        data = unpack_column(gather_data(data, owners, flags | {"rules": rules}), flags)
         if get_reader_name(name) != name:
             held = hold_data(data, flags | {"dataset_name": get_reader_name(name)}, read_reading(run).get("given"))
     given, found = name_data(data, flags) if held is None else (None, {"dataset_name": held.register()})
