@@ -1,6 +1,6 @@
 """Name what makes a test result too good: one person's rows on both sides, and a column that gives the label away.
 
-Legend: R rows.
+Legend: R rows, D distinct values, K other columns.
 """
 
 from __future__ import annotations
@@ -12,13 +12,17 @@ import numpy as np
 import pandas as pd
 
 from decentralized.data.columns.encoding import Values
-from decentralized.data.columns.guesses import FEWEST_PERSONS, is_identifier_name, names_person
+from decentralized.data.columns.guesses import FEWEST_PERSONS, is_identifier_name, names_person, split_words
 from decentralized.data.core.file_search import listed
 
 MOST_ROWS, MOST_COLUMNS = 20_000, 50  # that are looked at
 FEWEST_ROWS, FEWEST_GROUPS = 30, 10
 GIVEN_AWAY = 0.02  # of the error without the column
 ALIKE = 0.25  # of its variance in all rows has a column that stays the same within a group
+AMOUNT_WORDS = frozenset(
+    "amount balance budget calls charge charges cost costs count counts fee fees gross income minutes payment "
+    "population price profit quantity qty revenue salary sales sum total votes wage".split()
+)
 
 
 def say_given_away(values: Values, label: str, labels_R: np.ndarray, is_value: bool) -> list[str]:
@@ -67,6 +71,8 @@ def suggest_group(candidates: Mapping[str, np.ndarray], values: Values, is_test_
             continue
         others = [one for other, one in values.items() if other != name][:MOST_COLUMNS]
         is_named = is_identifier_name(name) and (name not in values or not names_person(name))  # else it is no id
+        if cells_R.dtype != object and is_amount(name, cells_R, others):
+            continue
         if is_named or (len(size_G) >= 2 * FEWEST_GROUPS and are_alike_within(group_R, others)):
             found.append((not is_identifier_name(name), -len(size_G), name, shared))
     if not found:
@@ -76,6 +82,30 @@ def suggest_group(candidates: Mapping[str, np.ndarray], values: Values, is_test_
         f"{shared:,} of {int(is_test_R.sum()):,} test rows have the same {name} as a training row: if these are rows "
         f"of one person or thing, test results are too good; --group_column {shlex.quote(name)} keeps them together"
     ]
+
+
+def is_amount(name: str, values_R: np.ndarray, others: list[np.ndarray]) -> bool:
+    """Return whether whole numbers count or measure something, so that rows with equal ones are no one person.
+
+    They do if they are called so, or are mostly round or partly negative. They also do if rows with the next larger
+    number are alike too: films of similar budgets are similar, and patients 17 and 18 are not."""
+    words = split_words(name)
+    if is_identifier_name(name):
+        return words[-1] in AMOUNT_WORDS  # phone_calls, but not payment_id
+    if AMOUNT_WORDS & set(words):
+        return True
+    rows = np.flatnonzero(np.isfinite(values_R))
+    distinct_D, place_D = np.unique(values_R[rows], return_index=True)
+    if np.mean(distinct_D % 100 == 0) > 0.5 or np.mean(distinct_D < 0) > 0.1:
+        return True
+    row_D = rows[place_D]
+    is_alike_within_K = find_alike_columns(*pair_within(number_groups(values_R)), others)
+    is_alike_nearby_K = find_alike_columns(row_D[:-1][:MOST_ROWS], row_D[1:][:MOST_ROWS], others)
+    smooth_count = int((is_alike_within_K & is_alike_nearby_K).sum())
+    # Ids are spread evenly, and a column such as the day of admission may follow them. Amounts crowd at the low end.
+    low, middle, high = np.quantile(distinct_D, [0.05, 0.5, 0.95])
+    is_skewed = middle - low < (high - low) / 3 and np.median(np.diff(distinct_D)) > 1
+    return smooth_count > (0 if is_skewed else int(is_alike_within_K.sum()) / 2)
 
 
 def number_groups(cells_R: np.ndarray) -> np.ndarray:
@@ -91,15 +121,26 @@ def count_shared(group_R: np.ndarray, is_held_R: np.ndarray) -> int:
 
 def are_alike_within(group_R: np.ndarray, others: list[np.ndarray]) -> bool:
     """Return whether rows of one group are nearly equal in two columns at least, and in a third of all."""
+    is_alike_K = find_alike_columns(*pair_within(group_R), others)
+    return bool(is_alike_K.sum() >= max(2, len(others) / 3))
+
+
+def pair_within(group_R: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
+    """Return the first and the second rows of pairs that are in one group."""
     order_R = np.argsort(group_R, kind="stable")
     is_pair = np.diff(group_R[order_R]) == 0
-    first, second = order_R[:-1][is_pair][:MOST_ROWS], order_R[1:][is_pair][:MOST_ROWS]
-    stranger, alike = np.random.default_rng(0).permutation(second), 0
+    return order_R[:-1][is_pair][:MOST_ROWS], order_R[1:][is_pair][:MOST_ROWS]
+
+
+def find_alike_columns(first: np.ndarray, second: np.ndarray, others: list[np.ndarray]) -> np.ndarray:
+    """Return in which columns [K] these pairs of rows differ far less than random pairs do."""
+    stranger = np.random.default_rng(0).permutation(second)
+    is_alike = []
     for values_R in others:
         if values_R.dtype == object:
             within, between = (np.mean(values_R[first] != values_R[other]) for other in (second, stranger))
         else:
             steps = (np.nan_to_num(values_R[first] - values_R[other]) for other in (second, stranger))
             within, between = (np.square(step).mean() for step in steps)
-        alike += bool(within < ALIKE * between)
-    return alike >= max(2, len(others) / 3)
+        is_alike.append(within < ALIKE * between)
+    return np.array(is_alike, dtype=bool)
