@@ -13,6 +13,7 @@ from decentralized.utils.files import read_bytes
 
 PACKAGES = advise_extra("pretrained")
 CONFIG, WEIGHTS = "config.json", "model.safetensors"  # the files of a network
+SENTENCE_SETTINGS = "sentence_bert_config.json"
 
 
 def import_library(library: str, user: str) -> Any:
@@ -80,14 +81,41 @@ def read_adapter(name: str) -> dict[str, Any] | None:
     return adapter
 
 
-def read_tokenizer(name: str) -> str:
+def read_tokenizer(name: str, keeps_case: bool = False, asks_base: bool = True) -> str:
+    """Return the text of a tokenizer.json that cuts texts as a network expects: in small letters, where a sentence
+    encoder asks for that. Older rules need ``keeps_case``, which ignores the request, or no ``asks_base``, which
+    ignores that of the network below an adapter."""
+    text = _read_tokenizer_files(name)
+    if keeps_case:
+        return text
+    settings = read_settings(name, SENTENCE_SETTINGS)
+    if settings is None and asks_base:
+        base = (read_adapter(name) or {}).get("base_model_name_or_path")
+        settings = read_settings(base, SENTENCE_SETTINGS) if base else None
+    if settings and settings.get("do_lower_case"):
+        return ask_hub(name, lambda: _add_lower_case(text))
+    return text
+
+
+def _add_lower_case(text: str) -> str:
+    """Return the text of a tokenizer.json that first turns capitals into small letters."""
+    tokenizers = import_library("tokenizers", "a sentence encoder")
+    tokenizer = tokenizers.Tokenizer.from_str(text)
+    tokenizer.no_truncation()
+    tokenizer.no_padding()
+    steps = [tokenizers.normalizers.Lowercase(), *filter(None, [tokenizer.normalizer])]
+    tokenizer.normalizer = tokenizers.normalizers.Sequence(steps)
+    return str(tokenizer.to_str())
+
+
+def _read_tokenizer_files(name: str) -> str:
     """Return the tokenizer.json of a network, or what transformers makes of its older files, such as vocab.txt. An
     adapter without a tokenizer has that of its base."""
     if file := find_file(name, "tokenizer.json"):
         return ask_hub(name, read_bytes(str(file), "--tokenizer", limit=10**8).decode)
     base = (read_adapter(name) or {}).get("base_model_name_or_path")
     if base and not find_file(name, "tokenizer_config.json") and not read_adapter(base):
-        return read_tokenizer(base)
+        return _read_tokenizer_files(base)
     transformers = import_library("transformers", f"--tokenizer hf:{name}")
     transformers.utils.logging.set_verbosity_error()
     found = ask_hub(name, lambda: transformers.AutoTokenizer.from_pretrained(name, trust_remote_code=False))

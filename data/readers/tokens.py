@@ -15,7 +15,7 @@ import numpy as np
 
 from decentralized.utils.errors import UsageError, advise_extra, in_short
 from decentralized.utils.files import read_bytes
-from decentralized.utils.hub import read_settings, read_tokenizer
+from decentralized.utils.hub import read_tokenizer
 from decentralized.utils.stored.formats import FORMAT, Rules
 
 BYTES, LEARNED = "bytes", "bpe"
@@ -94,22 +94,14 @@ def rules_of(asked: str, rules: int = FORMAT) -> str:
         return asked
     if asked.startswith("hf:"):
         name = asked.removeprefix("hf:")
-        found = read_tokenizer(name)
-        of_sentences = Rules(rules).has_published_use and read_settings(name, "sentence_bert_config.json")
-        return add_lower_case(found) if of_sentences and of_sentences.get("do_lower_case") else found
+        keeps_case = not Rules(rules).has_published_use
+        return read_tokenizer(name, keeps_case=keeps_case, asks_base=Rules(rules).has_all_published_settings)
     if not Path(asked).is_file():
         raise UsageError(f"--tokenizer {asked}: use {BYTES}, {LEARNED}, hf:NAME, or the path of a tokenizer.json")
     try:
         return read_bytes(asked, "--tokenizer", limit=10**8).decode()
     except UnicodeDecodeError as error:
         raise UsageError(f"--tokenizer {asked} is not a tokenizer.json: it is not UTF-8 text") from error
-
-
-def add_lower_case(text: str) -> str:
-    """Return the text of a tokenizer.json that first turns capitals into small letters."""
-    rules, normalizers = Tokenizer(text)._rules, _library().normalizers
-    rules.normalizer = normalizers.Sequence([normalizers.Lowercase(), *filter(None, [rules.normalizer])])
-    return str(rules.to_str())
 
 
 def _library() -> Any:

@@ -93,7 +93,7 @@ def of_timm(name: str) -> Build:
             raise UsageError(
                 f"cannot download the weights of timm:{name} ({reason.rstrip('.')}): use --no-pretrained."
             ) from error
-        processor = read_timm_processor(model.pretrained_cfg, shape) if is_frozen else None
+        processor = read_timm_processor(model.pretrained_cfg, shape, rules) if is_frozen else None
         if pretrained and Rules(rules).has_published_use:
             model.published = identify_timm_weights(model, processor)
         if pretrained:  # timm fits the first layer to the channels, and keeps a head of as many classes

@@ -15,10 +15,12 @@ from torch import Tensor
 from decentralized.networks.architectures.hub_wrappers import ACTIVATIONS, POOLINGS, Processor
 from decentralized.utils.errors import UsageError
 from decentralized.utils.hub import CONFIG, read_settings, read_tokenizer
+from decentralized.utils.stored.formats import FORMAT, Rules
 
 BILINEAR = 2  # as Pillow numbers interpolations
 WARPED_FROM = 384  # pixels, from which on the processor of ConvNeXt and ResNet does not crop
 OTHER_CROP = 0.015  # of white: the mean difference in a ramp that no interpolation explains
+EMBEDDING = "sentence_embedding"  # what sentence-transformers calls the pooled tokens
 POOLING_FLAGS = {"cls": "cls_token", "max": "max_tokens", "mean": "mean_tokens", "weightedmean": "weightedmean_tokens"}
 
 
@@ -33,10 +35,10 @@ def read_image_size(processor: Any) -> tuple[tuple[int, int], tuple[tuple[float,
     return (height, width), (mean, std)
 
 
-def read_processor(processor: Any, shape: Sequence[int]) -> Processor:
+def read_processor(processor: Any, shape: Sequence[int], rules: int = FORMAT) -> Processor:
     """Return what an image processor of transformers does to images of this shape."""
     if hasattr(processor, "data_config"):
-        return read_timm_processor(processor.data_config, shape)
+        return read_timm_processor(processor.data_config, shape, rules)
     asked, share = dict(processor.size), getattr(processor, "crop_pct", None)
     if type(processor).__name__.startswith("Levit"):
         share = 224 / 256
@@ -89,14 +91,18 @@ def follow_processor(name: str, processor: Any, read: Processor, shape: Sequence
     return read
 
 
-def read_timm_processor(settings: Mapping[str, Any], shape: Sequence[int]) -> Processor:
+def read_timm_processor(settings: Mapping[str, Any], shape: Sequence[int], rules: int = FORMAT) -> Processor:
     """Return what timm does to images of this shape for evaluation, by a network's ``pretrained_cfg``."""
     kept = settings["input_size"][1:]
     height, width = (int(length / (settings.get("crop_pct") or 0.875)) for length in kept)
-    is_scaled = height == width and settings.get("crop_mode") != "squash"
-    size = scale_shorter_side(shape, height) if is_scaled else (height, width)
-    size = max(size[0], kept[0]), max(size[1], kept[1])
-    corner = [round((length - part) / 2) for length, part in zip(size, kept, strict=True)]
+    if settings.get("crop_mode") == "border" and Rules(rules).has_all_published_settings:
+        size = scale_to_fit(shape, height, width)
+    else:
+        is_scaled = height == width and settings.get("crop_mode") != "squash"
+        size = scale_shorter_side(shape, height) if is_scaled else (height, width)
+        size = max(size[0], kept[0]), max(size[1], kept[1])
+    margins = [length - part for length, part in zip(size, kept, strict=True)]
+    corner = [round(margin / 2) if margin > 0 else int(margin / 2) for margin in margins]  # as timm crops and pads
     mode = "bilinear" if settings.get("interpolation") == "bilinear" else "bicubic"
     return Processor(list(size), [*corner, *kept], mode, list(settings["mean"]), list(settings["std"]), shape[0])
 
@@ -107,7 +113,13 @@ def scale_shorter_side(shape: Sequence[int], side: int) -> tuple[int, int]:
     return (side, int(side * width / height)) if height <= width else (int(side * height / width), side)
 
 
-def read_pooling(name: str) -> tuple[list[str], list[dict[str, Any]], list[str]] | None:
+def scale_to_fit(shape: Sequence[int], height: int, width: int) -> tuple[int, int]:
+    """Return the height and the width of an image that is resized until it just fits into a frame."""
+    ratio = max(shape[-2] / height, shape[-1] / width)
+    return max(1, round(shape[-2] / ratio)), max(1, round(shape[-1] / ratio))
+
+
+def read_pooling(name: str, rules: int = FORMAT) -> tuple[list[str], list[dict[str, Any]], list[str]] | None:
     """Return the poolings of a sentence encoder, the steps after them, and the folder of each step; None of another
     network. Raises UsageError where it has a module that is not known here."""
     modules = read_settings(name, "modules.json")
@@ -128,6 +140,8 @@ def read_pooling(name: str) -> tuple[list[str], list[dict[str, Any]], list[str]]
             named = said.get("pooling_mode") or flagged
             pooling = [named] if isinstance(named, str) else named
             continue
+        if Rules(rules).has_all_published_settings:
+            check_module(name, kind, said or read_settings(name, f"{folder}/{CONFIG}") or {})
         step = {"type": kind}
         if kind == "Dense":
             activation = said.get("activation_function", "Tanh").rpartition(".")[2]
@@ -140,6 +154,19 @@ def read_pooling(name: str) -> tuple[list[str], list[dict[str, Any]], list[str]]
     if not pooling or not set(pooling) <= set(POOLINGS):
         raise UsageError(f"hf:{name} pools its tokens by none of {', '.join(POOLINGS)}: choose another network.")
     return pooling, steps, folders
+
+
+def check_module(name: str, kind: str, settings: Mapping[str, Any]) -> None:
+    """Raise UsageError where a module of a sentence encoder adds its input to its output, or works on something else
+    than the embedding of the text."""
+    keys = ("module_input_name", "module_output_name")
+    unsupported = [key for key in keys if settings.get(key) not in (None, EMBEDDING)]
+    if settings.get("use_residual"):
+        unsupported.append("use_residual")
+    if unsupported:
+        raise UsageError(
+            f"hf:{name} has a module {kind} with {unsupported[0]}, which is not supported: choose another network."
+        )
 
 
 def list_tokens(config: Any, key: str) -> list[int]:

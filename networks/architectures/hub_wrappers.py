@@ -25,7 +25,7 @@ class Processor:
     """Prepare images as the publisher of a network does.
 
     size: height and width to which it is resized, by the interpolation ``mode``
-    crop: top, left, height and width of the part that is kept
+    crop: top, left, height and width of the part that is kept; where it exceeds the image, it has the colour ``mean``
     mean, std: of each channel that the network takes
     channels: of the images that are given; a grey one is repeated
     is_bounded: whether resized pixels stay between black and white
@@ -66,11 +66,15 @@ class Processor:
                 images = nn.functional.interpolate(images, size, mode=self.mode, antialias=True)
                 images = images.clamp(lowest, highest) if self.is_bounded else images
         top, left, height, width = self.crop
-        images = images[..., top : top + height, left : left + width]
+        images = images[..., max(top, 0) : top + height, max(left, 0) : left + width]
         if self.channels == 1 and len(self.mean) > 1:
             [grey_mean], [grey_std] = self.pixels
             colours = zip(self.mean, self.std, strict=True)
             images = torch.cat([images * (grey_std / std) + (grey_mean - mean) / std for mean, std in colours], -3)
+        if height > self.size[0] or width > self.size[1]:
+            above, before = max(-top, 0), max(-left, 0)
+            below, after = max(height - self.size[0] - above, 0), max(width - self.size[1] - before, 0)
+            images = nn.functional.pad(images, (before, after, above, below))  # the mean is 0 by now
         return images.flip(-3) if self.is_flipped else images
 
     def __call__(self, _: nn.Module, inputs: tuple[Tensor]) -> tuple[Tensor]:

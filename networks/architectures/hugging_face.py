@@ -79,7 +79,7 @@ def load_network(name: str) -> Callable[..., nn.Module]:
             raise UsageError(f"hf:{name} needs the number of tokens: give sizes={{'vocabulary': N}}.")
         if not Rules(rules).has_published_use:
             return list_former_builders(importlib.import_module("transformers"), name, config)[kind](*sizes, pretrained)
-        own = dataclasses.replace(source, loaded={}, missing=set())
+        own = dataclasses.replace(source, loaded={}, missing=set(), rules=rules)
         model = BUILDERS[kind](own, *sizes, pretrained)
         if pretrained:
             settings = {key: value for key, value in list_settings(model).items() if key != "vocabulary"}
@@ -107,7 +107,8 @@ def build_image_classifier(source: Source, num_outputs: int, shape: tuple[int, .
     owner, reader = source.find_owner("preprocessor_config.json"), importlib.import_module("transformers")
     processor = ask_hub(owner, lambda: reader.AutoImageProcessor.from_pretrained(owner, trust_remote_code=False))
     network = source.create_network(get_maker(ProcessedImageClassifier), is_pretrained)
-    followed = ask_hub(owner, lambda: follow_processor(owner, processor, read_processor(processor, shape), shape))
+    steps = ask_hub(owner, partial(read_processor, processor, shape, source.rules))
+    followed = ask_hub(owner, partial(follow_processor, owner, processor, steps, shape))
     model = ProcessedImageClassifier(network, **dataclasses.asdict(followed))
     return fit_head(model, source, num_outputs)
 
@@ -126,7 +127,7 @@ def build_text_classifier(
         wrapper = DecoderClassifier if hasattr(network, "score") else TextClassifier
         return fit_head(wrapper(network, vocabulary, before, after), source, num_outputs)
     owner = source.find_owner("modules.json")
-    pooling, steps, folders = ask_hub(owner, partial(read_pooling, owner)) or (["mean"], [], [])
+    pooling, steps, folders = ask_hub(owner, partial(read_pooling, owner, source.rules)) or (["mean"], [], [])
     model: Any = PooledClassifier(network, vocabulary, before, after, pooling, steps, num_outputs)
     for step, folder, layer in zip(steps, folders, model.layers, strict=True):
         if is_pretrained and step["type"] == "Dense":

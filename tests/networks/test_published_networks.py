@@ -17,7 +17,8 @@ from torch import nn
 
 from decentralized.data.readers.tokens import Tokenizer, rules_of
 from decentralized.networks import features, head, load_model
-from decentralized.networks.architectures.hugging_face import describe_network, rebuild_network
+from decentralized.networks.architectures.hub_settings import read_timm_processor
+from decentralized.networks.architectures.hugging_face import describe_network, load_network, rebuild_network
 from decentralized.networks.lora import add_lora
 from decentralized.networks.trial_pass import check_network
 from decentralized.training.prediction.text_output import written
@@ -420,3 +421,45 @@ def test_a_network_with_two_heads_gets_both_anew(tmp_path, transformers):
     config = transformers.DeiTConfig(**NETWORKS["vit"][1])
     transformers.DeiTForImageClassificationWithTeacher(config).save_pretrained(tmp_path)
     assert load(tmp_path, outputs=2, shape=(3, 16, 16))(torch.zeros(1, 3, 16, 16)).shape == (1, 2)
+
+
+# ---- settings that few networks have ---------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(("file", "setting"), [
+    ("2_Dense", {"use_residual": True}), ("2_Dense", {"module_input_name": "token_embeddings"}),
+    ("3_Normalize", {"module_output_name": "other"}),
+])  # fmt: skip
+def test_a_module_that_would_be_used_otherwise_is_refused(tmp_path, file, setting):
+    publish(tmp_path, "mpnet")
+    add_modules(tmp_path, {"pooling_mode": "mean"}, "Dense", "Normalize")
+    sizes = {"in_features": 16, "out_features": 5, "module_input_name": "sentence_embedding"}
+    write_json(tmp_path / file / "config.json", sizes | setting)
+    build = load_network(str(tmp_path))
+    with pytest.raises(UsageError, match=f"with {next(iter(setting))}, which is not supported"):
+        build(3, (6,), V, True)
+    assert build(3, (6,), V, True, rules=8).eval()(TOKENS_BT).shape == (3, 3)
+
+
+def test_an_adapter_reads_small_letters_where_its_base_does(tmp_path):
+    publish(tmp_path / "base", "mpnet")
+    write_json(tmp_path / "base" / "sentence_bert_config.json", {"do_lower_case": True})
+    write_json(tmp_path / "adapter" / "adapter_config.json", {"base_model_name_or_path": str(tmp_path / "base")})
+    tokenizers = [Tokenizer(rules_of(f"hf:{tmp_path / 'adapter'}", rules)) for rules in (9, 8)]
+    assert [tokenizer.encoded(["The film"])[0].tolist() for tokenizer in tokenizers] == [[4, 5], [3, 5]]
+
+
+@pytest.mark.parametrize(("H", "W", "share"), [(60, 90, 1.0), (91, 40, 0.875), (50, 47, 0.8), (30, 30, 1.0)])
+def test_weights_of_timm_may_ask_for_a_border(H, W, share):
+    timm = import_beside_torchvision("timm")
+    mean, std = COLOURS.values()
+    settings = dict(input_size=(3, 64, 64), interpolation="bicubic", crop_pct=share, crop_mode="border")
+    settings |= dict(mean=mean, std=std)
+    down_HW, across_HW = torch.meshgrid(torch.linspace(0, 1, H), torch.linspace(0, 1, W), indexing="ij")
+    pixels_3HW = (255 * torch.stack([down_HW, across_HW, 1 - down_HW])).round().byte()
+    expected = timm.data.create_transform(**settings)(Image.fromarray(pixels_3HW.permute(1, 2, 0).numpy()))
+    scaled_3HW = (pixels_3HW / 255 - torch.tensor(mean)[:, None, None]) / torch.tensor(std)[:, None, None]
+    prepared = read_timm_processor(settings, (3, H, W)).prepare_images(scaled_3HW[None])[0]
+    torch.testing.assert_close(prepared, expected, atol=0.03, rtol=0)
+    centre = read_timm_processor(settings | {"crop_mode": "center"}, (3, H, W))
+    assert read_timm_processor(settings, (3, H, W), rules=8) == centre

@@ -155,10 +155,28 @@ class Rules(int):
     has_ridge_for_copies = Since(9)
     # drawn test and validation sets follow the content of samples, and keep copies on one side; before, their order
     has_draw_by_content = Since(9)
-    # image files and image tensors are cropped and padded at the same pixel; before, they could be a pixel apart
+    # images of a reader that gives tensors are cropped and padded where files are; before, up to a pixel apart
     has_one_image_fit = Since(9)
     # simple models get the class weights of the run, and are compared by the metric that these weights aim at
     has_weighted_simple_models = Since(9)
+    # a header of several rows gives one name to each column; before, its other rows were titles or samples
+    has_joined_headers = Since(9)
+    # folders such as site=bonn are columns of the tables in them; before, these columns were lost
+    has_folder_columns = Since(9)
+    # durations in sheets, long whole numbers in Parquet, and short years and weights in ARFF keep their meaning
+    has_exact_cells = Since(9)
+    # published networks get the border that timm asks for; modules of sentence encoders are followed or refused
+    has_all_published_settings = Since(9)
+
+
+def record_rules(rules: int) -> dict[str, int]:
+    """Return what the ``reading`` of a model says of the rules by which tables were read; nothing before format 9."""
+    return {"rules": int(rules)} if Rules(rules).has_joined_headers else {}
+
+
+def recall_rules(reading: Mapping[str, Any]) -> Rules:
+    """Return the rules by which a model reads new tables."""
+    return Rules(reading.get("rules", Rules.before("has_joined_headers")))
 
 
 def resolve_network(name: str, rules: int) -> str:
