@@ -205,7 +205,8 @@ def _kinds_of_table(
     body = table.cells.iloc[1:].set_axis(table.cells.iloc[0], axis=1) if len(table.cells) else table.cells
     if rules.has_one_table_path:
         with contextlib.suppress(UsageError):  # its reader says what is wrong
-            body = name_table(table, wanted=[name for name in (text_column, label_column) if name]).cells
+            wanted = [name for name in (text_column, label_column) if name]
+            body = name_table(table, wanted, rules=rules).cells
     names, has_numbers = list(map(plain_name, body)), is_table(file) or suffix_of(file) in RARE_SUFFIXES
     if "pixels" in names or sum(name.startswith("pixel") for name in names) >= 16:
         return ["imagefolder"]

@@ -16,6 +16,7 @@ import pandas as pd
 from decentralized.data.columns.description import Column
 from decentralized.data.core.file_search import displayable, find_files, is_about, listed
 from decentralized.data.labelling.sample_list import PARTS
+from decentralized.data.tables.folder_columns import add_folder_columns, read_folder_columns
 from decentralized.data.tables.headers import name_table
 from decentralized.data.tables.notation import write_cells
 from decentralized.data.tables.table_files import (
@@ -30,6 +31,7 @@ from decentralized.data.tables.table_files import (
     write_cell,
 )
 from decentralized.utils.errors import UsageError
+from decentralized.utils.stored.formats import FORMAT, Rules
 
 SUBMISSION = re.compile(r"submission", re.IGNORECASE)  # the form of an answer, on Kaggle
 EXACT = 2**53  # whole numbers that a float64 tells apart
@@ -50,7 +52,7 @@ class Source:
         return [f"{self.place} {row}" for row in (self.table.line_R if self.names is None else self.names)]
 
 
-def read_sources(path: Path, labels: Collection[str]) -> tuple[list[Source], list[str]]:
+def read_sources(path: Path, labels: Collection[str], rules: int = FORMAT) -> tuple[list[Source], list[str]]:
     """Return the tables of a file or a folder, and notes. ``labels``: what the column to predict may be called."""
     files = [path] if path.is_file() else _find_tables(path)
     beside = [file for file in files if SUBMISSION.search(file.name) or is_about(file.name)]
@@ -59,13 +61,15 @@ def read_sources(path: Path, labels: Collection[str]) -> tuple[list[Source], lis
     sources, beside = [], [file for file in beside if file not in files]
     for file in files:
         try:
-            table = name_table(read_table(file), labels)
+            table = name_table(read_table(file, rules=rules), labels, rules=rules)
         except UsageError:
             if file.suffix.lower() != ".txt" or all(one.suffix.lower() == ".txt" for one in files):
                 raise
             beside.append(file)  # it describes the data, say
             continue
         inside = file.relative_to(path) if path.is_dir() else Path(file.name)
+        if Rules(rules).has_folder_columns:
+            table = add_folder_columns(table, read_folder_columns(inside))
         words = [file.stem, *inside.parts[:-1]] if path.is_dir() else []
         part = next((PARTS[word.lower()] for word in words if word.lower() in PARTS), "")
         sources.append(Source(table, f"{displayable(str(inside))}, line", part))

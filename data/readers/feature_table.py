@@ -41,10 +41,12 @@ from decentralized.data.core.kinds import SampleKind
 from decentralized.data.labelling.sample_list import OUTCOMES
 from decentralized.data.readers import legacy
 from decentralized.data.tables.cell_values import MARKS
+from decentralized.data.tables.folder_columns import add_folder_columns, read_folder_columns
 from decentralized.data.tables.headers import name_table
 from decentralized.data.tables.notation import read_categories
 from decentralized.data.tables.table_files import Table, plain_name, read_table
 from decentralized.utils.errors import UsageError
+from decentralized.utils.stored.formats import recall_rules, record_rules
 
 NOT_KNOWN = "not known to the model"
 WHY_LEFT_OUT = {
@@ -69,7 +71,7 @@ def table(path: Path, options: ReadOptions) -> Arrays:
     if not options.rules.has_described_columns:
         return legacy.table(path, options)
     described = read_column_file(options.columns) if options.columns else {}
-    sources, notes = read_sources(path, list_named_labels(options, described) or OUTCOMES)
+    sources, notes = read_sources(path, list_named_labels(options, described) or OUTCOMES, options.rules)
     arrays = make_samples(sources, options, str(path)).arrays
     return replace(arrays, notes=(*notes, *arrays.notes))
 
@@ -102,7 +104,7 @@ def make_samples(
     notes += [say_features(labels, features), *of_guesses, *dict.fromkeys(note for _, own in found for note in own)]
     notes += [*left_out, *of_features, *rows.notes, *say_leaks(tables, columns, values, rows)]
     reading: dict[str, Any] = {"kind": "table", "columns": [one.record() for one in features], "label": rows.label}
-    reading |= {"is_described": True, "is_robust": True}
+    reading |= {"is_described": True, "is_robust": True, **record_rules(options.rules)}
     if any("has no names" in note for note in tables[0].notes):
         reading["unnamed"] = [one.name for one in columns]
     if labels[0].kind == "value":
@@ -128,6 +130,8 @@ def say_leaks(tables: Sequence[Table], columns: Sequence[Column], values: Values
     persons = [one for one in columns if one.remark == guesses.IDENTIFIER]
     candidates = {one.name: read_categories(join_cells(tables, one).iloc[rows.kept_R]).to_numpy() for one in persons}
     candidates |= {name: one for name, one in values.items() if one.dtype == object or not np.nansum(one % 1)}
+    with_units = {one.name for one in columns if one.unit}
+    candidates = {name: cells_R for name, cells_R in candidates.items() if name not in with_units}
     return notes + suggest_group(candidates, values, rows.part_R == "test")
 
 
@@ -230,16 +234,22 @@ def say_features(labels: Sequence[Column], features: Sequence[Column]) -> str:
 def encode_table(file: Path, reading: Mapping[str, Any]) -> tuple[Table, Tensor, list[str]]:
     """Return a new table with its cells as they are, the inputs [R, 1, F] of its rows as a model takes them, and notes
     on what the model does not know. Raises UsageError where columns are missing."""
+    rules = recall_rules(reading)
     if not reading.get("is_described"):
         _, inputs_RF, notes = legacy.encode_table(file, reading)
-        return legacy.find_rows(read_table(file)), inputs_RF, notes
-    whole = read_table(file)
+        return legacy.find_rows(read_table(file, rules=rules)), inputs_RF, notes
+    whole = read_table(file, rules=rules)
     wanted, unnamed = [one["name"] for one in reading["columns"]], list_unnamed(reading, whole.cells.shape[1])
-    found = name_table(whole, wanted, unnamed, is_new=True)
+    found = name_table(whole, wanted, unnamed, is_new=True, rules=rules)
+    if rules.has_folder_columns:
+        needed = set(map(plain_name, wanted))
+        of_folders = read_folder_columns(file.absolute())
+        of_folders = {name: cell for name, cell in of_folders.items() if plain_name(name) in needed}
+        found = add_folder_columns(found, of_folders)
     inputs_RF, notes = encode_rows(found, reading)
     has_breaks = any("\n" in "".join(found.cells[name]) for name in found.cells)
     empty = 0 if has_breaks or not len(whole.line_R) else int(np.ptp(whole.line_R)) + 1 - len(whole.line_R)
-    dropped = [note for note in found.notes if "left out" in note or "sheet" in note]
+    dropped = [note for note in found.notes if "left out" in note or "sheet" in note or "the header" in note]
     return found, inputs_RF, [*dropped, *notes, *[f"empty rows left out: {empty:,}"] * bool(empty)]
 
 

@@ -41,7 +41,7 @@ def read_pixel_tables(path: Path, options: ReadOptions) -> Arrays | None:
         return None
     is_one_path = options.rules.has_one_table_path
     if is_one_path:
-        cells, source_R, part_R, notes = _read_rows(path, options.label_column)
+        cells, source_R, part_R, notes = _read_rows(path, options.label_column, options.rules)
     else:
         rows = legacy.read_rows(path)
         cells, source_R, part_R, notes = rows.cells, rows.source_R, rows.part_R, []
@@ -101,10 +101,10 @@ def read_pixel_tables(path: Path, options: ReadOptions) -> Arrays | None:
     )  # fmt: skip
 
 
-def _read_rows(path: Path, label: str | None) -> tuple[pd.DataFrame, np.ndarray, np.ndarray, list[str]]:
+def _read_rows(path: Path, label: str | None, rules: int) -> tuple[pd.DataFrame, np.ndarray, np.ndarray, list[str]]:
     """Return the cells of all tables, the place and the part of each row, and notes."""
     labels = [label] if label else LABELS
-    sources, beside = read_sources(path, labels)
+    sources, beside = read_sources(path, labels, rules)
     sources, notes = match_sources(sources, labels)
     tables = [source.table for source in sources]
     source_R = np.array([row for source in sources for row in source.name_rows()], dtype=object)

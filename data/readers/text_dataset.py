@@ -26,7 +26,7 @@ from decentralized.data.tasks.regression import Regression
 from decentralized.data.tasks.task import Task
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.machine import memory
-from decentralized.utils.stored.formats import Rules
+from decentralized.utils.stored.formats import Rules, recall_rules, record_rules
 
 TEST_SHARE = 0.2  # of each owner's text, where nothing says what is for testing
 
@@ -64,6 +64,7 @@ def make_samples(found: Found, options: ReadOptions, where: str) -> Arrays:
         arrays = _classes(texts, tokenizer, options, found.target)
     reading = {"kind": "text", "tokenizer": tokenizer.rules}
     reading |= {"text_column": options.text_column} if options.text_column else {}
+    reading |= record_rules(options.rules)
     return replace(
         arrays, skipped=tuple(skipped), notes=(*found.notes, *notes, *arrays.notes), vocabulary=tokenizer.size,
         reading=reading,
@@ -124,7 +125,7 @@ def decode_texts(files: list[str], samples: SampleKind) -> tuple[list[str], Tens
     found = []
     for file in files:
         if suffix_of(Path(file)) in TABLES:
-            found += rows_of_text(Path(file), samples.reading.get("text_column"))
+            found += rows_of_text(Path(file), samples.reading.get("text_column"), recall_rules(samples.reading))
         elif (whole := text_of(Path(file))[0]).strip():
             found.append((file, whole))
         else:

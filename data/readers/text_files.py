@@ -33,6 +33,7 @@ from decentralized.data.labelling.label_columns import (
 from decentralized.data.labelling.label_tables import read_label_columns
 from decentralized.data.labelling.label_targets import read_flags
 from decentralized.data.labelling.sample_list import LABEL_COLUMNS, PARTS, SUBMISSION, Found, Kind, Sample
+from decentralized.data.tables.folder_columns import add_folder_columns, read_folder_columns
 from decentralized.data.tables.headers import name_table
 from decentralized.data.tables.notation import read_categories
 from decentralized.data.tables.table_files import (
@@ -109,6 +110,9 @@ def read_texts(path: Path, options: ReadOptions) -> Found:
         with long_cells():
             read = [(read_table(file, rules=options.rules), part) for file, part in parts]
         named = [(_named(table, options.text_column, options.rules), part) for table, part in read]
+        if options.rules.has_folder_columns and path.is_dir():
+            named = [(add_folder_columns(table, read_folder_columns(table.file.relative_to(path))), part)
+                     for table, part in named]  # fmt: skip
         found = read_rows(path, named, options)
         found.skipped += say_skipped(about, "a description of the tables", "descriptions of the tables")
         return found
@@ -323,13 +327,13 @@ def text_column_of(table: Table, asked: str | None, rules: int = FORMAT) -> pd.S
     return None if column is None else named.cells[column]
 
 
-def rows_of_text(file: Path, known: str | None = None) -> list[tuple[str, str]]:
+def rows_of_text(file: Path, known: str | None = None, rules: int = FORMAT) -> list[tuple[str, str]]:
     """The texts of a new table, each with its place. ``known``: their column in the training. Raises UsageError where
     no column is called so, or as theirs usually are."""
     with long_cells():
-        whole = read_table(file)
+        whole = read_table(file, rules=rules)
         has_known = known and plain_name(known) in map(plain_name, whole.cells.iloc[:SAMPLE].to_numpy().flat)
-        table = _named(whole, known if has_known else None)
+        table = _named(whole, known if has_known else None, rules)
     column = find_column(table.cells, known if has_known else None, TEXT_COLUMNS, "text_column")
     if column is None:
         names = listed(list(table.cells), most=6)
@@ -346,7 +350,7 @@ def _named(table: Table, asked: str | None, rules: int = FORMAT) -> Table:
     """The rows below the one that names the columns; in older formats the first one, but for titles, which have fewer
     cells."""
     if Rules(rules).has_one_table_path and len(table.cells):
-        return name_table(table, wanted=[asked] if asked else TEXT_COLUMNS)
+        return name_table(table, wanted=[asked] if asked else TEXT_COLUMNS, rules=rules)
     upper = table.cells.iloc[:SAMPLE]
     filled_R = (upper != "").sum(axis=1).to_numpy()
     wanted = {plain_name(name) for name in ([asked] if asked else TEXT_COLUMNS)}

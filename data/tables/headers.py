@@ -13,11 +13,12 @@ import numpy as np
 import pandas as pd
 
 from decentralized.data.tables.cell_values import times
+from decentralized.data.tables.header_rows import MOSTLY as MOSTLY, Header, join_header_rows
 from decentralized.data.tables.notation import NO_NUMBER, parse_amounts
 from decentralized.data.tables.table_files import SAMPLE, Table, one_line, plain_name, shortened
 from decentralized.utils.errors import UsageError
+from decentralized.utils.stored.formats import FORMAT, Rules
 
-MOSTLY = 0.8  # of the cells of a column, by which its kind is decided
 LAST = 6  # rows, among which totals and footnotes stand
 TOTAL = re.compile(
     r"(?:grand |sub-? ?)?(?:totals?|totale|totaal|sum|summe|somme|suma|gesamt(?:ergebnis|summe)?|insgesamt"
@@ -30,7 +31,9 @@ STATISTIC = re.compile(r"sd|std\.?|st\.? ?dev\.?|standard deviation|min(?:imum)?
 FOOTNOTE = re.compile(r"[*#©`]|(?:sources?|notes?|quelle|stand)\b|(?:\S+ ){3}", re.IGNORECASE)
 
 
-def name_table(table: Table, wanted: Collection[str] = (), known: Sequence[str] = (), is_new: bool = False) -> Table:
+def name_table(
+    table: Table, wanted: Collection[str] = (), known: Sequence[str] = (), is_new: bool = False, rules: int = FORMAT
+) -> Table:
     """Return the rows of data with the names of their columns, and with notes on the rows that are left out.
 
     ``wanted``: names of which the header has some, if there is one. ``known``: the columns of a table without a header
@@ -41,13 +44,23 @@ def name_table(table: Table, wanted: Collection[str] = (), known: Sequence[str] 
     header, has_names = (0, True) if table.types else find_header(table.cells.iloc[:SAMPLE], wanted)
     notes = [f"the lines above line {table.line_R[header]} are left out"] if header else []
     K = table.cells.shape[1]
-    if has_names and not (known and not _has_any(table.cells.iloc[header], wanted)):
+    joined = None
+    if Rules(rules).has_joined_headers and not table.types:
+        joined = join_header_rows(table, header, has_names, wanted, is_new)
+    if joined and not _has_only_units(table, joined, is_new):
+        header = joined.last
+        names = joined.names
+        first_line = table.line_R[joined.first]
+        notes = [f"the lines above line {first_line} are left out"] if joined.first else []
+        notes.append(f"the header has {header - joined.first + 1} rows, from line {first_line} on, which are joined")
+    elif has_names and not (known and not _has_any(table.cells.iloc[header], wanted)):
         names = [one_line(name) for name in table.cells.iloc[header]]
     else:
         header, names = header - 1, list(known) if len(known) == K else [f"column {k + 1}" for k in range(K)]
         notes.append(f"the first row has no names, so columns are called column 1 to column {K}")
     if twice := [name for name, count in pd.Series(names).value_counts().items() if name and count > 1]:
-        raise UsageError(f"{table.file}: the column {twice[0]!r} is duplicated: rename or delete one")
+        where = ", whose header has several rows" if joined else ""
+        raise UsageError(f"{table.file}{where}: the column {twice[0]!r} is duplicated: rename or delete one")
     if not table.separator:  # no separator can have slipped in, so a cell beside the table is a remark
         names = [name or f"column {k + 1}" for k, name in enumerate(names)]
     types = dict(table.types)
@@ -56,6 +69,15 @@ def name_table(table: Table, wanted: Collection[str] = (), known: Sequence[str] 
         types = {name: "number" if has else "text" for name, has in zip(names, has_numbers_K, strict=True)}
     below = replace(table.below(header, names), notes=(*table.notes, *notes), types=types, is_number_RK=None)
     return below if table.types else leave_out_summaries(below, is_new)
+
+
+def _has_only_units(table: Table, header: Header, is_new: bool) -> bool:
+    """Return whether the second row of a header adds no name, and :func:`leave_out_summaries` takes it for units."""
+    if header.last > header.first + 1 or header.names != list(map(one_line, table.cells.iloc[header.first])):
+        return False
+    cells = table.cells.iloc[header.last : header.last + SAMPLE]
+    numeric = [name for name in cells.columns[:SAMPLE] if _is_numeric(cells[name])]
+    return len(cells) >= 3 and _has_units(cells, numeric, is_new)
 
 
 def find_header(upper: pd.DataFrame, wanted: Collection[str] = ()) -> tuple[int, bool]:

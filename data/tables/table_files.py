@@ -11,6 +11,7 @@ Legend: R rows, K columns.
 from __future__ import annotations
 
 import csv
+import datetime
 import gzip
 import io
 import lzma
@@ -184,14 +185,15 @@ def read_table(file: Path, whole: bool = False, rules: int = FORMAT, beginning: 
 def _read_cells(file: Path, whole: bool, rules: int, beginning: bool) -> Table:
     suffix, rows = suffix_of(file), SAMPLE if beginning else None
     if suffix == ".parquet" or suffix in SHEETS:
-        return _typed(file, partial(_parquet, rows=rows) if suffix == ".parquet" else partial(_sheet, rules, rows))
+        return _typed(file, partial(_parquet if suffix == ".parquet" else _sheet, rules, rows))
     if suffix in LINES:
         return _objects(file, beginning)
     text, encoding = text_of(file, beginning)
     notes = [f"in {encoding}"] if encoding != "UTF-8" else []
     if suffix == ".arff" and Rules(rules).has_one_table_path:
         _check_room(file, text.count(",") + text.count("\n"))
-        cells, line_R, types = parse_arff(file, text)
+        cells, line_R, types, of_arff = parse_arff(file, text, rules)
+        notes += of_arff
         return _trimmed(Table(file, cells, line_R, "", tuple(notes), types={one_line(k): v for k, v in types.items()}))
     hint = re.match(r"sep=(.)\n", text)  # for Excel
     if Rules(rules).has_one_table_path:
@@ -394,7 +396,24 @@ def _sheet(rules: int, rows: int | None, file: Path, data: bytes) -> tuple[pd.Da
     others = [repr(one_line(name)) for name, count in filled.items() if count and name != fullest]
     left_out = f"only the sheet {one_line(fullest)!r} is read, not {', '.join(others[:3])}"
     notes = (left_out + ", ..." * (len(others) > 3),) if others else ()
-    return sheets[fullest], 1, notes
+    sheet = sheets[fullest]
+    if Rules(rules).has_exact_cells:
+        for k in sheet:
+            sheet[k] = _convert_durations(sheet[k])
+    return sheet, 1, notes
+
+
+def _convert_durations(column: pd.Series) -> pd.Series:
+    """Return a column with its durations in seconds. Among durations, a cell in the format of a clock is one too."""
+    if not any(isinstance(value, datetime.timedelta) for value in column):
+        return column
+
+    def convert(value: Any) -> Any:
+        if isinstance(value, datetime.time):
+            value = datetime.datetime.combine(datetime.date.min, value) - datetime.datetime.min
+        return value.total_seconds() if isinstance(value, datetime.timedelta) else value
+
+    return pd.Series([convert(value) for value in column], index=column.index, dtype=object)
 
 
 def _count_filled(sheet: pd.DataFrame) -> int:
@@ -407,7 +426,7 @@ def class_names(metadata: dict[bytes, bytes] | None) -> dict[str, list[str]]:
     return {name: about["names"] for name, about in features.items() if isinstance(about, dict) and about.get("names")}
 
 
-def _parquet(file: Path, data: bytes, rows: int | None = None) -> tuple[pd.DataFrame, int, tuple[str, ...]]:
+def _parquet(rules: int, rows: int | None, file: Path, data: bytes) -> tuple[pd.DataFrame, int, tuple[str, ...]]:
     from pyarrow import parquet
 
     found = parquet.ParquetFile(io.BytesIO(data))
@@ -422,9 +441,32 @@ def _parquet(file: Path, data: bytes, rows: int | None = None) -> tuple[pd.DataF
         if name in table:
             table[name] = table[name].map(dict(enumerate(classes)))
     if table.index.name is not None or isinstance(table.index, pd.DatetimeIndex | pd.MultiIndex):
-        table = table.reset_index()
+        table = _move_index_to_columns(table)
+    if Rules(rules).has_exact_cells:
+        _restore_whole_numbers(table, found)
     names = pd.DataFrame([list(map(str, table.columns))], columns=table.columns, dtype=object)
     cells = pd.concat([names, table.astype(object)])
     cells.attrs = {"types": find_types(table)}
     return cells, 0, ()
+
+
+def _move_index_to_columns(table: pd.DataFrame) -> pd.DataFrame:
+    """Return a table with its index as columns. A level that repeats a column is dropped, and one that only shares its
+    name is called 'NAME (index)'."""
+    shared = [name for name in table.index.names if name is not None and name in table]
+    repeated = [name for name in shared if table.index.get_level_values(name).equals(pd.Index(table[name]))]
+    renamed = table.rename_axis([f"{name} (index)" if name in shared else name for name in table.index.names])
+    return renamed.reset_index().drop(columns=[f"{name} (index)" for name in repeated])
+
+
+def _restore_whole_numbers(table: pd.DataFrame, parquet_file: Any) -> None:
+    """Read those columns of whole numbers again that pandas has made floats because a cell is empty: floats do not
+    tell long ids apart."""
+    from pyarrow import types
+
+    whole = [column.name for column in parquet_file.schema_arrow if types.is_integer(column.type)]
+    rounded = [name for name in whole if name in table and table[name].dtype.kind == "f"]
+    for name in rounded:
+        values = parquet_file.read([name]).column(name)[: len(table)].to_pylist()
+        table[name] = pd.Series(values, index=table.index, dtype=object)
 

@@ -29,6 +29,7 @@ IN_PARTS = ("year", "month", "day", "hour")
 RUN_TOGETHER = re.compile(  # a date and a time of the day, as 2003122418 or 200312241800
     r"(19|20)\d\d(0[1-9]|1[0-2])(0[1-9]|[12]\d|3[01])([01]\d|2[0-4])([0-5]\d){0,2}"
 )
+ONE_HEADER_ROW = Rules.before("has_joined_headers")  # the first time shows where data begin
 WRITTEN = {"ymd": "year first", "dmy": "day first", "mdy": "month first"}
 
 
@@ -78,11 +79,11 @@ def _name_rows(raw: Table, header: int, first: int, names: list[str]) -> Table:
     """Return the rows from the first time on with their names. The times show where data begin, which the other cells
     cannot where sites have numbers for names."""
     if header < 0:
-        return name_table(raw, known=names)
+        return name_table(raw, known=names, rules=ONE_HEADER_ROW)
     rows = raw.select([header, *range(first, len(raw.cells))])
     notes = [f"the lines above line {raw.line_R[header]} are left out"] * (header > 0)
     notes += ["the lines between the names and the first time are left out as units"] * (first > header + 1)
-    return name_table(replace(rows, notes=(*raw.notes, *notes)), wanted=names)
+    return name_table(replace(rows, notes=(*raw.notes, *notes)), wanted=names, rules=ONE_HEADER_ROW)
 
 
 def _first_time(raw: Table, rules: int) -> tuple[bool, int, int]:

@@ -209,7 +209,7 @@ def encode_own_table(
     reading = {"kind": "table", "columns": [one.record() for one in features], "label": label}
     return replace(
         arrays, inputs_n=inputs_R1F[~is_test_R], test_inputs_m=inputs_R1F[is_test_R], notes=(*arrays.notes, *notes),
-        reading=reading | {"is_described": True, "is_robust": True},
+        reading=reading | {"is_described": True, "is_robust": True, **arrays.reading},
         description=tuple(tabulate_column(one, join_cells(table.tables, one), None) for one in described),
     )  # fmt: skip
 

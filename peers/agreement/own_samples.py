@@ -33,6 +33,7 @@ from decentralized.utils.config.fields import select_group
 from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError
 from decentralized.utils.random import derive_seed
+from decentralized.utils.stored.formats import record_rules
 
 KINDS = {"imagefolder": "images", "table": "a table", "text": "texts"}
 
@@ -87,7 +88,7 @@ def read_own_table(config: Config) -> tuple[Arrays, OwnTable, str]:
     path = Path(str(config.dataset_path)).expanduser()
     options = ReadOptions(**select_group(config, ReaderFlags), rules=config.rules_in_force)
     described = read_column_file(options.columns) if options.columns else {}
-    sources, notes = read_sources(path, list_named_labels(options, described) or OUTCOMES)
+    sources, notes = read_sources(path, list_named_labels(options, described) or OUTCOMES, options.rules)
     sources, of_files = match_sources(sources, list_named_labels(options, described) or find_label(sources, OUTCOMES))
     tables = [source.table for source in sources]
     names = set(map(plain_name, tables[0].cells))
@@ -105,7 +106,7 @@ def read_own_table(config: Config) -> tuple[Arrays, OwnTable, str]:
         no_inputs_R[~is_test_R], rows.targets_R[~is_test_R], no_inputs_R[is_test_R], rows.targets_R[is_test_R],
         rows.task, skipped=rows.skipped, notes=(*notes, *of_files, *of_guesses, *rows.notes),
         sources=tuple(rows.source_R[rows.part_R != "test"]), test_sources=tuple(rows.source_R[rows.part_R == "test"]),
-        val_n=is_val_n if is_val_n.any() else None,
+        val_n=is_val_n if is_val_n.any() else None, reading=record_rules(options.rules),
         group_n=None if rows.group_R is None else torch.from_numpy(rows.group_R)[~is_test_R],
     )  # fmt: skip
     digest = hashlib.sha256()

@@ -19,7 +19,7 @@ from decentralized.data.readers.time_series.series_files import Series, read_ser
 from decentralized.data.readers.time_series.windows import MOST_GAPS, latest, moment, series_files
 from decentralized.utils.errors import UsageError, refusal
 from decentralized.utils.registry import PICTURES, load
-from decentralized.utils.stored.formats import Rules
+from decentralized.utils.stored.formats import Rules, recall_rules
 
 if TYPE_CHECKING:
     from decentralized.training.prediction.trained_model import TrainedModel
@@ -99,7 +99,7 @@ def forecast_sites(model: TrainedModel, series: Series, where: str, errors: list
 
 def choose_options(reading: Mapping[str, Any]) -> ReadOptions:
     """Return the options by which new tables are read as those of a training."""
-    options = ReadOptions(date_order=reading["date_order"])
+    options = ReadOptions(date_order=reading["date_order"], rules=recall_rules(reading))
     if "notation" not in reading:
         options = replace(options, decimal_mark=reading["decimal_mark"], rules=Rules.before("has_one_table_path"))
     return options

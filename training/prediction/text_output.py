@@ -17,6 +17,7 @@ from decentralized.data.readers.text_files import TABLES, rows_of_text
 from decentralized.data.readers.tokens import Tokenizer
 from decentralized.data.tables.table_files import one_line, suffix_of
 from decentralized.utils.errors import UsageError, refusal
+from decentralized.utils.stored.formats import recall_rules
 
 if TYPE_CHECKING:
     from decentralized.training.prediction.trained_model import TrainedModel
@@ -63,7 +64,7 @@ def _read_tables(model: TrainedModel, files: list[str], top: int) -> int:
     refused = []
     for file in files:
         try:
-            rows = rows_of_text(Path(file), model.reading.get("text_column"))
+            rows = rows_of_text(Path(file), model.reading.get("text_column"), recall_rules(model.reading))
         except UsageError as error:
             refused.append(error)
             continue

@@ -11,6 +11,7 @@ from decentralized.data.tables.headers import name_table
 from decentralized.data.tables.notation import choose_marks, parse_amounts, spell_value
 from decentralized.data.tables.table_files import Table, plain_name
 from decentralized.utils.errors import UsageError
+from decentralized.utils.stored.formats import FORMAT
 
 DEGREES = (("longitude", "lon", "long", "lng", "länge", "laengengrad"), ("latitude", "lat", "breite", "breitengrad"))
 PLANE = (("x", "easting"), ("y", "northing"))
@@ -18,10 +19,12 @@ SITES = ("site", "station", "name", "id", "location", "city", "standort", "messs
 SIGNS = ({"": 1, "E": 1, "W": -1}, {"": 1, "N": 1, "S": -1})  # of what follows a longitude and a latitude
 
 
-def read_places(raw: Table, sites: Sequence[str], who: str) -> tuple[list[tuple[float, float]], bool]:
+def read_places(
+    raw: Table, sites: Sequence[str], who: str, rules: int = FORMAT
+) -> tuple[list[tuple[float, float]], bool]:
     """Return the place of each site, and whether it is in degrees. Raises UsageError, in one line, for a place that is
     missing or cannot be."""
-    table = name_table(raw, wanted=[name for axis in (*DEGREES, *PLANE) for name in axis])
+    table = name_table(raw, wanted=[name for axis in (*DEGREES, *PLANE) for name in axis], rules=rules)
     names = {plain_name(name): name for name in table.cells}
     pairs = ([name for axis in pair for name in [n for n in axis if n in names][:1]] for pair in (DEGREES, PLANE))
     axes = next((pair for pair in pairs if len(pair) == 2), None)

@@ -11,6 +11,7 @@ from __future__ import annotations
 import datetime
 import math
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 import numpy as np
@@ -24,7 +25,7 @@ from decentralized.data.readers.time_series.site_positions import read_places
 from decentralized.data.tables.table_files import choose_tables, is_table, read_table
 from decentralized.data.tasks.regression import Regression
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.formats import FORMAT, Rules
+from decentralized.utils.stored.formats import FORMAT, Rules, record_rules
 
 TEST_SHARE = 0.25  # of the time
 MOST_GAPS = 2  # missing values in what a window shows
@@ -58,7 +59,7 @@ def timeseries(path: Path, options: ReadOptions) -> Arrays:
     series = read_series(files, options)
     where = next((file for file in sorted(path.glob(f"{POSITIONS}.*")) if is_table(file)), None)
     positions = read_table(where, rules=options.rules) if where else None
-    read = read_places if options.rules.has_one_table_path else read_older_places
+    read = partial(read_places, rules=options.rules) if options.rules.has_one_table_path else read_older_places
     places, degrees = read(positions, series.sites, "timeseries") if positions else (None, False)
     arrays = make_samples(series, options, places, degrees)
     notes = [f"{where.name}: {', '.join(positions.notes)}"] if where and positions and positions.notes else []
@@ -75,6 +76,7 @@ def make_samples(
         degrees, options, series.unit, series.columns[0],
     )  # fmt: skip
     reading = {"kind": "series", **series.read, "history": options.history, "horizon": options.horizon}
+    reading |= record_rules(options.rules)
     return replace(arrays, notes=tuple(series.notes), reading=reading)
 
 

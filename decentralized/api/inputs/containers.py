@@ -39,7 +39,7 @@ from decentralized.data.readers.image_folders import IMAGES
 from decentralized.data.readers.text_files import TEXT_COLUMNS
 from decentralized.data.recognition import recognize
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.formats import FORMAT
+from decentralized.utils.stored.formats import FORMAT, Rules
 
 Splits = dict[str, Part]  # by train, val and test
 Flags = Mapping[str, Any]
@@ -252,7 +252,8 @@ def _read_path(path: Path, flags: Flags, notes: list[str]) -> Splits:
     label = flags.get("label_column")
     if not os.path.exists(path):
         raise UsageError(f"the file or folder {path} does not exist: check the path.")
-    name = flags.get("dataset_name") or recognize(str(path), flags.get("text_column"), label)
+    rules = max(flags.get("rules") or FORMAT, Rules.before("has_joined_headers"))  # paths came with format 8
+    name = flags.get("dataset_name") or recognize(str(path), flags.get("text_column"), label, rules)
     splits: dict[str, dict[str, Part]] = {}
     kind = {IMAGES.dataset: IMAGES, AUDIO.dataset: AUDIO}.get(name)
     if kind is not None and path.is_dir() and not (path / MANIFEST).exists():
@@ -264,7 +265,7 @@ def _read_path(path: Path, flags: Flags, notes: list[str]) -> Splits:
             splits[split] = {split: make_part(files, [one.label for one in samples])}
     elif name in ("table", "text", "timeseries") and (name != "text" or not _has_text_files(path)):
         wanted = label.split(",") if label else OUTCOMES
-        sources, of_files = read_sources(path, wanted)
+        sources, of_files = read_sources(path, wanted, rules)
         sources, of_columns = match_sources(sources, wanted)
         notes += of_files + of_columns
         for source in sources:
