@@ -49,12 +49,10 @@ def main(argv: list[str]) -> None:
         train_baselines(config, summary, run_dirs)
         distributed.leave()
         if lead and config.plots:
-            from decentralized.utils.process.progress import say
-            from decentralized.utils.stored.sentences import DRAWING
+            from decentralized.utils.stored.sentences import announce_drawing
             from decentralized.visualization.report import draw_run
 
-            if not config.quiet:
-                say(DRAWING)
+            announce_drawing(config.quiet)
             draw_run(run_dirs, folder)
     if lead:
         report(config, summary, folder)

@@ -27,8 +27,6 @@ if TYPE_CHECKING:
     from decentralized.training.scoring.stage1 import Stage1
     from decentralized.utils.config.pruning_flags import PruningConfig
 
-PRINTED_MISTAKES = 3  # of the predictions that --explain wrong finds
-
 
 @command
 def main(argv: list[str]) -> None:
@@ -58,7 +56,6 @@ def run(config: PruningConfig) -> dict[str, Any]:
     from decentralized.training.scoring.stage1 import open_stage1, run_stage1
     from decentralized.training.stage2 import prune, ratio_choice
     from decentralized.training.train_alone import train_baselines
-    from decentralized.utils.process.progress import say
     from decentralized.utils.stored import sentences
     from decentralized.utils.stored.owner_results import describe_owners, read_gains
     from decentralized.utils.stored.run_result import Result
@@ -95,7 +92,7 @@ def run(config: PruningConfig) -> dict[str, Any]:
     if config.explain:
         queries = explain.find_queries(stage1, config.explain)
         record = explain.explain(stage1, queries)
-        print_explanations(record, config)
+        print(explain.summarize_explanations(record, stage1))
         if config.plots:
             plot_explanations(record, *queries.prepare_plot(stage1.job), stage1.folder / "explain.png")
     method, run_dir = config.prunes_by, None
@@ -110,25 +107,12 @@ def run(config: PruningConfig) -> dict[str, Any]:
     if config.plots:
         from decentralized.check_labels import publish_report
 
-        if not config.quiet:
-            say(sentences.DRAWING)
+        sentences.announce_drawing(config.quiet)
         draw(stage1, results, method, run_dir)
         publish_report(stage1.folder, stage1.run_dir)
     else:
         print(f"results: {stage1.folder}{sentences.describe_old_report(stage1.folder)}")
     return results
-
-
-def print_explanations(record: dict[str, Any], config: PruningConfig) -> None:
-    """Print the predictions that ``--explain`` names; of the wrong ones a few, and where the others are."""
-    from decentralized.utils.stored.sentences import describe_explanations
-
-    count = len(record["queries"])
-    shown = PRINTED_MISTAKES if list(config.explain) == ["wrong"] else count
-    print(describe_explanations(record, most=shown))
-    if count > shown:
-        files = "report.html and explain.json" if config.plots else "explain.json"
-        print(f"these are {shown} of {count} explained predictions; all are in {files}")
 
 
 def summarize(folder: Path, results: list[dict[str, Any]], plots: bool) -> None:

@@ -36,10 +36,12 @@ from decentralized.utils.process.progress import bar
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import write_json
 from decentralized.utils.stored.score_files import describe_weights
+from decentralized.utils.stored.sentences import describe_explanations
 
 NAMED = 5  # training samples that are named for each query, of those that helped and of those that harmed
 LONGEST_TEXT = 200  # letters of a text that are recorded
 MOST = 100  # queries that "wrong" takes
+PRINTED_MISTAKES = 3  # of these
 COPIES = 12  # of the queries' adjoints that a step back holds at once
 
 
@@ -244,6 +246,16 @@ def cut_texts(job: Job, model: TrainedModel, texts: Sequence[str], files: Sequen
 
 
 # ---- in words -------------------------------------------------------------------------------------------------------
+
+
+def summarize_explanations(record: dict[str, Any], stage1: Stage1) -> str:
+    """Return the predictions that ``--explain`` names, for the terminal; of the wrong ones only a few."""
+    count = len(record["queries"])
+    if list(stage1.config.explain) != ["wrong"] or count <= PRINTED_MISTAKES:
+        return describe_explanations(record)
+    place = "the report" if stage1.config.plots else RunFolder(stage1.folder).explain_path.name
+    first_cases = describe_explanations(record, most=PRINTED_MISTAKES)
+    return f"{first_cases}\nthese are {PRINTED_MISTAKES} of {count} explained predictions; all are in {place}"
 
 
 def describe_predictions(data: Dataset, outputs_QC: Tensor, targets_Q: Tensor) -> list[dict[str, Any]]:

@@ -11,6 +11,7 @@ from typing import Any
 
 import numpy as np
 
+from decentralized.utils.process.progress import say
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_result import Interval, Metric, Result, spell_metric
 from decentralized.utils.stored.schema import Loser
@@ -132,6 +133,12 @@ def compare_forecasts(result: Result) -> tuple[str, bool] | None:
 def relate_to_forecasts(result: Result) -> dict[str, str]:
     """Return whether a model is better than each simple model, worse, or neither."""
     return {name: describe_relation(lead, result.metric) for name, lead in result.leads.items()}
+
+
+def announce_drawing(is_quiet: bool) -> None:
+    """Say that plots are being drawn, which can take longer than the training."""
+    if not is_quiet:
+        say(DRAWING)
 
 
 def describe_old_report(folder: Path) -> str:
