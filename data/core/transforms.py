@@ -141,11 +141,11 @@ def resize(images_BCHW: Tensor, size: int, fit: str = "crop") -> Tensor:
 def resize_between_bars(images_BCHW: Tensor, size: int) -> Tensor:
     """Return images whose longer side is ``size``, in the middle of a black square."""
     height, width = images_BCHW.shape[-2:]
-    longer = torch.sym_max(height, width)  # an export keeps both sides free
+    longer = torch.sym_float(torch.sym_max(height, width))  # an export keeps both sides free, and divides only floats
     new_height, new_width = (torch.sym_max(1, round(side / longer * size)) for side in (height, width))
     resized_BCHW = F.interpolate(images_BCHW, (new_height, new_width), mode="bilinear", antialias=True)
-    above = round((size - new_height) / 2)  # as Pillow does: a margin of 3 is 2 + 1, and one of 5 is 2 + 3
-    left = round((size - new_width) / 2)
+    above = round((size - new_height) / 2.0)  # as Pillow does: a margin of 3 is 2 + 1, and one of 5 is 2 + 3
+    left = round((size - new_width) / 2.0)
     return F.pad(resized_BCHW, (left, size - new_width - left, above, size - new_height - above))
 
 
