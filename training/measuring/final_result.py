@@ -25,7 +25,6 @@ from decentralized.training.measuring.simple_models import (
     predict_by_simple_forecasts,
     predict_by_simple_models,
     score_balanced_accuracy,
-    weigh_hits,
 )
 from decentralized.training.setup.privacy import spent, steps_made
 from decentralized.utils.statistics import paired_interval
@@ -59,6 +58,23 @@ def measure_lead(task: Task, a_m: np.ndarray, b_m: np.ndarray, targets_m: np.nda
     draws = np.random.default_rng(0).integers(len(targets_m), size=(PAIRED_RESAMPLES, len(targets_m)))
     changes = [task.score(a_m[i], targets_m[i]) - task.score(b_m[i], targets_m[i]) for i in draws]
     mean, half = task.score(a_m, targets_m) - task.score(b_m, targets_m), 1.96 * float(np.std(changes, ddof=1))
+    return mean, mean - half, mean + half
+
+
+def measure_balanced_lead(a_m: np.ndarray, b_m: np.ndarray, targets_m: np.ndarray) -> Interval:
+    """Return the balanced accuracy of the predictions a minus that of b, with a paired interval.
+
+    Each class counts half a sample more on which only a is right, and half a sample on which only b is. Otherwise a
+    rare class, on whose few samples both happen to agree, would add no uncertainty."""
+    variances = []
+    for c in np.unique(targets_m):
+        is_a_right, is_b_right = a_m[targets_m == c] == c, b_m[targets_m == c] == c
+        count = len(is_a_right) + 1
+        gained = (np.sum(is_a_right & ~is_b_right) + 0.5) / count
+        lost = (np.sum(is_b_right & ~is_a_right) + 0.5) / count
+        variances.append((gained + lost - (gained - lost) ** 2) / count)
+    mean = score_balanced_accuracy(a_m, targets_m) - score_balanced_accuracy(b_m, targets_m)
+    half = 1.96 * float(np.sqrt(sum(variances))) / len(variances)
     return mean, mean - half, mean + half
 
 
@@ -96,9 +112,8 @@ def compare_with_weighted_models(job: Job, train_ids: Tensor, predicted_m: np.nd
         "compared_by": "balanced_accuracy",
     }
     if predicted_m is not None and len(targets_m) >= FEWEST_TO_COMPARE:
-        own_hits_m = weigh_hits(predicted_m, targets_m)
         comparison["leads"] = {
-            name: list(paired_interval(own_hits_m, weigh_hits(one_m, targets_m))) for name, one_m in predictions.items()
+            name: list(measure_balanced_lead(predicted_m, one_m, targets_m)) for name, one_m in predictions.items()
         }
     return comparison
 

@@ -82,16 +82,9 @@ def fit_model(model: Any, inputs_n: np.ndarray, targets_n: np.ndarray, weights_n
     model.fit(inputs_n, targets_n, **{keyword: weights_n})
 
 
-def weigh_hits(predicted_m: np.ndarray, targets_m: np.ndarray) -> np.ndarray:
-    """Return 0 for each wrong prediction, and for each right one a weight by which all classes count alike."""
-    counts_C = np.bincount(targets_m)
-    weights_m = len(targets_m) / (np.count_nonzero(counts_C) * counts_C[targets_m])
-    return np.where(predicted_m == targets_m, weights_m, 0.0)
-
-
 def score_balanced_accuracy(predicted_m: np.ndarray, targets_m: np.ndarray) -> float:
     """Return the mean over classes of their accuracy."""
-    return float(weigh_hits(predicted_m, targets_m).mean())
+    return float(np.mean([(predicted_m[targets_m == c] == c).mean() for c in np.unique(targets_m)]))
 
 
 def predict_findings(model: Any, inputs_n: np.ndarray, targets_nC: np.ndarray, inputs_m: np.ndarray) -> np.ndarray:
