@@ -7,19 +7,20 @@ import hashlib
 import json
 import os
 import warnings
+from dataclasses import fields
 from pathlib import Path
 from typing import Any
 
 import torch
 
-from decentralized.data.core.arrays import Arrays, Owners
+from decentralized.data.core.arrays import Arrays, Copies, Owners
 from decentralized.data.core.file_search import files_under
 from decentralized.data.tasks.task import task_of
 from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.tensor_files import PRIVATE, read_tensor_file, write_tensor_file
 
-CACHE_VERSION = "12"  # raise it when a reader gives other samples or another order, or the cache holds something else
+CACHE_VERSION = "13"  # raise it when a reader gives other samples or another order, or the cache holds something else
 TENSORS = ("inputs_n", "targets_n", "test_inputs_m", "test_targets_m")
 
 
@@ -61,6 +62,9 @@ def read_cache(file: Path, files: str) -> tuple[Arrays, dict[str, Any]] | None:
         if notes["owners"] is not None:
             further = (tensors.get(key) for key in ("positions_GX", "test_owner_m"))
             owners = Owners(tensors["owner_n"], tuple(notes["owners"]), *further)
+        copies = None
+        if "copies.group_n" in tensors:
+            copies = Copies(*(tensors[f"copies.{field.name}"] for field in fields(Copies)))
         arrays = Arrays(
             *(tensors[key] for key in TENSORS),
             task_of(notes["task"]),
@@ -77,6 +81,8 @@ def read_cache(file: Path, files: str) -> tuple[Arrays, dict[str, Any]] | None:
             tuple(notes["test_owners"]),
             group_n=tensors.get("group_n"),
             description=tuple(map(tuple, notes["description"])),
+            digest_n=tensors.get("digest_n"),
+            copies=copies,
         )
         return arrays, notes["fingerprint"]
     except (OSError, ValueError, KeyError, TypeError) as error:
@@ -110,6 +116,9 @@ def write_cache(file: Path, arrays: Arrays, fingerprint: dict[str, Any], files: 
     )
     tensors = {key: getattr(arrays, key) for key in TENSORS}
     further = {"order_n": arrays.order_n, "val_n": arrays.val_n, "group_n": arrays.group_n}
+    further["digest_n"] = arrays.digest_n
+    if arrays.copies is not None:
+        further |= {f"copies.{name}": groups.clone() for name, groups in vars(arrays.copies).items()}
     if owners is not None:
         further |= {key: getattr(owners, key) for key in ("owner_n", "positions_GX", "test_owner_m")}
     tensors |= {key: tensor for key, tensor in further.items() if isinstance(tensor, torch.Tensor)}

@@ -30,7 +30,7 @@ from decentralized.data.core.kinds import find_kind
 from decentralized.data.core.legacy import first_subset as first_subset
 from decentralized.data.core.transforms import resize
 from decentralized.data.core.user_arrays import given
-from decentralized.data.duplicates import say_copies
+from decentralized.data.duplicates import find_copies, say_copies
 from decentralized.data.readers.image_files import Reading, check_memory
 from decentralized.data.tasks.classification import Classification
 from decentralized.utils.digest import digest_json, digest_tensors
@@ -167,15 +167,22 @@ def _decoded(name: str, arrays: Arrays, options: ReadOptions) -> Arrays:
         arrays = replace(arrays, notes=(*arrays.notes, alone))
     if arrays.pictures and not arrays.reading and options.rules.has_recorded_reading:
         arrays = replace(arrays, reading=Reading(fit=options.image_fit or "stretch", ground=255).record())
+    if arrays.digest_n is not None and len(arrays.digest_n) != len(arrays.targets_n):  # a program has shortened it
+        arrays = replace(arrays, digest_n=None)
     if options.image_size is None:
-        return replace(arrays, notes=(*arrays.notes, *say_copies(arrays)))
+        return _note_copies(arrays)
     if not arrays.pictures:
         raise UsageError(f"--image_size applies only to images, and {name} has none: remove the flag")
     count, size = len(arrays.inputs_n) + len(arrays.test_inputs_m), options.image_size
     check_memory(count, arrays.channels, size, size)
     fit = arrays.reading.get("fit", "crop")
     inputs_n, test_inputs_m = (resize(part, size, fit) for part in (arrays.inputs_n, arrays.test_inputs_m))
-    arrays = replace(arrays, inputs_n=inputs_n, test_inputs_m=test_inputs_m)
+    return _note_copies(replace(arrays, inputs_n=inputs_n, test_inputs_m=test_inputs_m))
+
+
+def _note_copies(arrays: Arrays) -> Arrays:
+    """Return the data with their groups of copies, which the cache keeps too, and with notes on them."""
+    arrays = replace(arrays, copies=find_copies(replace(arrays, copies=None)))
     return replace(arrays, notes=(*arrays.notes, *say_copies(arrays)))
 
 

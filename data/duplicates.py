@@ -1,82 +1,111 @@
-"""Test samples that are training samples too: a model may know them by heart, so they make it look better than it is.
+"""Find the samples of a data set that are copies of each other, and say where copies make a test too easy.
 
-Legend: n train samples, m test samples, T tokens of a sample.
+Equal samples of every kind are found by their digests, and near copies of images by :mod:`data.core.near_copies`.
+
+Legend: n train samples, m test samples, k = n + m samples, T tokens of a sample.
 """
 
 from __future__ import annotations
 
-import hashlib
-from collections import Counter
-from dataclasses import dataclass
-
+import numpy as np
 import torch
 from torch import Tensor
 
-from decentralized.data.core.arrays import Arrays
+from decentralized.data.core.arrays import Arrays, Copies as Copies
+from decentralized.data.core.digests import digest_samples
 from decentralized.data.core.file_search import listed
+from decentralized.data.core.near_copies import NEIGHBOURS, group_images
 from decentralized.data.tasks.language import NOTHING, Language
 
-
-@dataclass(frozen=True, eq=False)
-class Copies:
-    """The group of each sample of a data set: int64, counted from 0, and -1 for a sample without a copy.
-
-    Train and test samples share the numbers. ``group_n`` and ``test_group_m`` include near copies of images; the exact
-    groups hold equal samples alone.
-    """
-
-    group_n: Tensor
-    test_group_m: Tensor
-    exact_group_n: Tensor
-    test_exact_group_m: Tensor
+FEW_CROWDED = 0.05  # share of the test images in crowds that is not worth a note
 
 
 def find_copies(dataset: Arrays) -> Copies:
-    """Find the groups of copies among all train and test samples."""
-    n = len(dataset.inputs_n)
-    digests = _digests(dataset.inputs_n, dataset.targets_n, dataset)
-    digests += _digests(dataset.test_inputs_m, dataset.test_targets_m, dataset)
-    copied = [digest for digest, count in Counter(digests).items() if digest and count > 1]
-    numbers = {} if dataset.order_n is not None else {digest: number for number, digest in enumerate(copied)}
-    groups = torch.tensor([numbers.get(digest, -1) for digest in digests], dtype=torch.int64)
-    return Copies(groups[:n], groups[n:], groups[:n], groups[n:])
+    """Find the groups of copies among all train and test samples. A loaded data set has them already.
+
+    Windows of time series have none: all windows of a value that stays the same are equal.
+    """
+    n, m = len(dataset.inputs_n), len(dataset.test_inputs_m)
+    known = dataset.copies
+    if known is not None and (len(known.group_n), len(known.test_group_m)) == (n, m):
+        return known
+    if dataset.order_n is not None:
+        none_k = torch.full((n + m,), -1)
+        return Copies(none_k[:n], none_k[n:], none_k[:n], none_k[n:])
+
+    parts = [dataset.inputs_n, dataset.test_inputs_m]
+    digest_k = np.concatenate([digest_samples(part) for part in parts])
+    if isinstance(dataset.task, Language):  # many texts end alike, so a piece that is mostly empty is no copy
+        targets_kT = torch.cat([dataset.targets_n, dataset.test_targets_m])
+        is_full_k = 2 * (targets_kT != NOTHING).sum(1) > targets_kT.shape[1]
+        digest_k = np.where(is_full_k.numpy(), digest_k, np.arange(n + m))
+    exact_k = _number_groups(digest_k)
+    group_k = _number_groups(group_images(parts, digest_k).group_k) if _has_images(dataset) else exact_k
+    return Copies(group_k[:n], group_k[n:], exact_k[:n], exact_k[n:])
+
+
+def _has_images(dataset: Arrays) -> bool:
+    """Return whether the samples are images of bytes; ``--no-scale`` may keep other arrays of four dimensions."""
+    return dataset.pictures and dataset.inputs_n.dtype == torch.uint8
+
+
+def _number_groups(key_k: np.ndarray) -> Tensor:
+    """Number the keys that occur more than once, in the order of their first samples. All others get -1."""
+    _, first_ids, place_k, counts = np.unique(key_k, return_index=True, return_inverse=True, return_counts=True)
+    number_k = np.searchsorted(np.sort(first_ids[counts > 1]), first_ids[place_k])
+    return torch.from_numpy(np.where(counts[place_k] > 1, number_k, -1))
+
+
+def name_samples(dataset: Arrays) -> str:
+    """Return what messages call the samples."""
+    if dataset.pictures:
+        return "images"
+    return "texts" if dataset.vocabulary else "samples"
 
 
 def say_copies(arrays: Arrays) -> tuple[str, ...]:
-    """Return a note on test samples, and one on validation samples, that equal training samples to a network; no note
-    where there are none. Each sample is looked at once. (Windows of time series are left out: of a value that stays the
-    same all are equal.)"""
-    if arrays.order_n is not None:
-        return ()
-    what = "images" if arrays.pictures else "texts" if arrays.vocabulary else "samples"
-    of_train = _digests(arrays.inputs_n, arrays.targets_n, arrays)
-    held = [False] * len(of_train) if arrays.val_n is None else arrays.val_n.tolist()
-    parts = {
-        "test": _digests(arrays.test_inputs_m, arrays.test_targets_m, arrays),
-        "validation": [one for one, is_held in zip(of_train, held, strict=True) if is_held],
+    """Return notes on test samples, and on given validation samples, that have a copy in the training set."""
+    copies = find_copies(arrays)
+    is_val_n = torch.zeros(len(copies.group_n), dtype=torch.bool) if arrays.val_n is None else arrays.val_n
+    exact_n = copies.exact_group_n.masked_fill(is_val_n, -1)
+    group_n = copies.group_n.masked_fill(is_val_n, -1)
+    held_parts = {
+        "test": (copies.test_exact_group_m, copies.test_group_m),
+        "validation": (copies.exact_group_n[is_val_n], copies.group_n[is_val_n]),
     }
-    known = [b"" if is_held else one for one, is_held in zip(of_train, held, strict=True)]
     notes = []
-    for part, tested in parts.items():
-        copied = (set(tested) & set(known)) - {b""}
-        if count := sum(one in copied for one in tested):
-            places = [i for i, one in enumerate(known) if one in copied]
-            names = listed([arrays.sources[i] for i in places], most=3) if arrays.sources else ""
-            notes.append(
-                f"{count:,} of {len(tested):,} {part} {what} {'is' if count == 1 else 'are'} also in the training set, "
-                f"so {part} results may be too good{f' ({names})' if names else ''}"
-            )
-    return tuple(notes)
+    for part, (held_exact, held_group) in held_parts.items():
+        is_equal = (held_exact >= 0) & torch.isin(held_exact, exact_n)
+        is_near = (held_group >= 0) & torch.isin(held_group, group_n) & ~is_equal
+        held = f"{len(held_group):,} {part} {name_samples(arrays)}"
+        doubt = f"so {part} results may be too good"
+        if count := int(is_equal.sum()):
+            verb = "is" if count == 1 else "are"
+            names = _name_originals(arrays, torch.isin(exact_n, held_exact[is_equal]))
+            notes.append(f"{count:,} of {held} {verb} also in the training set, {doubt}{names}")
+        if count := int(is_near.sum()):
+            verb = "has" if count == 1 else "have"
+            names = _name_originals(arrays, torch.isin(group_n, held_group[is_near]))
+            notes.append(f"{count:,} of {held} {verb} a near copy in the training set, {doubt}{names}")
+    return (*notes, *_say_crowds(arrays))
 
 
-def _digests(inputs_n: Tensor, targets_n: Tensor, arrays: Arrays) -> list[bytes]:
-    """Return what equal samples share; nothing (b'') of pieces of text that are less than half full: many texts have
-    one ending."""
-    told_n = torch.ones(len(inputs_n), dtype=torch.bool)
-    if isinstance(arrays.task, Language):
-        told_n = 2 * (targets_n != NOTHING).sum(1) > targets_n.shape[1]
-    rows_n = inputs_n.contiguous().numpy()
+def _name_originals(arrays: Arrays, is_copied_n: Tensor) -> str:
+    """Return the first names of these training samples, in brackets; nothing where samples have no names."""
+    if not arrays.sources:
+        return ""
+    return f" ({listed([arrays.sources[i] for i in is_copied_n.nonzero().flatten().tolist()], most=3)})"
+
+
+def _say_crowds(arrays: Arrays) -> list[str]:
+    """Return a note on test images that are nearly equal to so many others that they form no group."""
+    if not _has_images(arrays) or len(arrays.inputs_n) + len(arrays.test_inputs_m) <= NEIGHBOURS:
+        return []
+    is_crowded_m = group_images([arrays.inputs_n, arrays.test_inputs_m]).is_crowded_k[len(arrays.inputs_n) :]
+    if is_crowded_m.sum() <= FEW_CROWDED * len(is_crowded_m):
+        return []
     return [
-        hashlib.blake2b(row.data, digest_size=16).digest() if told else b""
-        for row, told in zip(rows_n, told_n.tolist(), strict=True)
+        f"{is_crowded_m.sum():,} of {len(is_crowded_m):,} test images are nearly equal to many other images, so near "
+        "copies may be on both sides and test results may be too good: if these are frames of videos, put whole videos "
+        "into train/ and test/"
     ]

@@ -14,18 +14,20 @@ import torch
 from torch import Tensor
 
 from decentralized.data.columns.description import LABELS, Column
-from decentralized.data.columns.encoding import spell_absent
+from decentralized.data.columns.encoding import Values, spell_absent
 from decentralized.data.columns.leaks import count_shared, number_groups
+from decentralized.data.columns.row_digests import digest_groups, digest_rows, read_as_categories
 from decentralized.data.columns.row_sources import Source, join_cells
 from decentralized.data.columns.targets import encode_targets, read_labels
 from decentralized.data.core.arrays import Owners
 from decentralized.data.core.file_search import displayable, listed, say_skipped
-from decentralized.data.core.holdout import split_groups, split_validation
+from decentralized.data.core.holdout import draw_by_content, draw_groups_by_name, split_groups, split_validation
 from decentralized.data.labelling.sample_list import PART_COLUMNS, PARTS
-from decentralized.data.tables.notation import name_alike, read_categories, write_cells
+from decentralized.data.tables.notation import name_alike, write_cells
 from decentralized.data.tables.table_files import Table, plain_name, shortened
 from decentralized.data.tasks.task import Task
 from decentralized.utils.errors import UsageError
+from decentralized.utils.stored.formats import FORMAT, Rules
 
 TEST_SHARE = 0.2  # of the rows, where nothing says which are for testing
 NOBODY = "unknown"  # the owner of rows that name none
@@ -34,7 +36,8 @@ NOBODY = "unknown"  # the owner of rows that name none
 @dataclass(frozen=True)
 class LabelledRows:
     """The rows that have a label. ``kept_R``: their places among the rows of all tables; ``label``: the names of the
-    columns to predict; ``part_R``: train, val or test; ``group_R``: which stay together."""
+    columns to predict; ``part_R``: train, val or test; ``group_R``: which stay together; ``digest_R``: what they are
+    drawn by, unless an older format draws them by their place."""
 
     kept_R: np.ndarray
     source_R: np.ndarray
@@ -48,11 +51,19 @@ class LabelledRows:
     test_owners: tuple[str, ...]
     skipped: tuple[str, ...]
     notes: list[str]
+    digest_R: np.ndarray | None = None
+
+    def get_training_digests(self) -> Tensor | None:
+        """Return the digests of the training and validation rows, for ``Arrays.digest_n``."""
+        return None if self.digest_R is None else torch.from_numpy(self.digest_R[self.part_R != "test"])
 
 
-def label_rows(sources: Sequence[Source], columns: Sequence[Column], group: str | None, where: str) -> LabelledRows:
-    """Return the rows with a label. ``group``: what --group_column says, which may be the owner. Raises UsageError
-    where too few remain for training."""
+def label_rows(
+    sources: Sequence[Source], columns: Sequence[Column], group: str | None, where: str, rules: int = FORMAT,
+    values: Values | None = None,
+) -> LabelledRows:  # fmt: skip
+    """Return the rows with a label. ``group``: what --group_column says, which may be the owner. ``values``: of the
+    columns that are read already. Raises UsageError where too few remain for training."""
     tables, labels = [source.table for source in sources], [one for one in columns if one.kind in LABELS]
     label, (labels_R, notes) = ", ".join(one.name for one in labels), read_labels(tables, labels)
     kept_R = np.flatnonzero(~pd.isna(labels_R))
@@ -64,17 +75,19 @@ def label_rows(sources: Sequence[Source], columns: Sequence[Column], group: str 
     labels_R, source_R = labels_R[kept_R], source_R[kept_R]
 
     grouping = [one for one in columns if one.kind == "group" or plain_name(one.name) == plain_name(group or "")][:1]
+    digest_R = digest_rows(tables, columns, values or {})[kept_R] if Rules(rules).has_draw_by_content else None
     group_R = None
     for column in grouping:
-        cells_R = join_cells(tables, column).iloc[kept_R]
-        group_R = number_groups(read_categories(cells_R, spell_absent(column)).to_numpy())
+        name_R = read_as_categories(tables, column)[kept_R]
+        group_R = number_groups(name_R)
+        digest_R = None if digest_R is None else digest_groups(name_R, digest_R)
     is_in_text_order = sources[0].names is not None and tables[0].types.get(label) == "text"  # as programs sort
     part_R = read_parts(sources, [one for one in columns if one.kind == "split"])[kept_R]
     if "train" not in part_R:
         raise UsageError(f"table: no row of {where} with a label is for training: add such rows")
     if "test" not in part_R:
         targets_R, task, _ = encode_targets(labels_R, labels, part_R != "test", is_in_text_order)
-        part_R, drawn = draw_test_rows(part_R, task.strata(targets_R), group_R)
+        part_R, drawn = draw_test_rows(part_R, task.strata(targets_R), group_R, digest_R)
         notes.append(drawn)
     is_test_R = part_R == "test"
     targets_R, task, of_targets = encode_targets(labels_R, labels, ~is_test_R, is_in_text_order)
@@ -87,7 +100,7 @@ def label_rows(sources: Sequence[Source], columns: Sequence[Column], group: str 
         owners, test_owners, of_owners = read_owners(column, join_cells(tables, column).iloc[kept_R], is_test_R)
     return LabelledRows(
         kept_R, source_R, label, labels_R, targets_R, task, part_R, group_R, owners, test_owners, skipped,
-        [*of_targets, *of_owners, *notes],
+        [*of_targets, *of_owners, *notes], digest_R,
     )  # fmt: skip
 
 
@@ -113,15 +126,25 @@ def read_parts(sources: Sequence[Source], split: Sequence[Column]) -> np.ndarray
     return np.concatenate(parts)
 
 
-def draw_test_rows(part_R: np.ndarray, strata_R: Tensor, group_R: np.ndarray | None) -> tuple[np.ndarray, str]:
-    """Return the parts with a fifth of each class for testing, always the same and in whole groups, and a note."""
+def draw_test_rows(
+    part_R: np.ndarray, strata_R: Tensor, group_R: np.ndarray | None, digest_R: np.ndarray | None = None,
+    copy_group_R: np.ndarray | None = None,
+) -> tuple[np.ndarray, str]:  # fmt: skip
+    """Return the parts with a fifth of each class for testing, always the same and in whole groups, and a note.
+    ``copy_group_R``: of rows that are images. Without digests, rows are drawn by their place, as before format 9."""
     train = np.flatnonzero(part_R == "train")
-    if group_R is None:
-        _, drawn = split_validation(strata_R[train], TEST_SHARE, seed=0)
+    strata_n = strata_R[train]
+    if digest_R is None and group_R is None:
+        drawn = train[split_validation(strata_n, TEST_SHARE, seed=0)[1].numpy()]
+    elif digest_R is None:
+        drawn = train[split_groups(strata_n, torch.as_tensor(group_R)[train], TEST_SHARE, seed=0)[1].numpy()]
+    elif group_R is None:
+        copy_group_n = None if copy_group_R is None else copy_group_R[train]
+        drawn = train[draw_by_content(strata_n.numpy(), digest_R[train], TEST_SHARE, 0, copy_group_n)]
     else:
-        _, drawn = split_groups(strata_R[train], torch.from_numpy(group_R[train]), TEST_SHARE, seed=0)
+        drawn = train[draw_groups_by_name(strata_n.numpy(), digest_R[train], TEST_SHARE, 0)]
     part_R = part_R.copy()
-    part_R[train[drawn.numpy()]] = "test"
+    part_R[drawn] = "test"
     how = "at random" if group_R is None else "in whole groups"
     share = f"{len(drawn):,} of {len(part_R):,} rows"
     return part_R, f"there is no test set: {share} are drawn {how}, the same in every run"

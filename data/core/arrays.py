@@ -59,6 +59,20 @@ class Owners:
 
 
 @dataclass(frozen=True, eq=False)
+class Copies:
+    """The group of each sample of a data set: int64, counted from 0, and -1 for a sample without a copy.
+
+    Train and test samples share the numbers. ``group_n`` and ``test_group_m`` include near copies of images; the exact
+    groups hold equal samples alone.
+    """
+
+    group_n: Tensor
+    test_group_m: Tensor
+    exact_group_n: Tensor
+    test_exact_group_m: Tensor
+
+
+@dataclass(frozen=True, eq=False)
 class Arrays:
     """A data set as a reader gives it. A train sample's id is its row in ``inputs_n``: the same for every seed, machine
     and file system."""
@@ -87,6 +101,9 @@ class Arrays:
     group_n: Tensor | None = None  # int64: train samples with one number stay together when validation ones are drawn
     description: tuple[tuple[str, ...], ...] = ()  # of a table: a row for each column (data/columns/column_file.py)
     given_inputs: tuple[Tensor, Tensor] | None = None  # train and test inputs as a program gave them, for --no-scale
+    # int64: what validation samples are drawn by, a digest of each train sample or of its group. None: by their place.
+    digest_n: Tensor | None = None
+    copies: Copies | None = None  # kept by load_dataset; ask data.duplicates.find_copies
 
     @property
     def pictures(self) -> bool:

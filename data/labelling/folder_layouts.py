@@ -2,7 +2,7 @@
 
 Labels are the names of class folders; where files lie in none, a table names them, or the names of the files begin with
 them. Parts are folders (train, val, test), lists of files (testing_list.txt), or a column of the table; else a fifth of
-each class is drawn for the test, always the same. What was decided is in ``notes``, what was not used in ``skipped``.
+each class is drawn for the test by its content. What was decided is in ``notes``, what was not used in ``skipped``.
 """
 
 from __future__ import annotations
@@ -17,7 +17,10 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+import numpy as np
+
 from decentralized.data.core.file_search import displayable, find_files, listed, say_skipped, visible
+from decentralized.data.labelling.legacy import draw_by_place
 from decentralized.utils.errors import UsageError
 from decentralized.utils.files import read_bytes
 from decentralized.utils.stored.formats import FORMAT, Rules
@@ -184,15 +187,24 @@ def divide(
     path: Path, found: Found, kind: Kind, by_hand: bool = True, in_order: bool = False, rules: int = FORMAT
 ) -> None:
     """See to it that each sample has a part and that there are tests, and leave out classes that nothing is learned of.
-    ``by_hand``: parts are folders that people fill, so that other classes in one of them may be a slip. ``in_order``: a
-    test set is drawn by the order of the samples and not by their names."""
+    ``by_hand``: parts are folders that people fill, so that other classes in one of them may be a slip. ``in_order``:
+    older formats draw a test set by the order of the samples and not by their names. Today's draw needs their content:
+    where ``found.needs_test`` is true, the reader calls :func:`draw_test_samples`."""
     found.notes += say_alike({sample.label for sample in found.samples})
     tested = any(sample.part == "test" for sample in found.samples)
     if not any(sample.part for sample in found.samples):
-        if not _part_by_lists(found, kind, rules):
-            _draw(found, kind, in_order)
-    elif not tested:
-        _without_test(found, kind, in_order)
+        _part_by_lists(found, kind, rules)
+    parts = {sample.part for sample in found.samples}
+    found.is_test_drawn = not parts & {"val", "test"}
+    if "test" not in parts and "val" in parts:
+        found.samples = [replace(s, part="test" if s.part == "val" else s.part) for s in found.samples]
+        found.notes.append(f"there is no test folder: the validation {kind.many} are also the test set")
+    elif found.is_test_drawn and Rules(rules).has_draw_by_content:
+        found.samples = [replace(sample, part="train") for sample in found.samples]
+        return
+    elif found.is_test_drawn:
+        draw_by_place(found, TEST_SHARE, in_order)
+        found.notes.append(_say_drawn(found, kind))
     _check_classes(path, found, kind, tested and by_hand)
 
 
@@ -221,30 +233,30 @@ def _end(file: str) -> str:
     return os.path.splitext("/".join(file.replace(os.sep, "/").split("/")[-2:]))[0]
 
 
-def _draw(found: Found, kind: Kind, in_order: bool) -> None:
-    """Keep a fifth of each class for testing."""
-    import torch
+def draw_test_samples(found: Found, kind: Kind, digest_k: np.ndarray, group_k: np.ndarray | None = None) -> None:
+    """Keep a fifth of each class for testing, by the digest of each sample. A group of copies stays on one side."""
+    from decentralized.data.core.holdout import draw_by_content  # loads PyTorch
 
-    from decentralized.data.core.holdout import split_validation
-
-    found.samples.sort(key=lambda sample: (sample.label, "" if in_order else sample.file.replace(os.sep, "/")))
     number = {label: i for i, label in enumerate(sorted({sample.label for sample in found.samples}))}
-    labels = torch.tensor([number[sample.label] for sample in found.samples])
-    test = set(split_validation(labels, TEST_SHARE, seed=0)[1].tolist())
-    found.samples = [replace(s, part="test" if i in test else "train") for i, s in enumerate(found.samples)]
-    found.notes.append(
-        f"there is no test set: {len(test):,} of {len(found.samples):,} {kind.many} are drawn at random, the same in "
+    strata_k = np.array([number[sample.label] for sample in found.samples])
+    is_test_k = draw_by_content(strata_k, digest_k, TEST_SHARE, 0, group_k)
+    pairs = zip(found.samples, is_test_k, strict=True)
+    found.samples = [replace(sample, part="test") if is_test else sample for sample, is_test in pairs]
+    found.notes += [_say_drawn(found, kind), *_say_untested(found, kind)]
+
+
+def _say_drawn(found: Found, kind: Kind) -> str:
+    count = sum(sample.part == "test" for sample in found.samples)
+    return (
+        f"there is no test set: {count:,} of {len(found.samples):,} {kind.many} are drawn at random, the same in "
         "every run; use folders train/ and test/ to choose them"
     )
 
 
-def _without_test(found: Found, kind: Kind, in_order: bool) -> None:
-    """Validation files are the test set where there is no other; else one is drawn."""
-    if any(sample.part == "val" for sample in found.samples):
-        found.samples = [replace(s, part="test" if s.part == "val" else s.part) for s in found.samples]
-        found.notes.append(f"there is no test folder: the validation {kind.many} are also the test set")
-    else:
-        _draw(found, kind, in_order)
+def _say_untested(found: Found, kind: Kind) -> list[str]:
+    train, test = ({sample.label for sample in found.samples if sample.part == part} for part in ("train", "test"))
+    untested = sorted(train - test)
+    return [f"classes without test {kind.many}: {listed(untested, most=3)}"] if untested else []
 
 
 def say_alike(names: Iterable[str]) -> list[str]:
@@ -271,5 +283,4 @@ def _check_classes(path: Path, found: Found, kind: Kind, in_folders: bool) -> No
     unlearned = [sample.file for sample in found.samples if sample.label not in train]
     found.skipped += say_skipped(unlearned, "of a class without training files", f"{kind.many} of untrained classes")
     found.samples = [sample for sample in found.samples if sample.label in train]
-    if untested := sorted(train - test):
-        found.notes.append(f"classes without test {kind.many}: {listed(untested, most=3)}")
+    found.notes += _say_untested(found, kind)

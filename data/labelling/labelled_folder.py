@@ -7,14 +7,17 @@ from __future__ import annotations
 
 import os
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
 
+import numpy as np
 import torch
 
 from decentralized.data.core.arrays import Arrays, ReadOptions
 from decentralized.data.core.decoded import Decoded
 from decentralized.data.core.file_search import displayable
-from decentralized.data.labelling.folder_layouts import labelled_files
+from decentralized.data.core.near_copies import group_if_images
+from decentralized.data.labelling.folder_layouts import draw_test_samples, labelled_files
 from decentralized.data.labelling.label_targets import encode_labels
 from decentralized.data.labelling.manifest import read_manifest
 from decentralized.data.labelling.manifest_table import MANIFEST
@@ -37,7 +40,20 @@ def read_folder(path: Path, options: ReadOptions, kind: Kind) -> Arrays:
             error = next(iter(decoded.damaged.values()))
             raise UsageError(f"no {kind.many} of class {displayable(min(lost))!r} are left for the {part} set: {error}")
     skipped = (*found.skipped, *kind.say_damaged(path, files, decoded))
-    return arrays_of(path, samples, {name: displayable(name) for name in names}, decoded, skipped, found.notes)
+    shown_names = {name: displayable(name) for name in names}
+    if not options.rules.has_draw_by_content:
+        return arrays_of(path, samples, shown_names, decoded, skipped, found.notes)
+
+    found.samples = samples
+    digest_k = kind.digest_files([sample.file for sample in samples if sample.part != "test"])
+    if found.needs_test:
+        draw_test_samples(found, kind, digest_k, group_if_images(decoded.inputs))
+        order_k = np.argsort([sample.part == "test" for sample in found.samples], kind="stable")
+        found.samples = [found.samples[k] for k in order_k]
+        decoded = replace(decoded, inputs=decoded.inputs[order_k])
+        digest_k = digest_k[order_k]
+    arrays = arrays_of(path, found.samples, shown_names, decoded, skipped, found.notes)
+    return replace(arrays, digest_n=torch.from_numpy(digest_k[: len(arrays.targets_n)]))
 
 
 def arrays_of(

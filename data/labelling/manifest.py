@@ -73,12 +73,15 @@ def read_manifest(path: Path, options: ReadOptions, kind: Kind) -> Arrays:
     n, val_n = len(train), None
     if any(row.split == "val" for row in train):
         val_n = torch.tensor([row.split == "val" for row in train])
+    digest_n = None
+    if val_n is None and options.rules.has_draw_by_content:
+        digest_n = torch.from_numpy(kind.digest_files([str(path / row.file) for row in train]))
     return Arrays(
         decoded.inputs[:n], targets_k[:n], decoded.inputs[n:], targets_k[n:], task, skipped=skipped,
         sources=tuple(displayable(row.file) for row in train), owners=owners,
         notes=(*read, *decoded.notes) + _shared_owners(train, test) + _own_validation(val_n), val_n=val_n,
         reading=decoded.reading, test_sources=tuple(displayable(row.file) for row in test),
-        test_owners=tuple(row.group for row in test) if any(row.group for row in rows) else (),
+        test_owners=tuple(row.group for row in test) if any(row.group for row in rows) else (), digest_n=digest_n,
     )  # fmt: skip
 
 

@@ -13,6 +13,8 @@ from decentralized.data.core.file_search import say_skipped
 from decentralized.utils.errors import UsageError
 
 if TYPE_CHECKING:
+    import numpy as np
+
     from decentralized.data.core.arrays import ReadOptions
     from decentralized.data.core.decoded import Decoded
 
@@ -39,6 +41,7 @@ class Kind:
     decode: Callable[[list[str], ReadOptions], Decoded] | None
     advice: str
     convert: str
+    digest: Callable[[list[str]], np.ndarray] | None = None  # of the content of files, to draw them by
 
     def read(self, files: list[str], options: ReadOptions) -> Decoded:
         """Decode files, of which some may be damaged. Raises UsageError where that is half of them or more: then
@@ -49,6 +52,11 @@ class Kind:
             first = next(iter(decoded.damaged.values()))
             raise UsageError(f"{len(decoded.damaged):,} of {len(files):,} {self.many} cannot be read: {first}")
         return decoded
+
+    def digest_files(self, files: list[str]) -> np.ndarray:
+        """Return a digest of the content of each file, all of which can be read: int64."""
+        assert self.digest is not None
+        return self.digest(files)
 
     def say_others(self, files: list[str]) -> tuple[str, ...]:
         """A note on files of other kinds; no note where there are none."""
@@ -81,13 +89,19 @@ class Sample:
 @dataclass
 class Found:
     """What a folder holds: samples in the order of their ids, and what a run should print. ``target``: the column
-    and the unit of labels that are values."""
+    and the unit of labels that are values. ``is_test_drawn``: nothing says which files are for testing."""
 
     samples: list[Sample]
     others: list[str]
     skipped: list[str] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
     target: tuple[str, str] | None = None
+    is_test_drawn: bool = False
+
+    @property
+    def needs_test(self) -> bool:
+        """Return whether the test set is still to be drawn, which takes the content of the files."""
+        return self.is_test_drawn and all(sample.part != "test" for sample in self.samples)
 
 
 def get_stem(file: str) -> str:

@@ -23,6 +23,7 @@ import torch
 
 from decentralized.data.core.arrays import Arrays, ReadOptions
 from decentralized.data.core.decoded import Damaged, Decoded
+from decentralized.data.core.digests import digest_contents
 from decentralized.data.core.file_search import displayable
 from decentralized.data.core.held_files import HeldFile
 from decentralized.data.core.kinds import Sequences
@@ -41,6 +42,7 @@ RATES = range(1000, 384_001)  # that are read, in Hz
 BLOCK = 4096  # windows whose spectra are computed at once
 STREAMED = 2**31 - 2**16  # bytes that programs announce which write to a pipe and do not know the length, or more
 BEYOND = 0.1  # seconds after the cut that the resampling still sees
+DIGESTED = 2**20  # values at the beginning of a clip that its digest is taken of
 SUFFIXES = frozenset(
     ".wav .wave .w64 .rf64 .flac .ogg .oga .opus .mp3 .aif .aiff .aifc .au .snd .caf .sph .voc".split()
 )
@@ -135,6 +137,19 @@ def read_clip(file: str, seconds: float, rate: int = RATE) -> Clip:
     return Clip(_resampled(sound_SC.mean(1), own, rate), own, length)
 
 
+def digest_clips(files: list[str]) -> np.ndarray:
+    """Return a digest of the waveform of each readable audio file, before it is resampled or cut: int64 [k]."""
+    import soundfile
+
+    def read_beginning(file: str) -> bytes:
+        opened = io.BytesIO(file.content) if isinstance(file, HeldFile) else open(file, "rb")  # noqa: SIM115
+        with opened as handle, soundfile.SoundFile(_finished(handle)) as sound:
+            sound_SC = sound.read(DIGESTED, "float64", always_2d=True)
+        return sound_SC.mean(1).astype("<f4").tobytes()
+
+    return digest_contents(map(read_beginning, files))
+
+
 def _finished(file: BinaryIO) -> BinaryIO:
     """The file; or, where it is a WAV file whose header was written for a pipe and announces 0 bytes of audio, one that
     announces what is there."""
@@ -207,7 +222,7 @@ def padded(clips: list[np.ndarray]) -> np.ndarray:
 AUDIO = Kind(
     "audiofolder", "audio file", "audio files", SUFFIXES, read_clips,
     "put them into train/<class>/ and test/<class>/, or list file, labels and split of each in a manifest.csv",
-    "convert them, for example with 'ffmpeg -i clip.m4a clip.flac'",
+    "convert them, for example with 'ffmpeg -i clip.m4a clip.flac'", digest_clips,
 )  # fmt: skip
 
 

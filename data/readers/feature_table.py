@@ -87,11 +87,11 @@ def make_samples(
     choices = choose_columns(sources, options, described, usual_labels, where)
     columns, of_guesses = describe_tables(tables, options, choices, known)
     labels = [one for one in columns if one.kind in LABELS]
-    rows = label_rows(sources, columns, options.group_column, where)
-    is_test_R = rows.part_R == "test"
-
     found = [read_values(one, [column for column in columns if column.kind in FEATURES]) for one in tables]
     all_values = {name: np.concatenate([values[name] for values, _ in found]) for name in found[0][0]}
+    rows = label_rows(sources, columns, options.group_column, where, options.rules, all_values)
+    is_test_R = rows.part_R == "test"
+
     values = {name: values_R[rows.kept_R] for name, values_R in all_values.items()}
     columns, of_features = fit_features(columns, values, ~is_test_R, known)
     features, left_out = order_features(columns, known), say_left_out(columns)
@@ -116,6 +116,7 @@ def make_samples(
         sources=tuple(rows.source_R[~is_test_R]), test_sources=tuple(rows.source_R[is_test_R]),
         owners=rows.owners, test_owners=rows.test_owners, val_n=torch.from_numpy(is_val_n) if is_val_n.any() else None,
         group_n=None if rows.group_R is None else torch.from_numpy(rows.group_R[~is_test_R]),
+        digest_n=rows.get_training_digests(),
         description=tuple(tabulate_column(one, join_cells(tables, one), all_values.get(one.name)) for one in columns),
     )  # fmt: skip
     return TableData(arrays, rows.kept_R[~is_test_R], rows.kept_R[is_test_R])

@@ -17,6 +17,7 @@ from decentralized.data.core.arrays import Arrays, ReadOptions
 from decentralized.data.core.file_search import find_files
 from decentralized.data.labelling.labelled_folder import arrays_of, read_folder
 from decentralized.data.labelling.sample_list import Kind, Sample
+from decentralized.data.readers.file_digests import digest_image_files
 from decentralized.data.readers.image_files import find_pictures, picture_suffixes, read_pictures
 from decentralized.data.readers.pixel_table import read_pixel_tables
 from decentralized.utils.errors import UsageError
@@ -154,5 +155,5 @@ def _download(url: str, target: Path, progress: bool) -> str:
 IMAGES = Kind(
     "imagefolder", "image", "images", picture_suffixes(), read_pictures,
     "put them into train/<class>/ and test/<class>/, or add a table with the columns file and label",
-    "convert them to PNG or JPEG",
+    "convert them to PNG or JPEG", digest_image_files,
 )  # fmt: skip

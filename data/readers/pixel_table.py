@@ -18,7 +18,9 @@ from decentralized.data.columns.row_parts import draw_test_rows, find_split, rea
 from decentralized.data.columns.row_sources import match_sources, read_sources
 from decentralized.data.columns.targets import encode_targets
 from decentralized.data.core.arrays import Arrays, ReadOptions
+from decentralized.data.core.digests import digest_samples
 from decentralized.data.core.file_search import displayable, files_under, say_skipped
+from decentralized.data.core.near_copies import group_images
 from decentralized.data.labelling.label_columns import find_column, normalize_labels, read_classes
 from decentralized.data.labelling.sample_list import LABEL_COLUMNS
 from decentralized.data.readers import legacy
@@ -82,11 +84,13 @@ def read_pixel_tables(path: Path, options: ReadOptions) -> Arrays | None:
     images = torch.from_numpy(values).view(-1, 1, side, side)
     images = (images * (255 if images.max() <= 1 else 1)).round().clamp(0, 255).to(torch.uint8)
     part_R = read_usage(cells, part_R)
+    digest_R = digest_samples(images) if options.rules.has_draw_by_content else None
     if is_one_path:
         targets_R, task, of_classes = encode_targets(labels_R, [Column(label, "classes")], part_R != "test")
         notes += of_labels + of_classes
         if "test" not in part_R:
-            part_R, drawn = draw_test_rows(part_R, targets_R, None)
+            copy_group_R = None if digest_R is None else group_images([images], digest_R).group_k
+            part_R, drawn = draw_test_rows(part_R, targets_R, None, digest_R, copy_group_R)
             notes.append(drawn)
     else:
         targets_R, task = legacy.read_targets(labels_R, label)
@@ -98,6 +102,7 @@ def read_pixel_tables(path: Path, options: ReadOptions) -> Arrays | None:
         images[train], targets_R[train], images[test], targets_R[test], task, skipped=skipped,
         notes=(f"images are read from the pixels in {displayable(path.name)}", *notes),
         sources=tuple(source_R[train.numpy()]), test_sources=tuple(source_R[test.numpy()]),
+        digest_n=None if digest_R is None else torch.from_numpy(digest_R)[train],
     )  # fmt: skip
 
 

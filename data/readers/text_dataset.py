@@ -14,10 +14,12 @@ import torch
 from torch import Tensor
 
 from decentralized.data.core.arrays import Arrays, Owners, ReadOptions
+from decentralized.data.core.digests import digest_contents
 from decentralized.data.core.file_search import displayable, say_skipped
 from decentralized.data.core.kinds import SampleKind
 from decentralized.data.labelling.label_targets import encode_labels
 from decentralized.data.labelling.sample_list import Found
+from decentralized.data.readers.file_digests import digest_wording
 from decentralized.data.readers.text_files import TABLES, Text, read_texts, rows_of_text
 from decentralized.data.readers.tokens import BYTES, LEARNED, Tokenizer
 from decentralized.data.tables.table_files import suffix_of, text_of
@@ -62,6 +64,8 @@ def make_samples(found: Found, options: ReadOptions, where: str) -> Arrays:
         arrays = _language(texts, tokenizer, options)
     else:
         arrays = _classes(texts, tokenizer, options, found.target)
+    if options.rules.has_draw_by_content:
+        arrays = replace(arrays, digest_n=torch.from_numpy(_digest_training_texts(arrays, texts, tokenizer)))
     reading = {"kind": "text", "tokenizer": tokenizer.rules}
     reading |= {"text_column": options.text_column} if options.text_column else {}
     reading |= record_rules(options.rules)
@@ -69,6 +73,14 @@ def make_samples(found: Found, options: ReadOptions, where: str) -> Arrays:
         arrays, skipped=tuple(skipped), notes=(*found.notes, *notes, *arrays.notes), vocabulary=tokenizer.size,
         reading=reading,
     )  # fmt: skip
+
+
+def _digest_training_texts(arrays: Arrays, texts: Sequence[Text], tokenizer: Tokenizer) -> np.ndarray:
+    """Return the digest of each training sample: of its whole text, or of the tokens of a language model's piece."""
+    if isinstance(arrays.task, Language):
+        pieces_nT = arrays.inputs_n.numpy().astype("<i4", copy=False)
+        return digest_contents(piece_T[piece_T != tokenizer.size - 1].tobytes() for piece_T in pieces_nT)
+    return digest_wording(one.text for one in texts if one.part != "test")
 
 
 def _texts_to_learn_from(texts: Sequence[Text], rules: int) -> Iterator[str]:

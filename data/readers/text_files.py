@@ -21,7 +21,7 @@ from decentralized.data.columns.description import Choice
 from decentralized.data.columns.targets import read_labels
 from decentralized.data.core.arrays import ReadOptions
 from decentralized.data.core.file_search import ABOUT, displayable, find_files, listed, say_skipped
-from decentralized.data.labelling.folder_layouts import divide, labelled_files
+from decentralized.data.labelling.folder_layouts import divide, draw_test_samples, labelled_files
 from decentralized.data.labelling.label_columns import (
     find_column,
     find_label_columns,
@@ -33,6 +33,7 @@ from decentralized.data.labelling.label_columns import (
 from decentralized.data.labelling.label_tables import read_label_columns
 from decentralized.data.labelling.label_targets import read_flags
 from decentralized.data.labelling.sample_list import LABEL_COLUMNS, PARTS, SUBMISSION, Found, Kind, Sample
+from decentralized.data.readers.file_digests import digest_wording
 from decentralized.data.tables.folder_columns import add_folder_columns, read_folder_columns
 from decentralized.data.tables.headers import name_table
 from decentralized.data.tables.notation import read_categories
@@ -125,7 +126,21 @@ def read_texts(path: Path, options: ReadOptions) -> Found:
     if options.label_kind == "value" and not options.language:
         labels = pd.DataFrame({"label": [one.label for one in found.samples]}, dtype=object)
         _take_scores(found, [Table(path, labels, np.arange(len(labels)), "")], options.label_kind)
+    _draw_test_texts(found, FILES)
     return found
+
+
+def _draw_test_texts(found: Found, kind: Kind) -> None:
+    """Draw the test set where one is needed. Texts that differ only in letter case or spacing stay on one side."""
+    if not found.needs_test:
+        return
+    texts = [sample for sample in found.samples if isinstance(sample, Text)]
+    empty = [sample for sample in texts if not sample.text.strip()]  # they are left out later
+    texts = [sample for sample in texts if sample.text.strip()]
+    if texts:
+        found.samples = list(texts)
+        draw_test_samples(found, kind, digest_wording(sample.text for sample in texts))
+        found.samples += empty
 
 
 # ---- files -------------------------------------------------------------------------------------------------------
@@ -257,7 +272,8 @@ def read_rows(
         raise UsageError(f"text: {path} has no texts{' with labels' if not options.language else ''}; {EXPECTED}")
     if not options.language:
         order = {sample.file: i for i, sample in enumerate(found.samples)}
-        divide(path, found, ROWS, by_hand=False, in_order=options.rules.has_texts_in_order)
+        divide(path, found, ROWS, by_hand=False, in_order=options.rules.has_texts_in_order, rules=options.rules)
+        _draw_test_texts(found, ROWS)
         found.samples.sort(key=lambda sample: (sample.part == "test", order[sample.file]))
     return found
 

@@ -98,7 +98,7 @@ def read_own_table(config: Config) -> tuple[Arrays, OwnTable, str]:
     options = dataclasses.replace(options, ignore_columns=tuple(word for word in words if plain_name(word) in names))
     choices = choose_columns(sources, options, described, OUTCOMES, str(path))
     columns, of_guesses = describe_tables(tables, options, choices, {})
-    rows = label_rows(sources, columns, options.group_column, str(path))
+    rows = label_rows(sources, columns, options.group_column, str(path), options.rules)
 
     is_test_R, no_inputs_R = torch.from_numpy(rows.part_R == "test"), torch.zeros(len(rows.kept_R), 1, 0)
     is_val_n = torch.from_numpy(rows.part_R == "val")[~is_test_R]
@@ -107,6 +107,7 @@ def read_own_table(config: Config) -> tuple[Arrays, OwnTable, str]:
         rows.task, skipped=rows.skipped, notes=(*notes, *of_files, *of_guesses, *rows.notes),
         sources=tuple(rows.source_R[rows.part_R != "test"]), test_sources=tuple(rows.source_R[rows.part_R == "test"]),
         val_n=is_val_n if is_val_n.any() else None, reading=record_rules(options.rules),
+        digest_n=rows.get_training_digests(),
         group_n=None if rows.group_R is None else torch.from_numpy(rows.group_R)[~is_test_R],
     )  # fmt: skip
     digest = hashlib.sha256()

@@ -257,12 +257,16 @@ def _read_path(path: Path, flags: Flags, notes: list[str]) -> Splits:
     splits: dict[str, dict[str, Part]] = {}
     kind = {IMAGES.dataset: IMAGES, AUDIO.dataset: AUDIO}.get(name)
     if kind is not None and path.is_dir() and not (path / MANIFEST).exists():
-        found = labelled_files(path, kind, FORMAT, label)
+        # A stored run finds its data by a name that includes this draw. Newer rules draw again, by content.
+        found = labelled_files(path, kind, Rules.before("has_draw_by_content"), label)
         notes += [*found.notes, *(f"left out of {path}: {one}" for one in found.skipped)]
         for split in dict.fromkeys(one.part for one in found.samples):
             samples = [one for one in found.samples if one.part == split and not one.findings]
             files = pd.Series([one.file for one in samples], [os.path.relpath(one.file, path) for one in samples])
             splits[split] = {split: make_part(files, [one.label for one in samples])}
+        if found.is_test_drawn and "test" in splits:
+            drawn_from = frozenset(os.path.abspath(one.file) for one in found.samples)
+            splits["test"] = {"test": replace(splits["test"]["test"], drawn_from=drawn_from)}
     elif name in ("table", "text", "timeseries") and (name != "text" or not _has_text_files(path)):
         wanted = label.split(",") if label else OUTCOMES
         sources, of_files = read_sources(path, wanted, rules)

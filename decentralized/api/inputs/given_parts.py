@@ -41,7 +41,8 @@ class Part:
     ``labels``: None if in the DataFrame, or not given; ``names``: what the program calls the samples; ``owners``:
     the name of each one's owner; ``val_count``: how many of the last ones are for validation; ``file``: the table whose
     cells the DataFrame has; ``input_field``: which of several named items the inputs are; ``owner_order``: the owners
-    as workers, where the program has implied an order."""
+    as workers, where the program has implied an order; ``drawn_from``: all files of the folders from which these test
+    samples were drawn by their place."""
 
     inputs: Any
     labels: Any
@@ -51,6 +52,7 @@ class Part:
     file: Table | None = None
     input_field: str | None = None
     owner_order: tuple[str, ...] = ()
+    drawn_from: frozenset[str] = frozenset()
 
     def list_splits(self, name: str) -> list[str]:
         """Return what each sample is for, in a part of this name."""
@@ -226,6 +228,7 @@ def join_parts(parts: dict[str, Part]) -> Part:
         first, inputs=_join_values({name: part.inputs for name, part in parts.items()}, "X"), labels=labels,
         names=first.names.append([part.names for part in others]),
         owners=np.concatenate([fill_owners(part) for part in all_parts]) if has_owners else None,
+        drawn_from=first.drawn_from.union(*(part.drawn_from for part in others)),
     )  # fmt: skip
 
 

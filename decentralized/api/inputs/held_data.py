@@ -62,6 +62,9 @@ class HeldData(ABC):
         """Return them as their run has read them, or would with these options."""
         data, parts = self._last[1] if self._last else self.read(options), self.gathered.parts
         first, last = parts[0].names, parts[-1].names
+        if parts[-1].drawn_from and len(parts) > 1:  # samples of both parts may be on either side
+            names = first.append(last)
+            return GivenData(self.name, data.arrays, names, data.rows_n, names[data.rows_m], parts[0].input_field)
         test_index = last[data.rows_m - len(first) * (len(parts) - 1)]
         return GivenData(self.name, data.arrays, first, data.rows_n, test_index, parts[0].input_field)
 

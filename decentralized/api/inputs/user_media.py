@@ -19,7 +19,8 @@ from decentralized.api.inputs.held_data import HeldData
 from decentralized.api.inputs.user_data import find_owners, read_labels, shape_targets
 from decentralized.data.core.arrays import Arrays, ReadOptions
 from decentralized.data.core.held_files import HeldFile, read_content
-from decentralized.data.core.holdout import split_validation
+from decentralized.data.core.holdout import draw_by_content, split_validation
+from decentralized.data.core.near_copies import group_if_images
 from decentralized.data.labelling.folder_layouts import TEST_SHARE
 from decentralized.data.labelling.sample_list import Kind
 from decentralized.data.readers.audio import AUDIO, RATE
@@ -64,30 +65,59 @@ class Media(HeldData):
             task = Classification(sorted(task.names))
             order_k = order_k if self.gathered.has_owners else np.argsort(targets_k.numpy(), kind="stable")
         split_k = np.array(self.gathered.list_splits(), object)
-        if len(self.gathered.parts) == 1:
-            _, drawn = split_validation(task.strata(shape_targets(targets_k, task))[order_k], TEST_SHARE, seed=0)
+        strata_k = task.strata(shape_targets(targets_k, task))
+        is_by_content = options.rules.has_draw_by_content
+        names = self._names
+        if len(self.gathered.parts) == 1 and not is_by_content:
+            _, drawn = split_validation(strata_k[order_k], TEST_SHARE, seed=0)
             split_k[order_k[drawn.numpy()]] = "test"
-            notes.append(
-                f"there is no test set: {len(drawn):,} of {len(split_k):,} {self.kind.many} are drawn at random, the "
-                "same in every run"
-            )
+        elif self.gathered.parts[-1].drawn_from and is_by_content:
+            split_k[[file in self.gathered.parts[-1].drawn_from for file in self._files]] = ""
+            names = [name.removeprefix("test ") for name in names]
         order_k = order_k[np.argsort(split_k[order_k] == "test", kind="stable")]
         files = [self._files[k] for k in order_k]
         decoded = self.kind.read(files, options)
         kept_k = np.array(decoded.kept(order_k.tolist()))
+        inputs_k = decoded.inputs
+        digest_k = self.kind.digest_files(decoded.kept(files)) if is_by_content else None
+        if digest_k is not None and (split_k[kept_k] == "").any():
+            split_k[self._draw_test(kept_k, split_k, strata_k.numpy(), digest_k, inputs_k)] = "test"
+            test_last_k = np.argsort(split_k[kept_k] == "test", kind="stable")
+            kept_k = kept_k[test_last_k]
+            inputs_k = inputs_k[test_last_k]
+            digest_k = digest_k[test_last_k]
+        if len(self.gathered.parts) == 1:
+            notes.append(
+                f"there is no test set: {(split_k == 'test').sum():,} of {len(split_k):,} {self.kind.many} are drawn "
+                "at random, the same in every run"
+            )
         n = int((split_k[kept_k] != "test").sum())
         rows_n, rows_m, owner_k = kept_k[:n], kept_k[n:], np.array(self.gathered.list_owners(), object)
         is_val_n = torch.from_numpy(split_k[rows_n] == "val")
         arrays = Arrays(
-            decoded.inputs[:n], targets_k[rows_n], decoded.inputs[n:], targets_k[rows_m], task,
+            inputs_k[:n], targets_k[rows_n], inputs_k[n:], targets_k[rows_m], task,
             skipped=self.kind.say_damaged(Path.cwd(), files, decoded), notes=(*notes, *decoded.notes),
-            sources=tuple(self._names[k] for k in rows_n), test_sources=tuple(self._names[k] for k in rows_m),
+            sources=tuple(names[k] for k in rows_n), test_sources=tuple(names[k] for k in rows_m),
             val_n=is_val_n if is_val_n.any() else None, reading={**decoded.reading, "labels": label_type},
+            digest_n=None if digest_k is None else torch.from_numpy(digest_k[:n]),
         )  # fmt: skip
         if self.gathered.has_owners:
             owners = find_owners(owner_k[rows_n], owner_k[rows_m])
             arrays = replace(arrays, owners=owners, test_owners=tuple(owner_k[rows_m]))
         return TableData(arrays, rows_n, rows_m)
+
+    def _draw_test(
+        self, rows_k: np.ndarray, splits: np.ndarray, strata: np.ndarray, digest_k: np.ndarray, inputs_k: torch.Tensor
+    ) -> np.ndarray:
+        """Return the test samples among those without a part. ``rows_k``: which given sample each decoded one is."""
+        if len(self.gathered.parts) > 1:  # each owner's folder gives a fifth of each class
+            owners = np.unique(self.gathered.list_owners(), return_inverse=True)[1]
+            strata = owners * (strata.max() + 1) + strata
+        is_free_k = splits[rows_k] == ""
+        group_k = group_if_images(inputs_k)
+        groups = None if group_k is None else group_k[is_free_k]
+        free_rows = rows_k[is_free_k]
+        return np.asarray(free_rows[draw_by_content(strata[free_rows], digest_k[is_free_k], TEST_SHARE, 0, groups)])
 
 
 class Pictures(Media):

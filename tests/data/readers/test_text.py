@@ -159,8 +159,8 @@ def test_a_cell_holds_a_whole_book(tmp_path, word):
     """Longer than Python's csv module takes unasked, with blanks and commas that separate no columns."""
     book = (word * 40_000).strip()
     (tmp_path / "all.csv").write_text(f'text,label\none two,short\n"{book}",long\nthree four,short\n')
-    assert [(s.text, s.label) for s in read_texts(tmp_path, ReadOptions()).samples] == [
-        ("one two", "short"), (book, "long"), ("three four", "short"),
+    assert sorted((s.text, s.label) for s in read_texts(tmp_path, ReadOptions()).samples) == [
+        ("one two", "short"), ("three four", "short"), (book, "long"),
     ]  # fmt: skip
 
 

@@ -1,0 +1,117 @@
+"""A digest of each row of a table, by which its test and validation sets are drawn.
+
+The digest must stay when other rows change, and when the same table is saved in another format or read with other
+flags. So it is made of values instead of their spelling, and the order of the columns does not count. Columns that the
+user leaves out are included. Labels, owners and identifiers are not: they get corrected and renumbered.
+
+Legend: R rows, D distinct cells.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+import numpy as np
+import pandas as pd
+import torch
+
+from decentralized.data.columns import guesses
+from decentralized.data.columns.cell_counts import summarize_column
+from decentralized.data.columns.description import FEATURES, LABELS, LEFT_OUT, Choice, Column
+from decentralized.data.columns.encoding import Values, read_values, spell_absent
+from decentralized.data.columns.row_sources import join_cells
+from decentralized.data.core.digests import digest_contents, mix_digests, separate_equal
+from decentralized.data.tables.notation import read_categories
+from decentralized.data.tables.table_files import Table, plain_name
+from decentralized.utils.errors import UsageError
+from decentralized.utils.random import hash64
+
+NAMING = (guesses.IDENTIFIER, guesses.ROW_NUMBER)
+
+
+def digest_rows(tables: Sequence[Table], columns: Sequence[Column], values: Values) -> np.ndarray:
+    """Return a different digest for each row of the tables: int64 [R]. ``values``: of columns that are read already."""
+    count = sum(len(table.cells) for table in tables)
+    content_R = np.zeros(count, np.int64)
+    identity_R = np.zeros(count, np.int64)
+    label_R = np.zeros(count, np.int64)
+    for column in columns:
+        if column.kind in LABELS:
+            label_R += digest_cells("", read_as_categories(tables, column))
+        elif column.kind in (*FEATURES, LEFT_OUT):
+            guessed = guess_again(tables, column) if column.kind == LEFT_OUT else column
+            values_R = values[column.name] if column.name in values else read_column_values(tables, guessed)
+            if guessed.remark in NAMING or is_counter(values_R):
+                identity_R += digest_cells(column.name, values_R)
+            else:
+                content_R += digest_cells(column.name, values_R)
+
+    # Equal rows are normal in a table. If they shared a digest, the test set would hold only unseen combinations.
+    for further_R in (identity_R, label_R):
+        is_equal_R = pd.Series(content_R).duplicated(keep=False).to_numpy()
+        content_R = np.where(is_equal_R, mix_digests(content_R, further_R), content_R)
+    return separate_equal(content_R)
+
+
+def digest_groups(name_R: np.ndarray, digest_R: np.ndarray) -> np.ndarray:
+    """Return the digest of each row's group, by its name. A row without a group keeps its own digest."""
+    return np.where(name_R == "", digest_R, digest_texts(name_R))
+
+
+def guess_again(tables: Sequence[Table], column: Column) -> Column:
+    """Return a column that is left out as it would be read if the user had said nothing about it."""
+    if column.remark in NAMING:
+        return column
+    first, *others = (
+        summarize_column(table.cells[column.name], table.separator, table.types.get(column.name, ""))
+        for table in tables
+    )
+    try:
+        return guesses.describe_columns({column.name: sum(others, first)}, {column.name: Choice()})[0][0]
+    except UsageError:  # its dates can be read in two ways
+        return column
+
+
+def read_column_values(tables: Sequence[Table], column: Column) -> np.ndarray:
+    """Return the values of a column in all tables; the cells of a column that is no feature count as categories."""
+    if column.kind not in FEATURES:
+        return read_as_categories(tables, column)
+    return np.concatenate([read_values(table, [column])[0][column.name] for table in tables])
+
+
+def read_as_categories(tables: Sequence[Table], column: Column) -> np.ndarray:
+    """Return the cells of a column in all tables as they are compared; '' where they are missing."""
+    return np.asarray(read_categories(join_cells(tables, column), spell_absent(column)).to_numpy(), object)
+
+
+def is_counter(values_R: np.ndarray) -> bool:
+    """Return whether numbers count the rows, even after some rows were deleted, repeated or moved."""
+    if values_R.dtype == object or not len(values_R) or (values_R % 1 != 0).any():
+        return False
+    distinct = len(pd.unique(values_R))
+    return bool(distinct > 0.8 * len(values_R) and np.ptp(values_R) < 2 * distinct)
+
+
+def digest_cells(name: str, values_R: np.ndarray) -> np.ndarray:
+    """Return a digest of each value and the name of its column: int64 [R]. A missing value has 0."""
+    if values_R.dtype == object:
+        codes_R, texts_D = pd.factorize(values_R)
+        numbers_D = np.asarray(pd.to_numeric(texts_D, errors="coerce"), np.float64)  # as with --category_columns
+        digest_R = np.where(np.isnan(numbers_D), digest_texts(texts_D), digest_numbers(numbers_D))[codes_R]
+        is_missing_R = values_R == ""
+    else:
+        digest_R = digest_numbers(values_R)
+        is_missing_R = np.isnan(values_R)
+    return np.where(is_missing_R, 0, hash64(plain_name(name), torch.from_numpy(digest_R)).numpy())
+
+
+def digest_numbers(numbers_R: np.ndarray) -> np.ndarray:
+    """Return the bits of numbers. Fractions are rounded to float32, because programs save different last digits."""
+    with np.errstate(over="ignore", invalid="ignore"):
+        rounded_R = np.where(numbers_R % 1 == 0, numbers_R, numbers_R.astype(np.float32))
+    return (rounded_R.astype(np.float64) + 0.0).view(np.int64)  # adding 0 turns -0 into 0
+
+
+def digest_texts(texts: Iterable[str]) -> np.ndarray:
+    """Return a digest of each text: int64."""
+    return digest_contents(text.encode(errors="replace") for text in texts)
