@@ -27,7 +27,7 @@ from decentralized.data.core.holdout import (
     validation_split as validation_split,
 )
 from decentralized.data.core.kinds import find_kind
-from decentralized.data.core.legacy import first_subset as first_subset
+from decentralized.data.core.legacy import first_subset as first_subset, resize_at_whole_pixels
 from decentralized.data.core.transforms import resize
 from decentralized.data.core.user_arrays import given
 from decentralized.data.duplicates import find_copies, say_copies
@@ -176,7 +176,8 @@ def _decoded(name: str, arrays: Arrays, options: ReadOptions) -> Arrays:
     count, size = len(arrays.inputs_n) + len(arrays.test_inputs_m), options.image_size
     check_memory(count, arrays.channels, size, size)
     fit = arrays.reading.get("fit", "crop")
-    inputs_n, test_inputs_m = (resize(part, size, fit) for part in (arrays.inputs_n, arrays.test_inputs_m))
+    fit_images = resize if options.rules.has_one_image_fit else resize_at_whole_pixels
+    inputs_n, test_inputs_m = (fit_images(part, size, fit) for part in (arrays.inputs_n, arrays.test_inputs_m))
     return _note_copies(replace(arrays, inputs_n=inputs_n, test_inputs_m=test_inputs_m))
 
 

@@ -32,7 +32,7 @@ from decentralized.training.measuring.best_round import (
 from decentralized.training.measuring.evaluation_plan import FEWEST_TIMES, evenly_spread, plan_evaluations
 from decentralized.training.measuring.final_result import save_result
 from decentralized.training.measuring.observers import Observer, observers_of
-from decentralized.training.measuring.round_losses import LateLosses, WorkerFailed
+from decentralized.training.measuring.round_losses import LateLosses, WorkerFailed, advise_after_failure
 from decentralized.training.protocols import Round, load_protocol
 from decentralized.training.protocols.links import BEST_ROUND
 from decentralized.training.setup.build import describe
@@ -87,7 +87,8 @@ def train(
     """
     trainer = Trainer(job, run_dir, snapshots, notes or {})
     trainer.observers += observers
-    return trainer.train()
+    with advise_after_failure(job):
+        return trainer.train()
 
 
 @dataclass

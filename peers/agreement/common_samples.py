@@ -21,10 +21,12 @@ from decentralized.data.labelling.folder_layouts import say_alike
 from decentralized.data.tasks.classification import Classification
 from decentralized.data.tasks.multilabel import UNKNOWN, Multilabel
 from decentralized.data.tasks.regression import Regression
+from decentralized.networks.input_size import read_input_size
 from decentralized.peers.agreement.common_columns import NEW_TEAM, agree_on_columns
 from decentralized.peers.agreement.own_samples import OwnSamples
 from decentralized.peers.agreement.slips import WARNING, check_truth_words, compare_medians, compare_words
 from decentralized.peers.exchange.pools import Disagreement, Pool
+from decentralized.training.core.image_size import resize_arrays
 from decentralized.utils.digest import digest_json
 from decentralized.utils.stored.checked_json import Count, Positive
 
@@ -70,7 +72,7 @@ def agree_on_samples(own: Sequence[OwnSamples], pool: Pool, classes: Sequence[st
         parts = agree_on_columns(own, pool)
         mean_C, std_C = find_scaling(parts[0].reading)
     elif parts[0].pictures:
-        parts, mean_C, std_C = agree_on_images(parts, outlines, pool)
+        parts, mean_C, std_C = agree_on_images(parts, outlines, pool, own[0].sizing_network)
     else:
         parts = agree_on_texts(parts, outlines, pool)
         mean_C, std_C = Tokens.measure_scaling(parts[0].inputs_n)
@@ -102,11 +104,14 @@ def outline_samples(own: OwnSamples, has_names: bool) -> Outline:
 
 
 def agree_on_images(
-    parts: Sequence[Arrays], outlines: Mapping[int, Outline], pool: Pool
+    parts: Sequence[Arrays], outlines: Mapping[int, Outline], pool: Pool, sizing_network: str | None = None
 ) -> tuple[list[Arrays], Tensor, Tensor]:
     """Return images that have colour if any owner's have, and the scaling of all owners' pixels."""
     sizes = {k: "x".join(map(str, one.shape[:0:-1])) for k, one in outlines.items()}
-    pool.require_equal(sizes, "the size of images", f"{NEW_TEAM} --image_size")
+    if len(set(sizes.values())) > 1 and sizing_network and (size := read_input_size(sizing_network)):
+        parts = [resize_arrays(part, sizing_network, size) for part in parts]
+    else:
+        pool.require_equal(sizes, "the size of images", f"{NEW_TEAM} --image_size")
     readings = {k: one.reading for k, one in outlines.items()}
     pool.require_equal(readings, "how pixels are read", "convert all images to 8 bits without transparency, alike")
     C = 3 if any(one.shape[0] > 1 for one in outlines.values()) else 1

@@ -9,6 +9,7 @@ import dataclasses
 import hashlib
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 import pandas as pd
@@ -26,6 +27,7 @@ from decentralized.data.labelling.sample_list import OUTCOMES
 from decentralized.data.readers.feature_table import choose_columns, describe_tables, find_label
 from decentralized.data.tables.table_files import Table, plain_name
 from decentralized.training.core.data_split import load_data
+from decentralized.training.core.image_size import choose_image_size, may_choose_size
 from decentralized.utils.config import Config
 from decentralized.utils.config.data_flags import ReaderFlags
 from decentralized.utils.config.defaults import models_language
@@ -49,13 +51,15 @@ class OwnTable:
 
 @dataclass(frozen=True)
 class OwnSamples:
-    """Hold the samples of an owner, with the classes that it has itself. Those of a ``table`` have no features yet."""
+    """Hold the samples of an owner, with the classes that it has itself. Those of a ``table`` have no features yet.
+    ``sizing_network``: the pretrained network whose input size images take, if those of the owners differ."""
 
     arrays: Arrays
     train_ids: Tensor
     val_ids: Tensor
     digest: str
     table: OwnTable | None = None
+    sizing_network: str | None = None
 
 
 def read_own_samples(config: Config, classes: Sequence[str] | None = None) -> OwnSamples:
@@ -72,7 +76,8 @@ def read_own_samples(config: Config, classes: Sequence[str] | None = None) -> Ow
     if config.dataset_name == "table":
         arrays, table, digest = read_own_table(config)
     else:
-        arrays = dataset = load_data(config, may_have_one_class=True)
+        load = partial(load_data, may_have_one_class=True)
+        arrays = dataset = load(choose_image_size(config, load))
         digest = digest_json([dataset.fingerprint, dict(dataset.reading)])
     if classes is not None and arrays.task.kind == "regression":
         raise UsageError("the team file lists classes, but these labels are values: see --label_kind.")
@@ -80,7 +85,8 @@ def read_own_samples(config: Config, classes: Sequence[str] | None = None) -> Ow
         raise UsageError(f"the team file does not list the class {listed(unknown, most=5)}: rename or remove it.")
     notes = tuple(note for note in arrays.notes if not note.startswith("all samples have the same class"))
     ids = validation_split(arrays, config.val_fraction, derive_seed(config.seed, "split"))
-    return OwnSamples(dataclasses.replace(arrays, notes=notes), *ids, digest, table)
+    sizing_network = config.model if may_choose_size(config) else None
+    return OwnSamples(dataclasses.replace(arrays, notes=notes), *ids, digest, table, sizing_network)
 
 
 def read_own_table(config: Config) -> tuple[Arrays, OwnTable, str]:
