@@ -40,11 +40,11 @@ def find_copies(dataset: Arrays) -> Copies:
         is_full_k = 2 * (targets_kT != NOTHING).sum(1) > targets_kT.shape[1]
         digest_k = np.where(is_full_k.numpy(), digest_k, np.arange(n + m))
     exact_k = _number_groups(digest_k)
-    group_k = _number_groups(group_images(parts, digest_k).group_k) if _has_images(dataset) else exact_k
+    group_k = _number_groups(group_images(parts, digest_k).group_k) if has_images(dataset) else exact_k
     return Copies(group_k[:n], group_k[n:], exact_k[:n], exact_k[n:])
 
 
-def _has_images(dataset: Arrays) -> bool:
+def has_images(dataset: Arrays) -> bool:
     """Return whether the samples are images of bytes; ``--no-scale`` may keep other arrays of four dimensions."""
     return dataset.pictures and dataset.inputs_n.dtype == torch.uint8
 
@@ -99,7 +99,7 @@ def _name_originals(arrays: Arrays, is_copied_n: Tensor) -> str:
 
 def _say_crowds(arrays: Arrays) -> list[str]:
     """Return a note on test images that are nearly equal to so many others that they form no group."""
-    if not _has_images(arrays) or len(arrays.inputs_n) + len(arrays.test_inputs_m) <= NEIGHBOURS:
+    if not has_images(arrays) or len(arrays.inputs_n) + len(arrays.test_inputs_m) <= NEIGHBOURS:
         return []
     is_crowded_m = group_images([arrays.inputs_n, arrays.test_inputs_m]).is_crowded_k[len(arrays.inputs_n) :]
     if is_crowded_m.sum() <= FEW_CROWDED * len(is_crowded_m):

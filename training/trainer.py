@@ -41,6 +41,7 @@ from decentralized.training.setup.stage_plan import in_words
 from decentralized.training.storage import checkpoint, kept_models
 from decentralized.training.storage.described_columns import say_columns, write_columns
 from decentralized.training.storage.legacy import rename_first_tensors
+from decentralized.training.storage.listed_copies import say_copy_groups, write_copies
 from decentralized.training.storage.same_run import check_same_run, follow_stored_rules
 from decentralized.training.storage.stored_corrections import store_corrections
 from decentralized.utils.config.conditions import asks_graph
@@ -176,6 +177,8 @@ class Trainer:
                 say_columns(self.job)
             for line in (*(f"left out: {note}" for note in self.job.dataset.skipped), *self.job.dataset.notes):
                 say_once(line)
+            if RunFolder(self.run_dir).is_stage1:
+                say_copy_groups(self.job)
             self._warn_of_exposed()
             self.job.warn_of_schedule(self.rounds, self.stop_after)
             for leftover in self.run_dir.rglob(".*.tmp"):  # of a kill while writing
@@ -213,6 +216,7 @@ class Trainer:
             texts = texts_of(self.job.dataset, self.job.dataset.inputs_n, LONGEST_TEXT)
             write_sources(self.run_dir, texts, RunFolder.texts_path.name)
         write_columns(self.job, self.run_dir)
+        write_copies(self.job, self.run_dir)
         if self.config.corrections:
             store_corrections(self.config.corrections, self.run_dir)
         if self.job.corruption:

@@ -55,6 +55,7 @@ class RunFolder:
     confusion_path = _Entry("confusion.npz")
     sources_path = _Entry("sources.txt")
     texts_path = _Entry("texts.txt")
+    copies_picture_path = _Entry("copies.png")
     kept_samples_path = _Entry("kept_samples.txt")
     new_labels_path = _Entry("new_labels.txt")
     model_path = _Entry("model.safetensors")
@@ -73,6 +74,7 @@ class RunFolder:
     explain_path = _Entry("explain.json")
     label_check_path = _Entry("label_check.json")
     label_table_path = _Entry("label_check.csv")
+    copies_path = _Entry("copies.csv")
     columns_path = _Entry("columns.csv")
     report_path = _Entry("report.html")
     agreed_path = _Entry("agreed.json")  # of a real owner

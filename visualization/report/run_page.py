@@ -22,6 +22,7 @@ from decentralized.visualization.plots.several_runs import load_final
 from decentralized.visualization.reading.run_records import Records
 from decentralized.visualization.report import influence, training, wrong_labels
 from decentralized.visualization.report.checked_labels import list_check_parts, summarize_check
+from decentralized.visualization.report.copied_samples import list_copy_parts
 from decentralized.visualization.report.html_page import Commands, Picture, Report, Section, Text
 from decentralized.visualization.report.page_frame import list_added_sections
 from decentralized.visualization.report.summary import (
@@ -93,6 +94,7 @@ def sections(run: Records) -> list[Section]:
         Section("Results by owner", training.tabulate_owners(run.gains)),
         Section("Training", [*training.curves(run), *take("Training")]),
         Section("Wrong labels", [*list_check_parts(run.label_check, take("Wrong labels")), *flipped]),
+        Section("Copies", list_copy_parts(run.run_folder, run.stage_folder)),
         Section("Data and owners", [*take("Data and owners"), training.workers(run)]),
         Section("Graph", [picture for picture in take("Graph") if shows_graph(run, picture)]),
         Section(predictions, [*take("Predictions"), *training.right_and_wrong(run)]),
