@@ -58,11 +58,13 @@ def select_tests(data: A, kept_k: Tensor) -> A:
     if len(kept_k) == len(data.test_targets_m):
         return data
     numbers = kept_k.tolist()
-    owners, raw_inputs, given_inputs = data.owners, data.raw_test_inputs, data.given_inputs
+    owners = data.owners
     if owners is not None and owners.test_owner_m is not None:
         owners = dataclasses.replace(owners, test_owner_m=torch.as_tensor(owners.test_owner_m)[kept_k])
+    raw_inputs = data.raw_test_inputs
     if raw_inputs is not None:
         raw_inputs = raw_inputs[kept_k[kept_k < len(raw_inputs)]]
+    given_inputs = data.given_inputs
     if given_inputs is not None:
         given_inputs = given_inputs[0], given_inputs[1][kept_k]
     return dataclasses.replace(
@@ -84,7 +86,9 @@ def remove_left_out(ids_k: Tensor, corrections: Corrections) -> Tensor:
 
 def describe_corrections(corrections: Corrections) -> str:
     """Return how many samples were changed and left out."""
-    n, is_changed_s, is_left_out_s = corrections.first_test, corrections.is_changed_s, corrections.is_left_out_s
+    n = corrections.first_test
+    is_changed_s = corrections.is_changed_s
+    is_left_out_s = corrections.is_left_out_s
     return (
         f"corrections: {is_changed_s.sum():,} relabelled and {is_left_out_s.sum():,} left out "
         f"(in the test set: {is_changed_s[n:].sum():,} and {is_left_out_s[n:].sum():,})"

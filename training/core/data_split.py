@@ -59,6 +59,7 @@ class DataSplit:
     all_labels: Tensor | None = None
     measure_features: Callable[[Tensor], tuple[Tensor, Tensor]] | None = None
     corrections: Corrections | None = None
+    all_test_inputs: Tensor | None = None  # with those that the corrections leave out
 
 
 def load_data(config: Config, **more: Any) -> Dataset:
@@ -188,7 +189,10 @@ def correct_split(split: DataSplit, corrections: Corrections) -> DataSplit:
         is_corrected_s = corrections.is_changed_s | corrections.is_left_out_s
         corruption = corruption | {"flipped": [i for i in corruption["flipped"] if not is_corrected_s[i]]}
     train_ids = remove_left_out(split.train_ids, corrections)
-    return DataSplit(dataset, train_ids, val_ids, shards, split.owners, corruption, corrections=corrections)
+    return DataSplit(
+        dataset, train_ids, val_ids, shards, split.owners, corruption,
+        corrections=corrections, all_test_inputs=split.dataset.test_inputs_m,
+    )  # fmt: skip
 
 
 def check_inputs_differ(dataset: Dataset, train_ids: Tensor) -> None:

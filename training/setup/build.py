@@ -125,10 +125,15 @@ def build_on_split(
     frozen, shared_digest, published = None, None, getattr(models[0], "published", None)
     if config.trainable == "head":
         threads, used_ids = config.threads or cores(), torch.cat([*split.shards, split.val_ids]).unique()
-        frozen, samples, test_samples = freeze_network(
-            models[0], samples, test_samples, used_ids, threads, config.quiet,
+        all_tests = restore_left_out_tests(test_samples, split)
+        frozen, samples, test_features = freeze_network(
+            models[0], samples, all_tests, used_ids, threads, config.quiet,
             find_device(execution.device if execution else config.device), rules, split.measure_features,
         )  # fmt: skip
+        if split.corrections is not None and all_tests is not test_samples:
+            kept_mF = test_features.inputs_n[torch.from_numpy(split.corrections.kept_tests)]
+            test_features = dataclasses.replace(test_features, inputs_n=kept_mF, targets_n=test_samples.targets_n)
+        test_samples = test_features
         models = [make_last_layer(model, frozen) for model in models]
         inputs_4 = samples.plain(used_ids[:4])[0].to(next(models[0].parameters()).dtype)
     if rules.has_shared_frozen and config.stages == 1 and len(models) == 1:
@@ -218,6 +223,16 @@ def make_samples(config: Config, split: DataSplit, scaling: Sequence[Tensor] | N
         kind(dataset.inputs_n, task.encoded(dataset.targets_n), augmentation=augmentation, **common),
         kind(dataset.test_inputs_m, task.encoded(dataset.test_targets_m), **common),
     )
+
+
+def restore_left_out_tests(test_samples: Samples, split: DataSplit) -> Samples:
+    """Return the test inputs as they were before ``--corrections``, with placeholders for targets. The cache knows
+    features by all inputs, so a corrected run finds those of the run that was reviewed."""
+    inputs_m = split.all_test_inputs
+    if inputs_m is None or inputs_m.shape[1:] != test_samples.inputs_n.shape[1:]:  # adapted to --weights
+        return test_samples
+    placeholders_m = test_samples.targets_n[torch.zeros(len(inputs_m), dtype=torch.int64)]
+    return dataclasses.replace(test_samples, inputs_n=inputs_m, targets_n=placeholders_m)
 
 
 def make_topology(config: Config, dataset: Dataset, owners: list[int] | None) -> Topology:

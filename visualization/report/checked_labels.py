@@ -7,7 +7,7 @@ from typing import Any
 
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.schema import LabelCheck, LabelReview, Tally
-from decentralized.visualization.report.html_page import Cell, Picture, Review, Table, Text, number
+from decentralized.visualization.report.html_page import Cell, Commands, Picture, Review, Table, Text, number
 
 
 def summarize_check(check: LabelCheck | None) -> list[Text]:
@@ -31,19 +31,23 @@ def list_check_parts(check: LabelCheck | None, drawn: Sequence[Picture]) -> list
     ]
 
 
-def list_review_parts(check: LabelCheck, review: LabelReview) -> list[Text | Review]:
+def list_review_parts(check: LabelCheck, review: LabelReview) -> list[Text | Commands | Review]:
     """Return the samples with their choices, and how to use them."""
     shown, called = len(review["samples"]), sum(part["called"] for part in check["parts"])
     sentences = [
         f"These are the {shown:,} most suspicious samples. Choose what becomes of each, and save the file.",
-        "Then train again with the same flags, --corrections corrections.csv and, if you set one, another --run_name.",
         "Your data are not changed.",
     ]
     if review["earlier"] or any(sample["original"] != sample["label"] for sample in review["samples"]):
         sentences.append("The file includes the corrections of this run, so it replaces the earlier file.")
     if called > shown:
         sentences.append(f"{called - shown:,} more are probably wrong: {RunFolder.label_table_path} has all samples.")
-    return [Text(" ".join(sentences)), Review(review["kind"], review["names"], review["samples"], review["earlier"])]
+    next_step = "Then add this to the command that trained the run (with another run name, if it has one):"
+    return [
+        Text(" ".join(sentences)),
+        Commands([("--corrections corrections.csv", next_step)]),
+        Review(review["kind"], review["names"], review["samples"], review["earlier"]),
+    ]
 
 
 def tabulate_suspects(check: LabelCheck) -> Table:

@@ -26,7 +26,7 @@ for (const review of document.querySelectorAll("form.review")) {
   const addInput = (box, name, properties) => {
     const input = Object.assign(document.createElement("input"), properties);
     const label = document.createElement("label");
-    label.append(input, " ", name);
+    label.append(...(input.type === "checkbox" ? [input, " ", name] : [name, input]));
     box.append(label);
     return input;
   };

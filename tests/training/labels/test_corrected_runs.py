@@ -11,6 +11,7 @@ from sklearn.datasets import load_digits
 import decentralized as dl
 from decentralized import check_labels, main, main_pruned
 from decentralized.training.core.data_split import split_data
+from decentralized.training.setup.build import build
 from decentralized.utils.config import Config
 from decentralized.utils.errors import UsageError
 from tests.command import LONGER, arguments, load, refused, same_tensors, train, train_until_killed
@@ -43,6 +44,19 @@ def test_all_other_samples_stay_where_they_were(tmp_path, flags):
         assert new.tolist() == [i for i in old.tolist() if i != before.train_ids[1]]
     assert np.array_equal(after.dataset.test_inputs_m, np.delete(before.dataset.test_inputs_m.numpy(), 1, axis=0))
     assert after.dataset.test_targets_m[0] == (before.dataset.test_targets_m[0] + 1) % 10
+
+
+@pytest.mark.slow
+def test_a_corrected_run_finds_the_features_of_the_reviewed_one(tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
+    file = tmp_path / "c.csv"
+    first = build(Config(**SPLIT, model="mlp", trainable="head"))
+    labels = first.dataset.test_targets_m
+    file.write_text(f"part,sample,label,suggested,leave_out\ntest,0,{labels[0]},,yes")
+    second = build(Config(**SPLIT, model="mlp", trainable="head", corrections=str(file)))
+    assert torch.equal(second.test_samples.inputs_n, first.test_samples.inputs_n[1:])
+    assert torch.equal(second.test_samples.targets_n, labels[1:])
+    assert len(list((tmp_path / "cache").rglob("*.safetensors"))) == 1
 
 
 @pytest.mark.slow

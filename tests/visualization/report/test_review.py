@@ -1,0 +1,58 @@
+"""The review of labels without a browser: its pictures, and which checks get one."""
+
+from __future__ import annotations
+
+import base64
+import io
+
+import numpy as np
+import pytest
+from PIL import Image
+
+from decentralized.visualization.drawing.thumbnails import draw_thumbnails
+from decentralized.visualization.plots.suspect_sheet import draw_suspects
+from decentralized.visualization.report.checked_labels import list_check_parts
+from decentralized.visualization.report.html_page import Report, Section, write
+
+SUSPECT = {
+    "part": "train", "sample": "0", "source": "</script><b>.png", "owner": "", "label": "cat", "suggested": "cat",
+    "probability": 0.5, "is_wrong": False, "content": "",
+}  # fmt: skip
+
+
+def decode_thumbnail(sample: np.ndarray) -> np.ndarray:
+    [picture] = draw_thumbnails(sample[None])
+    return np.array(Image.open(io.BytesIO(base64.b64decode(picture.partition(",")[2]))))
+
+
+def test_small_images_keep_their_pixels_and_large_ones_their_shape():
+    image = np.random.default_rng(0).integers(0, 256, (200, 400, 3), dtype=np.uint8)
+    assert np.array_equal(decode_thumbnail(image[:8, :6]), image[:8, :6])
+    assert decode_thumbnail(image[..., :1]).shape == (64, 128)
+
+
+@pytest.mark.parametrize("features", [1, 20])
+def test_sequences_are_drawn_with_large_values_on_top(features):
+    sequence = np.zeros((30, features), dtype=np.float32)
+    sequence[15:, -1] = 1
+    sequence[3] = np.nan
+    picture = decode_thumbnail(sequence)
+    assert picture[:10, 80:110].min() < 100 and picture[:10, 20:50].min() > 200
+
+
+def test_a_sample_without_a_suggestion_has_no_line_for_it():
+    suspects = [SUSPECT | {"source": "a"}, SUSPECT | {"source": "b", "suggested": "dog", "is_wrong": True}]
+    figure = draw_suspects(np.zeros((2, 4, 4, 1), dtype=np.uint8), suspects)
+    assert [text.get_text() for text in figure.texts[1:]] == ["cat", "a", "cat", "→ dog", "b"]
+
+
+@pytest.mark.parametrize("has_review", [False, True])
+def test_only_a_check_with_a_review_offers_choices(tmp_path, has_review):
+    samples = [SUSPECT | {"original": "cat", "picture": ""}]
+    review = {"kind": "classification", "names": ["cat", "dog"], "samples": samples, "earlier": []}
+    parts = [{"name": "train", "samples": 900, "estimate": 400.0, "called": 400}]
+    check = {"lines": [], "suspects": [SUSPECT], "parts": parts, "owners": [], "review": review if has_review else None}
+    page = write(Report("run", [], [Section("Wrong labels", list_check_parts(check, []))]), tmp_path / "report.html")
+    text = page.read_text(encoding="utf-8")
+    assert "&lt;/script&gt;&lt;b&gt;.png" in text and SUSPECT["source"] not in text
+    assert ("Save corrections.csv" in text) == ("399 more are probably wrong" in text) == has_review
