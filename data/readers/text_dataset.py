@@ -66,7 +66,7 @@ def make_samples(found: Found, options: ReadOptions, where: str) -> Arrays:
         arrays = _classes(texts, tokenizer, options, found.target)
     if options.rules.has_draw_by_content:
         arrays = replace(arrays, digest_n=torch.from_numpy(_digest_training_texts(arrays, texts, tokenizer)))
-    reading = {"kind": "text", "tokenizer": tokenizer.rules}
+    reading: dict[str, str | int] = {"kind": "text", "tokenizer": tokenizer.rules}
     reading |= {"text_column": options.text_column} if options.text_column else {}
     reading |= record_rules(options.rules)
     return replace(

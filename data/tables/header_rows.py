@@ -24,10 +24,17 @@ from decentralized.data.tables.notation import NO_NUMBER, parse_amounts
 from decentralized.data.tables.table_files import SAMPLE, Table, one_line, plain_name
 
 # What survey tools write below a question that has no options: SurveyMonkey the words, Qualtrics the JSON.
-PLACEHOLDER = re.compile(r"""(?:Open-Ended )?Response|\{["']ImportId["']:.*""")
+IMPORT_ID = re.compile(r"""\{["']ImportId["']:.*""")
+PLACEHOLDER = re.compile(rf"(?:Open-Ended )?Response|{IMPORT_ID.pattern}")
 YEAR = re.compile(r"(?:19|20)\d\d")
-LIKE_DATA, IN_DOUBT, WEAK_SIGN, STRONG_SIGN = -1, 0, 1, 2  # how much a cell looks like a name
+
+# How much a cell looks like a name.
+LIKE_DATA = -1
+IN_DOUBT = 0
+WEAK_SIGN = 1
+STRONG_SIGN = 2
 ENOUGH_SIGNS = 3  # the sum over a row of names
+
 FEWEST_ROWS = 10  # that show which categories a column has
 MOSTLY = 0.8  # of the cells of a column, by which its kind is decided
 
@@ -52,22 +59,30 @@ def join_header_rows(table: Table, row: int, has_names: bool, wanted: Collection
     for first in (row, row - 1) if has_names else range(max(0, row - 2), row + 1):
         if first < 0 or first + 2 >= len(cells) or has_gap_below(table, first):
             continue
-        titles = [one_line(cell) for cell in cells.iloc[first]]
-        subtitles = [one_line(cell) for cell in cells.iloc[first + 1]]
+        titles = read_names(cells, first)
+        subtitles = read_names(cells, first + 1)
         if has_names and first < row and not needs_titles(titles, subtitles, wanted):
             continue
+        third = read_names(cells, first + 2)
+        if all(map(IMPORT_ID.fullmatch, third)):
+            return Header(first, first + 2, name_columns(titles, subtitles, wanted))
         last = first + 1
-        third = cells.iloc[first + 2].tolist()
-        has_import_ids = all(PLACEHOLDER.fullmatch(cell) and cell.startswith("{") for cell in third)
-        if has_import_ids:
+        if names_index(third, titles, subtitles):
+            titles[0] = third[0]
             last += 1
-        elif not titles[0] and not subtitles[0] and third[0] and not any(third[1:]):  # pandas names its index here
-            titles[0] = one_line(third[0])
-            last += 1
-        body = cells.iloc[last + 1 :]
-        if has_import_ids or are_header_rows(titles, subtitles, body, wanted, is_new):
+        if are_header_rows(titles, subtitles, cells.iloc[last + 1 :], wanted, is_new):
             return Header(first, last, name_columns(titles, subtitles, wanted))
     return None
+
+
+def read_names(cells: pd.DataFrame, row: int) -> list[str]:
+    """Return the cells of a row as names."""
+    return [one_line(cell) for cell in cells.iloc[row]]
+
+
+def names_index(third: Sequence[str], titles: Sequence[str], subtitles: Sequence[str]) -> bool:
+    """Return whether a third row only names the first column, as pandas writes the name of its index."""
+    return bool(third[0]) and not any([titles[0], subtitles[0], *third[1:]])
 
 
 def has_gap_below(table: Table, row: int) -> bool:

@@ -69,6 +69,7 @@ def test_durations_of_a_sheet_are_seconds(tmp_path):
     assert read_cells(tmp_path / "stays.xlsx", rules=8)["stay"][0] == "1 day, 2:00:00"
 
 
+@pytest.mark.slow
 def test_a_model_reads_durations_as_its_training_did(tmp_path):
     book = openpyxl.Workbook()
     book.active.append(["stay", "label"])
