@@ -167,6 +167,8 @@ class Rules(int):
     has_exact_cells = Since(9)
     # published networks get the border that timm asks for; modules of sentence encoders are followed or refused
     has_all_published_settings = Since(9)
+    # the check of labels counts misfiled batches and copies with different labels; before, it could miss both
+    has_misfiled_labels = Since(9)
 
 
 def record_rules(rules: int) -> dict[str, int]:
