@@ -115,7 +115,7 @@ def find_class(classes: NameIndex, cell: str) -> int:
     """Return the number of the class that a cell names."""
     places = classes.find(cell)
     if not places:
-        known = listed(classes.names, most=10)
+        known = listed(list(classes.names), most=10)
         raise BadRow(f"{shortened(cell)} is not a class of the data: choose from {known}; {HOW_TO_LEAVE_OUT}")
     if len(places) > 1:
         candidates = " or ".join(shortened(classes.names[place]) for place in places)
