@@ -46,6 +46,7 @@ def test_a_count_that_other_columns_follow_is_no_person(tmp_path, name):
     ("kennung", [*range(1, 51), *range(9001, 9011)]),
     ("payment_id", range(100, 6100, 100)),
 ], ids=["counted", "drawn", "two sites", "named"])  # fmt: skip
+@pytest.mark.fast_cases(1)
 def test_numbers_of_persons_are_still_found(tmp_path, name, ids):
     visits = make_visits(name, ids).assign(income=np.repeat(np.arange(60) * 7919 % 1009, 5))
     assert has_note(read(tmp_path, visits), f"--group_column {name}")

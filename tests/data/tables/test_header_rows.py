@@ -105,12 +105,14 @@ NUMBERS = [[f"P{k}", 120 + k, 80 - k, 3 * k, 7 * k % 5] for k in range(20)]
      ["id", "a: mean", "a: max", "b: mean", "b: max"]),
 ], ids=["qualtrics", "qualtrics without ids", "merged", "title", "years", "pandas"])  # fmt: skip
 @pytest.mark.parametrize(("count", "is_new"), [(20, False), (1, True)])
+@pytest.mark.fast_cases(4)
 def test_other_exports_are_joined(tmp_path, header, body, names, count, is_new):
     found = name_rows(tmp_path, header + body[:count], names if is_new else (), is_new=is_new)
     assert list(found.cells) == names
     assert found.cells.iloc[:, 1].tolist() == [str(row[1]) for row in body[:count]]
 
 
+@pytest.mark.slow
 def test_merged_cells_of_a_sheet_are_joined(tmp_path):
     pytest.importorskip("openpyxl")
     columns = pd.MultiIndex.from_product([["Left", "Right"], ["min", "max"]])
@@ -151,6 +153,7 @@ TRIAL = [[["Response", "No response"][k % 2], ["a", "b"][k % 3 == 0], 30 + k] fo
     NUMBERS,
 ], ids=["response", "no name", "rare", "refused", "units", "groups", "author", "apart", "no header"])  # fmt: skip
 @pytest.mark.parametrize("is_new", [False, True])
+@pytest.mark.fast_cases(3)
 def test_tables_that_only_look_so_are_read_as_before(tmp_path, rows, is_new):
     now, before = (name_rows(tmp_path, rows, is_new=is_new, rules=rules) for rules in (9, 8))
     assert now.cells.equals(before.cells)

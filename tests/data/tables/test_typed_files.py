@@ -22,6 +22,7 @@ def read_cells(file, **options):
     return name_table(read_table(file, **options)).cells
 
 
+@pytest.mark.slow
 def test_partitions_of_parquet_are_columns(tmp_path):
     people = make_people(40, site=["bonn", "são paulo/2"], split=["train"] * 30 + ["test"] * 10)
     people.to_parquet(tmp_path / "data", partition_cols=["split", "site"])
