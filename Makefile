@@ -82,8 +82,11 @@ test-numpy1: $(VENV)-numpy1/done  ## part of the fast tests with NumPy 1, and th
 test-numpy1-all: $(VENV)-numpy1/done  ## all fast tests with NumPy 1
 	$(NUMPY1)
 
+TESTS := tests  # 'make test-all TESTS=tests/data' runs a part
+
 test-all: $(VENV)/dev $(VENV)/homogeneous $(VENV)/ledger $(VENV)/privacy  ## the slow tests too, and those of rooms with packages of their own
-	$(RUN) -m pytest tests -n auto --dist worksteal -m "not deployment and not slurm and not anvil and not mesh and not browser"
+	$(RUN) -m pytest $(TESTS) -n auto --dist worksteal --durations 20 --junit-xml build/test-all.xml \
+		-m "not deployment and not slurm and not anvil and not mesh and not browser"
 
 $(VENV)/slurm: $(VENV)/core requirements/slurm.txt
 	$(INSTALL) -r requirements/slurm.txt

@@ -1,0 +1,42 @@
+# The lanes of .ci/run, side by side (docs/development/testing.md).
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.workflow }}-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+jobs:
+  lane:
+    name: ${{ matrix.lane }}
+    runs-on: ubuntu-latest
+    timeout-minutes: 45
+    strategy:
+      fail-fast: false
+      matrix:
+        lane: [checks, numpy1, core, training, applications]
+    env:
+      # Set this variable of the repository to an index with CPU builds of PyTorch, which saves 3 GB of downloads.
+      PIP_EXTRA_INDEX_URL: ${{ vars.PIP_EXTRA_INDEX_URL }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - run: bash .ci/run ${{ matrix.lane }}
+      - name: Keep the durations of the tests
+        if: ${{ !cancelled() }}
+        uses: actions/upload-artifact@v4
+        with:
+          name: durations-${{ matrix.lane }}
+          path: build/test-all.xml
+          if-no-files-found: ignore

@@ -1,0 +1,49 @@
+"""The lanes of .ci/run are all of CI, and the workflow runs each. A stand-in for make prints what it is asked for."""
+
+import os
+import re
+import subprocess
+
+import pytest
+
+from tests import ROOT
+
+WORKFLOW = (ROOT / ".github" / "workflows" / "ci.yml").read_text()
+LANES = re.search(r"lane: \[(.*)\]", WORKFLOW)[1].split(", ")
+
+
+@pytest.fixture
+def run_ci(tmp_path):
+    """Return a function that runs .ci/run, with a make that fails for the target ``failing``."""
+
+    def run(*words, failing="none"):
+        programs = {"make": f'echo "$*"; test "$1" != {failing}', "chromium": "", "ip": ""}
+        for name, script in programs.items():
+            (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
+            (tmp_path / name).chmod(0o755)
+        environment = {**os.environ, "PATH": f"{tmp_path}{os.pathsep}{os.environ['PATH']}"}
+        return subprocess.run(["bash", ROOT / ".ci" / "run", *words], env=environment, capture_output=True, text=True)
+
+    return run
+
+
+def test_the_lanes_of_the_workflow_make_every_target_and_run_every_test_once(run_ci):
+    calls = [line for lane in LANES for line in run_ci(lane).stdout.splitlines()]
+    assert {call.split()[0] for call in calls} == set(run_ci().stdout.split())
+
+    words = " ".join(call.removeprefix("test-all TESTS=") for call in calls if call.startswith("test-all")).split()
+    ignored = sorted(word.removeprefix("--ignore=") for word in words if word.startswith("--ignore="))
+    named = sorted(word for word in words if not word.startswith("--ignore="))
+    assert named == ["tests", *ignored]
+    assert all((ROOT / folder).is_dir() for folder in ignored)
+
+
+@pytest.mark.parametrize("target", ["demo", "lint", "test-numpy1", "test-report", "test-all"])
+def test_any_failure_fails_the_whole_run(run_ci, target):
+    assert run_ci(failing=target).returncode != 0
+
+
+def test_an_unknown_lane_is_refused(run_ci):
+    process = run_ci("fast")
+    assert process.returncode == 2
+    assert process.stderr == f"error: unknown lane 'fast'. Choose one of: {' '.join(LANES)}.\n"
