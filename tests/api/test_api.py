@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import json
-import re
 from unittest import mock
 
 import pytest
@@ -14,8 +13,9 @@ from decentralized.utils import registry
 from decentralized.utils.config import Config
 from decentralized.utils.errors import UsageError
 from tests import ROOT
+from tests.pages import list_versions, read_blocks
 
-PAGES = ("docs/manual/api.md", "tests/released/api.md", "tests/released/api-5cf48c2.md")
+PAGES = list_versions("api")
 TUTORIAL = ROOT / "examples" / "tutorial.ipynb"
 
 
@@ -31,7 +31,7 @@ def registries():
 @pytest.mark.slow
 @pytest.mark.parametrize("page", PAGES)
 def test_the_page_runs_from_top_to_bottom(tmp_path, monkeypatch, registries, capsys, page):
-    blocks = re.findall(r"```python\n(.*?)```", (ROOT / page).read_text(), re.DOTALL)
+    blocks = read_blocks(page)
     monkeypatch.chdir(tmp_path)
     namespace: dict = {"__name__": "page"}
     for block in blocks:

@@ -34,10 +34,11 @@ from decentralized.visualization import runs, samples
 from decentralized.visualization.report import write_report
 from tests import ROOT
 from tests.command import LONGER, arguments, load, prune, refused, same_tensors, train, train_until_killed
+from tests.pages import list_versions, read_blocks
 
 pytestmark = pytest.mark.filterwarnings("ignore")
 
-BLOCKS = re.findall(r"```python\n(.*?)```", (ROOT / "docs/manual/own-ideas.md").read_text(), re.DOTALL)
+BLOCKS = read_blocks("docs/manual/own-ideas.md")
 IDEAS = f"""{BLOCKS[0].partition("small =")[0]}
 {BLOCKS[2].partition("hardest =")[0]}
 def net(outputs, shape, hidden=8):
@@ -69,9 +70,10 @@ def power(trajectory, p=1.0):
 
 
 @pytest.mark.slow
-def test_the_page_runs_from_top_to_bottom():
+@pytest.mark.parametrize("version", list_versions("own-ideas"))
+def test_the_page_runs_from_top_to_bottom(version):
     page: dict = {"__name__": "page"}
-    for block in BLOCKS:
+    for block in read_blocks(version):
         exec(block.replace('"epochs": 2', '"epochs": 2, "max_train": 300'), page)  # noqa: S102
     assert "beta=0.2" in page["run"].folder.name and page["pruned"].folder.name == "stage2_loss_last=3_0.8_top"
     assert list(page["audit"].index) == ["cascade", "loss"] and len(page["hardest"]) == 10
