@@ -155,6 +155,7 @@ def test_older_runs_are_compared_by_what_they_have(change, tmp_path):
     check_change(tmp_path / "runs", change, protocol="halfway", epochs=6)
 
 
+@pytest.mark.slow
 def test_an_interrupted_run_is_continued_by_its_own_code_alone(tmp_path, monkeypatch):
     def save_and_stop(trainer, save=Trainer.save):
         save(trainer)
@@ -241,6 +242,7 @@ def test_unchanged_code_is_the_same_whatever_the_rounding_and_trains_as_without_
         assert read_files(stored.folder.parent) == before
 
 
+@pytest.mark.slow
 def test_initial_weights_that_no_seed_decides_are_no_change(tmp_path):
     now.draws = np.random.default_rng(0)
 
@@ -252,6 +254,7 @@ def test_initial_weights_that_no_seed_decides_are_no_change(tmp_path):
     assert train(tmp_path, draw).folder == train(tmp_path, draw).folder
 
 
+@pytest.mark.slow
 def test_built_in_names_cost_nothing_and_own_code_six_steps(tmp_path, monkeypatch):
     steps, step = [], Fleet.step
     monkeypatch.setattr(Fleet, "step", lambda *given: steps.append(1) or step(*given))
@@ -266,6 +269,7 @@ def test_built_in_names_cost_nothing_and_own_code_six_steps(tmp_path, monkeypatc
     assert len(steps) == 2 * usual + 2 * 6
 
 
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("is_older", [False, True])
 def test_a_run_is_not_opened_with_a_changed_network(is_older, tmp_path):
     run = train(tmp_path, make_module)
@@ -277,6 +281,7 @@ def test_a_run_is_not_opened_with_a_changed_network(is_older, tmp_path):
     assert np.array_equal(dl.open(run.folder).predict_proba(X), expected)
 
 
+@pytest.mark.slow
 def test_an_older_run_object_does_not_apply_changed_code(tmp_path):
     run, unused = (train(tmp_path, protocol="halfway") for _ in range(2))
     expected, now.slope = run.predict_proba(X), 0.5
@@ -324,6 +329,7 @@ def test_trained_models_of_equal_weights_and_other_scaling_are_told_apart(tmp_pa
         np.testing.assert_allclose(run.predict_proba(X), start.predict_proba(X), atol=1e-5)
 
 
+@pytest.mark.slow
 def test_weights_that_numpy_draws_are_compared(tmp_path, monkeypatch):
     def build():
         layer = nn.Linear(4, 3)

@@ -31,6 +31,7 @@ def read_frame(data, **options):
     return frames.read(ReadOptions(**options)).arrays
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["rows.csv", "rows.parquet", "rows.xlsx"])
 def test_a_frame_gives_the_samples_of_its_file(tmp_path, name):
     frame = make_frame()
@@ -71,6 +72,7 @@ def make_numbers():
     return frame[["id", "age", "weight"]], (frame.outcome == "ill").to_numpy()
 
 
+@pytest.mark.slow
 def test_the_model_of_a_frame_of_numbers_takes_its_array(tmp_path):
     X, y = make_numbers()
     run = dl.train((X, y), results_dir=tmp_path, **FEW)
@@ -105,6 +107,7 @@ def test_a_test_frame_is_matched_by_name():
     assert found.test_inputs_m[:, 0, 0].tolist() == frame.age[100:].tolist() and found.test_sources[0] == "test row 100"
 
 
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("labels", [[" <=50K", " >50K"], ["NA", "EU"], pd.Categorical([0.5, 1.5])], ids=str)
 def test_predictions_are_the_labels_of_the_program(tmp_path, labels):
     X = make_frame()[["age", "weight"]].set_axis(pd.MultiIndex.from_tuples([("a", "mean"), ("a", "max")]), axis=1)
@@ -116,6 +119,7 @@ def test_predictions_are_the_labels_of_the_program(tmp_path, labels):
     assert run.summary["test_samples"] == 24
 
 
+@pytest.mark.slow
 def test_columns_that_differ_in_letter_case_train_on(tmp_path):
     frame = make_people(B=["u", "v"]).assign(b=np.linspace(0, 1, ROWS))
     first = dl.train(frame, results_dir=tmp_path, **FEW)

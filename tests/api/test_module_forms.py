@@ -105,6 +105,7 @@ class Cast(nn.Module):
         return x.reshape(len(x), -1).float().nan_to_num()
 
 
+@pytest.mark.fast_cases(2)
 @pytest.mark.parametrize(
     "inputs",
     [IMAGES, IMAGES.transpose(0, 2, 3, 1), IMAGES[:, None], (IMAGES > 0).astype(np.uint8), IDS.astype(np.int32),
@@ -130,6 +131,7 @@ def test_a_function_with_options_gets_the_ids_of_owners(train):
     assert not run.config["scale"] and run.predict(IDS).shape == y.shape
 
 
+@pytest.mark.slow
 def test_what_takes_scaled_inputs_gets_them(train, capsys):
     channels = SIGNALS.reshape(-1, 3, 4)
     for inputs, network in ((IDS, nn.Linear(4, 2)), (channels, nn.Sequential(nn.Conv1d(3, 2, 4), nn.Flatten()))):
@@ -159,6 +161,7 @@ def test_one_logit_learns_by_binary_cross_entropy(train):
     assert run.summary["test_loss"] == pytest.approx(expected.item(), rel=1e-4) and run.summary["test_accuracy"] > 0.9
 
 
+@pytest.mark.slow
 def test_outputs_without_a_last_dimension_are_one_value(train):
     network, values = nn.Sequential(nn.Linear(4, 1)), ROWS.sum(1)
     flat = copy.deepcopy(network).append(nn.Flatten(0))

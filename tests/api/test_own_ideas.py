@@ -120,6 +120,7 @@ def test_options_and_code_of_a_method_name_its_prunings_and_not_the_training(tmp
     assert [path.stem for path in sorted(folder.glob("influence/ideas*"))] == ["ideas.loss", "ideas.loss_last=2"]
 
 
+@pytest.mark.slow
 def test_scores_are_reused_until_code_or_options_change(run, capsys):
     def make(factor):
         def mine(trajectory, p=1):
@@ -145,6 +146,7 @@ def test_what_a_method_refers_to_counts_as_its_code():
     assert len(set(digests)) == 6 and digests[0] == digests[-1]
 
 
+@pytest.mark.slow
 def test_every_form_of_a_method_gives_the_same(run):
     def random(trajectory, options):
         return power(trajectory).tolist()
@@ -189,6 +191,7 @@ def test_a_bad_method_gets_one_line(run, method, line):
 # ---- algorithms
 
 
+@pytest.mark.slow
 def test_an_algorithm_with_state_resumes_exactly(tmp_path):
     own = ("--protocol", "ideas.py:Heavy", "--option", "beta=0.5")
     whole, killed = train(tmp_path, *LONGER, *own, name="whole"), train_until_killed(tmp_path, 12, *own)
@@ -196,6 +199,7 @@ def test_an_algorithm_with_state_resumes_exactly(tmp_path):
     assert same_tensors(whole / "model.safetensors", killed / "model.safetensors")
 
 
+@pytest.mark.slow
 def test_an_algorithm_with_state_has_exact_scores():
     user_code.allow("ideas.py:Heavy")
     flags = {"model": "mlp_smooth", "num_workers": 4, "max_train": 120, "min_shard": 5, "dtype": "float64", "epochs": 5}
@@ -256,6 +260,7 @@ def test_a_bad_algorithm_gets_one_line(protocol, line):
         dl.train(protocol=protocol, **TINY)
 
 
+@pytest.mark.slow
 def test_a_class_trains_with_its_options_and_is_named_again_to_score():
     usual, whole = dl.train(protocol=Gossip, **TINY), dl.train(protocol=Halfway, option={"share": 1}, **TINY)
     half = dl.train(protocol=Halfway, **TINY)
@@ -304,6 +309,7 @@ def test_a_bad_option_gets_one_line(tmp_path, capsys, flags, line):
     assert line in refused(capsys, main.main(arguments(tmp_path, *flags)))
 
 
+@pytest.mark.slow
 def test_options_reach_the_network_and_belong_to_the_run(tmp_path, capsys):
     own = ("--model", "ideas.py:net", "--protocol", "ideas.py:Heavy", "--option", "hidden=5", "--option", "beta=0.1")
     stage = train(tmp_path, *own, "--compare_alone")
@@ -329,6 +335,7 @@ def test_options_reach_a_network_from_python():
         dl.train(**TINY | {"model": make}, hidden=3)
 
 
+@pytest.mark.slow
 def test_a_grid_varies_an_option_of_the_runs_that_take_it(tmp_path, capsys):
     flags = [*arguments(tmp_path), "--protocol", "gossip", "ideas.py:Heavy", "--option"]
     assert grid.main([*flags, "beta=0.1", "0.3", "--option", "beta=0.30"]) == 0

@@ -141,6 +141,7 @@ def test_a_loss_with_a_tensor_of_one_precision_takes_both(dtype):
             np.testing.assert_allclose(task.losses(outputs, targets[None])[0], weight[targets] * np.log(3), rtol=1e-6)
 
 
+@pytest.mark.fast_cases(14)
 @pytest.mark.parametrize(
     ("outputs", "flags", "words"),
     [

@@ -75,6 +75,7 @@ def test_the_model_of_all_workers_is_the_mean_of_theirs(run):
     assert run.workers[2].history["val_loss"].iloc[-1] == pytest.approx(run.history["val_loss"].iloc[-1], rel=0.2)
 
 
+@pytest.mark.slow
 def test_scores_are_of_the_rows_that_were_given(run):
     """Rows that no worker trained on have none, and the others that of their sample in the commands' files."""
     scores = run.scores("if")
@@ -88,6 +89,7 @@ def test_scores_are_of_the_rows_that_were_given(run):
     assert scores.loc[rows].tolist() == kept["scores"].tolist()
 
 
+@pytest.mark.slow
 def test_a_run_is_returned_where_nothing_has_changed(run):
     settings = {"workers": 4, "graph": "ring", "epochs": 3, "results_dir": run.folder.parent, "quiet": True}
     before = (run.stage / "summary.json").stat().st_mtime_ns
@@ -114,6 +116,7 @@ print(run.scores("cascade").sum(), run.predict(X).sum())
     assert total == run.scores("cascade").sum() and predicted == run.predict(X).sum()
 
 
+@pytest.mark.slow
 def test_runs_of_several_seeds_and_pruned_runs_are_opened(tmp_path):
     table = pd.DataFrame(X[:200]).assign(digit=y[:200])
     settings = {"workers": 2, "epochs": 1, "results_dir": tmp_path, "quiet": True}
@@ -255,6 +258,7 @@ def test_images_of_any_range_are_the_same_images():
         assert torch.equal(stored.reshape(of_bytes.shape), of_bytes)
 
 
+@pytest.mark.slow
 def test_test_samples_are_those_that_no_worker_sees(run):
     """In the order of their numbers, by which they are explained."""
     from decentralized.utils.stored.run_files import read_predictions
@@ -267,6 +271,7 @@ def test_test_samples_are_those_that_no_worker_sees(run):
         run.explain([])
 
 
+@pytest.mark.slow
 def test_a_graph_may_be_an_object(tmp_path):
     """Its workers are counted, and the run knows it in another process."""
     import networkx
@@ -355,6 +360,7 @@ def test_attributes_of_networks_and_arrays_of_functions_count():
     assert digest_code(Scaled(1.0)) == digest_code(networks[0])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "model",
     [
@@ -370,6 +376,7 @@ def test_networks_get_their_sizes(model, tmp_path):
     assert dl.open(run.folder, model=model).scores("random").notna().any()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("model", ["mlp", small_network()], ids=["named", "given"])
 def test_the_model_of_a_run_trains_on_in_another_one(model, tmp_path):
     """Its inputs are normalized once."""

@@ -123,6 +123,7 @@ def test_delete_is_the_derivative_of_a_single_step():
     assert -scores_n[i].item() == pytest.approx(expected.item(), rel=1e-5)
 
 
+@pytest.mark.slow
 def test_scores_in_float32_are_those_in_float64():
     """With the default eps, a ReLU network and pixels that are always 0, whose moments stay 0."""
     scores = []

@@ -33,7 +33,7 @@ def directed(tmp_path):
     return str(path)
 
 
-@pytest.mark.fast_cases(3)
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("settings", EXACT, ids=lambda s: f"{s['model']}-{s.get('mode', 'ring')}")
 @pytest.mark.parametrize("target", ["nodes", "consensus", "worker:2"])
 def test_cascade_is_the_derivative_of_the_whole_training(settings, target, directed):
@@ -54,6 +54,7 @@ def test_cascade_is_the_derivative_of_the_whole_training(settings, target, direc
         assert -scores_n[i].item() == pytest.approx(difference, rel=1e-5, abs=1e-13)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("engine", ["threads", "vmap"])
 def test_cascade_is_exact_through_batchnorm_and_its_statistics(engine):
     torch.manual_seed(1)
@@ -166,6 +167,7 @@ def test_dice_with_the_last_source_only_is_cascades_contribution_of_the_step(opt
     )
 
 
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize(("optimizer", "momentum"), [("sgd", 0.0), ("nesterov", 0.9)])
 def test_one_hop_dice_tends_to_its_ground_truth_as_the_rate_falls(optimizer, momentum):
     """DICE-GT by really leaving a sample out of one step; the relative error falls in proportion to lr."""
@@ -193,6 +195,7 @@ def test_one_hop_dice_tends_to_its_ground_truth_as_the_rate_falls(optimizer, mom
     assert errors[0] < 0.2 and errors[1] < errors[0] / 4 and errors[2] < errors[1] / 4
 
 
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize(("model", "engine"), [("mlp", "vmap"), ("cnn", "threads"), ("cnn", "loop")])
 def test_one_pass_products_are_the_loop_of_per_sample_gradients(model, engine):
     job = digits_job(model=model, engine=engine, num_workers=3, max_train=120)
@@ -228,6 +231,7 @@ def test_dice_gives_nothing_to_workers_that_did_not_train():
     assert rho_NP.any(1).nonzero()[:, 0].tolist() == list(step.active) and len(step.active) == 2
 
 
+@pytest.mark.slow
 def test_scores_of_worker_pairs_sum_to_the_scores_of_dice():
     job = digits_job(model="mlp_smooth", engine="vmap", num_workers=5)
     run = recorded(job)

@@ -142,6 +142,7 @@ def test_features_give_the_scores_of_the_frozen_network(double_default):
     torch.testing.assert_close(scores_n, matrix_vn.mean(0) / 48, rtol=1e-8, atol=1e-14)
 
 
+@pytest.mark.slow
 def test_predicts_retraining_of_a_convex_model():
     """Softmax regression with an L2 penalty, retrained to its optimum without each of 60 samples."""
     n, decay = 200, 1e-2
@@ -191,6 +192,7 @@ def test_predicts_retraining_of_a_convex_model():
     assert 0.5 < np.polyfit(rise, scores_n[:60].numpy(), 1)[0] < 2.0
 
 
+@pytest.mark.slow
 @settings(max_examples=15, deadline=None)
 @given(
     n=st.integers(1, 30),

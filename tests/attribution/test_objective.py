@@ -63,6 +63,7 @@ def test_values_have_no_error(tmp_path):
         open_stage1(parse(PruningConfig, [*words, "--objective", "error"], ""))
 
 
+@pytest.mark.slow
 def test_new_runs_are_judged_by_the_error_and_older_ones_by_the_loss(tmp_path):
     for rules, expected in (("5", "error"), ("4", "loss")):
         words = ["--model", "mlp", "--epochs", "1", "--max_train", "200", "--quiet", "--rules", rules]

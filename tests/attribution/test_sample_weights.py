@@ -35,6 +35,7 @@ def compare_with_removal(job, method):
     return ((scores * changes).sum(1) / changes.square().sum(1)).tolist()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("method", "factor"), [("cascade", 1), ("delete", 1), ("dice", 2)])
 def test_scores_are_the_changes_by_removal(method, factor):
     """For weights of 0.25 and 1.75, in a training so short that first-order methods are exact. DICE counts the change
@@ -53,6 +54,7 @@ def test_influence_functions_have_one_scale_for_all_weights():
     assert small > 0 and small == pytest.approx(large, rel=0.5)
 
 
+@pytest.mark.fast_cases(2)
 @pytest.mark.filterwarnings("ignore:scores of 'if'")
 @pytest.mark.parametrize("method", ["cascade", "dice", "delete", "if"])
 def test_a_sample_without_weight_has_no_score(method, tmp_path):
@@ -70,6 +72,7 @@ def test_the_table_of_workers_sums_to_their_scores():
     torch.testing.assert_close(score_worker_pairs(recorded(job)).sum(1), sums)
 
 
+@pytest.mark.slow
 def test_explanations_are_the_scores_for_one_sample(tmp_path):
     stage1 = open_stage1(PruningConfig(**SKEWED, model="mlp", epochs=2, results_dir=str(tmp_path), quiet=True))
     explained = score_queries(stage1, select_test_samples(stage1.job, [3]))[1][0]
@@ -86,6 +89,7 @@ def stored(tmp_path):
     return shutil.copytree(STORED, tmp_path / "run")
 
 
+@pytest.mark.slow
 def test_stored_scores_are_computed_again_and_read_everywhere(stored):
     then = read_scores(STORED / "influence" / "cascade.zarr")
     expected = then["scores"] * np.array([0.4, 1.6])[then["worker"]]
@@ -119,6 +123,7 @@ def test_nothing_is_paid_by_outdated_scores(stored):
     assert any("ignore the weights" in doubt for doubt in audited(stored, "cascade", force=True).doubts)
 
 
+@pytest.mark.slow
 def test_a_stored_pruning_stays_until_it_is_overwritten(stored, capsys):
     words = f"--stage1_dir {stored} --train_ratio 0.6 --prune_scope global --no-plots --quiet".split()
     pruned = stored / "stage2_cascade_0.6"

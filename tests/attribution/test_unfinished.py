@@ -37,6 +37,7 @@ def interrupt_after(ticks):
     return progress
 
 
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize(
     "settings",
     [
@@ -96,6 +97,7 @@ def test_a_state_is_saved_when_it_is_due(tmp_path, monkeypatch):
     assert kept.path.exists()
 
 
+@pytest.mark.slow
 def test_an_interrupted_command_continues_its_scores(tmp_path, monkeypatch):
     monkeypatch.setattr(stage1, "Unfinished", OftenSaved)
     flags = dict(SMALL, model="mlp", num_workers=3, quiet=True, plots=False)

@@ -38,12 +38,14 @@ def check_base(n, k):
     assert topology.spectral_gap == 1.0 and not topology.directed and topology.is_connected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("k", [1, 2, 3])
 def test_a_period_of_base_averages_exactly_whatever_n(k):
     for n in range(2, 65):
         check_base(n, k)
 
 
+@pytest.mark.slow
 @settings(max_examples=40, deadline=None)
 @given(st.integers(1, 250), st.integers(1, 20))
 def test_base_of_any_size(n, k):
@@ -128,6 +130,7 @@ def test_a_torus_of_two_dimensions_is_the_grid(rows, columns):
     np.testing.assert_array_equal(torus[turned][:, turned], dense("torus", rows * columns, torus=(columns, rows)))
 
 
+@pytest.mark.slow
 @settings(max_examples=40, deadline=None)
 @given(st.lists(st.integers(1, 5), min_size=1, max_size=4))
 def test_torus_links_workers_a_step_apart(sizes):

@@ -35,6 +35,7 @@ def reach(topology):
     return np.linalg.matrix_power((product(topology) > 0).astype(float), topology.num_workers) > 0
 
 
+@pytest.mark.slow
 @settings(max_examples=120, deadline=None)
 @given(modes, sizes, st.integers(0, 5))
 def test_every_topology_is_doubly_stochastic_and_connected(mode, num_workers, seed):
@@ -178,6 +179,7 @@ def test_json_round_trip(mode, num_workers):
     assert record["doubly_stochastic"] is True and record["connected"] is True
 
 
+@pytest.mark.slow
 def test_quick_at_scale():
     start = time.perf_counter()
     for mode in MODES:
@@ -203,6 +205,7 @@ def test_bad_arguments():
         build_topology("file", 4)
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None)
 @given(st.integers(1, 24), st.integers(1, 30), st.integers(1, 3), st.integers(0, 2**20), st.booleans())
 def test_nearest_links_the_nearest_and_everybody_in_the_end(N, neighbors, dimensions, seed, places_coincide):

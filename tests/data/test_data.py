@@ -96,6 +96,7 @@ def test_split_fraction_out_of_range(fraction):
 # --------------------------------------------------------------- a subset
 
 
+@pytest.mark.slow
 @settings(max_examples=200, deadline=None)
 @given(st.lists(st.integers(0, 4), min_size=2, max_size=80), st.integers(1, 80), st.integers(0, 2**40))
 def test_subset_has_exactly_so_many_samples_and_otherwise_those_of_the_split(labels, count, seed):

@@ -56,6 +56,7 @@ def flwr_partition(labels_n, num_workers, alpha, seed, min_shard, self_balancing
         return [np.array(partitioner.load_partition(k)["id"]) for k in range(num_workers)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "labels_n, num_workers, alpha, seed, min_shard, self_balancing",
     [

@@ -191,6 +191,7 @@ def test_a_run_trains_on_what_is_there(tmp_path, capsys, monkeypatch):
     assert record["config"]["dataset_name"] == "imagefolder" and record["task"]["names"] == ["a", "b"]
 
 
+@pytest.mark.slow
 def test_the_defaults_are_those_of_what_is_there(tmp_path):
     fill(tmp_path, "mine/a.csv", content=SERIES)
     own = ["--dataset_path", str(tmp_path / "mine")]

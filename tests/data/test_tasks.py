@@ -168,7 +168,7 @@ EVERY_TASK = [
 ]
 
 
-@pytest.mark.fast_cases(2)
+@pytest.mark.slow
 @pytest.mark.parametrize("settings", EVERY_TASK, ids=lambda s: f"{s['model']}-{s['engine']}")
 def test_cascade_is_the_derivative_for_every_task(toys, settings):
     job = digits_job(**settings)
@@ -190,6 +190,7 @@ def test_every_method_scores_every_task(toys, settings):
         assert scores_n[held].isfinite().all() and scores_n[held].std() > 0 and (scores_n[~held] == 0).all(), method
 
 
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("settings", [EVERY_TASK[0], EVERY_TASK[4]], ids=["series", "findings"])
 def test_products_with_gradients_are_those_of_a_loop(toys, settings):
     job = digits_job(**settings)

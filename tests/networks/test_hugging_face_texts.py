@@ -121,6 +121,7 @@ def test_lora_begins_as_the_network_and_trains_matrices_of_a_low_rank():
     assert all(min(p.shape) == 2 for name, p in trained.items() if "lora_" in name)
 
 
+@pytest.mark.slow
 def test_what_lora_cannot_do_is_one_line(tmp_path, capsys, encoder, reviews):
     words = ["--results_dir", str(tmp_path), "--no-plots", "--quiet", "--max_train", "50", "--num_workers", "2"]
     convolutions = [*words, "--model", "resnet18", "--trainable", "lora"]
@@ -152,6 +153,7 @@ def test_trained_matrices_are_trained_further(encoder, reviews, tmp_path):
     assert any(not tensor.requires_grad for tensor in run.model.parameters())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("flags", [{"protocol": "ridge"}, {"trainable": "head", "epochs": 2}], ids=["ridge", "head"])
 def test_texts_are_explained_under_a_frozen_network(encoder, reviews, tmp_path, monkeypatch, flags):
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))

@@ -72,6 +72,7 @@ def test_whoever_may_read_the_summary_may_read_the_model(pruned):
     assert locate_models(pruned)[0].stat().st_mode == (pruned / "stage1" / "summary.json").stat().st_mode
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("trainable", ["head", "all"])
 def test_a_module_of_a_program_is_stored_once_and_opens_again(tmp_path, monkeypatch, trainable):
     def make_network():

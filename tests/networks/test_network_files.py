@@ -42,6 +42,7 @@ def saved(tmp_path: Path) -> tuple[nn.Module, Path]:
     return model.eval(), path
 
 
+@pytest.mark.slow
 def test_save_and_load_round_trip(saved):
     model, path = saved
     images = torch.rand(3, 3, 16, 16)
@@ -142,6 +143,7 @@ def _weights_file(hub: Path, name: str) -> Path:
     return hub / url.rpartition("/")[2]
 
 
+@pytest.mark.fast_cases(2)
 @pytest.mark.parametrize(
     ("name", "shape", "fresh"),
     [
@@ -164,6 +166,7 @@ def test_pretrained_loads_all_but_the_head_and_an_unlike_stem(hub, name, shape, 
             assert (value == 2).all(), key
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("shape", "fresh"), [((1, 32, 32), {"classifier", "features.conv0"}),
                                               ((3, 96, 96), {"classifier"})])  # fmt: skip
 def test_pretrained_densenet_knows_the_old_names_in_torchvisions_file(hub, shape, fresh):
@@ -189,6 +192,7 @@ def test_pretrained_densenet_knows_the_old_names_in_torchvisions_file(hub, shape
         load_model("densenet121", 1000, shape, pretrained=True)
 
 
+@pytest.mark.fast_cases(1)
 @pytest.mark.filterwarnings("ignore:the model always gives the same answer")
 @pytest.mark.parametrize(
     ("name", "shape", "rules", "theirs"),
@@ -218,6 +222,7 @@ def test_pixels_are_normalized_as_the_first_layer_knows_them(hub, monkeypatch, t
     np.testing.assert_allclose(model.predicted(pictures[40:]).numpy(), found, atol=1e-5)
 
 
+@pytest.mark.slow
 def test_pretrained_networks_take_sequences_as_pictures(hub):
     """A spectrogram has one channel: all but the first convolution and the head is theirs."""
     published = torchvision.models.get_model("resnet18").state_dict()
@@ -264,6 +269,7 @@ def test_networks_of_timm_start_from_their_published_weights(channels, mean):
     assert torch.allclose(own["conv1.weight"].sum(1), published["conv1.weight"].sum(1), atol=1e-5)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "words"), [
     ("resnet18.a9", "set of weights for timm:resnet18 'a9'"), ("coatnet_0_224", "no pretrained weights for coatnet_0"),
     ("resnet19", r"Did you mean 'resnet18'\? Choose from: (\w+, ){19}\w+ and 1?,?\d+ more"),

@@ -29,6 +29,7 @@ def states_equal(a: nn.Module, b: nn.Module) -> bool:
 # Building ---------------------------------------------------------------------------------------------
 
 
+@pytest.mark.fast_cases(9)
 @pytest.mark.parametrize(
     ("name", "shape", "parameters"),
     [
@@ -63,6 +64,7 @@ def some_inputs(name, count, shape, **options):
     return sequences
 
 
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("name", WITH_SLOW_RESNETS)
 def test_every_size_gives_logits_and_the_head_maps_features_to_them(name):
     sizes = [(1, 8, 8), (1, 28, 28), (3, 32, 32), (3, 64, 64)] + [(3, 96, 96)] * (name in SMALL)
@@ -91,6 +93,7 @@ def test_odd_sizes_work_too(height, width, channels):
             assert model(torch.rand(1, channels, height, width)).isfinite().all()
 
 
+@pytest.mark.slow
 def test_small_images_keep_a_4x4_map_before_the_pool():
     """What the adapted stems are for: torchvision's would leave 1 x 1 of 32 pixels."""
     for name, size in [
@@ -119,6 +122,7 @@ def test_mlp_widths():
 # A pure function of the seed --------------------------------------------------------------------------
 
 
+@pytest.mark.fast_cases(6)
 @pytest.mark.parametrize("name", [*SMALL, "resnet18"])
 def test_the_seed_alone_decides_the_initialization(name):
     shape = (3, 16, 16)

@@ -144,8 +144,8 @@ ON_SERIES = ["OWN:Steps", "OWN:Recurrent"]
 LARGE = ["resnet18", "vgg11", "torchvision:mobilenet_v3_small", "torchvision:efficientnet_b0", "densenet121"]
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:scores of 'if' may be unreliable")
-@pytest.mark.fast_cases(5)
 @pytest.mark.parametrize("model", [*ON_IMAGES, *ON_SERIES, "OWN:Vision", *LARGE])
 def test_common_architectures_go_all_the_way(own, model, monkeypatch):
     """Train, kill, resume to the same bits, score by every method, and predict."""
@@ -235,6 +235,7 @@ class Mine(Gossip):
     assert "'Mime'. Did you mean 'Mine'" in refused(capsys, main.main([*words, "--protocol", f"{own}:Mime"]))
 
 
+@pytest.mark.fast_cases(4)
 @pytest.mark.parametrize("model,words", [
     ("OWN:softmax", "ends with Softmax"), ("OWN:nothing", "unknown function in"), ("no.py:f", "does not exist"),
     ("torchvision:resnet19", "Did you mean 'resnet18'"), ("torchvision:alexnet", "does not accept samples"),

@@ -126,6 +126,7 @@ def test_it_is_refused(monkeypatch, name):
         job_with(monkeypatch, RANDOM[name])
 
 
+@pytest.mark.fast_cases(2)
 @pytest.mark.parametrize("name", SEEDED)
 def test_draws_follow_from_seed_worker_and_step(monkeypatch, name):
     """The same steps give the same rows on every engine, whatever global generators do meanwhile, and other keys other
@@ -154,6 +155,7 @@ def test_draws_follow_from_seed_worker_and_step(monkeypatch, name):
     assert torch.equal(outputs[0], outputs[1]) and not torch.equal(outputs[0], outputs[2])
 
 
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("name", ["dropout", "in an LSTM", "in a transformer", "in a transformer, time first"])
 def test_scores_are_derivatives_with_the_same_draws(monkeypatch, name):
     monkeypatch.setitem(NETWORKS, "mine", lambda classes, shape: SEEDED[name]())

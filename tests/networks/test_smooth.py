@@ -57,6 +57,7 @@ def test_weights_before_batch_norm_are_enlarged():
         torch.testing.assert_close(large.train(mode)(images), plain.train(mode)(images), rtol=1e-3, atol=1e-3)
 
 
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("name", ["resnet9_smooth", "resnet18"])
 def test_networks_begin_with_larger_weights_since_format_6(name):
     task = task_of({"kind": "classification", "names": ["a", "b"]})
@@ -66,6 +67,7 @@ def test_networks_begin_with_larger_weights_since_format_6(name):
     assert torch.equal(now, ENLARGED * plain) and torch.equal(then, plain)
 
 
+@pytest.mark.fast_cases(2)
 @pytest.mark.parametrize("name", ["cnn", "vgg11", "torchvision:mobilenet_v3_small"])
 def test_any_network_becomes_smooth_and_keeps_its_weights(name):
     rough, smooth = (load_model(name, 4, (3, 32, 32), seed=0, smooth=smooth).eval() for smooth in (False, True))
@@ -95,6 +97,7 @@ def test_a_smooth_run_is_read_again(tmp_path, capsys):
     assert "remove the flag" in refused(capsys, code)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("rules", "lr", "wd", "features"), [("7", 0.004, 0.1, 256), ("6", 0.1, 0.0005, 64)])
 def test_the_network_and_its_settings_follow_the_format(tmp_path, rules, lr, wd, features):
     words = ["--model", "resnet9_smooth", "--max_train", "64", "--num_workers", "2", "--epochs", "1", "--rules", rules]

@@ -22,6 +22,7 @@ def agree(folder, data, flags=FLAGS, **terms):
     return SmallTeam(folder, data, flags, has_scores=False, **terms).simulate().job
 
 
+@pytest.mark.slow
 def test_each_owner_writes_its_table_in_its_own_way(tmp_path):
     bonn, graz, lyon = (make_patients(k) for k in range(3))
     bonn.insert(0, "patient_id", range(1000, 1000 + len(bonn)))
@@ -40,6 +41,7 @@ def test_each_owner_writes_its_table_in_its_own_way(tmp_path):
     assert any("no owner has 5 times have no feature, in pain" in note for note in owners[2].job.dataset.notes)
 
 
+@pytest.mark.fast_cases(2)
 @pytest.mark.parametrize("change, line", [
     (lambda table: table.drop(columns="pulse"), "the column pulse is at bonn, lyon, but not at graz.*--ignore_columns"),
     (lambda table: table.assign(age=np.where(table.age > 50, "old", "young")),
@@ -54,6 +56,7 @@ def test_a_disagreement_names_the_owners_and_what_settles_it(tmp_path, change, l
         agree(tmp_path, [make_patients(0), change(make_patients(1)), make_patients(2)])
 
 
+@pytest.mark.slow
 def test_all_owners_learn_of_a_disagreement_and_go_on_when_it_is_mended(tmp_path):
     weighed = [
         make_patients(k).assign(weight=lambda table, unit=unit: table.pulse.astype(str) + unit)

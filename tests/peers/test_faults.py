@@ -48,6 +48,7 @@ def test_owners_that_are_killed_at_every_point_of_every_state_end_with_the_same_
     assert len(team.read_models()) == 1
 
 
+@pytest.mark.slow
 def test_a_finished_owner_needs_nobody_and_changes_nothing(tmp_path):
     team = make_team(tmp_path, count=2)
     team.finish("train", "score")
@@ -67,6 +68,7 @@ def test_a_finished_owner_needs_nobody_and_changes_nothing(tmp_path):
     assert "have changed since the owners agreed: restore" in str(team.run("train", owners=[0])[0])
 
 
+@pytest.mark.slow
 def test_a_full_disk_and_a_damaged_journal_are_lines(tmp_path, monkeypatch):
     team = make_team(tmp_path, count=2)
 
@@ -139,6 +141,7 @@ def test_the_others_finish_without_an_owner_that_never_returns(tmp_path, phase, 
     assert np.corrcoef(team.read_scores([0, 1]), exact)[0, 1] > 0.8
 
 
+@pytest.mark.slow
 def test_only_gossip_on_an_undirected_graph_goes_on_without_an_owner(tmp_path):
     team = make_team(tmp_path / "d2", f"{FLAGS} --protocol d2")
     assert "--without needs plain --protocol gossip" in str(team.run("train", owners=[0], without=["lyon"])[0])

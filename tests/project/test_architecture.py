@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import gc
 import re
 import tomllib
 from collections import Counter
@@ -57,8 +58,11 @@ def tree_of(path: Path) -> ast.Module:
 
 @pytest.fixture(scope="module", autouse=True)
 def parse_all_files():
+    gc.disable()  # a million nodes that all stay: collecting would take longer than parsing
     for path in FILES:
         tree_of(path)
+    gc.freeze()
+    gc.enable()
 
 
 @cache
@@ -164,7 +168,7 @@ def test_the_settings_name_the_folders_and_files_that_are_there():
     packages = [name for name, path in MODULES.items() if path.stem == "__init__"]
     shipped = {find_present_name(name) for name in packages if not name.startswith(("benchmarks", "federated"))}
     assert set(settings["setuptools"]["packages"]) == shipped
-    assert settings["mypy"]["files"] == ["typings/decentralized"]
+    assert settings["mypy"]["files"] == ["typings/decentralized", "requirements/install.py"]
     [unchecked] = settings["mypy"]["overrides"]
     assert {name.removeprefix("decentralized.") for name in unchecked["module"]} <= set(MODULES)
 

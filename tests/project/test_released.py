@@ -86,7 +86,7 @@ def results(run_dir: Path) -> dict:
     return {k: v for k, v in load(run_dir / "summary.json").items() if k not in ("seconds", "samples_per_second")}
 
 
-@pytest.mark.fast_cases(6)
+@pytest.mark.fast_cases(3)
 @pytest.mark.parametrize("name", RUNS)
 def test_a_finished_run_is_gone_on_with(copied, name, capsys):
     run, words = copied(name)
@@ -96,6 +96,7 @@ def test_a_finished_run_is_gone_on_with(copied, name, capsys):
     assert main.main([*words, "--resume"]) == 0 and "older" not in capsys.readouterr().err  # it is bound by now
 
 
+@pytest.mark.slow
 def test_the_command_that_began_a_run_goes_on_with_it(copied):
     """Later versions have other defaults for its data."""
     run, words = copied("4877c18/series")
@@ -137,7 +138,7 @@ def test_a_killed_run_ends_as_it_would_have(copied, name):
     torch.testing.assert_close(rows(run / "stage1"), rows(STORED / name / "stage1"), rtol=0, atol=1e-5)
 
 
-@pytest.mark.fast_cases(6)
+@pytest.mark.fast_cases(2)
 @pytest.mark.parametrize("name", RUNS)
 def test_a_run_is_replayed(copied, tmp_path, name):
     _, words = copied(name)
@@ -172,7 +173,7 @@ def test_a_pruned_run_is_replayed(copied, tmp_path, name):
     torch.testing.assert_close(again, rows(STORED / name / "stage2_if_0.6"), rtol=0, atol=1e-5)
 
 
-@pytest.mark.fast_cases(4)
+@pytest.mark.slow
 @pytest.mark.parametrize("name", RUNS)
 def test_a_run_is_scored(copied, name):
     """By what reads states from the middle of it, too; where the version left scores, they come out the same."""
@@ -277,6 +278,7 @@ def room(copied, name: str) -> tuple[Path, list[str]]:
     return config.parent, ["--config", str(config), "--results_dir", str(run.parent), "--run_name", "run", "--no-plots"]
 
 
+@pytest.mark.slow
 def test_values_of_institutions_are_gone_on_with(copied, capsys):
     folder, words = room(copied, "valuation")
     then = load(folder / "valuation.json")
@@ -287,6 +289,7 @@ def test_values_of_institutions_are_gone_on_with(copied, capsys):
     assert "error" not in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_jobs_that_wait_are_done_and_taken(copied, capsys):
     folder, words = room(copied, "jobs")
     recipes = sorted((folder / "jobs").glob("*.json"))
@@ -295,6 +298,7 @@ def test_jobs_that_wait_are_done_and_taken(copied, capsys):
     assert load(folder / "valuation.json")["methods"].keys() > {"ddval", "leave_one_out"}
 
 
+@pytest.mark.slow
 def test_an_agent_walks(copied):
     folder, words = room(copied, "agent")
     assert load_agent(folder / "agent.safetensors").values.nodes == 3

@@ -114,6 +114,7 @@ def test_runs_beside_a_stored_one_follow_its_rules(copy_stage):
         assert load(run_dir / "config.json")["execution"]["rules"] == 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("more", [[], ["--overwrite"]])
 def test_an_older_run_of_main_is_pruned_by_its_name(tmp_path, more):
     """With its own network, not with the defaults that main_pruned.py had for images then."""

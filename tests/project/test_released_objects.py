@@ -29,6 +29,7 @@ def test_the_same_objects_return_the_stored_run(stored):
     assert read_files(folder.parent) == before
 
 
+@pytest.mark.fast_cases(2)
 def test_the_same_objects_finish_an_interrupted_run(stored):
     folder, objects = stored
     then = load(folder / "stage1" / "summary.json")
@@ -38,6 +39,7 @@ def test_the_same_objects_finish_an_interrupted_run(stored):
     assert run.folder == folder and run.summary["test_loss"] == pytest.approx(then["test_loss"], abs=1e-5)
 
 
+@pytest.mark.fast_cases(1)
 def test_the_same_objects_give_the_stored_scores(stored):
     folder, objects = stored
     then = read_scores(folder / "influence" / "cascade.zarr")["scores"]

@@ -33,6 +33,7 @@ def read_rows(run_dir):
     return checkpoint.latest(run_dir / checkpoint.FOLDER).tensors["rows"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("more", [{}, {"optimizer": "adamw", "lr": 0.01, "eps": 0.01}], ids=["sgd", "adamw"])
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 def test_rounds_without_workers_are_trained_replayed_and_differentiated(protocol, more, tmp_path):
@@ -75,7 +76,7 @@ def test_the_average_leaves_out_isolated_workers_only():
     assert fleet.consensus_distance() < 1e-9
 
 
-@pytest.mark.fast_cases(2)
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("flags", [
     "--protocol gossip", "--protocol tracking --absent_workers 0.3", "--protocol d2", "--protocol qg --eval_every 1",
     "--optimizer adam --lr 0.01 --lost_messages 0.2",
@@ -95,6 +96,7 @@ def test_patience_ends_as_max_rounds_at_the_best_round(flags, tmp_path):
     assert torch.equal(job.engine.layout.canonical(again), rows)
 
 
+@pytest.mark.slow
 def test_a_kill_after_the_average_changes_nothing(tmp_path, monkeypatch):
     def kill(*_):
         raise Killed
@@ -107,6 +109,7 @@ def test_a_kill_after_the_average_changes_nothing(tmp_path, monkeypatch):
     assert summary(resumed) == summary(whole) and torch.equal(read_rows(resumed), read_rows(whole))
 
 
+@pytest.mark.slow
 def test_more_epochs_continue_from_the_round_without_the_average(tmp_path):
     """So that the recorded settings replay the longer run."""
     flags = [*PATIENT, "--patience", "50", "--min_delta", "0.5", "--lr", "0.02"]

@@ -34,6 +34,7 @@ def test_each_run_is_what_main_makes_of_its_flags(grid, tmp_path):
     assert {path.name for path in alone.iterdir()} <= {path.name for path in cell.iterdir()}
 
 
+@pytest.mark.slow
 def test_a_grid_leaves_a_table_a_picture_and_a_page(grid, capsys):
     assert {path.name for path in grid.iterdir()} == {
         "grid.json", "grid.png", "index.html", "lr-0.02_mode-ring", "lr-0.02_mode-all", "lr-0.1_mode-ring",
@@ -44,6 +45,7 @@ def test_a_grid_leaves_a_table_a_picture_and_a_page(grid, capsys):
     assert len(links) == 4 and all((grid / link).is_file() for link in links)
 
 
+@pytest.mark.slow
 def test_what_has_ended_is_kept_and_more_values_are_added(grid, capsys):
     words = [*WORDS, "--results_dir", str(grid.parent), "--lr", "0.02", "0.1", "0.05", "--mode", "ring", "all"]
     before = {path: path.stat().st_mtime_ns for path in grid.glob("*/stage1/model.safetensors")}
@@ -129,6 +131,7 @@ def test_runs_elsewhere_are_the_same(grid, tmp_path):
     assert len(json.loads((tmp_path / "grid" / "grid.json").read_text())["runs"]) == 4
 
 
+@pytest.mark.slow
 def test_only_runs_of_these_settings_are_summed_up(grid, tmp_path, capsys):
     """Runs of an earlier grid in the folder, with another setting, are refused and not drawn; the reason is said."""
     words = [*WORDS, "--no-plots", "--results_dir", str(tmp_path), "--lr", "0.02", "0.1"]
@@ -147,6 +150,7 @@ def test_listed_commands_have_no_flags_of_the_grid(capsys):
         assert "cluster" not in line and "True" not in line and "--list" not in line
 
 
+@pytest.mark.slow
 def test_a_grid_inside_a_run_is_summed_up(tmp_path, capsys):
     words = [*WORDS, "--no-plots", "--results_dir", str(tmp_path), "--run_name", "nest"]
     assert train.main(words) == 0 and main([*words, "--lr", "0.02", "0.1"]) == 0

@@ -346,6 +346,7 @@ def interrupt(*_, **__):
     raise KeyboardInterrupt
 
 
+@pytest.mark.fast_cases(2)
 @pytest.mark.parametrize(
     ("where", "words", "what"),
     [

@@ -52,6 +52,7 @@ def test_the_workers_see_the_whole_test_set(tmp_path):
     assert found["worker_test_samples"] == found["test_samples"]
 
 
+@pytest.mark.slow
 def test_explanations_are_of_the_model_that_is_stored(tmp_path):
     """That of the best worker, whose predictions no sample of another one has changed."""
     run = prune(tmp_path, *FLAGS, "--epochs", "3", "--explain", "wrong")
@@ -67,6 +68,7 @@ def test_an_audit_of_predictions_is_about_the_same_model(tmp_path):
     assert load(run / "audit.json")["queries"]["methods"]["cascade"]["mean"] > 0.7
 
 
+@pytest.mark.slow
 def test_one_worker_is_its_own_consensus(tmp_path):
     run_dir = train(tmp_path, *FLAGS, "--num_workers", "1")
     found = summary(run_dir)
@@ -97,6 +99,7 @@ def test_patience_watches_the_mean_of_the_workers(tmp_path):
     assert summary(run_dir)["rounds"] == min(losses, key=losses.get)
 
 
+@pytest.mark.slow
 def test_seeds_and_their_report_say_whose_figures_they_are(tmp_path, capsys):
     assert main.main(arguments(tmp_path, "--protocol", "local", "--epochs", "1", "--seeds", "2")) == 0
     assert "mean of the workers' own models" in capsys.readouterr().out
@@ -106,6 +109,7 @@ def test_seeds_and_their_report_say_whose_figures_they_are(tmp_path, capsys):
         assert "own models" in text and "averaged model" not in text
 
 
+@pytest.mark.fast_cases(2)
 @pytest.mark.parametrize(
     "flags, said",
     [

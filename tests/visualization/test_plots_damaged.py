@@ -121,6 +121,7 @@ def refusal(draw, root: Path) -> str:
     return ""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", LOADED_BY)
 def test_no_value_of_a_record_ends_in_a_traceback(folder, name):
     path = folder / name

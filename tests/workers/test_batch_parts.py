@@ -42,6 +42,7 @@ def in_parts(parts: int, threads: int = 1, **options) -> Fleet:
     return fleet
 
 
+@pytest.mark.fast_cases(2)
 @pytest.mark.parametrize(("dtype", "tolerance"), [(torch.float64, 1e-12), (torch.float32, 1e-6)])
 @pytest.mark.parametrize("model", ["mlp", "cnn"])
 def test_a_batch_in_parts_is_the_whole_batch(model, dtype, tolerance):
@@ -54,6 +55,7 @@ def test_a_batch_in_parts_is_the_whole_batch(model, dtype, tolerance):
     assert not torch.equal(cut.rows_RD, whole.rows_RD)  # or nothing was cut
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("channels_last", [False, True])
 def test_parts_give_the_same_bits_on_any_number_of_threads(channels_last):
     """Fewer rows than threads: parts side by side. More: one after the other."""
@@ -120,6 +122,7 @@ def whole(tmp_path_factory):
     return run_dir
 
 
+@pytest.mark.slow
 def test_resume_gives_the_same_bits_whatever_the_threads(tmp_path, whole, monkeypatch):
     protocol = type(load_protocol("chained"))
     plan = protocol.plan
@@ -137,6 +140,7 @@ def test_resume_gives_the_same_bits_whatever_the_threads(tmp_path, whole, monkey
     assert same_tensors(again / "model.safetensors", whole / "model.safetensors")
 
 
+@pytest.mark.slow
 def test_replay_takes_the_recorded_parts(tmp_path, whole):
     flags = ("--config", str(whole / "config.json"), "--results_dir", str(tmp_path), "--threads", "1")
     assert main.main([*flags, "--run_name", "again"]) == 0
@@ -145,6 +149,7 @@ def test_replay_takes_the_recorded_parts(tmp_path, whole):
     assert same_tensors(again / "model.safetensors", whole / "model.safetensors")
 
 
+@pytest.mark.slow
 def test_a_record_without_parts_is_replayed_and_resumed_without(tmp_path, whole):
     run_dir = train(tmp_path, *CHAINED, "--batch_parts", "1")
     assert not same_tensors(run_dir / "model.safetensors", whole / "model.safetensors")
@@ -192,12 +197,14 @@ def test_several_processes_give_the_bits_of_one(tmp_path, whole):
     assert same_tensors(tmp_path / "many" / "stage1" / "model.safetensors", whole / "model.safetensors")
 
 
+@pytest.mark.slow
 def test_stage_2_cuts_as_stage_1(tmp_path):
     folder = command.prune(tmp_path, *CHAINED, "--pruning_algorithm", "random", "--train_ratio", "0.8", "--no-control")
     [stage2] = folder.glob("stage2_*")
     assert [command.load(f / "config.json")["execution"]["batch_parts"] for f in (folder / "stage1", stage2)] == [2, 2]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "flags", [("--model", "resnet18", "--engine", "threads"), ("--model", "mlp", "--engine", "vmap")]
 )

@@ -21,6 +21,7 @@ def rows(P, seed):
     return [x_P, x_P**5, x_P * (x_P > 1.5), x_P.sign() * (1 + (x_P > 1).double())]
 
 
+@pytest.mark.fast_cases(2)
 @pytest.mark.parametrize("name", KINDS)
 @given(P=st.sampled_from([1, 7, 300, 5000, 20_000]), seed=st.integers(0, 3))
 def test_what_arrives_is_nearer_than_nothing(name, P, seed):
@@ -51,6 +52,7 @@ def test_many_equal_magnitudes_are_no_more_than_it_says():
     assert int((compressor("top_k").row(x_P, 0, 0) != 0).sum()) == 2500
 
 
+@pytest.mark.slow
 def test_quantized_numbers_are_right_on_average_and_few():
     x_P = torch.randn(500, generator=torch.manual_seed(0), dtype=torch.float64)
     Q = compressor("quantize")

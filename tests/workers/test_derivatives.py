@@ -70,6 +70,7 @@ def test_a_network_whose_forward_mode_cannot_be_differentiated_falls_back():
         pytest.fail("PyTorch has mended LayerNorm's rule: this test needs another layer")
 
 
+@pytest.mark.slow
 def test_scores_of_weight_norm_are_derivatives():
     """PyTorch's second derivative of it takes the norm of the direction for a constant."""
     torch.manual_seed(0)
@@ -148,6 +149,7 @@ def test_tangents_share_one_copy_of_the_direction():
         assert len({t.untyped_storage().data_ptr() for t in tangents}) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("engine", ["threads", "vmap"])
 def test_group_norm_has_its_derivatives_in_every_layout(engine):
     """PyTorch's forward-mode rule raises in channels_last; with it `delete` and `dice` ended in a traceback."""
@@ -165,6 +167,7 @@ def test_group_norm_has_its_derivatives_in_every_layout(engine):
     torch.testing.assert_close(found[0], found[1], rtol=1e-6, atol=1e-9)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("engine", ["threads", "vmap"])
 def test_what_a_backward_pass_needs_is_held_for_so_many_samples_as_fit(engine, monkeypatch):
     """densenet121 took 13 GB for the gradient of 128 small images."""

@@ -64,6 +64,7 @@ def by_the_loop(model, tensors, samples, ids, weights, clip) -> tuple[dict, floa
 # ---- who is drawn -------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_samples_are_drawn_by_themselves():
     """Into every batch with the chance that the accountant counts on, whatever others and other batches are."""
     lengths, steps = (60, 60, 100, 9), 2000
@@ -99,6 +100,7 @@ def test_no_sample_is_twice_in_a_batch_of_a_run():
 # ---- what a step is -----------------------------------------------------------------------------------------
 
 
+@pytest.mark.fast_cases(4)
 @pytest.mark.parametrize("engine", ENGINES)
 @pytest.mark.parametrize("model,lengths", [("mlp", (15, 15, 15, 15)), ("mlp", RAGGED), ("cnn", RAGGED)])
 def test_without_noise_and_clipping_it_is_plain_sgd(engine, model, lengths):
@@ -112,6 +114,7 @@ def test_without_noise_and_clipping_it_is_plain_sgd(engine, model, lengths):
     torch.testing.assert_close(*losses, rtol=1e-6, atol=1e-6)
 
 
+@pytest.mark.fast_cases(3)
 @pytest.mark.parametrize("floats", [1, 1 << 12, 1 << 30])
 @pytest.mark.parametrize("model,channels_last", [("mlp", False), ("cnn", True)])
 def test_a_step_is_that_of_a_loop_over_samples(monkeypatch, model, channels_last, floats):
@@ -135,6 +138,7 @@ def test_a_step_is_that_of_a_loop_over_samples(monkeypatch, model, channels_last
                 torch.testing.assert_close(moved, expected[entry.name] / min(5, RAGGED[k]), rtol=1e-9, atol=1e-12)
 
 
+@pytest.mark.fast_cases(2)
 @pytest.mark.filterwarnings("ignore:Full backward hook")
 @pytest.mark.parametrize("model", ["mlp", "cnn", "squeezenet"])
 def test_a_step_is_that_of_opacus(model):
@@ -172,6 +176,7 @@ class Shifted(nn.Sequential):
         return super().forward(x + self.shift)
 
 
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("optimizer", [SGD(0.9, 1e-3), Adam(0.9, 1e-3)])
 @pytest.mark.parametrize("model", ["mlp", "cnn", Shifted().double()])
 def test_engines_agree(model, optimizer):
@@ -203,6 +208,7 @@ def test_mixed_precision_is_near():
         assert 0 < float((ends[0].rows_RD - other.rows_RD).abs().max()) < 0.01
 
 
+@pytest.mark.slow
 def test_one_sample_moves_no_step_of_a_run_by_more_than_the_clip():
     """Whatever the sample is, and whether it is there: a weight of 0 is as good as absence."""
     clip, lengths, one = 0.3, (13, 13, 13, 13), 2
@@ -272,6 +278,7 @@ def test_noise_has_its_deviation_and_belongs_to_worker_and_step():
     torch.testing.assert_close(louder_RP * 5 / 0.6, noise_RP, rtol=0, atol=1e-9)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("engine", ["loop", "vmap"])
 def test_noise_is_the_same_wherever_a_row_is(engine):
     expected = noise_of(nobody("cnn"))
@@ -289,6 +296,7 @@ def test_noise_is_the_same_wherever_a_row_is(engine):
     assert not moved_RD[[1, 2]].any()
 
 
+@pytest.mark.slow
 def test_noise_is_of_the_institution_whichever_the_coalition():
     settings = dict(protocol="fedavg", server_weights="equal", num_workers=3, model="mlp", dtype="float32", epochs=4,
                     scheduler="constant", engine="threads", dp_noise=1.1, patience=2, lr=0.3, max_train=120,
@@ -305,6 +313,7 @@ def test_noise_is_of_the_institution_whichever_the_coalition():
     assert torch.equal(together.rows_CD[-1], ends[together.rounds[-1] - 1])  # as main.py trains all of them
 
 
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("protocol", ["gossip", "fedavg", "fedasync", "chained", "local"])
 def test_a_run_goes_on_to_the_bit_from_any_round(protocol):
     job = digits_job(protocol=protocol, num_workers=4, epochs=2, engine="threads", dp_noise=0.8, local_steps=2)
@@ -321,6 +330,7 @@ def test_a_run_goes_on_to_the_bit_from_any_round(protocol):
 # ---- what it comes to ---------------------------------------------------------------------------------------
 
 
+@pytest.mark.fast_cases(2)
 @pytest.mark.parametrize("settings", [
     dict(local_steps=3), dict(protocol="local"), dict(protocol="fedavg", fraction_fit=0.5, local_epochs=2),
     dict(protocol="fedasync", speed_spread=0.5), dict(protocol="chained", chain_order="random"),
@@ -356,6 +366,7 @@ def test_epsilon_is_that_of_the_accountant():
     assert epsilon(1.1, 0.1, 0, 1e-3) == 0 and epsilon(2.0, 0.1, 50, 1e-3) < epsilon(1.1, 0.1, 50, 1e-3)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("noise,rate,steps,delta", [
     (1.1, 32 / 240, 315, 1 / 2400), (2.0, 32 / 5000, 6563, 1 / 50000), (0.7, 0.01, 1000, 1e-5), (4.0, 1.0, 42, 1e-4),
 ])  # fmt: skip
@@ -432,6 +443,7 @@ def test_the_command_says_epsilon_and_resumes(tmp_path, capsys, monkeypatch):
 # ---- what it cannot go with ---------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("flags,words", [
     (["--model", "resnet18"], "BatchNorm"), (["--finetune", "1"], "--finetune"),
     (["--batch_parts", "2"], "--batch_parts"), (["--engine", "graph"], "--engine graph"),
@@ -488,6 +500,7 @@ def test_shared_features_get_noise_in_units_of_their_deviation():
     torch.testing.assert_close(*drawn, rtol=1e-4, atol=1e-4)
 
 
+@pytest.mark.slow
 def test_valuation_says_epsilon(tmp_path, capsys):
     pytest.importorskip("opacus")
     flags = ["--quiet", "--threads", "1", "--epochs", "3", "--num_workers", "3", "--max_train", "200", "--no-plots",
@@ -503,6 +516,7 @@ def test_valuation_says_epsilon(tmp_path, capsys):
     assert "hide" in refused(capsys, valuation__main.main([*flags, "--overwrite", "--valuations", "cascade"]))
 
 
+@pytest.mark.slow
 def test_epsilon_counts_the_rounds_after_the_best_one(tmp_path):
     pytest.importorskip("opacus")
     flags = ("--dp_noise", "1.1", "--epochs", "1", "--eval_every", "1")

@@ -315,6 +315,7 @@ def descend(rule: str, mode: str, bad: Byzantine, rounds: int = 40) -> float:
     return float((rows_ND[honest] - goal_D).norm(dim=1).max() / goal_D.norm())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("mode", "attack"),
     [("all", "sign_flip"), ("exponential", "sign_flip"), ("exponential", "noise"), ("exponential", "nan")],

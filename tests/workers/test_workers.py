@@ -68,6 +68,7 @@ def test_a_worker_is_a_plain_pytorch_loop(model, channels_last, name):
     assert losses[-1] < losses[0]
 
 
+@pytest.mark.fast_cases(2)
 @pytest.mark.parametrize("name", ["sgd", "adam"])
 @pytest.mark.parametrize("model", ["mlp", "cnn", NORMED])
 @pytest.mark.parametrize(("engine", "threads"), [("threads", 2), ("graph", 1), ("vmap", 1), ("vmap", 2)])
@@ -223,6 +224,7 @@ def test_a_module_holds_views_into_its_row():
     assert all((p == 0.25).all() for p in module.parameters())
 
 
+@pytest.mark.fast_cases(16)
 @pytest.mark.parametrize("mode", ["ring", "all", "grid", "exponential", "exponential_one_peer", "random", "star"])
 @pytest.mark.parametrize("threads", [1, 2])
 @pytest.mark.parametrize("width", [77, 2 * COLUMNS + 77])
@@ -266,6 +268,7 @@ def test_layout_round_trip():
     assert torch.equal(nhwc.canonical(b), a) and torch.equal(nhwc.from_canonical(a), b)
 
 
+@pytest.mark.slow
 @settings(max_examples=30, deadline=None)
 @given(st.lists(st.integers(1, 40), min_size=1, max_size=6), st.integers(1, 12), st.integers(0, 2**40), st.data())
 def test_batches_walk_through_permutations(lengths, batch_size, seed, data):
@@ -316,6 +319,7 @@ def test_a_replica_that_diverged_reaches_no_other(on_device):
     assert not y_RD[8:16].isfinite().all()
 
 
+@pytest.mark.slow
 @in_own_process
 def test_freed_memory_is_used_again():
     """A step that got its memory from the system anew would fault on each of its pages."""

@@ -13,6 +13,7 @@ NAN = np.nan
 MANY = [str(number) for number in range(100, 130)]
 
 
+@pytest.mark.fast_cases(3)
 @pytest.mark.parametrize(("sep", "cells", "values"), [
     (",", ["2.345", "2.34", "4.792"], [2.345, 2.34, 4.792]),
     (",", ["2.345", "1.125"], [2.345, 1.125]),
@@ -48,6 +49,7 @@ def count_days(dates):
     return (pd.DatetimeIndex(dates).tz_localize(None).normalize() - pd.Timestamp("1970-01-01")).days.to_numpy()
 
 
+@pytest.mark.fast_cases(3)
 @pytest.mark.parametrize("form", ["%d/%m/%y", "%d.%m.%y", "%m/%d/%y", "%y-%m-%d", "%d %b %Y", "%m/%d/%Y", "%Y-%m-%d"])
 def test_dates_are_read_in_their_order(tmp_path, form):
     dates = pd.Timestamp("2020-01-01") + pd.to_timedelta(np.random.default_rng(0).integers(0, 1000, ROWS), "D")
@@ -143,6 +145,7 @@ def test_owners_compare_as_values(tmp_path):
 # ---- rows and files
 
 
+@pytest.mark.fast_cases(4)
 @pytest.mark.parametrize(("above", "below", "said"), [
     ("Patients of 2024\nexported by,Anna\n\n", "", "lines above"),
     ("", "Total,{age},{cost},\n", "a total"),
@@ -198,6 +201,7 @@ def test_files_of_a_folder_have_their_own_spelling_and_notation(tmp_path):
 # ---- new rows
 
 
+@pytest.mark.fast_cases(4)
 @pytest.mark.parametrize(("trained", "new", "values", "is_said"), [
     (["850", "3.570", "1,5"], ["3.570", "1.200"], [3570, 1200], False),
     (["850", "3.570", "1,5"], ["3570.0", "1.125"], [3570, 1.125], True),

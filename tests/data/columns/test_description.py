@@ -56,6 +56,7 @@ def test_the_spread_of_mostly_equal_values_is_that_of_the_others():
     assert measure_scale([np.full(3, 7.0)]) == (7, 1, 7, 7)
 
 
+@pytest.mark.slow
 def test_the_summaries_of_owners_give_the_description_of_their_pooled_rows(tmp_path):
     def describe(frames):
         tables = [name_table(read_table(save(tmp_path / "t.csv", frame, ";"))) for frame in frames]
@@ -94,6 +95,7 @@ def test_columns_are_shown_as_they_are_read(tmp_path):
     ]
 
 
+@pytest.mark.slow
 def test_the_file_reads_as_the_guesses_until_it_is_edited(tmp_path):
     first = read(tmp_path, make_mixed(), ";")
     path = tmp_path / "columns.csv"
@@ -109,6 +111,7 @@ def test_the_file_reads_as_the_guesses_until_it_is_edited(tmp_path):
     assert {"zip = 10115", "id", "country = na"} <= names and not {"fee", "country = fr"} & names
 
 
+@pytest.mark.slow
 def test_the_cache_follows_the_file(tmp_path):
     rows, path = save(tmp_path / "t.csv", make_mixed()), tmp_path / "columns.csv"
     for kind in ("number", "category"):
@@ -132,6 +135,7 @@ def test_a_wrong_file_is_one_line(tmp_path, text, message):
         read(tmp_path, make_mixed(), columns=str(tmp_path / "columns.csv"))
 
 
+@pytest.mark.slow
 def test_flags_override_the_guesses(tmp_path):
     data = read(tmp_path, make_mixed(), ignore_columns=("Fee,seen",), category_columns=("zip",), label_column="age")
     assert [get_kinds(data)[name] for name in ("fee", "seen", "zip", "age")] == ["left out"] * 2 + ["category", "value"]
@@ -166,6 +170,7 @@ def test_a_run_writes_the_file_and_takes_it_back(tmp_path, capsys):
     assert load(tmp_path / "a" / "stage1" / "config.json")["owners"] == ["north", "south", "west"]
 
 
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("rules", ["7", "8"])
 def test_predict_returns_the_cells_as_they_were(tmp_path, capsys, rules):
     rows = save(tmp_path / "t.csv", make_people(outcome=["=1+1", "+ve", "other"], dose=["1,5", "-2,5"]), ";")
@@ -196,6 +201,7 @@ def make_visits(name):
     return visits.assign(**{name: [f"P{k}" for k in who]}, outcome=draw.integers(0, 2, 60)[who])
 
 
+@pytest.mark.fast_cases(2)
 @pytest.mark.parametrize("name", ["patient_id", "Subject", "USUBJID", "kennung"])
 def test_persons_on_both_sides_are_named_and_can_be_kept_together(tmp_path, name):
     visits = make_visits(name)
@@ -229,6 +235,7 @@ def test_a_column_that_gives_the_class_away_is_named(tmp_path, make_copy):
     )
 
 
+@pytest.mark.slow
 def test_a_column_that_gives_the_value_away_is_named_and_good_ones_are_not(tmp_path):
     draw = np.random.default_rng(0)
     people = make_people(600, sex=["f", "m"], city=[f"city {k}" for k in range(37)])

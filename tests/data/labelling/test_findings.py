@@ -94,6 +94,7 @@ def test_texts_have_several_labels_and_unknown_ones(tmp_path):
         assert targets == [UNKNOWN if value == -1 else value for value in row]
 
 
+@pytest.mark.slow
 @pytest.mark.simple_models
 def test_rows_have_the_labels_of_several_columns(tmp_path, capsys):
     draw = np.random.default_rng(1)

@@ -370,6 +370,7 @@ PATIENTS = st.lists(
 SHARES = st.tuples(st.floats(0, 0.5), st.floats(0, 0.49))
 
 
+@pytest.mark.slow
 @given(PATIENTS, st.integers(0, 2**40), SHARES)
 def test_a_patient_is_in_one_part(patients, seed, shares):
     entries = [Entry(f"{i}.png", (), (), patient, given) for i, (patient, given) in enumerate(patients)]
@@ -384,6 +385,7 @@ def test_a_patient_is_in_one_part(patients, seed, shares):
         assert {entry.file for entry, part in kept if part == "test"} == {e.file for e in entries if e.split == "test"}
 
 
+@pytest.mark.slow
 @given(st.lists(st.text(max_size=5), unique=True, min_size=1), st.integers(0, 2**62), SHARES, st.randoms())
 def test_a_draw_is_a_function_of_the_patient_and_the_seed(patients, seed, shares, rng):
     parts_of = dict(zip(patients, draw(patients, seed, *shares), strict=True))

@@ -265,6 +265,7 @@ def test_what_lies_beside_train_and_test_is_said(tmp_path, load):
     assert load("imagefolder", root).skipped == said
 
 
+@pytest.mark.slow
 def test_a_command_says_once_what_it_leaves_out_however_quiet(tmp_path, capsys, monkeypatch):
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
     root = picture_folder(tmp_path / "pictures", sizes=((8, 8),), per_class=9)

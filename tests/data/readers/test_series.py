@@ -220,6 +220,7 @@ WRONG = {
 }  # fmt: skip
 
 
+@pytest.mark.fast_cases(5)
 @pytest.mark.parametrize("what", WRONG)
 def test_what_is_wrong_is_one_line_with_file_and_line(tmp_path, what):
     files, said = WRONG[what]

@@ -185,6 +185,7 @@ ODD = {
 }
 
 
+@pytest.mark.fast_cases(6)
 @pytest.mark.parametrize("content,reason", ODD.values(), ids=ODD.keys())
 def test_odd_files_are_left_out(folder, content, reason):
     odd = folder / "train" / "low" / "odd.wav"
@@ -196,6 +197,7 @@ def test_odd_files_are_left_out(folder, content, reason):
     assert data.skipped == ("train/low/odd.wav (damaged)",) and data.targets_n.tolist() == [0] * 6 + [1] * 6
 
 
+@pytest.mark.slow
 def test_no_damage_is_more_than_a_line(tmp_path):
     """Every byte of a header changed in turn: read, or refused."""
     whole, file = wav_bytes(tone(500, 0.05), extensible=True), tmp_path / "x.wav"
@@ -277,6 +279,7 @@ def test_a_picture_network_sees_the_spectrogram(folder):
     assert torch.equal(network(x), pictures(x[:, None, :, :-1]))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("settings", ["--model cnn --augment mask", "--model lstm_mean --augment noise --lr 0.3"])
 def test_tones_are_learned(folder, tmp_path, settings):
     few = "--num_workers 2 --min_shard 2 --batch_size 4 --epochs 20 --partition iid --val_fraction 0.2 --engine threads"

@@ -53,6 +53,7 @@ def test_columns_become_features_by_their_cells(tmp_path):
     assert data.task.names[data.targets_n[7]] == patients.outcome[row]
 
 
+@pytest.mark.slow
 def test_owners_are_workers_and_new_patients_get_predictions(tmp_path, capsys):
     make_patients(600).to_csv(tmp_path / "patients.csv", index=False)
     words = ["--dataset_path", str(tmp_path / "patients.csv"), "--owner_column", "hospital", "--epochs", "30"]
@@ -70,6 +71,7 @@ def test_owners_are_workers_and_new_patients_get_predictions(tmp_path, capsys):
     assert "no column age" in refused(capsys, predict.main([str(tmp_path / "a"), str(tmp_path / "new.csv")]))
 
 
+@pytest.mark.slow
 @pytest.mark.simple_models
 def test_numbers_are_values_and_simple_models_are_compared(tmp_path):
     draw = np.random.default_rng(0)
@@ -129,6 +131,7 @@ def test_labels_compare_as_values(labels, expected):
     assert normalize_labels(labels) == expected
 
 
+@pytest.mark.slow
 def test_the_reader_takes_many_rows(tmp_path):
     """Categories are counted once, not once a row."""
     rows = pd.concat([make_patients(2000, seed) for seed in range(10)])

@@ -74,6 +74,7 @@ WRITTEN = {
 }  # fmt: skip
 
 
+@pytest.mark.fast_cases(4)
 @pytest.mark.parametrize("what", WRITTEN)
 def test_a_table_is_the_same_however_it_is_written(tmp_path, what):
     plain = read(tmp_path / "plain", {"a.csv": PLAIN}, target_column="LOAD")
@@ -323,6 +324,7 @@ def test_the_fullest_sheet_is_read_and_named(tmp_path):
         timeseries(tmp_path, ReadOptions(history=3, horizon=1, rules=3))
 
 
+@pytest.mark.slow
 def test_every_reader_names_the_sheet(tmp_path):
     """Tables of texts, of labels, of places and of graphs."""
     about = {"About": [["Kiel"]]}

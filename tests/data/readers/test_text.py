@@ -123,6 +123,7 @@ def write_rows(path: Path, kind: str) -> Path:
     return path
 
 
+@pytest.mark.slow
 def test_classes_of_a_parquet_file_have_their_names(tmp_path):
     """Hugging Face datasets stores numbers, -1 where there is no class, and the names beside them."""
     datasets = pytest.importorskip("datasets")
@@ -437,6 +438,7 @@ class Kill(Observer):
             raise KeyboardInterrupt
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:scores of 'if' may be unreliable")
 @pytest.mark.filterwarnings("ignore:the model always gives the same answer")
 @pytest.mark.filterwarnings("ignore:only 4 validation samples")
@@ -485,6 +487,7 @@ def test_a_language_model_writes_without_its_data(tmp_path, capsys):
     assert "--prompt" in refused(capsys, predict.main([model, "a.txt"]))
 
 
+@pytest.mark.slow
 def test_a_classifier_takes_lines_and_files(tmp_path, capsys, monkeypatch):
     data = folders(tmp_path / "data")
     flags = ["--dataset_name", "text", "--dataset_path", str(data), "--layers", "1", "--width", "32", "--lr", "0.01",

@@ -74,6 +74,7 @@ def test_an_older_model_reads_as_it_did(tmp_path):
     assert "notation" not in reading and list_first(read_new_series(file, reading))[1] == [2345, 1500]
 
 
+@pytest.mark.slow
 def test_months_in_columns_are_one_series(tmp_path):
     names = "Januar Februar März April Mai Juni Juli August September Oktober November Dezember".split()
     rows = [[str(2000 + y), *(f"{12 * y + m},5" for m in range(12)), str(900 + y)] for y in range(4)]

@@ -46,6 +46,7 @@ def check(run, *flags):
     return command.main([str(run), "--quiet", *flags])
 
 
+@pytest.mark.slow
 def test_wrong_labels_of_every_part_come_first(tmp_path):
     labels, is_wrong = flip(Y, 0.1)
     index = pd.Index([f"digit {i}" for i in range(len(Y))])
@@ -77,6 +78,7 @@ def test_a_long_training_does_not_hide_wrong_labels(tmp_path):
     assert table.attrs["estimate"] == pytest.approx(is_wrong.sum(), rel=0.3)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "flags", [{"epochs": 5}, {"partition": "shards", "shards_per_worker": 1, "workers": 10, "epochs": 10}]
 )
@@ -95,6 +97,7 @@ def test_clean_digits_seem_to_have_none(tmp_path, capsys):
     assert not load(stage.parent / "label_check.json")["has_wrong_labels"]
 
 
+@pytest.mark.slow
 def test_wrong_values_are_found_and_corrected(tmp_path):
     generator = np.random.default_rng(0)
     inputs = generator.normal(size=(800, 5))
@@ -109,6 +112,7 @@ def test_wrong_values_are_found_and_corrected(tmp_path):
     assert (table["label"] == table["suggested"])[table.attrs["suspects"] :].all()
 
 
+@pytest.mark.slow
 def test_typos_among_several_values_of_which_some_are_missing(tmp_path, capsys):
     inputs = np.random.default_rng(0).normal(size=(400, 3))
     values = 50 + 5 * inputs[:, :2]
@@ -139,6 +143,7 @@ SPECIAL = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", sorted({*BUILT_IN, *SPECIAL} - {"ridge"}))
 def test_every_algorithm_is_checked_and_a_replay_gives_the_kept_models(name, tmp_path):
     stage = train(tmp_path, "--epochs", "4", *SPECIAL.get(name, ("--protocol", name)))
@@ -151,6 +156,7 @@ def test_every_algorithm_is_checked_and_a_replay_gives_the_kept_models(name, tmp
         assert is_hit.mean() == pytest.approx(load(stage / "summary.json")["test_accuracy"])
 
 
+@pytest.mark.slow
 def test_kept_models_spare_the_replay_and_survive_a_kill(tmp_path, monkeypatch):
     whole = train(tmp_path, *LONGER, name="whole")
     train_until_killed(tmp_path, 9)
@@ -165,6 +171,7 @@ def test_kept_models_spare_the_replay_and_survive_a_kill(tmp_path, monkeypatch):
     assert np.array_equal(model_outputs.collect_outputs(open_run(stage)), expected)
 
 
+@pytest.mark.slow
 def test_more_epochs_and_overwrite_leave_no_old_check(tmp_path):
     stage = train(tmp_path)
     assert check(stage, "--no-plots") == 0
@@ -175,6 +182,7 @@ def test_more_epochs_and_overwrite_leave_no_old_check(tmp_path):
     assert not list(stage.parent.glob("label_check.*"))
 
 
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("is_classes", [True, False])
 def test_ridge_takes_the_exact_output_without_each_sample(is_classes, tmp_path):
     labels = np.where(Y[:200] < 7, Y[:200] % 2, 2) if is_classes else X[:200, 20] + 0.5 * Y[:200] + 0.1
@@ -198,6 +206,7 @@ def test_ridge_takes_the_exact_output_without_each_sample(is_classes, tmp_path):
         assert found_mC[i].numpy() == pytest.approx(expected_C.numpy(), abs=1e-6)
 
 
+@pytest.mark.slow
 def test_a_table_keeps_lines_owners_and_values_and_text_stays_text(tmp_path, capsys):
     generator = np.random.default_rng(0)
     size = generator.normal(size=300).round(3) + np.resize([-3, 3], 300)
@@ -231,6 +240,7 @@ def test_the_report_shows_the_pictures_of_each_seed(tmp_path, capsys):
         assert (seed / "report.html").read_text().count('alt="The samples whose labels are most likely wrong') == 1
 
 
+@pytest.mark.slow
 def test_refusals(tmp_path, capsys):
     assert "there is no" in refused(capsys, check(tmp_path / "nothing"))
     stage = train_until_killed(tmp_path, 5)

@@ -27,6 +27,7 @@ def judge(outputs_SmC, labels_m, group_m=None):
     return judge_classes(outputs_SmC, labels_m, zeros_m > 0, zeros_m if group_m is None else group_m)
 
 
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("share", [0.03, 0.1, 0.3])
 @pytest.mark.parametrize("is_similar", [False, True])
 def test_wrong_labels_are_counted_and_corrected(share, is_similar):
@@ -39,6 +40,7 @@ def test_wrong_labels_are_counted_and_corrected(share, is_similar):
     assert (found.suggested_m == true_m)[found.is_wrong_m].mean() > 0.85
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lead", [2.0, 3.5])
 def test_mistakes_of_the_model_are_no_wrong_labels(lead):
     _, outputs, true_m = draw_outputs(1, lead=lead)
@@ -46,6 +48,7 @@ def test_mistakes_of_the_model_are_no_wrong_labels(lead):
     assert found.is_wrong_m.sum() <= 2 and (outputs[0].argmax(1) != true_m).sum() > 30
 
 
+@pytest.mark.slow
 def test_a_careless_owner_gets_its_own_rate():
     generator, outputs, true_m = draw_outputs(2, lead=2.5)
     group_m = np.arange(len(true_m)) % 5
@@ -54,6 +57,7 @@ def test_a_careless_owner_gets_its_own_rate():
     assert shares[3] == pytest.approx(0.4, abs=0.1) and np.delete(shares, 3).max() < 0.03
 
 
+@pytest.mark.slow
 def test_a_rare_class_that_the_model_takes_for_another_is_not_called_wrong():
     _, outputs, true_m = draw_outputs(3, C=7)
     outputs[..., 6], labels_m = -5.0, true_m.copy()
@@ -146,6 +150,7 @@ def test_errors_in_one_direction_between_two_classes():
     assert found.expected_m.sum() == pytest.approx(is_missed_m.sum(), rel=0.15)
 
 
+@pytest.mark.slow
 def test_a_worker_that_holds_a_rare_label_does_not_raise_the_estimate():
     generator = np.random.default_rng(12)
     true_m = (generator.random(3000) < 0.15).astype(int)

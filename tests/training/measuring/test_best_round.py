@@ -39,6 +39,7 @@ def assert_same_end(run_dir, other):
     assert (last.tensors["rows"] == of_other.tensors["rows"]).all()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("patience, trained", [(9, ALL), (3, 16)])
 def test_a_run_ends_at_its_best_round(tmp_path, capsys, best, patience, trained):
     run_dir = train(tmp_path, *FLAGS, "--patience", patience)
@@ -57,6 +58,7 @@ def test_a_run_of_format_3_ends_at_its_last_round(tmp_path):
     assert summary(run_dir)["rounds"] == checkpoint.latest(run_dir / "checkpoints").round == 16
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [BEST + 1, ALL])
 def test_the_best_state_survives_a_kill(tmp_path, whole, count):
     flags = (*FLAGS, *NEVER, "--checkpoint_every", "1")
@@ -68,6 +70,7 @@ def test_the_best_state_survives_a_kill(tmp_path, whole, count):
     assert summary(run_dir) == summary(whole) and metrics(run_dir) == metrics(whole)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("damaged", [(), (BEST,)], ids=str)
 def test_a_kill_before_the_summary(tmp_path, monkeypatch, whole, damaged):
     """All rounds are made; the damage of a checkpoint costs rounds, and changes nothing."""
@@ -101,6 +104,7 @@ def test_the_best_state_of_the_checkpoint_before_is_kept(tmp_path):
         assert checkpoint.latest(folder).round == 9
 
 
+@pytest.mark.slow
 def test_scores_and_stage_2_are_of_the_best_round(tmp_path, monkeypatch):
     """States of later rounds, which a kill after the summary leaves, change nothing."""
     pruning = ("--pruning_algorithm", "cascade", "--train_ratio", "0.8", "--no-control")

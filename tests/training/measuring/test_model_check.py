@@ -47,6 +47,7 @@ def write_reviews(folder):
     return "--dataset_name text --text_column remark --layers 1 --heads 2 --width 8".split()
 
 
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("make", [store.pictures, store.sound, store.series, store.text, store.table, write_reviews])
 def test_every_kind_of_data_is_checked_raw_where_it_has_files(tmp_path, checked, monkeypatch, make):
     found, read_sources = [], model_check.read_sources
@@ -55,6 +56,7 @@ def test_every_kind_of_data_is_checked_raw_where_it_has_files(tmp_path, checked,
     assert (found[0] is None) == (make is store.series)
 
 
+@pytest.mark.fast_cases(1)
 @pytest.mark.filterwarnings(f"always:{DIFFERS}")
 @pytest.mark.parametrize(
     "make, module, name",
@@ -104,6 +106,7 @@ def test_every_family_of_networks_is_checked(tmp_path, checked, name):
     assert len(checked) == 1
 
 
+@pytest.mark.slow
 def test_a_command_checks_once(tmp_path, checked):
     prune(tmp_path, "--pruning_algorithm", "random", "--seeds", 2)
     assert len(list(tmp_path.rglob("model.safetensors"))) == 4 and len(checked) == 1
@@ -143,6 +146,7 @@ class Encoder(nn.Module):
         return self.last(self.layers(self.first(inputs)).mean(1))
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:--trainable lora keeps random")
 @pytest.mark.parametrize("flags", [{"trainable": "lora"}, {"smooth_layers": True}], ids=["lora", "smooth"])
 def test_attention_predicts_as_it_was_tested(tmp_path, flags):
@@ -158,6 +162,7 @@ def test_attention_predicts_as_it_was_tested(tmp_path, flags):
     assert losses == pytest.approx([run.summary["test_loss"]] * 2, rel=1e-4)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fit", ["stretch", "crop", "pad"])
 @pytest.mark.parametrize("scale", [1, 255], ids=["floats", "bytes"])
 def test_arrays_are_resized_as_in_the_run(tmp_path, fit, scale):

@@ -44,6 +44,7 @@ def test_all_rows_are_used(tmp_path):
     assert len(data.targets_n) > 11_000 and found == trees.score(data.test_inputs_m[:, 0], data.test_targets_m)
 
 
+@pytest.mark.slow
 def test_boosting_is_as_good_as_either_kind_of_scikit_learn(tmp_path):
     data = load_dataset("table", write_table(tmp_path, *load_diabetes(return_X_y=True)), cache_dir=tmp_path)
     found = simple_models.score_simple_models(data, torch.arange(len(data.targets_n)))["gradient boosting"]

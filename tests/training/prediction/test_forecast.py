@@ -67,6 +67,7 @@ def test_thousands_that_may_be_fractions_are_named(run, tmp_path, capsys):
     assert "1,234 is read as thousands, because the decimal mark" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_a_damaged_file_does_not_stop_the_others(run, tmp_path, capsys):
     for name, text in {
         "bad": "day,load,wind\nfoo,1,2\nbar,2,3\n",

@@ -48,6 +48,7 @@ def save_pictures(folder: Path, images_kCHW: torch.Tensor) -> list[str]:
     return files
 
 
+@pytest.mark.slow
 def test_pictures_are_named(tmp_path, capsys):
     run_dir = train(tmp_path, "--epochs", "3")
     digits, model = load_dataset("digits"), open_model(run_dir / "model.safetensors")
@@ -109,6 +110,7 @@ def test_what_cannot_be_applied_is_refused(tmp_path, capsys):
     assert "no model file" in refused(capsys, predict.main([str(tmp_path / "nothing"), str(picture)]))
 
 
+@pytest.mark.slow
 def test_images_are_read_as_in_training(tmp_path, capsys, monkeypatch):
     """Of 16 bits, half of them transparent or wide: every file of the training set gives its training sample."""
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))

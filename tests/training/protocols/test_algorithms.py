@@ -78,7 +78,7 @@ PLAIN = {name: settings for name, settings in (CASES | LOSSY).items() if name no
     "server momentum", "scaffold with momentum")}  # fmt: skip
 
 
-@pytest.mark.fast_cases(12)
+@pytest.mark.fast_cases(4)
 @pytest.mark.parametrize("name", PLAIN)
 @pytest.mark.filterwarnings("ignore:--protocol d2 adjusts the weights")
 def test_it_is_its_papers_loop(name, directed):
@@ -92,7 +92,7 @@ def test_it_is_its_papers_loop(name, directed):
     torch.testing.assert_close(fleet.rows_RD, expected, rtol=1e-12, atol=1e-12)
 
 
-@pytest.mark.fast_cases(3)
+@pytest.mark.slow
 @pytest.mark.parametrize("name", CASES)
 @pytest.mark.filterwarnings("ignore:--protocol d2 adjusts the weights")
 def test_cascade_is_exact(name, directed):
@@ -148,6 +148,7 @@ def test_pushsum_with_doubly_stochastic_weights_is_gossip():
     torch.testing.assert_close(one.rows_RD, two.rows_RD, rtol=1e-11, atol=1e-13)
 
 
+@pytest.mark.slow
 def test_pushsum_keeps_the_mean_where_gossip_does_not(directed):
     """Without steps, z goes to the mean of the starts; gossip with these weights ends elsewhere."""
     job = job_of(CASES["pushsum directed"], directed, init="per_worker", lr=1e-300, epochs=30, scheduler="constant")
@@ -238,6 +239,7 @@ def test_scaffolds_common_variate_is_the_mean_of_all():
     assert fleet.extra["common"].abs().max() > 1e-3
 
 
+@pytest.mark.slow
 def test_quasi_global_momentum_stays_within_its_bound():
     """Dividing by a rate that falls to nothing, without gradients: all that is remembered comes of averaging. The next
     step stays below the sum over past rounds of beta (1 - mu) nu^s (rate now over rate then) times their disagreement,
@@ -266,6 +268,7 @@ def test_quasi_global_momentum_stays_within_its_bound():
 P, WIDTH = 16 * 3 + 3 + 3 * 10 + 10, 8
 
 
+@pytest.mark.fast_cases(7)
 @pytest.mark.parametrize(
     ("settings", "messages", "size"),
     [
@@ -294,7 +297,7 @@ def test_messages_and_bytes_are_exact(settings, messages, size):
     assert row == P * WIDTH and (event.messages, sent) == (messages, messages * size)
 
 
-@pytest.mark.fast_cases(8)
+@pytest.mark.fast_cases(3)
 @pytest.mark.parametrize("name", [*CASES, "top_k"])
 @pytest.mark.filterwarnings("ignore:--protocol d2 adjusts the weights")
 def test_statistics_are_only_ever_averaged(name, directed):
@@ -375,6 +378,7 @@ def test_what_does_not_fit_is_refused(settings, words, directed):
         load_protocol(job.config.protocol).check(job)
 
 
+@pytest.mark.fast_cases(2)
 @pytest.mark.parametrize("settings", [dict(protocol="tracking"), dict(protocol="qg"), dict(protocol="scaffold")])
 def test_a_rate_that_falls_to_nothing(settings):
     """1e-40 is no float32 that could be divided by."""
@@ -395,6 +399,7 @@ def test_a_matrix_printed_with_six_digits_is_symmetric_enough(tmp_path):
         load_protocol("relay").check(job)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("compression", ["top_k", "random_k", "quantize"])
 def test_compression_does_not_depend_on_how_rows_lie_in_memory(compression):
     ends = []

@@ -44,6 +44,7 @@ def test_values_in_any_order(order):
     assert len(made) <= 2 * ROUNDS + BLOCK and len(carried._held) <= BLOCK + 1
 
 
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("seed", [0, 3])
 @pytest.mark.parametrize("order", ORDERS.values(), ids=ORDERS)
 def test_fedavg_counts_the_steps_of_all_rounds_before(seed, order):

@@ -42,6 +42,7 @@ def test_failures_keep_the_mean_and_follow_the_seed(mode):
     assert all(np.array_equal(a.mixing.toarray(), b.mixing.toarray()) for a, b in zip(plans, again, strict=True))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", ["gossip", "qg", "d2", "tracking"])
 def test_the_last_round_averages_all_workers(protocol):
     ends = {}
@@ -74,6 +75,7 @@ def test_the_last_round_averages_also_where_the_algorithm_does_not(seldom):
     assert list(load_protocol("seldom").run(fleet, job)) and fleet.consensus_distance().item() < 1e-6
 
 
+@pytest.mark.slow
 def test_a_derived_algorithm_averages_robustly_where_it_averages(seldom, monkeypatch, capsys, tmp_path):
     words = ["--max_train", "160", "--epochs", "2", "--aggregation", "median", "--quiet", "--no-plots"]
     folder = ["--results_dir", str(tmp_path), "--run_name"]
@@ -88,6 +90,7 @@ def test_a_directed_graph_would_lose_a_part_of_the_mean():
         make_plans(digits_job(mode="exponential", lost_messages=0.1, **SMALL))
 
 
+@pytest.mark.slow
 def test_runs_with_failures_are_resumed_and_made_longer(tmp_path, capsys):
     words = ["--mode", "ring", "--lost_messages", "0.2", "--absent_workers", "0.1", "--final_average"]
     whole = train(tmp_path / "a", *LONGER, *words)

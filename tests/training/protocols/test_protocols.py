@@ -64,6 +64,7 @@ def test_fedasync_with_equal_speeds_and_a_full_buffer_is_fedavg():
     torch.testing.assert_close(left.rows_RD, right.rows_RD, rtol=1e-10, atol=1e-12)
 
 
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("protocol", ["chained", "local"])
 def test_one_worker_alone_is_a_plain_pytorch_loop(protocol):
     job = digits_job(protocol=protocol, num_workers=1, partition="iid", max_train=96, epochs=4, model="cnn")
@@ -102,6 +103,7 @@ def test_the_example_of_the_interface_is_gossip_on_the_complete_graph(monkeypatc
     assert [event.messages for event in one] == [event.messages for event in other]
 
 
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("order", ["atc", "cta"])
 def test_a_round_without_a_mixing_matrix_is_a_round_of_local(monkeypatch, order):
     class Seldom(Gossip):
@@ -175,6 +177,7 @@ def test_server_momentum_is_its_formula():
     torch.testing.assert_close(fleet.rows_RD[0], one_heavy - velocity, rtol=1e-9, atol=1e-12)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "settings",
     [

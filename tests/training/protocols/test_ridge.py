@@ -39,6 +39,7 @@ def train(config: Config):
     return job, fleet
 
 
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize(("mode", "workers"), [("base", 7), ("exponential_one_peer", 8), ("all", 5)])
 def test_every_worker_has_the_solution_of_all_data(mode, workers):
     """However skewed the shards are; scikit-learn solves it with the same penalty."""
@@ -78,6 +79,7 @@ def test_outputs_are_scaled_to_probabilities():
     assert losses[2] < 1.1 * min(losses) and losses[2] < 0.7 * min(losses[0], losses[-1])
 
 
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("flags", [{}, dict(mode="ring"), dict(mode="ring", max_rounds=3, class_weights="balanced")])
 def test_the_derivative_is_that_of_finite_differences(flags):
     job, fleet = train(dataclasses.replace(CONFIG, **flags, dtype="float64"))
@@ -171,6 +173,7 @@ def test_classes_are_weighted_as_by_scikit_learn(tmp_path):
     assert np.abs(found_nC / scale - expected_nC).max() < 1e-4 and run.summary["test_balanced_accuracy"] > 0.98
 
 
+@pytest.mark.slow
 def test_a_process_solves_for_its_own_workers():
     job = build(dataclasses.replace(CONFIG, num_workers=6))
 
@@ -201,6 +204,7 @@ def test_constant_features_get_no_weight():
     assert weight_F[0].item() == pytest.approx(1e4, rel=0.01) and not weight_F[1:].any()
 
 
+@pytest.mark.slow
 def test_python_names_the_methods_that_need_steps(tmp_path, capsys):
     run = dl.train("digits", "mlp", protocol="ridge", max_train=200, results_dir=tmp_path, quiet=True)
     for method in ("delete", "dice"):

@@ -37,6 +37,7 @@ def share(monkeypatch, **settings) -> float:
     return model(torch.zeros(1, 1, 8, 8, dtype=torch.float64)).softmax(1)[0, 1].item()
 
 
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("weights", ["samples", "equal"])
 @pytest.mark.parametrize(
     ("protocol", "settings"),
@@ -52,6 +53,7 @@ def test_the_loss_that_is_minimized_is_weighed_as_models_are(monkeypatch, protoc
     assert found == pytest.approx(BY_SAMPLES if weights == "samples" else BY_WORKERS, abs=5e-4)
 
 
+@pytest.mark.slow
 def test_scaffold_of_older_rules_weighs_workers_alike(monkeypatch):
     """The norms are those of commit 4877c18."""
     assert share(monkeypatch, protocol="scaffold", rules=2) == pytest.approx(BY_WORKERS, abs=5e-4)

@@ -195,6 +195,7 @@ def test_no_cluster_there(tmp_path, capsys):
     assert "tcp://127.0.0.1:9" in refused(capsys, code)
 
 
+@pytest.mark.slow
 def test_a_machine_with_other_data_is_refused(tmp_path):
     import dataclasses
 

@@ -240,6 +240,7 @@ def test_a_recipe_of_other_data_is_refused(tmp_path, capsys):
     assert "data, files or settings" in refused(capsys, do(foreign))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("damage,words", [
     (lambda text, other: text.replace('"utility": 0.', '"utility": 0.1'), "damaged"), (lambda text, other: text[:-9],
     "damaged"), (lambda text, other: other, "a different job file"), (lambda text, other: "{}", "damaged"),
@@ -291,6 +292,7 @@ def test_files_that_a_job_needs_are_found_from_any_folder(tmp_path, monkeypatch)
     assert (own["drop_samples"], own["ledger"]) == (str(tmp_path / "mine.txt"), str(tmp_path / "signed"))
 
 
+@pytest.mark.slow
 @given(st.lists(IDS, min_size=1, max_size=4), st.floats(allow_nan=False, allow_infinity=False, width=32))
 def test_masks_and_numbers_survive_the_text(removed, number):
     one = recipe(rounds=3, target="worker:1", removed=removed)
@@ -308,6 +310,7 @@ def test_masks_and_numbers_survive_the_text(removed, number):
         recipe(rounds=4, target="worker:1", removed=removed).value_of(json.dumps(result), "it")
 
 
+@pytest.mark.slow
 @given(st.lists(st.sets(st.integers(0, 30), min_size=1, max_size=9).map(sorted), min_size=1, max_size=4))
 def test_members_survive_the_text(members):
     one = recipe("coalitions", members=members)

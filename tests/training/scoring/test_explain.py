@@ -29,7 +29,7 @@ def normalized(outputs, shape):
     )
 
 
-@pytest.mark.fast_cases(3)
+@pytest.mark.fast_cases(2)
 @pytest.mark.parametrize("engine", ["loop", "vmap"])
 @pytest.mark.parametrize("settings", [
     {"model": "mlp_smooth"}, {"model": "mine"}, {"model": "mlp_smooth", "optimizer": "nesterov", "local_steps": 2},
@@ -73,6 +73,7 @@ def test_networks_that_cannot_be_batched_have_gradients_of_samples(monkeypatch):
     torch.testing.assert_close(losses_Q.mean(), loss.mean())
 
 
+@pytest.mark.fast_cases(1)
 @pytest.mark.filterwarnings("ignore:scores of 'if' may be unreliable")
 @pytest.mark.parametrize("method", ["cascade", "dice", "delete", "if"])
 def test_scores_of_queries_add_up(folder, method):
@@ -120,6 +121,7 @@ def test_files_are_explained_by_what_the_model_says(folder, tmp_path):
     assert one["helped"][0]["label"] == one["predicted"]
 
 
+@pytest.mark.slow
 def test_memory_for_fewer_queries_changes_no_number(folder):
     found = []
     for memory in ("4", "0.0001"):
@@ -135,6 +137,7 @@ def test_what_is_not_there_is_a_line(folder, capsys, words, said):
     assert said in refused(capsys, main_pruned.main(arguments(folder, "--explain", *words)))
 
 
+@pytest.mark.slow
 def test_a_table_of_a_series_is_no_query(tmp_path, capsys):
     (tmp_path / "data").mkdir()
     table = tmp_path / "data" / "a.csv"
@@ -149,6 +152,7 @@ def test_a_missing_file_is_said_before_anything_is_trained(tmp_path, capsys):
     assert not list(tmp_path.rglob("stage1"))
 
 
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("asked,warned", [(["--explain", "3"], False), (["--edges"], True)])
 def test_few_validation_samples_matter_where_they_judge(folder, capsys, monkeypatch, asked, warned):
     monkeypatch.setattr("training.scoring.stage1.FEW_VALIDATION_SAMPLES", 10**6)

@@ -34,6 +34,7 @@ def stamps(path) -> dict:
 # ---- the flow -----------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_the_command_alone_trains_stage_1_first_and_says_so(tmp_path, capsys):
     assert main_pruned.main(arguments(tmp_path, "--pruning_algorithm", "random", "--stage", "2")) == 0
     shown = capsys.readouterr()
@@ -41,6 +42,7 @@ def test_the_command_alone_trains_stage_1_first_and_says_so(tmp_path, capsys):
     assert (tmp_path / "run" / "stage1" / "summary.json").exists()
 
 
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("method", [pytest.param(m, marks=pytest.mark.slow) if m == "dice" else m for m in METHODS])
 def test_every_method_end_to_end(copy, method):
     stage1 = copy / "run" / "stage1"
@@ -98,6 +100,7 @@ def test_stage_1_is_the_run_of_main(finished_run, pruned_run):
     assert same_tensors(one / "model.safetensors", other / "model.safetensors")
 
 
+@pytest.mark.slow
 def test_a_run_of_main_serves_as_stage_1(tmp_path, copy_run, finished_run):
     run_dir = copy_run(finished_run) / "stage1"
     before = stamps(run_dir)
@@ -105,6 +108,7 @@ def test_a_run_of_main_serves_as_stage_1(tmp_path, copy_run, finished_run):
     assert stamps(run_dir) == before
 
 
+@pytest.mark.slow
 def test_stage_1_alone(tmp_path, capsys):
     prune(tmp_path, "--stage", "1")
     assert "stage 1" in capsys.readouterr().out
@@ -114,6 +118,7 @@ def test_stage_1_alone(tmp_path, capsys):
     assert "--resume" in line and "--overwrite" in line
 
 
+@pytest.mark.slow
 def test_a_finished_stage_2_is_refused_resumed_or_replaced(copy, capsys):
     words = ("--pruning_algorithm", "random")
     run_dir = copy / "run" / "stage2_random_0.95"
@@ -145,6 +150,7 @@ def test_model_a_scores_and_model_b_is_stage_2(tmp_path):
     assert models == ["mlp_smooth", "mlp"]
 
 
+@pytest.mark.slow
 def test_global_scope_keeps_the_best_of_all(tmp_path, copy_run, pruned_run):
     copy_run(pruned_run)
     prune(tmp_path, "--prune_scope", "global", "--train_ratio", "0.3", "--pruning_algorithm", "dice")
@@ -154,6 +160,7 @@ def test_global_scope_keeps_the_best_of_all(tmp_path, copy_run, pruned_run):
     assert len(set(kept.tolist()) ^ set(best.tolist())) <= 2 * 3 and len(kept) == round(0.3 * len(scores["scores"]))
 
 
+@pytest.mark.slow
 def test_stage2_epochs(copy):
     prune(copy, "--stage2_epochs", "1", "--pruning_algorithm", "random", "--train_ratio", "0.5")
     assert summary(copy / "run" / "stage2_random_0.5")["epochs"] == 1
@@ -195,6 +202,7 @@ def test_scores_are_reused_only_under_their_settings(copy, monkeypatch):
     assert calls == ["dice", "dice"]
 
 
+@pytest.mark.slow
 def test_damaged_scores_are_computed_again(copy, capsys):
     """A chunk that is gone reads as zeros, and scores of before the digests cannot be told from damaged ones."""
     influence = copy / "run" / "influence"
@@ -215,6 +223,7 @@ def test_damaged_scores_are_computed_again(copy, capsys):
         np.testing.assert_equal(read_scores(path), before)
 
 
+@pytest.mark.slow
 def test_damaged_scores_of_other_settings_are_replaced_too(copy):
     """Only the settings in them tell whose they were."""
     path = copy / "run" / "influence" / "dice.zarr"
@@ -234,6 +243,7 @@ def test_stage_2_under_other_settings_is_refused(copy, capsys):
 # ---- errors -----------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_half_finished_stage_1_is_refused_and_finished_with_resume(copy, capsys):
     stage1 = copy / "run" / "stage1"
     (stage1 / "summary.json").unlink()
@@ -244,6 +254,7 @@ def test_half_finished_stage_1_is_refused_and_finished_with_resume(copy, capsys)
     assert (stage1 / "summary.json").exists() and (copy / "run" / "stage2_random_0.5" / "summary.json").exists()
 
 
+@pytest.mark.slow
 def test_half_finished_stage1_dir_is_finished_where_it_is(copy, capsys):
     stage1 = copy / "run" / "stage1"
     (stage1 / "summary.json").unlink()
@@ -253,6 +264,7 @@ def test_half_finished_stage1_dir_is_finished_where_it_is(copy, capsys):
     assert (stage1 / "summary.json").exists() and not (copy / "another").exists()
 
 
+@pytest.mark.slow
 def test_stage1_dir(copy):
     before = stamps(copy / "run" / "stage1")
     prune(copy, "--pruning_algorithm", "dice", "--stage1_dir", str(copy / "run" / "stage1"), name="another")
@@ -275,6 +287,7 @@ def test_stage_1_of_another_configuration_is_refused(copy, capsys, flags):
     assert not (copy / "run" / "stage2_dice_0.95").exists()
 
 
+@pytest.mark.slow
 def test_a_pruning_that_would_empty_a_worker_is_refused(copy, capsys):
     line = refused(capsys, main_pruned.main(arguments(copy, "--pruning_algorithm", "random", "--train_ratio", "0.001")))
     assert "worker" in line and "--train_ratio" in line

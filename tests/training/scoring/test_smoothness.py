@@ -23,6 +23,7 @@ from tests.runs import digits_job
 MOVES = st.lists(st.floats(-10, 10).filter(lambda x: abs(x) > 1e-3), min_size=1, max_size=8)
 
 
+@pytest.mark.slow
 @given(MOVES, st.floats(0.1, 10))
 def test_a_straight_way_is_one_and_the_way_back_minus_one(moves, factor):
     step = torch.tensor(moves, dtype=torch.float64)
@@ -37,6 +38,7 @@ def test_parameters_count_by_how_far_they_moved():
     assert math.isnan(compare_steps(start, start, half))
 
 
+@pytest.mark.slow
 def test_as_three_trainings_say(tmp_path):
     """Side by side, one after the other, and by hand."""
     job = digits_job(epochs=2)
@@ -56,6 +58,7 @@ def test_as_three_trainings_say(tmp_path):
     assert found == pytest.approx(compute_smoothness(job, rounds, groups, side_by_side=1), abs=1e-9)
 
 
+@pytest.mark.slow
 def test_a_convex_problem_is_smoother_than_a_rough_network():
     """Softmax regression at a small rate, against ReLU units after many large steps."""
     linear = digits_job(nn.Sequential(nn.Flatten(), nn.Linear(64, 10)).double(), lr=0.02)

@@ -55,6 +55,7 @@ def wine():
     return data.data, np.array(["barolo", "grignolino", "barbera"])[data.target]
 
 
+@pytest.mark.slow
 @WAYS
 def test_scaling_and_columns_are_kept(tmp_path, wine, way):
     X, y = wine
@@ -68,6 +69,7 @@ def test_scaling_and_columns_are_kept(tmp_path, wine, way):
     assert_same(third, first, X)
 
 
+@pytest.mark.slow
 def test_arrays_have_the_columns_of_the_last_run(tmp_path, wine):
     X, y = wine
     first = train(tmp_path, (X, y))
@@ -76,6 +78,7 @@ def test_arrays_have_the_columns_of_the_last_run(tmp_path, wine):
     np.testing.assert_allclose(third.predict_proba(X[sorted(X)].to_numpy()), first.predict_proba(X), atol=2e-5)
 
 
+@pytest.mark.slow
 @WAYS
 def test_columns_that_do_not_match_are_named(tmp_path, wine, way):
     X, y = wine
@@ -89,6 +92,7 @@ def test_columns_that_do_not_match_are_named(tmp_path, wine, way):
     np.testing.assert_allclose(second.predict_proba(other), expected, atol=2e-5)
 
 
+@pytest.mark.slow
 def test_inputs_in_other_units_are_scaled_anew_and_distant_ones_cause_a_warning(tmp_path, wine):
     X, y = wine
     first = train(tmp_path, (X, y))
@@ -100,6 +104,7 @@ def test_inputs_in_other_units_are_scaled_anew_and_distant_ones_cause_a_warning(
         assert_same(continue_run("module", first, (X.assign(ash=1000 * X.ash), y)), first, X)
 
 
+@pytest.mark.slow
 def test_another_target_is_named_and_scaled_anew_where_it_is_far(tmp_path, wine):
     X, price = wine[0], pd.Series(1000.5 * wine[0].proline, name="price")
     first = train(tmp_path, (X, price))
@@ -111,6 +116,7 @@ def test_another_target_is_named_and_scaled_anew_where_it_is_far(tmp_path, wine)
     np.testing.assert_allclose(third.predict(X), first.predict(X), rtol=1e-5)
 
 
+@pytest.mark.slow
 def test_a_last_layer_that_cannot_be_rearranged_is_named(tmp_path, wine):
     X, y = wine
     first = train(tmp_path, (X, y), nn.utils.parametrizations.weight_norm(nn.Linear(13, 3)))
@@ -119,6 +125,7 @@ def test_a_last_layer_that_cannot_be_rearranged_is_named(tmp_path, wine):
         continue_run("module", first, (X, np.where(y == "barbera", "nebbiolo", y)), name="third")
 
 
+@pytest.mark.slow
 def test_a_new_module_of_one_layer_takes_the_weights_of_fewer_classes(tmp_path, wine):
     X, y = wine
     first = train(tmp_path, (X, y), nn.Linear(13, 3))
@@ -129,6 +136,7 @@ def test_a_new_module_of_one_layer_takes_the_weights_of_fewer_classes(tmp_path, 
     assert (third.predict(X) == first.predict(X)).all()
 
 
+@pytest.mark.slow
 @WAYS
 def test_classes_are_matched_by_name(tmp_path, wine, way):
     X, y = wine
@@ -144,6 +152,7 @@ def test_classes_are_matched_by_name(tmp_path, wine, way):
     assert (third.predict(X) == first.predict(X)).all() and third.predict_proba(X).shape[1] == 4
 
 
+@pytest.mark.slow
 @WAYS
 def test_values_keep_their_unit(tmp_path, way):
     X, y = load_diabetes(return_X_y=True)
@@ -152,6 +161,7 @@ def test_values_keep_their_unit(tmp_path, way):
     np.testing.assert_allclose(second.predict(X), first.predict(X), rtol=1e-5)
 
 
+@pytest.mark.slow
 @WAYS
 def test_images_keep_their_size_and_the_meaning_of_a_pixel(tmp_path, way):
     X, y = load_digits(return_X_y=True)
@@ -163,6 +173,7 @@ def test_images_keep_their_size_and_the_meaning_of_a_pixel(tmp_path, way):
     torch.testing.assert_close(second.model(inputs), first.model(inputs), atol=1e-4, rtol=1e-4)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", ["module", "file"])
 def test_a_table_is_read_by_the_columns_of_the_model(tmp_path, way):
     store.table(tmp_path / "old")
@@ -178,6 +189,7 @@ def test_a_table_is_read_by_the_columns_of_the_model(tmp_path, way):
     assert_same(continue_run(way, without, file, name="again"), first, file)
 
 
+@pytest.mark.slow
 def test_series_keep_their_columns_and_their_unit(tmp_path):
     store.series(tmp_path / "old")
     flags = {"dataset_name": "timeseries", "history": 4, "horizon": 2, "target_column": "load"}
@@ -206,6 +218,7 @@ def texts(tmp_path):
 SMALL = {"layers": 1, "heads": 2, "width": 8, "epochs": 2, "dataset_name": "text"}
 
 
+@pytest.mark.slow
 @WAYS
 def test_texts_keep_their_tokenizer_and_their_places(tmp_path, texts, way):
     pytest.importorskip("tokenizers")
@@ -216,6 +229,7 @@ def test_texts_keep_their_tokenizer_and_their_places(tmp_path, texts, way):
     assert_same(continue_run(way, second, texts[0], dataset_name="text", name="third"), second, texts[1])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "way, flags",
     [
@@ -232,6 +246,7 @@ def test_lora_matrices_are_kept(tmp_path, texts, way, flags):
     assert_same(continue_run(way, first, texts[0], dataset_name="text", **flags), first, texts[0])
 
 
+@pytest.mark.slow
 def test_a_language_model_goes_on(tmp_path):
     (tmp_path / "books").mkdir()
     for k in range(2):
@@ -254,6 +269,7 @@ def test_a_continued_model_opens_in_another_process(tmp_path, wine):
     assert done.stdout.strip() == str(second.workers[1].model(torch.ones(1, 13))), done.stderr
 
 
+@pytest.mark.slow
 def test_a_model_with_replaced_layers_trains_as_it_is(tmp_path, wine):
     X, y = wine
     model = train(tmp_path, (X, y), "mlp").model
@@ -263,6 +279,7 @@ def test_a_model_with_replaced_layers_trains_as_it_is(tmp_path, wine):
     torch.testing.assert_close(train(tmp_path, (X, y), model, "second", **STILL).model(inputs), model(inputs))
 
 
+@pytest.mark.slow
 def test_a_state_dict_holds_the_meaning_and_older_ones_load(tmp_path, wine):
     X, y = wine
     first, inputs = train(tmp_path, (X, y)), torch.tensor(X.to_numpy())
@@ -280,6 +297,7 @@ def test_a_state_dict_holds_the_meaning_and_older_ones_load(tmp_path, wine):
     torch.testing.assert_close(other(inputs), first.model(inputs), atol=1e-4, rtol=1e-4)
 
 
+@pytest.mark.slow
 def test_parts_and_means_of_state_dicts_keep_the_outputs_of_the_model(tmp_path, wine):
     X = wine[0]
     large, small = (train(tmp_path, (X, X[name] + 0.5), name=name).model for name in ("proline", "hue"))
@@ -291,6 +309,7 @@ def test_parts_and_means_of_state_dicts_keep_the_outputs_of_the_model(tmp_path, 
     assert small.task.record() == task
 
 
+@pytest.mark.slow
 def test_a_plain_state_dict_is_scaled_by_the_data(tmp_path, wine):
     X, y = wine
     first = train(tmp_path, (X, y))

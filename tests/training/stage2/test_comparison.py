@@ -55,6 +55,7 @@ def test_the_verdict_follows_the_interval(interval, words):
     assert "nan" not in text
 
 
+@pytest.mark.slow
 def test_the_control_is_shared_by_prunings_of_its_size(copy, capsys):
     before = stamps(copy / "run" / "stage2_random_0.5")
     capsys.readouterr()
@@ -78,6 +79,7 @@ def test_the_record_is_what_the_predictions_say(folder):
     assert record["runs"] == {"stage1": ["stage1"], "stage2": ["stage2_delete_0.5"], "control": ["stage2_random_0.5"]}
 
 
+@pytest.mark.slow
 def test_without_control_and_without_plots(tmp_path, monkeypatch):
     for module in "figures", "plot_utils", "influence_plots":  # an import of them now fails
         monkeypatch.setitem(sys.modules, f"decentralized.visualization.{module}", None)
@@ -88,6 +90,7 @@ def test_without_control_and_without_plots(tmp_path, monkeypatch):
     assert record["control"] is record["over_random"] is None and "random pruning" not in record["verdict"]
 
 
+@pytest.mark.slow
 def test_a_control_of_other_settings_is_refused_before_stage_2_is_trained(copy, capsys):
     words = arguments(copy, "--pruning_algorithm", "if", *HALF, "--stage2_epochs", "1")
     line = refused(capsys, main_pruned.main(words))
@@ -96,6 +99,7 @@ def test_a_control_of_other_settings_is_refused_before_stage_2_is_trained(copy, 
     assert main_pruned.main([*words, "--no-control"]) == 0
 
 
+@pytest.mark.slow
 def test_a_run_without_predictions_is_compared_without_interval(copy):
     (copy / "run" / "stage1" / "predictions.npz").unlink()
     folder = prune(copy, "--pruning_algorithm", "if", *HALF)
@@ -141,6 +145,7 @@ def test_a_control_that_is_the_answer_is_drawn(copy, capsys):
     assert all((folder / name).exists() for name in drawn)
 
 
+@pytest.mark.slow
 def test_a_control_is_taken_once_and_by_its_settings_alone(copy, capsys):
     control = copy / "run" / "stage2_random_0.5"
     before = stamps(control)
@@ -155,6 +160,7 @@ def test_a_control_is_taken_once_and_by_its_settings_alone(copy, capsys):
     assert "--resume" in line and "--overwrite" in line and stamps(control) == before
 
 
+@pytest.mark.slow
 def test_a_control_is_resumed_and_replaced_as_any_run(copy, capsys):
     control = copy / "run" / "stage2_random_0.5"
     before = stamps(control)
@@ -175,6 +181,7 @@ def test_an_unfinished_control_is_resumed_when_asked_to(copy, capsys):
     assert summary.exists()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("asked", [(*RANDOM, *HALF), ("--sweep", "0.5", "--methods", "random")])
 def test_what_was_asked_for_first_is_no_control(tmp_path, capsys, asked):
     """Though it serves as one afterwards."""

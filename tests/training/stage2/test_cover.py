@@ -99,6 +99,7 @@ def test_odd_shards_get_an_order(points):
     assert sorted(place(points)) == pytest.approx(np.arange(len(points)) / len(points))
 
 
+@pytest.mark.slow
 def test_a_large_class_is_covered_in_blocks_whose_memory_is_in_proportion(monkeypatch):
     monkeypatch.setattr(cover, "BLOCK", 100)
     sizes, measure = [], cover.measure_distances

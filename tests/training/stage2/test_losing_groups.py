@@ -70,6 +70,7 @@ def test_equal_models_rarely_have_a_loser():
     assert sum(map(bool, found)) <= stats.binom.ppf(0.99, 200, 0.05)
 
 
+@pytest.mark.slow
 def test_the_test_of_a_finding_agrees_with_a_bootstrap():
     rng = np.random.default_rng(0)
     labels = (rng.random(400) < 0.3).astype(np.uint8)

@@ -193,6 +193,7 @@ def test_seeds_may_choose_differently(tmp_path, monkeypatch, capsys):
     assert record["over_random"] is not None and (folder / "report.html").exists()
 
 
+@pytest.mark.slow
 def test_a_share_that_is_given_wins_over_one_that_a_replay_chooses(chosen, capsys):
     words = ("--config", str(chosen / "stage1/config.json"), "--results_dir", str(chosen.parent), "--run_name", "run",
              "--pruning_algorithm", "delete", "--train_ratio", "0.8", "--quiet", "--no-plots")  # fmt: skip

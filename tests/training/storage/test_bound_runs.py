@@ -44,6 +44,7 @@ def copy(pruned_run, copy_run):
 # ---- replays ----------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_replay_on_data_that_changed_is_refused(tmp_path, folder, capsys):
     run = prune(tmp_path, *picture_flags(folder), *PRUNE)
     words = ["--results_dir", str(tmp_path), "--run_name", "again"]
@@ -58,6 +59,7 @@ def test_a_replay_on_data_that_changed_is_refused(tmp_path, folder, capsys):
     assert not (tmp_path / "again").exists()
 
 
+@pytest.mark.slow
 def test_a_replay_on_other_data_that_were_asked_for_says_so(tmp_path, folder, capsys):
     run = prune(tmp_path, *picture_flags(folder), *PRUNE)
     other = pictures(tmp_path / "other", seed=1)
@@ -69,6 +71,7 @@ def test_a_replay_on_other_data_that_were_asked_for_says_so(tmp_path, folder, ca
     assert "--keep_samples" in refused(capsys, main.main(["--config", stage2, *words, "pruned"]))
 
 
+@pytest.mark.slow
 def test_a_replay_with_other_inputs_of_the_same_files(tmp_path, capsys):
     """A flag that changes how the files are read asks for other data."""
     series = ROOT / "tests" / "released" / "4877c18" / "data" / "series"
@@ -100,6 +103,7 @@ def test_seeds_and_other_runs_do_not_meet_in_a_folder(tmp_path, capsys):
     assert "--lr" in refused(capsys, main_pruned.main(single))
 
 
+@pytest.mark.slow
 def test_seeds_that_replace_all_there_are_need_not_agree_with_them(tmp_path):
     train(tmp_path, "--seeds", "2", "--epochs", "1")
     train(tmp_path, "--seeds", "2", "--lr", "0.3", "--epochs", "1", "--overwrite")
@@ -139,6 +143,7 @@ DAMAGES = {"test_accuracy": ["x", None], "rounds": [1.5], "stopped_early": [0], 
 SUMMARIES = [{}, *({name: value} for name, values in DAMAGES.items() for value in values)]
 
 
+@pytest.mark.fast_cases(2)
 @pytest.mark.parametrize("damage", SUMMARIES, ids=str)
 @pytest.mark.parametrize("stage", ["stage1", "stage2_random_0.95"])
 def test_damaged_summaries_are_refused(copy, stage, damage, capsys):
@@ -157,6 +162,7 @@ ODD_VALUES = {
 }
 
 
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("part", ODD_VALUES)
 def test_damaged_records_of_execution_and_data_are_refused(copy, part, capsys):
     path = copy / "stage1" / "config.json"
@@ -189,6 +195,7 @@ def test_a_pipe_in_the_place_of_a_checkpoint_is_passed_over(tmp_path):
     assert [checkpoint.round_of(path) for path in checkpoint.stored(tmp_path)] == [2]
 
 
+@pytest.mark.fast_cases(2)
 @pytest.mark.parametrize("damage", ["cut", "no list", "floats", "another run's"])
 def test_damaged_predictions_give_no_verdict(copy, damage, capsys):
     path = copy / "stage1" / "predictions.npz"

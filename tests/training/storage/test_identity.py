@@ -56,6 +56,7 @@ def delete_some(folder: Path) -> None:
 # ---- data that changed --------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_deleted_pictures_are_noticed_before_anything_is_scored(tmp_path, folder, capsys):
     flags = picture_flags(folder)
     prune(tmp_path, *flags, "--pruning_algorithm", "random")
@@ -67,6 +68,7 @@ def test_deleted_pictures_are_noticed_before_anything_is_scored(tmp_path, folder
     assert not list((tmp_path / "run").glob("stage2_*_0.5"))
 
 
+@pytest.mark.slow
 def test_a_run_is_not_resumed_on_other_data(tmp_path, folder, capsys):
     flags = picture_flags(folder, "--epochs", "4", "--checkpoint_every", "1")
     run_dir = train(tmp_path, *flags)
@@ -197,6 +199,7 @@ def test_the_record_of_a_stage_2_replays_it(tmp_path, capsys):
     assert "--keep_samples" in refused(capsys, main.main([*words, "fifth"]))
 
 
+@pytest.mark.slow
 def test_a_replay_of_a_run_that_stopped_early_stops_there(tmp_path):
     flags = ("--epochs", "20", "--lr", "1e-6", "--patience", "2", "--min_delta", "0.5", "--eval_every", "1")
     run = prune(tmp_path, *flags, "--pruning_algorithm", "noprune")
@@ -206,6 +209,7 @@ def test_a_replay_of_a_run_that_stopped_early_stops_there(tmp_path):
     assert summary(tmp_path / "again" / "stage1") == summary(run / "stage2_noprune")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", ["gossip", "local", "fedavg", "chained"])
 def test_stage_2_makes_as_many_steps_as_stage_1(tmp_path, protocol):
     from decentralized.training.protocols import load_protocol
@@ -358,6 +362,7 @@ def test_dropping_samples_that_count_for_nothing_is_said(tmp_path, capsys, finis
     assert "--drop_samples" in refused(capsys, main.main(arguments(tmp_path, "--drop_samples", ids, name="none")))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("model", ["resnet18", "shufflenet"])
 def test_batch_norm_on_a_batch_of_one(model, tmp_path, capsys):
     flags = ("--model", model, "--batch_size", "1", "--engine", "loop")
@@ -387,6 +392,7 @@ def test_tensorboard_that_is_not_there_is_said_first(tmp_path, capsys, monkeypat
     assert 'pip install ".[log]"' in line and list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.slow
 def test_nothing_that_decides_numbers_depends_on_a_clock(tmp_path, monkeypatch):
     """Two starts of one command choose the same execution, however slow the machine is meanwhile."""
     from decentralized.workers import tuning as workers_tuning

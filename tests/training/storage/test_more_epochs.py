@@ -23,6 +23,7 @@ def settings(run_dir: Path) -> dict:
     return read_json(run_dir / "config.json")["config"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "schedule",
     [("constant",), ("exponential", "--gamma", "0.5"), ("multistep", "--milestones", "1", "3")],
@@ -76,7 +77,7 @@ class Killed(BaseException):
 STEPS = ["shutil.copytree", "bind_states", "shutil.rmtree", "write_json", "describe"]
 
 
-@pytest.mark.fast_cases(2)
+@pytest.mark.slow
 @pytest.mark.parametrize("name", STEPS)
 @pytest.mark.parametrize("call", [1, 2])
 def test_a_kill_on_the_way_loses_nothing(tmp_path, monkeypatch, name, call):
@@ -109,6 +110,7 @@ def test_a_kill_on_the_way_loses_nothing(tmp_path, monkeypatch, name, call):
     assert summary(kept) == then and (kept.parent / "audit.json").exists()
 
 
+@pytest.mark.slow
 def test_what_it_cannot_do_is_a_line(tmp_path, capsys):
     run = train(tmp_path, "--max_rounds", "4")
     more = arguments(tmp_path, "--max_rounds", "4", "--epochs", "4", "--resume")
@@ -137,6 +139,7 @@ def test_what_was_made_after_a_kill_is_kept_too(tmp_path):
     assert not list((tmp_path / "run").glob(".epochs*"))
 
 
+@pytest.mark.slow
 def test_a_run_is_lengthened_again_by_its_own_record(tmp_path):
     run = train(tmp_path, "--epochs", "1")
     words = ["--config", str(run / "config.json"), "--results_dir", str(tmp_path), "--run_name", "run", "--resume"]
@@ -160,6 +163,7 @@ def test_all_seeds_have_one_schedule(tmp_path):
     assert command.load(tmp_path / "run" / "summary.json")["epochs"] == 2
 
 
+@pytest.mark.slow
 def test_an_overwritten_run_takes_its_past_along(tmp_path):
     train(tmp_path, "--epochs", "1")
     train(tmp_path, "--epochs", "2", "--resume")

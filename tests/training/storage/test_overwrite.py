@@ -71,6 +71,7 @@ def test_overwriting_replaces(tmp_path, copy_run, finished_run):
     assert after["test_loss"] != before["test_loss"]
 
 
+@pytest.mark.slow
 def test_a_killed_stage_2_is_resumed(tmp_path, capsys, monkeypatch, copy_run, pruned_run):
     """Killed after its list of samples was written and before its record was: --resume starts it."""
     words = ("--pruning_algorithm", "random", "--train_ratio", "0.95")
@@ -126,6 +127,7 @@ def test_keeping_nothing_names_the_flag(tmp_path, capsys):
     assert "--keep_samples" in refused(capsys, main.main(words))
 
 
+@pytest.mark.slow
 def test_equal_runs_leave_equal_models(tmp_path):
     one, two = (train(tmp_path, name=name) / "model.safetensors" for name in ("one", "two"))
     assert one.read_bytes() == two.read_bytes()

@@ -30,6 +30,7 @@ def write_table(path, rows):
     path.write_text("a,b,clinic,label\n" + "".join(f"{k % 7},{k % 5},c{k % 3},{'xy'[k % 2]}\n" for k in range(rows)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", [main.main, pytest.param(main_pruned.main, marks=pytest.mark.slow)])
 def test_a_table_with_owners_beside_another_run(command, calls, tmp_path, monkeypatch, capsys):
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))

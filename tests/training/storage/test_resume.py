@@ -58,7 +58,7 @@ def assert_same_end(run_dir: Path, whole: Path) -> None:
     assert summary(run_dir) == summary(whole)
 
 
-@pytest.mark.fast_cases(4)
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("count", [1, 4, 12, 18, 2, 3, 7, 17])
 def test_resumed_run_ends_like_an_undisturbed_one(tmp_path, whole, count):
     train_until_killed(tmp_path, count)
@@ -92,6 +92,7 @@ def signal_in_round(monkeypatch, count: int, *numbers: int) -> None:
 SELDOM = (*LONGER, "--checkpoint_every", "99")
 
 
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize(
     ("signals", "longest_end", "kept", "told"),
     [
@@ -175,7 +176,7 @@ RESUMED = [
 ]
 
 
-@pytest.mark.fast_cases(4)
+@pytest.mark.slow
 @pytest.mark.parametrize("flags", RESUMED, ids=lambda flags: " ".join(flags[:2]))
 def test_other_runs_resume_too(tmp_path, flags):
     flags = (*LONGER, *flags)
@@ -197,6 +198,7 @@ def test_killed_again_and_again(tmp_path, whole):
     assert_same_end(train(tmp_path, *LONGER, "--resume"), whole)
 
 
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("where", ["save_model", "write_json"])
 def test_killed_between_training_and_the_summary(tmp_path, whole, monkeypatch, where):
     original = getattr(training_result, where)
@@ -213,6 +215,7 @@ def test_killed_between_training_and_the_summary(tmp_path, whole, monkeypatch, w
     assert_same_end(train(tmp_path, *LONGER, "--resume"), whole)
 
 
+@pytest.mark.slow
 def test_killed_while_a_checkpoint_is_written(tmp_path, whole, monkeypatch):
     def torn(tensors, path, metadata):
         original(tensors, path, metadata)
@@ -259,6 +262,7 @@ DAMAGE = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("damage", DAMAGE.values(), ids=DAMAGE.keys())
 def test_damaged_checkpoint_falls_back_to_the_one_before(tmp_path, whole, capsys, damage, copy_run, killed_run):
     run_dir = copy_run(killed_run) / "stage1"
@@ -332,6 +336,7 @@ def test_another_configuration_is_not_resumed(tmp_path, capsys, flags, copy_run,
     assert before == {p: p.read_bytes() for p in run_dir.rglob("*") if p.is_file()}
 
 
+@pytest.mark.slow
 def test_changed_contents_of_a_named_file_are_noticed(tmp_path, capsys):
     dropped = tmp_path / "dropped.txt"
     dropped.write_text("3\n5\n")
@@ -359,6 +364,7 @@ def test_two_checkpoints_are_kept_until_the_run_has_ended(whole, killed_run):
 # ---- disks that refuse ----------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_full_disk_while_a_checkpoint_is_written(tmp_path, whole, capsys, monkeypatch):
     def full(*_):
         raise OSError(28, "No space left on device")

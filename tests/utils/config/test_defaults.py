@@ -89,6 +89,7 @@ def test_a_constant_answer_gets_a_warning(tmp_path, capsys, monkeypatch):
     assert "seed-1: The model always gives" in write_report(folder).read_text()
 
 
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize(("rules", "rounds"), [(7, [0, 20]), (8, [0, 4, 8, 12, 16, 20])])
 def test_a_run_whose_evaluation_costs_much_has_a_curve(tmp_path, rules, rounds):
     run_dir = train(tmp_path, "--max_train", 80, "--batch_size", 2, "--rules", rules)
@@ -106,6 +107,7 @@ def test_names_of_data_sets_are_taken_in_any_letter_case(tmp_path, monkeypatch):
     assert dl.api.name_data("Text", {}) == (None, {"dataset_path": "Text"})
 
 
+@pytest.mark.slow
 @in_own_process
 def test_a_programs_settings_of_precision_are_taken_and_restored(tmp_path):
     cudnn = torch.backends.cudnn

@@ -228,6 +228,7 @@ def said(words: str) -> list[str]:
     return [str(warning.message) for warning in caught]
 
 
+@pytest.mark.slow
 def test_every_condition_has_examples():
     """A new flag with a condition that others have, such as that of its group, needs none."""
     conditions = {row for f in dataclasses.fields(PruningConfig) for row in declared(PruningConfig, f.name, "when")}
@@ -396,7 +397,7 @@ def rest_of(words: str, name: str) -> tuple[str, ...]:
     )
 
 
-@pytest.mark.fast_cases(10)
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("words", sorted(HARMLESS))
 def test_a_flag_that_is_said_to_do_nothing_does_nothing(words, without, tmp_path):
     name = words.split()[0].removeprefix("--").removeprefix("no-")
@@ -406,6 +407,7 @@ def test_a_flag_that_is_said_to_do_nothing_does_nothing(words, without, tmp_path
     assert same_tensors(run / "model.safetensors", plain / "model.safetensors")
 
 
+@pytest.mark.slow
 def test_the_comparison_can_fail(without, tmp_path):
     run = train(tmp_path, *SHORT, "--gamma", "0.5", "--scheduler", "exponential", "--epochs", "2")
     plain = without(("--scheduler", "exponential", "--epochs", "2"))

@@ -76,6 +76,7 @@ def test_command_lines_that_are_none(flags, tmp_path, capsys):
     assert any(word in line for word in flags) and "--help" in line
 
 
+@pytest.mark.fast_cases(4)
 @pytest.mark.parametrize(
     ("flags", "words"),
     [
@@ -95,6 +96,7 @@ def test_settings_that_do_not_fit(flags, words, tmp_path, capsys):
     assert not (tmp_path / "run").exists()
 
 
+@pytest.mark.slow
 def test_alpha_too_small_names_alpha_and_workers(tmp_path, capsys):
     line = refused(capsys, main.main(arguments(tmp_path, "--alpha", "0.001", "--min_shard", "74")))
     assert "--alpha" in line and "0.001" in line and "4" in line

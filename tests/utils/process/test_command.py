@@ -41,6 +41,7 @@ def start(command: str, *flags: str, python: tuple[str, ...] = (), path: Path | 
     )  # fmt: skip
 
 
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("command", ["main.py", "main_pruned.py"])
 def test_help_loads_nothing_heavy(command):
     code = f"""
@@ -57,6 +58,7 @@ except SystemExit as stopped:
     assert "--dataset_name" in done.stdout and "--no-plots" in done.stdout
 
 
+@pytest.mark.fast_cases(2)
 @pytest.mark.parametrize("command", [*SCRIPTS, *MODULES])
 def test_without_the_environment_a_line_says_what_to_do(command):
     flags = ["x", "y"] if command.endswith((":predict", "plot_utils")) else ["x"] if command in ONE_WORD else []
@@ -72,6 +74,7 @@ def test_a_missing_file_of_the_project_is_no_missing_package():
     assert done.returncode == 1 and "Traceback" in done.stderr and "utils.nothing" in done.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", [*SCRIPTS, *MODULES])
 def test_an_interrupt_while_packages_are_loaded_is_a_line(command, tmp_path):
     """The packages stand in for those that take seconds, and for libraries that take an interrupt for another error."""
@@ -100,6 +103,7 @@ def test_an_interrupt_of_a_training(tmp_path):
     assert "--resume" in errors.splitlines()[-1] and output == ""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_terminal", [False, True])
 def test_an_interrupt_while_a_bar_is_built_prints_no_traceback(monkeypatch, has_terminal):
     def interrupt(*_):

@@ -77,6 +77,7 @@ def test_what_is_refused_leaves_no_folder(tmp_path, capsys):
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.slow
 def test_processes_that_fight_for_a_lock(tmp_path):
     """Never two at a time inside, whoever removes the file of the lock when."""
     script = tmp_path / "fight.py"

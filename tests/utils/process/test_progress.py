@@ -150,6 +150,7 @@ def test_a_spread_part_has_no_gaps(count, most):
     assert steps.max() - steps.min() <= 1
 
 
+@pytest.mark.slow
 def test_few_epochs_still_give_ten_points(tmp_path):
     rows = command.metrics(train(tmp_path, "--epochs", "4", "--max_train", "1200", "--num_workers", "2"))
     assert len(rows) >= 11 and rows[-1]["epoch"] == 4

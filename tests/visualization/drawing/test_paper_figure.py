@@ -49,6 +49,7 @@ def measure_overlaps(figure: Figure) -> list[tuple[str, str]]:
     return [(a, b) for a in boxes for b in boxes if a < b and boxes[a].overlaps(boxes[b])]
 
 
+@pytest.mark.slow
 def test_a_pdf_holds_its_text_in_fonts_that_journals_take(finished_run, tmp_path):
     path = save(fit_figure(draw(finished_run, "training"), width=3.4), tmp_path / "a.pdf")
     content = path.read_bytes()
@@ -69,6 +70,7 @@ def test_the_command_writes_the_chosen_panels_and_titles(finished_run, tmp_path,
     assert not any("Loss" in text or "cross-entropy" in text or "training" in text for text in texts)
 
 
+@pytest.mark.slow
 def test_several_figures_get_files_of_their_own(finished_run, tmp_path, capsys):
     words = [str(finished_run), "--plot", "training", "class_mix", "--title", "", "--width", "3", "--height", "2"]
     assert plot_utils.main([*words, "--out", str(tmp_path / "f.png")]) == 0
@@ -85,6 +87,7 @@ def test_no_texts_touch_in_a_column_or_on_a_page(finished_run, width):
             assert figure.get_figwidth() == width and not measure_overlaps(figure), name
 
 
+@pytest.mark.slow
 def test_a_panel_keeps_its_colours_rows_and_legend(finished_run):
     heat = fit_figure(draw(finished_run, "class_mix"), panels=[1])
     assert [axes.get_label() for axes in heat.axes] == ["", "<colorbar>"]
@@ -103,6 +106,7 @@ def test_titles(finished_run):
         fit_figure(draw(finished_run, "training"), titles=["a", "b", "c"])
 
 
+@pytest.mark.slow
 def test_a_sheet_has_the_names_that_were_given(finished_run, copy_run, tmp_path, capsys):
     words = [str(finished_run), str(copy_run(finished_run, "other")), "--out", str(tmp_path / "ab.pdf")]
     assert plot_utils.main([*words, "--names", "my run", "baseline"]) == 0

@@ -49,6 +49,7 @@ def test_confusion_is_legible_and_shows_the_accuracy_of_each_class(classes):
         assert figures.strip() == f"{wrong_CC.max()} of 40 ({wrong_CC.max() / 40:.0%})" and len(others) == 22
 
 
+@pytest.mark.slow
 def test_confusion_with_nothing_to_show():
     counts_CC = np.diag([5, 0, 3])
     figure = draw_confusion(counts_CC, "abc")

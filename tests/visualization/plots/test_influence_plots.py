@@ -74,6 +74,7 @@ def by_title(figure):
     return {axes.get_title(loc="left").split("\n")[0]: axes for axes in figure.axes}
 
 
+@pytest.mark.slow
 def test_scores_show_shares_below_zero_and_the_flipped_ones():
     rng = RNG(1)
     class_n, worker_n = rng.integers(0, 3, 600), rng.integers(0, 4, 600)
@@ -122,6 +123,7 @@ def test_scores_are_legible_at_every_size(classes, workers, n, heavy):
         np.testing.assert_allclose(np.array(labels) * 10.0**power, axes.get_xticks(), atol=1e-12)
 
 
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("scores_n", [np.zeros(0), np.zeros(20), np.full(20, 3.0)])
 def test_degenerate_scores_are_drawn(scores_n):
     zeros_n = np.zeros(len(scores_n), int)
@@ -237,6 +239,7 @@ def test_contact_sheet_names_the_method_and_the_files():
     assert "sources.txt" in figure.texts[0].get_text()
 
 
+@pytest.mark.fast_cases(3)
 @pytest.mark.parametrize("n", [0, 1, 2, 9])
 def test_contact_sheet_of_few_images_repeats_none(n, tmp_path):
     what = np.zeros((n, 4, 4, 1), np.uint8), np.zeros(n, int), np.zeros(n), np.arange(n), ["a"]
@@ -254,6 +257,7 @@ def draw_stored_sweep(sweep: dict):
     return draw_sweep(convert_sweep(Record("sweep.json", sweep)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("deviations", [False, True])
 def test_sweep_has_a_line_a_method_and_one_for_no_pruning(deviations, tmp_path):
     ratios = [0.9, 0.2, 0.6]
@@ -350,6 +354,7 @@ def test_ripples_are_the_strongest_effects_of_each_worker():
     assert "2 hops" in graph.get_title(loc="left")
 
 
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("mode, workers", [("ring", 1), ("ring", 2), ("grid", 16), ("random", 32)])
 def test_graphs_are_legible(mode, workers):
     figure = draw_node_view(node_view(workers, bad=[0]), build_topology(mode, workers).to_json())
@@ -365,6 +370,7 @@ def test_few_effects_are_all_drawn():
     assert "strongest" not in graph.get_legend().get_title().get_text()
 
 
+@pytest.mark.slow
 def test_bad_workers_that_hold_no_scored_sample_are_not_marked():
     figure = draw_scores(np.arange(4.0), np.zeros(4, int), np.arange(4) % 2, "a", bad_workers=[1, 7, 10**9])
     assert_legible(figure)

@@ -18,6 +18,7 @@ def train(folder: Path, *flags: str) -> Path:
     return folder / "run"
 
 
+@pytest.mark.slow
 def test_the_baseline_is_the_same_run_without_communication(tmp_path):
     run = train(tmp_path, "--run_name", "run", "--compare_alone")
     other = train(tmp_path / "other", "--run_name", "run", "--protocol", "local")
@@ -29,6 +30,7 @@ def test_the_baseline_is_the_same_run_without_communication(tmp_path):
     assert len(draw_figures(other / "stage1")["overview"].axes) == 2
 
 
+@pytest.mark.slow
 def test_the_baseline_follows_its_run(tmp_path):
     run = train(tmp_path, "--run_name", "run", "--compare_alone")
     written = (run / "alone" / "summary.json").stat().st_mtime_ns
@@ -40,12 +42,14 @@ def test_the_baseline_follows_its_run(tmp_path):
     assert not (run / "alone").exists()
 
 
+@pytest.mark.slow
 def test_each_seed_has_its_baseline(tmp_path):
     run = train(tmp_path, "--run_name", "run", "--compare_alone", "--seeds", "2")
     seeds = [read_summary(run / f"seed-{seed}" / "alone")["test_accuracy"] for seed in (0, 1)]
     assert seeds[0] != seeds[1]
 
 
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("flags", [("--protocol", "fedavg"), ("--num_workers", "70", "--min_shard", "1"),
                                    ("--mode", "star"), ("--mode", "grid"), ("--num_workers", "1")])  # fmt: skip
 def test_any_run_has_an_overview(tmp_path, flags):

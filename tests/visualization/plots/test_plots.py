@@ -156,6 +156,7 @@ def test_plot_run_writes_five_pictures(runs):
     assert not list((runs[8] / "plots").glob(".*")), "temporary files stay behind"
 
 
+@pytest.mark.slow
 def test_run_without_optional_records_still_gets_its_curves(tmp_path):
     MetricsLog(tmp_path / "metrics.jsonl").append(metrics_line(0, 4, np.random.default_rng(0)))
     assert [path.stem for path in plot_run(tmp_path)] == ["training", "consensus_distance"]
@@ -273,6 +274,7 @@ def test_the_test_accuracy_of_one_run_has_the_interval_of_its_predictions(tmp_pa
     assert load_final([tmp_path / "unfinished"]).ends is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("low, high", [(0.003, 0.9), (1e-4, 80.0), (0.3, 0.6), (0.5, 40.0)])
 def test_logarithmic_ticks_are_plain_numbers(low, high):
     lines = [{"round": r, "epoch": r, "val_loss": y} for r, y in enumerate((low, high, low))]
@@ -362,6 +364,7 @@ def test_the_smallest_runs_are_drawn(tmp_path, workers, rounds):
     assert plot_compare([path], tmp_path / "compare.png").exists()
 
 
+@pytest.mark.fast_cases(2)
 @pytest.mark.parametrize("workers", [1, 2, 40, 1024])
 def test_fine_tuning_is_legible_and_survives_unknown_accuracies(workers):
     rng = np.random.default_rng(0)

@@ -10,6 +10,7 @@ from decentralized.visualization.plots.several_runs import Final, draw_compare, 
 from tests.visualization.plots.test_plots import NONE, assert_legible, compare, metrics_line
 
 
+@pytest.mark.slow
 def test_comparison_has_one_colour_a_run_and_only_the_panels_that_were_logged():
     rng = np.random.default_rng(0)
     several = {f"run{k}": [metrics_line(r, 4, rng, 1 + k) for r in range(0, 20, 2)] for k in range(3)}
@@ -38,6 +39,7 @@ def test_comparison_has_one_colour_a_run_and_only_the_panels_that_were_logged():
     np.testing.assert_array_equal(axes.lines[0].get_ydata(), [row["val_accuracy"] for row in several["run0"]])
 
 
+@pytest.mark.slow
 def test_a_run_of_several_seeds_is_a_mean_with_its_deviation_on_a_sheet_of_several():
     seeds = [[metrics_line(r, 4, np.random.default_rng(s), 1 + s) for r in range(0, 20, 2)] for s in range(3)]
     figure = draw_compare({"a": seeds, "b": seeds[:1]}, {"a": Final(np.array([0.8, 0.9, 0.7])), "b": Final(NONE)})

@@ -84,7 +84,7 @@ def words_of(figure) -> str:
     return "\n".join(texts)
 
 
-@pytest.mark.fast_cases(1)
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS)
 def test_nothing_of_another_task_is_called_accuracy_and_axes_name_metric_and_unit(tmp_path, kind):
     stage = make_stage(tmp_path / "stage1", kind)
@@ -172,6 +172,7 @@ def comparison(several: bool) -> dict:
     return {**record, "stage1": {"test_rmse": 8.5, "metric": RMSE}, "stage2": {"test_rmse": 8.2}, "control": None}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("several", [False, True])
 def test_prunings_are_compared_in_the_unit_of_the_metric(tmp_path, several):
     for stage in "stage1", "stage2_if_0.8":
@@ -214,6 +215,7 @@ def test_an_audit_names_the_unit_of_the_loss():
 # ---- predictions -----------------------------------------------------------------------------------------
 
 
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("samples", [50, 3000])
 def test_values_are_drawn_against_what_came_with_the_forecast_to_beat(samples):
     rng = np.random.default_rng(0)
@@ -241,6 +243,7 @@ def test_values_are_drawn_against_what_came_with_the_forecast_to_beat(samples):
     assert_legible(figure)
 
 
+@pytest.mark.slow
 def test_many_outputs_and_unknown_values_still_give_a_picture():
     rng = np.random.default_rng(0)
     targets_m2C = rng.normal(size=(60, 2, 24))
@@ -258,6 +261,7 @@ def test_predictions_of_another_shape_are_damaged(tmp_path):
         plot_utils.plot_run(stage)
 
 
+@pytest.mark.slow
 def test_areas_stand_by_size_and_say_what_is_not_known():
     figure = draw_areas({"low": 0.6, "none": float("nan"), "high": 0.9})
     (axes,) = figure.axes
@@ -271,6 +275,7 @@ def test_areas_stand_by_size_and_say_what_is_not_known():
 # ---- the samples themselves ------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_series_are_lines_without_what_is_unknown():
     inputs_nTF = np.random.default_rng(0).normal(size=(20, 6, 3))
     inputs_nTF[:, 4:] = np.nan

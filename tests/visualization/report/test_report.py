@@ -189,6 +189,7 @@ def copied(trained, tmp_path) -> Path:
     return Path(shutil.copytree(trained, tmp_path / "copied"))
 
 
+@pytest.mark.slow
 def test_names_are_names_and_never_markup(copied):
     stage = copied / "stage1"
     config, summary = read_json(stage / "config.json"), read_json(stage / "summary.json")
@@ -205,6 +206,7 @@ def test_names_are_names_and_never_markup(copied):
     assert EVIL.replace(" ", "") in page.text.replace(" ", "")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "text"),
     [("summary.json", "{"), ("config.json", "[]"), ("metrics.jsonl", '{"round": 0, "worker_val_loss": 3}\n{"round":')],
@@ -221,11 +223,13 @@ def test_what_is_no_run_is_one_line(tmp_path, capsys):
     assert "is no run" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_a_run_that_has_not_ended_has_a_report(copied):
     (copied / "stage1" / "summary.json").unlink()
     assert "The run is unfinished" in Page(write_report(copied)).text
 
 
+@pytest.mark.slow
 def test_a_run_that_diverged_says_so(copied):
     stage = copied / "stage1"
     lines = [json.loads(line) for line in (stage / "metrics.jsonl").read_text().splitlines()]
@@ -331,12 +335,14 @@ def test_seeds_have_their_report_also_beside_a_single_run(tmp_path):
     assert "The audit belongs to other seeds" in Page(write_report(tmp_path / "run")).text
 
 
+@pytest.mark.slow
 def test_workers_say_on_how_many_samples_they_were_tested(trained):
     summary, page = read_json(trained / "stage1" / "summary.json"), Page(trained / "report.html")
     own, every = summary["worker_test_samples"], summary["test_samples"]
     assert own < every and f"on {own} of the {every} test samples" in page.text
 
 
+@pytest.mark.slow
 def test_a_report_that_became_old_is_kept_and_said_to_be(tmp_path, capsys):
     assert report_without_plots(tmp_path).text
     before = (tmp_path / "run" / "report.html").read_bytes()
@@ -375,11 +381,13 @@ def test_harm_is_stated_only_where_an_audit_supports_it_and_its_interval_exclude
     assert find_supported_sums(SimpleNamespace(audit=None, audit_file={})) == {}
 
 
+@pytest.mark.slow
 def test_a_folder_whose_name_is_no_text_has_a_report(trained, tmp_path):
     copy = Path(shutil.copytree(trained, tmp_path / "bad\udcff"))
     assert write_report(copy).is_file()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("flags", "scored"),
     [
@@ -404,6 +412,7 @@ def test_an_audit_is_proposed_where_there_can_be_one(tmp_path, capsys, flags, sc
     assert ("--audit" in Page(write_report(tmp_path / "run")).text) == (scored and "choco" not in flags)
 
 
+@pytest.mark.slow
 def test_a_high_accuracy_is_held_against_the_commonest_class(trained, tmp_path):
     shutil.copytree(trained, tmp_path / "run")
     path = tmp_path / "run" / "stage1" / "summary.json"

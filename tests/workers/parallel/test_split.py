@@ -42,6 +42,7 @@ def with_norm() -> nn.Sequential:
 # ---- where a network is cut ---------------------------------------------------------------------------------
 
 
+@pytest.mark.fast_cases(6)
 @pytest.mark.parametrize(
     "name", ["mlp", "mlp_smooth", "cnn", "cnn_smooth", "cnn_20_50", "resnet18", "resnet50", "squeezenet"]
 )
@@ -243,6 +244,7 @@ def test_a_thousand_layers_learn_in_two_stages(tmp_path):
 # ---- what is refused, and said ----------------------------------------------------------------------------------
 
 
+@pytest.mark.fast_cases(10)
 @pytest.mark.parametrize(
     ("flags", "words"),
     [
@@ -291,6 +293,7 @@ def test_what_processes_cannot_do_yet(settings, world, words, monkeypatch):
         build(config, execution)
 
 
+@pytest.mark.slow
 def test_virtual_time_counts_the_pipeline(tmp_path):
     """A step of 10 ms: M parts in turn, of the dearest stage, and the way there and back of the messages."""
     clock = ("--latency_ms", "1", "--bandwidth_mbps", "0.8", "--step_ms", "10")
@@ -301,6 +304,7 @@ def test_virtual_time_counts_the_pipeline(tmp_path):
     assert end["virtual_seconds"] == pytest.approx(step * end["rounds"])
 
 
+@pytest.mark.slow
 def test_fewer_microbatches_than_stages_are_said(tmp_path, capsys):
     train(tmp_path, *SPLIT, "--stages", "3", "--microbatches", "2")
     assert "50 % of the time" in capsys.readouterr().err
