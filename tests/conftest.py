@@ -93,6 +93,21 @@ def pytest_runtest_protocol(item):
         return (yield)
 
 
+# --- pictures, whose layout and pixels take most of the time of a small run with --plots
+
+
+@pytest.fixture
+def blank_pictures(monkeypatch):
+    """Build every figure, but save a blank image instead: for tests of which files and pages a command leaves."""
+    from PIL import Image
+
+    def save_blank(figure, file, **_):
+        Image.new("RGB", (8, 8), "white").save(file, format="png")
+
+    monkeypatch.setattr("matplotlib.figure.Figure.savefig", save_blank)
+    monkeypatch.setattr("decentralized.visualization.drawing.style.add_fonts", lambda figure: None)
+
+
 # --- runs that are trained once; a test that changes one takes a copy
 
 

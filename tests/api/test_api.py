@@ -28,6 +28,7 @@ def registries():
         yield
 
 
+@pytest.mark.usefixtures("blank_pictures")
 @pytest.mark.slow
 @pytest.mark.parametrize("page", PAGES)
 def test_the_page_runs_from_top_to_bottom(tmp_path, monkeypatch, registries, capsys, page):

@@ -179,6 +179,7 @@ def test_cascade_is_the_derivative_for_every_task(toys, settings):
         assert -scores_n[i].item() == pytest.approx(difference, rel=1e-5, abs=1e-12)
 
 
+@pytest.mark.filterwarnings("ignore:scores of 'if' may be unreliable")
 @pytest.mark.fast_cases(2)
 @pytest.mark.slow
 @pytest.mark.parametrize("settings", EVERY_TASK, ids=lambda s: f"{s['model']}-{s['engine']}")
@@ -244,6 +245,7 @@ def test_if_in_closed_form_is_the_influence_function(kind):
     torch.testing.assert_close(found, torch.stack(expected), rtol=1e-8, atol=1e-12)
 
 
+@pytest.mark.filterwarnings("ignore:scores of 'if' may be unreliable")
 @pytest.mark.slow
 def test_a_target_of_one_worker_is_honoured_by_all(toys):
     run = recorded(digits_job(**EVERY_TASK[0]))

@@ -13,6 +13,7 @@ from decentralized.networks.architectures.mlp import mlp
 from decentralized.networks.architectures.recurrent import Recurrent
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import NETWORKS
+from tests.small_networks import shrink_networks
 
 SMALL = ["squeezenet", "shufflenet", "cnn", "cnn_smooth", "mlp", "mlp_smooth"]  # milliseconds, not seconds
 SLOW = ("resnet34", "resnet50", "densenet121")
@@ -156,9 +157,10 @@ def test_a_forward_pass_draws_no_random_numbers(name):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", [name for name in WITH_SLOW_RESNETS if name != "transformer"])
-def test_hessian_vector_products_are_symmetric(name):
+def test_hessian_vector_products_are_symmetric(name, monkeypatch):
     """u.Hv == v.Hu, in double precision, through functional_call and double backward in training mode:
     an in-place operation that spoils a saved tensor raises, or breaks the symmetry."""
+    shrink_networks(monkeypatch)
     model = load_model(name, 4, (6, 5) if name in SEQUENCES else (2, 8, 8), seed=0).double().train()
     params = {key: value.detach().requires_grad_() for key, value in model.named_parameters()}
     generator = torch.Generator().manual_seed(0)

@@ -24,6 +24,7 @@ from decentralized.utils import user_code as own_code
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.registry import NETWORKS
 from decentralized.workers.derivatives import Derivatives
+from tests import ROOT
 from tests.command import load, refused
 from tests.runs import digits_job
 from tests.small_networks import shrink_networks
@@ -144,7 +145,9 @@ ON_SERIES = ["OWN:Steps", "OWN:Recurrent"]
 LARGE = ["resnet18", "vgg11", "torchvision:mobilenet_v3_small", "torchvision:efficientnet_b0", "densenet121"]
 
 
-@pytest.mark.slow
+@pytest.mark.filterwarnings("ignore:the model always gives the same answer")
+@pytest.mark.filterwarnings("ignore:only .* validation samples")
+@pytest.mark.fast_cases(1)
 @pytest.mark.filterwarnings("ignore:scores of 'if' may be unreliable")
 @pytest.mark.parametrize("model", [*ON_IMAGES, *ON_SERIES, "OWN:Vision", *LARGE])
 def test_common_architectures_go_all_the_way(own, model, monkeypatch):
@@ -157,7 +160,8 @@ def test_common_architectures_go_all_the_way(own, model, monkeypatch):
         "model": model, "num_workers": 2, "partition": "iid", "quiet": True, "max_train": 60, "max_rounds": 3,
         "results_dir": str(folder), "checkpoint_every": 1, "plots": False, "batch_size": 8,
     }  # fmt: skip
-    settings |= {"dataset_name": "air"} if series else {}
+    if series:
+        settings |= {"dataset_name": "timeseries", "dataset_path": str(ROOT / "tests/released/4877c18/data/series")}
     if model in LARGE:
         shrink_networks(monkeypatch)
         data = own.with_name("few.py")

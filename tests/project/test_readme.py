@@ -92,7 +92,7 @@ def test_commands_of_real_owners_are_understood(typed):
 NOT_HERE = ("dataset_name", "...", *ELSEWHERE)
 ON_DIGITS = [t for t in TYPED if not PLACEHOLDERS.search(t) and not any(word in t for word in NOT_HERE)]
 SHORTER = ("--epochs", "0.5", "--max_train", "300", "--min_shard", "2", "--no-plots", "--quiet")
-FEWER = ("--audit_groups", "3", "--methods", "cascade", "random")
+FEWER = ("--audit_groups", "3", "--audit_queries", "2", "--methods", "cascade", "random")
 
 
 @pytest.mark.slow
@@ -111,5 +111,5 @@ def test_commands_on_the_digits_run(typed, tmp_path: Path, place_ideas):
     if "--ledger" in words:
         pytest.importorskip("securesystemslib")
         words += ["--ledger", str(tmp_path / "ledger")]  # the last one counts
-    words += FEWER if "--audit" in words else FEWER[2:] if "--sweep" in words else ()
+    words += FEWER if "--audit" in words else FEWER[4:] if "--sweep" in words else ()
     assert (main_pruned if program == "main_pruned.py" else main).main(words) == 0

@@ -209,11 +209,12 @@ def test_a_model_predicts(name):
     assert found == pytest.approx(said[f"test_{metric}"], abs=1e-5)
 
 
+@pytest.mark.filterwarnings("ignore:.* ignores the weights of the samples")
 @pytest.mark.slow
-@pytest.mark.parametrize("name", [
-    name if name.endswith("digits") else pytest.param(name, marks=pytest.mark.slow) for name in RUNS
-])  # fmt: skip
-def test_a_run_is_shown(copied, name, capsys):
+@pytest.mark.parametrize("name", RUNS)
+def test_a_run_is_shown(copied, name, capsys, request):
+    if name != RUNS[0]:  # formats differ in what figures read, not in how they are rendered
+        request.getfixturevalue("blank_pictures")
     run, _ = copied(name)
     assert plot_utils.main([str(run)]) == 0 and (run / "stage1/plots/training.png").exists()
     report.write_report(run, run / "stage1")

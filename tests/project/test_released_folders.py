@@ -64,6 +64,7 @@ def test_a_finished_run_is_returned_and_not_written(copy_stage, name):
     assert read_files(stage.parent) == before
 
 
+@pytest.mark.filterwarnings("ignore:the model always gives the same answer")
 @pytest.mark.filterwarnings("ignore:.* was written by an older version")
 @pytest.mark.fast_cases(len(FIRST))
 @pytest.mark.parametrize("name", FINISHED)

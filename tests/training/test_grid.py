@@ -125,7 +125,7 @@ def test_flags_that_take_several_values_are_no_axes():
 @pytest.mark.slow
 def test_runs_elsewhere_are_the_same(grid, tmp_path):
     words = [*WORDS, "--results_dir", str(tmp_path), "--lr", "0.02", "0.1", "--mode", "ring", "all"]
-    assert main([*words, "--cluster", "local:2"]) == 0
+    assert main([*words, "--cluster", "local:2", "--no-plots"]) == 0
     for path in sorted((tmp_path / "grid").glob("*/stage1/model.safetensors")):
         assert path.read_bytes() == (grid / path.relative_to(tmp_path / "grid")).read_bytes()
     assert len(json.loads((tmp_path / "grid" / "grid.json").read_text())["runs"]) == 4

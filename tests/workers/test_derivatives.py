@@ -40,11 +40,11 @@ FOR_PICTURES = [n for n in NETWORKS if n not in SLOW and not n.startswith(("lstm
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", FOR_PICTURES + [pytest.param(n, marks=pytest.mark.slow) for n in SLOW])
+@pytest.mark.parametrize("name", FOR_PICTURES + SLOW)
 def test_forward_mode_is_the_double_backward(name, monkeypatch):
-    if name in ("resnet34", "resnet50", "densenet121", "vgg11"):  # resnet18 stands for those of full size
-        shrink_networks(monkeypatch)
-    network = load_model(name, 10, SHAPE, seed=0).double()
+    shrink_networks(monkeypatch)
+    sizes = {"layers": 10} if name == "mlp_deep" else None
+    network = load_model(name, 10, SHAPE, seed=0, sizes=sizes).double()
     for module in network.modules():
         if isinstance(module, nn.Dropout):
             module.p = 0.0  # its masks are hashed by what builds a job

@@ -560,6 +560,7 @@ def test_a_program_brings_its_own_tokens(monkeypatch):
     assert samples.plain(torch.tensor([0]))[0].tolist() == tokens[:1].tolist()
 
 
+@pytest.mark.usefixtures("blank_pictures")
 @pytest.mark.slow
 @pytest.mark.parametrize("model", ["transformer", "gpt"])
 def test_scored_texts_are_shown_as_text(tmp_path, capsys, model):
@@ -595,6 +596,7 @@ def test_what_does_not_fit_is_a_line(tmp_path, capsys):
     assert "needs texts" in refused(capsys, main.main(["--model", "gpt", "--results_dir", str(tmp_path)]))
 
 
+@pytest.mark.filterwarnings("ignore:only .* validation samples")
 @pytest.mark.slow
 def test_whose_text_taught_a_sentence(tmp_path, capsys):
     data = books(tmp_path / "data")
@@ -623,6 +625,7 @@ def test_whose_text_taught_a_sentence(tmp_path, capsys):
             explain(stage1, [str(file)])
 
 
+@pytest.mark.filterwarnings("ignore:only .* validation samples")
 @pytest.mark.slow
 def test_a_run_with_the_defaults_of_its_data_is_known_again(tmp_path, capsys):
     """Its 10 epochs are a whole number, and those of a flag are not: one digest took them for two runs."""

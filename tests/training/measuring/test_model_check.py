@@ -20,6 +20,7 @@ from decentralized.utils.registry import BUILT_IN, NETWORKS
 from tests.command import prune, says, train
 from tests.helpers import require_peft
 from tests.released import store
+from tests.small_networks import shrink_networks
 
 DIFFERS = "the stored model is not the one that was tested"
 slow = pytest.mark.slow
@@ -94,7 +95,8 @@ def test_every_way_of_training_is_checked(tmp_path, checked, flags):
 @slow
 @pytest.mark.filterwarnings("ignore:the model always gives")
 @pytest.mark.parametrize("name", [name for name in NETWORKS if name not in ("resnet34", "resnet50", "mlp_deep")])
-def test_every_family_of_networks_is_checked(tmp_path, checked, name):
+def test_every_family_of_networks_is_checked(tmp_path, checked, name, monkeypatch):
+    shrink_networks(monkeypatch)
     if name.startswith(("transformer", "gpt")):
         train_on_files(tmp_path, store.text, "--model", name, "--partition", "iid", "--max_rounds", 2)
     elif name.startswith(("lstm", "gru")):

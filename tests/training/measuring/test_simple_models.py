@@ -63,6 +63,7 @@ def test_texts_are_compared_whatever_the_tokenizer(tmp_path):
     assert run.summary["test_samples"] == 12 and "leads" not in run.summary  # too few for an interval
 
 
+@pytest.mark.usefixtures("blank_pictures")
 @pytest.mark.simple_models
 @pytest.mark.slow
 def test_seeds_do_not_turn_a_small_lead_into_a_sure_one(tmp_path, capsys):

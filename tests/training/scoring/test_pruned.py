@@ -359,13 +359,14 @@ def test_retraining_one_by_one_gives_the_same(audited, tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("engine", ["threads", "vmap"])
-def test_retraining_on_a_cluster_gives_the_same(tmp_path, engine):
+@pytest.mark.parametrize(("engine", "cluster"), [("threads", "local:2"), ("vmap", "local:1")])
+def test_retraining_on_a_cluster_gives_the_same(tmp_path, engine, cluster):
     """To the bit where a worker is a chunk of its own; a batched product rounds by the size of the batch."""
-    here = prune(tmp_path, *SMOOTH, *AUDIT, "--engine", engine)
+    flags = [*SMOOTH, *AUDIT, "--audit_queries", "2", "--engine", engine]
+    here = prune(tmp_path, *flags)
     record = command.load(here / "audit.json")
     forget_audit(here)
-    prune(tmp_path, *SMOOTH, *AUDIT, "--engine", engine, "--cluster", "local:2")
+    prune(tmp_path, *flags, "--cluster", cluster)
     again = command.load(here / "audit.json")
     if engine == "threads":
         assert again == record

@@ -144,6 +144,7 @@ def judged(*changes: list[float]) -> np.ndarray:
     return np.concatenate([np.zeros((1, 5)), losses.reshape(-1, 5)])
 
 
+@pytest.mark.usefixtures("blank_pictures")
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("changes", "share"),
@@ -176,6 +177,7 @@ def test_what_was_judged_is_not_judged_again(chosen, monkeypatch):
     prune(chosen.parent, *CHOOSE)
 
 
+@pytest.mark.usefixtures("blank_pictures")
 @pytest.mark.slow
 def test_seeds_may_choose_differently(tmp_path, monkeypatch, capsys):
     """What keeps all is its own control, and a real comparison of the mean share is not overwritten."""

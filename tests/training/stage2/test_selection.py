@@ -116,6 +116,8 @@ def test_wrong_labels_go_first_and_test_labels_have_no_say(tmp_path):
     assert (suspect_labels(stage1) == suspicion).all() and (suspicion > 0).sum() > 0.7 * len(flipped)
 
 
+@pytest.mark.filterwarnings("ignore:scores of 'if' may be unreliable")
+@pytest.mark.filterwarnings("ignore:--drop_samples. 161 of 200 ids are not training samples")
 @pytest.mark.slow
 def test_a_worker_chooses_by_its_own_scores_and_samples_without_weight_go_first(tmp_path):
     (tmp_path / "ids.txt").write_text(" ".join(map(str, range(200))))
@@ -189,6 +191,7 @@ def test_other_algorithms_and_a_network_without_a_linear_layer(tmp_path, flags):
 # ---- what was saved -------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.usefixtures("blank_pictures")
 @pytest.mark.slow
 def test_a_shorter_stage_2_is_compared_with_all_samples_for_as_many_steps(tmp_path, capsys):
     above = prune(tmp_path, *HALF[:4], "--stage2_epochs", "1", "--seeds", "2", "--plots")

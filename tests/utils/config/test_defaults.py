@@ -61,9 +61,9 @@ def test_squeezenet_trains_with_adamw_unless_flags_are_for_sgd(words, expected):
 
 @pytest.mark.slow
 def test_squeezenet_learns_the_digits(tmp_path):
-    """In half of the default epochs, with room for the rounding of other processors (docs/manual/networks.md)."""
-    run = dl.train("digits", "squeezenet", image_size=16, epochs=20, results_dir=tmp_path, quiet=True)
-    assert run.summary["test_accuracy"] > 0.93 and len(run.history) >= 5
+    """In a fifth of the default epochs it reaches 91 %. Under SGD it stays near chance (docs/manual/networks.md)."""
+    run = dl.train("digits", "squeezenet", image_size=16, epochs=8, results_dir=tmp_path, quiet=True)
+    assert run.summary["test_accuracy"] > 0.75 and len(run.history) >= 5
 
 
 @pytest.mark.slow

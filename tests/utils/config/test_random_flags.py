@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import dataclasses
 import typing
+from functools import cache
 
 import pytest
 from hypothesis import HealthCheck, given, settings, strategies as st
 
 from decentralized import main, main_pruned
+from decentralized.utils.config.parser import make_parser
 from decentralized.utils.config.pruning_flags import PruningConfig
 from tests.command import SMALL, refused
 from tests.utils.config.bad_values import BAD, BAD_PRUNING, is_boolean, words
@@ -75,6 +77,7 @@ def checks_only(monkeypatch, tmp_path):
     monkeypatch.setattr("training.runner.train_seeds", lambda config: (summary, []))
     monkeypatch.setattr("training.runner.each_seed", lambda config: [config])
     monkeypatch.setattr("decentralized.main_pruned.run", lambda config: {})
+    monkeypatch.setattr("decentralized.utils.config.parser.make_parser", cache(make_parser))  # once for all examples
 
 
 COMMAND_LINES = {"program": st.sampled_from([main, main_pruned]), "lines": st.lists(ANY_FLAG, max_size=4)}

@@ -63,6 +63,7 @@ def boundary_rows(mode, processes):
     return total
 
 
+@pytest.mark.filterwarnings("ignore:--protocol d2 adjusts the weights")
 @pytest.mark.slow
 @pytest.mark.parametrize("processes", [1, 2, 3])
 def test_the_run_is_the_same_over_processes(alone, tmp_path, processes):
@@ -147,32 +148,12 @@ def test_pruning_works_on_a_run_of_several_processes(tmp_path):
 
 @pytest.mark.slow
 def test_a_killed_rank_is_restarted_and_ends_the_same(tmp_path):
-    def command(name):
-        return [
-            *TORCHRUN,
-            "--nproc-per-node=2",
-            "--max-restarts=1",
-            str(ROOT / "main.py"),
-            "--model",
-            "mlp",
-            "--epochs",
-            "30",
-            "--quiet",
-            "--no-plots",
-            "--engine",
-            "threads",
-            "--threads",
-            "1",
-            "--results_dir",
-            str(tmp_path),
-            "--run_name",
-            name,
-            "--checkpoint_every",
-            "3",
-        ]
-
-    subprocess.run(command("undisturbed"), check=True, env=ENVIRONMENT, timeout=800, capture_output=True)
-    process = subprocess.Popen(command("killed"), env=ENVIRONMENT, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+    """The undisturbed run is made in this process: on a ring, two processes give the bits of one."""
+    flags = "--model mlp --epochs 30 --quiet --no-plots --engine threads --threads 1 --checkpoint_every 3".split()
+    flags += ["--results_dir", str(tmp_path), "--run_name"]
+    assert main.main([*flags, "undisturbed"]) == 0
+    command = [*TORCHRUN, "--nproc-per-node=2", "--max-restarts=1", str(ROOT / "main.py"), *flags, "killed"]
+    process = subprocess.Popen(command, env=ENVIRONMENT, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     folder = tmp_path / "killed" / "stage1" / "checkpoints"
     deadline = time.time() + 800
     while len(checkpoint.stored(folder)) < 2 and time.time() < deadline:
