@@ -34,6 +34,7 @@ from decentralized.networks import load_model
 from decentralized.training import trainer as training_trainer
 from decentralized.workers.tuning import rule
 from tests import ROOT
+from tests.small_networks import shrink_networks
 
 CPU = torch.device("cpu")
 
@@ -191,8 +192,9 @@ def test_parts_of_influence_are_measured(scored):
 
 
 @pytest.mark.slow
-def test_parts_of_a_colour_case_run():
-    scored = ScoredRun(Case("shufflenet", "3x32x32", 2, 2, 12, 1, 0.01, "threads", True), threads=1, seconds=0.0)
+def test_parts_of_a_colour_case_run(monkeypatch):
+    shrink_networks(monkeypatch)
+    scored = ScoredRun(Case("resnet18", "3x32x32", 2, 2, 12, 1, 0.01, "threads", True), threads=1, seconds=0.0)
     assert scored.run.num_steps == 3 and scored.kept.states[0].shape == (2, scored.describe()["floats"])
     assert score_samples("cascade", scored.kept).isfinite().all()
 

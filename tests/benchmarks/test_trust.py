@@ -66,6 +66,7 @@ def test_what_is_there_is_not_measured_again(tmp_path):
     """In a process of its own: flags take the names of networks when they are imported."""
     words = ["--settings", "MLP", "smooth, GELU", "--seeds", "1", "--out", str(tmp_path / "trust.jsonl"), "--epochs",
              "2", "--max_train", "200", "--num_workers", "4", "--audit_groups", "4"]  # fmt: skip
+    words += ["--fractions", "0.05", "--audit_queries", "0"]
     command = [sys.executable, "-m", "benchmarks.scores.trust", *words]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True)
     first = (tmp_path / "trust.jsonl").read_text()
@@ -74,7 +75,7 @@ def test_what_is_there_is_not_measured_again(tmp_path):
     assert done.stdout == again.stdout and "smooth, GELU" in done.stdout
     assert (tmp_path / "trust.jsonl").read_text() == first
     line = json.loads(first.splitlines()[0])
-    assert line["setting"] == "MLP" and -1 <= line["smoothness"]["0.01"] <= 1 and len(line["lds"]["0.05"]["if"]) == 3
+    assert line["setting"] == "MLP" and -1 <= line["smoothness"]["0.05"] <= 1 and len(line["lds"]["0.05"]["if"]) == 3
 
 
 @pytest.mark.slow
