@@ -20,14 +20,19 @@ PROCESSES = multiprocessing.get_context("forkserver")
 SLOW_IMPORTS = ["torch._dynamo", "sklearn.datasets"]  # that these tests end up with: once for all of them
 
 
+def start_fork_server(module: str) -> None:
+    """Start the process that all others are forked from, unless it runs. It imports this module for them."""
+    PROCESSES.set_forkserver_preload(["tests.own_process", module, *SLOW_IMPORTS])
+    with mock.patch.dict(os.environ, PYTHONPATH=str(ROOT)):
+        ensure_running()  # the server knows nothing of sys.path
+
+
 def in_own_process(test: Callable[..., None]) -> Callable[..., None]:
     """The test, run elsewhere; its arguments must be picklable. A failure there is a failure here."""
 
     @functools.wraps(test)
     def run(**arguments):
-        PROCESSES.set_forkserver_preload(["tests.own_process", test.__module__, *SLOW_IMPORTS])
-        with mock.patch.dict(os.environ, PYTHONPATH=str(ROOT)):
-            ensure_running()  # the server knows nothing of sys.path
+        start_fork_server(test.__module__)
         here, there = PROCESSES.Pipe(duplex=False)
         process = PROCESSES.Process(target=_child, args=(there, test.__module__, test.__qualname__, arguments))
         process.start()

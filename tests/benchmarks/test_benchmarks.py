@@ -34,6 +34,7 @@ from decentralized.networks import load_model
 from decentralized.training import trainer as training_trainer
 from decentralized.workers.tuning import rule
 from tests import ROOT
+from tests.own_process import PROCESSES, start_fork_server
 from tests.small_networks import shrink_networks
 
 CPU = torch.device("cpu")
@@ -209,8 +210,16 @@ def test_the_influence_command(tmp_path, capsys):
     assert influence_main(["--models", "mpl"]) == 2 and "Did you mean 'mlp'?" in capsys.readouterr().err
 
 
+@pytest.fixture
+def forked_probes(monkeypatch):
+    """Fork the measuring processes, so that each of them need not import PyTorch again."""
+    start_fork_server(__name__)
+    forking = SimpleNamespace(get_context=lambda method: PROCESSES)
+    monkeypatch.setattr("decentralized.benchmarks.common.multiprocessing", forking)
+
+
 @pytest.mark.slow
-def test_the_rule_command(tmp_path, capsys):
+def test_the_rule_command(tmp_path, capsys, forked_probes):
     out = tmp_path / "rule.json"
     assert rule_main(["--quick", "--threads", "1", "--out", str(out)]) == 0
     rows = json.loads(out.read_text())["rows"]
@@ -272,7 +281,7 @@ def test_the_gpu_command_runs_without_a_gpu(tmp_path, capsys):
 
 
 @pytest.mark.slow
-def test_all_of_the_gpu_command_that_a_cpu_can_do(tmp_path):
+def test_all_of_the_gpu_command_that_a_cpu_can_do(tmp_path, forked_probes):
     code, record = certify(tmp_path)
     assert code == 0 and list(record["checks"]) == [c.name for c in CHECKS if c.on_cpu]
 
