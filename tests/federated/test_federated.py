@@ -122,6 +122,7 @@ def test_what_a_deployment_cannot_do_is_refused(flags, message):
         configuration(flags)
 
 
+@pytest.mark.filterwarnings("ignore:--dataset_path has no effect here")
 def test_a_node_may_say_where_its_data_is_but_not_what_is_trained():
     config = configuration("--lr 0.1", "--dataset_path /elsewhere --threads 2")
     assert (config.dataset_path, config.threads, config.lr) == ("/elsewhere", 2, 0.1)

@@ -22,14 +22,14 @@ from tests.runs import recorded
 
 
 class Rows(nn.Module):
-    """A layer over the rows of a picture, and a linear one."""
+    """A layer over three rows of a picture, and a linear one."""
 
     def __init__(self, layer):
         super().__init__()
         self.layer, self.head = layer, nn.Linear(8, 10)
 
     def forward(self, images):
-        rows_BTF = images[:, 0]
+        rows_BTF = images[:, 0, 2:5]
         if isinstance(self.layer, nn.RNNBase):
             self.layer.flatten_parameters()  # as many published networks do
             return self.head(self.layer(rows_BTF)[0][:, -1])

@@ -13,7 +13,10 @@ from decentralized.peers.exchange.pools import Disagreement
 from decentralized.utils.errors import UsageError
 from tests.peers.teams import SmallTeam, make_patients, write_images
 
-pytestmark = pytest.mark.usefixtures("bare_results")
+pytestmark = [
+    pytest.mark.usefixtures("bare_results"),
+    pytest.mark.filterwarnings("ignore:the model always gives the same answer"),  # after so few rounds
+]
 FLAGS = "--model mlp --epochs 1"
 
 

@@ -13,11 +13,13 @@ from decentralized.utils.errors import UsageError
 from tests.command import refused
 from tests.peers.teams import SmallTeam, make_patients
 
-pytestmark = pytest.mark.usefixtures("bare_results")
+pytestmark = [
+    pytest.mark.usefixtures("bare_results"),
+    pytest.mark.filterwarnings("ignore:the model always gives the same answer"),  # after so few rounds
+]
 FLAGS = "--model mlp --epochs 1"
 
 
-@pytest.mark.filterwarnings("ignore:the model always gives the same answer")
 def test_no_message_holds_a_marked_sample_and_sums_are_masked(tmp_path):
     tables, sent = [make_patients(k) for k in range(3)], []
     tables[0] = tables[0].assign(name=[f"Marked Person{i}" for i in range(45)])

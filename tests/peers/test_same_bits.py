@@ -11,7 +11,10 @@ from decentralized.training.protocols.ridge import Ridge
 from decentralized.training.scoring.recorded_run import RecordedRun
 from tests.peers.teams import SmallTeam, make_patients, write_images
 
-pytestmark = pytest.mark.usefixtures("bare_results")
+pytestmark = [
+    pytest.mark.usefixtures("bare_results"),
+    pytest.mark.filterwarnings("ignore:the model always gives the same answer"),  # after so few rounds
+]
 SGD = "--model mlp --epochs 2 --batch_size 16"
 
 
@@ -37,6 +40,7 @@ def test_gossip_on_a_table_with_its_defaults(tmp_path):
     assert owners[0].job.config.model == "mlp_table" and len(set(owners[0].job.step_weights_N)) == 3
 
 
+@pytest.mark.filterwarnings("ignore:--protocol d2 adjusts the weights")
 @pytest.mark.slow
 @pytest.mark.parametrize("count, flags", [
     (4, "--final_average --local_steps 2"), (3, "--order cta"), (4, "--mode exponential --class_weights balanced"),
