@@ -101,10 +101,10 @@ def make_uv_variables(settings: Values) -> dict[str, str]:
     # pip chooses among a version's files on all indexes, but uv only among the files on the first index that has the
     # version. An extra index often has just one of them, which may fit the machine less well. So the main index comes
     # first. uv asks its "default" index last.
-    *first_indexes, last_index = [settings.index_url, *settings.extra_index_urls]
+    indexes = [settings.index_url, *settings.extra_index_urls]
     variables = {
-        "UV_INDEX": " ".join(first_indexes),
-        "UV_DEFAULT_INDEX": last_index,
+        "UV_INDEX": " ".join(indexes[:-1]),
+        "UV_DEFAULT_INDEX": indexes[-1],
         "UV_FIND_LINKS": ",".join(os.path.expanduser(link) for link in settings.find_links),
         "SSL_CLIENT_CERT": settings.client_cert,
         "HTTP_PROXY": settings.proxy,
