@@ -13,6 +13,7 @@ from decentralized.networks.architectures.mlp import mlp
 from decentralized.networks.architectures.recurrent import Recurrent
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import NETWORKS
+from tests.small_networks import shrink_networks
 
 SMALL = ["squeezenet", "shufflenet", "cnn", "cnn_smooth", "mlp", "mlp_smooth"]  # milliseconds, not seconds
 SLOW = ("resnet34", "resnet50", "densenet121")
@@ -29,6 +30,7 @@ def states_equal(a: nn.Module, b: nn.Module) -> bool:
 # Building ---------------------------------------------------------------------------------------------
 
 
+@pytest.mark.fast_cases(9)
 @pytest.mark.parametrize(
     ("name", "shape", "parameters"),
     [
@@ -63,6 +65,7 @@ def some_inputs(name, count, shape, **options):
     return sequences
 
 
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("name", WITH_SLOW_RESNETS)
 def test_every_size_gives_logits_and_the_head_maps_features_to_them(name):
     sizes = [(1, 8, 8), (1, 28, 28), (3, 32, 32), (3, 64, 64)] + [(3, 96, 96)] * (name in SMALL)
@@ -91,6 +94,7 @@ def test_odd_sizes_work_too(height, width, channels):
             assert model(torch.rand(1, channels, height, width)).isfinite().all()
 
 
+@pytest.mark.slow
 def test_small_images_keep_a_4x4_map_before_the_pool():
     """What the adapted stems are for: torchvision's would leave 1 x 1 of 32 pixels."""
     for name, size in [
@@ -119,6 +123,7 @@ def test_mlp_widths():
 # A pure function of the seed --------------------------------------------------------------------------
 
 
+@pytest.mark.fast_cases(6)
 @pytest.mark.parametrize("name", [*SMALL, "resnet18"])
 def test_the_seed_alone_decides_the_initialization(name):
     shape = (3, 16, 16)
@@ -152,9 +157,10 @@ def test_a_forward_pass_draws_no_random_numbers(name):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", [name for name in WITH_SLOW_RESNETS if name != "transformer"])
-def test_hessian_vector_products_are_symmetric(name):
+def test_hessian_vector_products_are_symmetric(name, monkeypatch):
     """u.Hv == v.Hu, in double precision, through functional_call and double backward in training mode:
     an in-place operation that spoils a saved tensor raises, or breaks the symmetry."""
+    shrink_networks(monkeypatch)
     model = load_model(name, 4, (6, 5) if name in SEQUENCES else (2, 8, 8), seed=0).double().train()
     params = {key: value.detach().requires_grad_() for key, value in model.named_parameters()}
     generator = torch.Generator().manual_seed(0)

@@ -20,7 +20,10 @@ from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.visualization.report import write_report
 from tests.peers.teams import Killed, SmallTeam, make_patients
 
-pytestmark = pytest.mark.usefixtures("bare_results")
+pytestmark = [
+    pytest.mark.usefixtures("bare_results"),
+    pytest.mark.filterwarnings("ignore:the model always gives the same answer"),  # after so few rounds
+]
 FLAGS = "--model mlp_smooth --epochs 3 --batch_size 16 --ignore_columns pulse"  # 9 rounds of three owners
 EVERY_OTHER = {"checkpoint_every": 2}
 
@@ -48,6 +51,7 @@ def test_owners_that_are_killed_at_every_point_of_every_state_end_with_the_same_
     assert len(team.read_models()) == 1
 
 
+@pytest.mark.slow
 def test_a_finished_owner_needs_nobody_and_changes_nothing(tmp_path):
     team = make_team(tmp_path, count=2)
     team.finish("train", "score")
@@ -67,6 +71,7 @@ def test_a_finished_owner_needs_nobody_and_changes_nothing(tmp_path):
     assert "have changed since the owners agreed: restore" in str(team.run("train", owners=[0])[0])
 
 
+@pytest.mark.slow
 def test_a_full_disk_and_a_damaged_journal_are_lines(tmp_path, monkeypatch):
     team = make_team(tmp_path, count=2)
 
@@ -139,6 +144,7 @@ def test_the_others_finish_without_an_owner_that_never_returns(tmp_path, phase, 
     assert np.corrcoef(team.read_scores([0, 1]), exact)[0, 1] > 0.8
 
 
+@pytest.mark.slow
 def test_only_gossip_on_an_undirected_graph_goes_on_without_an_owner(tmp_path):
     team = make_team(tmp_path / "d2", f"{FLAGS} --protocol d2")
     assert "--without needs plain --protocol gossip" in str(team.run("train", owners=[0], without=["lyon"])[0])

@@ -13,7 +13,10 @@ from decentralized.utils.errors import UsageError
 from tests.command import refused
 from tests.peers.teams import SmallTeam, make_patients
 
-pytestmark = pytest.mark.usefixtures("bare_results")
+pytestmark = [
+    pytest.mark.usefixtures("bare_results"),
+    pytest.mark.filterwarnings("ignore:the model always gives the same answer"),  # after so few rounds
+]
 FLAGS = "--model mlp --epochs 1"
 
 
@@ -30,6 +33,7 @@ def test_no_message_holds_a_marked_sample_and_sums_are_masked(tmp_path):
     assert histograms and min(np.median(np.abs(counts.astype(float))) for counts in histograms) > 1e18
 
 
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("phase, index, damage, line", [
     (TRAIN, 0, lambda data: data[:-4], "bytes instead of"),
     (TRAIN, 0, lambda data: b"", "has 0 bytes instead of"),

@@ -123,6 +123,7 @@ def write_rows(path: Path, kind: str) -> Path:
     return path
 
 
+@pytest.mark.slow
 def test_classes_of_a_parquet_file_have_their_names(tmp_path):
     """Hugging Face datasets stores numbers, -1 where there is no class, and the names beside them."""
     datasets = pytest.importorskip("datasets")
@@ -437,6 +438,7 @@ class Kill(Observer):
             raise KeyboardInterrupt
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:scores of 'if' may be unreliable")
 @pytest.mark.filterwarnings("ignore:the model always gives the same answer")
 @pytest.mark.filterwarnings("ignore:only 4 validation samples")
@@ -485,6 +487,7 @@ def test_a_language_model_writes_without_its_data(tmp_path, capsys):
     assert "--prompt" in refused(capsys, predict.main([model, "a.txt"]))
 
 
+@pytest.mark.slow
 def test_a_classifier_takes_lines_and_files(tmp_path, capsys, monkeypatch):
     data = folders(tmp_path / "data")
     flags = ["--dataset_name", "text", "--dataset_path", str(data), "--layers", "1", "--width", "32", "--lr", "0.01",
@@ -557,6 +560,7 @@ def test_a_program_brings_its_own_tokens(monkeypatch):
     assert samples.plain(torch.tensor([0]))[0].tolist() == tokens[:1].tolist()
 
 
+@pytest.mark.usefixtures("blank_pictures")
 @pytest.mark.slow
 @pytest.mark.parametrize("model", ["transformer", "gpt"])
 def test_scored_texts_are_shown_as_text(tmp_path, capsys, model):
@@ -592,6 +596,7 @@ def test_what_does_not_fit_is_a_line(tmp_path, capsys):
     assert "needs texts" in refused(capsys, main.main(["--model", "gpt", "--results_dir", str(tmp_path)]))
 
 
+@pytest.mark.filterwarnings("ignore:only .* validation samples")
 @pytest.mark.slow
 def test_whose_text_taught_a_sentence(tmp_path, capsys):
     data = books(tmp_path / "data")
@@ -620,6 +625,7 @@ def test_whose_text_taught_a_sentence(tmp_path, capsys):
             explain(stage1, [str(file)])
 
 
+@pytest.mark.filterwarnings("ignore:only .* validation samples")
 @pytest.mark.slow
 def test_a_run_with_the_defaults_of_its_data_is_known_again(tmp_path, capsys):
     """Its 10 epochs are a whole number, and those of a flag are not: one digest took them for two runs."""
