@@ -19,6 +19,7 @@ from decentralized.utils.stored.run_result import Result, spell_metric
 from decentralized.utils.stored.score_files import read_scores
 from decentralized.visualization.reading.sample_scores import load_rows
 from decentralized.visualization.report.checked_labels import list_check_parts, make_sentence, summarize_check
+from decentralized.visualization.report.copied_samples import list_copy_parts
 from decentralized.visualization.report.curves import Line, Panel
 from decentralized.visualization.report.html_page import Headline, Report, Section, Table, Text, number
 
@@ -152,6 +153,7 @@ def make_report(folder: Path) -> Report:
         Section("Training", draw_curves(run, own)),
         Section("Scores", tabulate_scores(run) if has_scores else []),
         Section("Wrong labels", list_check_parts(check, [])),
+        Section("Copies", list_copy_parts(run, run.stage1)),
         Section("What was agreed", [
             Table("The team and its run", ["", ""], facts),
             *(Text(make_sentence(note), "note") for note in agreed.get("notes", list[str])),

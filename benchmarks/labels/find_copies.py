@@ -22,7 +22,6 @@ from decentralized.benchmarks.harness import POSITIVE, OwnOptions, Report, bench
 from decentralized.benchmarks.tables import Table
 from decentralized.data.core.near_copies import group_images
 from decentralized.data.dataset_loader import load_dataset
-from decentralized.data.duplicates import find_copies
 
 BILINEAR = Image.Resampling.BILINEAR
 
@@ -70,8 +69,8 @@ def main(options: Options) -> Report:
     for title, (name, path) in paths.items():
         data = load_dataset(name, path, progress=False)
         images[title] = torch.cat([data.inputs_n, data.test_inputs_m])
-        copies = find_copies(data)
-        grouped[title] = float((torch.cat([copies.group_n, copies.test_group_m]) >= 0).double().mean())
+        group_k = group_images([images[title]]).group_k
+        grouped[title] = float((np.bincount(group_k)[group_k] > 1).mean())
     rows = [[title, f"{len(images[title]):,}", f"{100 * share:.2f} %"] for title, share in grouped.items()]
     yield Table(["clean data", "images", "grouped"], rows)
 

@@ -9,7 +9,7 @@ block is small, and compared within their block. That is repeated with other dir
 whose products are exact in float32, so every machine finds the same groups and draws the same test set.
 
 Legend: k images, d distinct images, b images of a block, p pairs, C channels, H height, W width, S cells along a side,
-F values of a sketch, K neighbours.
+F values of a sketch, O values of its outline (the grey values at half the resolution), K neighbours.
 """
 
 from __future__ import annotations
@@ -29,15 +29,17 @@ from decentralized.utils.random import hash64
 SIDE = 16  # cells along a side of the grey sketch
 COLOUR_SIDE = 4
 LENGTH = 2048  # of a sketch: its square is below 2**24
-NEAR = 0.04  # the largest distance of a copy; less for images with fewer pixels than a sketch has cells
+NEAR = 0.06  # the largest distance of a copy; less for images with fewer pixels than a sketch has cells
+NEAR_OUTLINE = 0.015  # the same at half the resolution: blur hardly changes that, but another view does
 GAP = 5  # all other images are this many times as far away as the copies
-CROWD = 0.1  # an image is in a crowd where all its K neighbours are within this share of NEAR
+CROWD = 0.07  # an image is in a crowd where all its K neighbours are within this share of NEAR
 MOST_SHIFT = 48  # levels by which the mean of a channel may differ in a copy
 MOST_CONTRAST = 2  # factor by which the contrast may differ
 NEIGHBOURS = 64  # K: the largest group of images that differ from each other
 BLOCK = 2048
 REPEATS = 4
 PIXELS_AT_ONCE = 2**21
+PAIRS_AT_ONCE = 2**16
 
 
 @dataclass(frozen=True, eq=False)
@@ -56,6 +58,7 @@ class Sketches:
     """Sketches of equal length, with the brightness and the contrast that were taken out of them."""
 
     values_dF: Tensor
+    outline_dO: Tensor
     mean_dC: Tensor
     contrast_d: Tensor
 
@@ -92,7 +95,10 @@ def _sketch_images(parts: Sequence[Tensor], ids_d: Tensor) -> Sketches:
     """Return the sketches of the images with these ids, which count through all parts."""
     channels, height, width = parts[0].shape[1:]
     count = max(1, PIXELS_AT_ONCE // (channels * height * width))
-    values, means, contrasts = [], [], []
+    values = []
+    outlines = []
+    means = []
+    contrasts = []
     for images_bCHW in (chunk for part in parts for chunk in part.split(count)):
         small_bCSS = _shrink(images_bCHW, SIDE)
         mean_bC = small_bCSS.mean((2, 3)).round()
@@ -102,11 +108,18 @@ def _sketch_images(parts: Sequence[Tensor], ids_d: Tensor) -> Sketches:
         if channels > 1:
             colours_bCSS = _shrink(small_bCSS - grey_b1SS, COLOUR_SIDE)
             values_bF = torch.cat([values_bF, 2 * colours_bCSS.flatten(1)], 1)
-        contrast_b = values_bF.square().sum(1).sqrt()
-        values.append((LENGTH * values_bF / contrast_b[:, None].clamp(min=1)).round().float())
+        values.append(_scale_to_length(values_bF))
+        outline_side = max(1, min(SIDE, max(height, width)) // 2)
+        outlines.append(_scale_to_length(_shrink(16 * grey_b1SS, outline_side).flatten(1)))
         means.append(mean_bC)
-        contrasts.append(contrast_b)
-    return Sketches(torch.cat(values)[ids_d], torch.cat(means)[ids_d], torch.cat(contrasts)[ids_d])
+        contrasts.append(values_bF.square().sum(1).sqrt())
+    return Sketches(*(torch.cat(chunks)[ids_d] for chunks in (values, outlines, means, contrasts)))
+
+
+def _scale_to_length(values_bF: Tensor) -> Tensor:
+    """Return rows of the length LENGTH, or of zeros: whole numbers in float32."""
+    length_b1 = values_bF.square().sum(1, keepdim=True).sqrt()
+    return (LENGTH * values_bF / length_b1.clamp(min=1)).round().float()
 
 
 def _shrink(images_bCHW: Tensor, side: int) -> Tensor:
@@ -137,12 +150,20 @@ def _group_sketches(sketches: Sketches, limit: float) -> SimilarImages:
 
     first_p, second_p = np.nonzero(is_copy_dK)[0], neighbour_dK[is_copy_dK]
     is_mutual_p = np.isin(first_p * d + second_p, second_p * d + first_p)
-    shift_p = (sketches.mean_dC[first_p] - sketches.mean_dC[second_p]).abs().amax(1)
-    contrast_p = sketches.contrast_d[first_p] / sketches.contrast_d[second_p]
-    is_slight_p = (shift_p <= MOST_SHIFT) & (contrast_p <= MOST_CONTRAST) & (contrast_p >= 1 / MOST_CONTRAST)
+    pairs_2p = torch.from_numpy(np.stack([first_p, second_p]))
+    is_slight_p = torch.cat([_is_slight_change(sketches, *pairs) for pairs in pairs_2p.split(PAIRS_AT_ONCE, 1)])
     is_pair_p = is_mutual_p & is_slight_p.numpy()
     group_d = _join_pairs(first_p[is_pair_p], second_p[is_pair_p], d)
     return SimilarImages(group_d, distance_dK[:, -1] <= CROWD * farthest)
+
+
+def _is_slight_change(sketches: Sketches, first_p: Tensor, second_p: Tensor) -> Tensor:
+    """Return whether the images of each pair are alike in brightness, contrast and outline: bool [p]."""
+    shift_p = (sketches.mean_dC[first_p] - sketches.mean_dC[second_p]).abs().amax(1)
+    contrast_p = sketches.contrast_d[first_p] / sketches.contrast_d[second_p]
+    outline_p = (sketches.outline_dO[first_p] - sketches.outline_dO[second_p]).square().sum(1)
+    has_same_contrast_p = (contrast_p <= MOST_CONTRAST) & (contrast_p >= 1 / MOST_CONTRAST)
+    return (shift_p <= MOST_SHIFT) & has_same_contrast_p & (outline_p <= 2 * NEAR_OUTLINE * LENGTH**2)
 
 
 def _find_neighbours(sketches: Sketches, farthest: float) -> tuple[np.ndarray, np.ndarray]:

@@ -29,6 +29,7 @@ from decentralized.training.scoring.stage1 import FinishedRun, has_rows
 from decentralized.training.setup.build import describe
 from decentralized.training.storage import checkpoint
 from decentralized.training.storage.described_columns import write_columns
+from decentralized.training.storage.listed_copies import write_copies
 from decentralized.training.trainer import LONGEST_TEXT, train
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
@@ -50,6 +51,7 @@ def write_record(job: TeamJob, run: RunFolder, names: Sequence[str], fingerprint
     if data.vocabulary:
         run_files.write_sources(stage, texts_of(data, data.inputs_n, LONGEST_TEXT), RunFolder.texts_path.name)
     write_columns(job, stage.path)
+    write_copies(job, stage.path)
     team = {"fingerprint": fingerprint, "owner": names[share.owner]}
     run_files.write_json(stage.config_path, describe(job) | {"owners": list(names), "team": team})
 
