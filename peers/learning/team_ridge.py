@@ -47,5 +47,6 @@ def differentiate_together(job: TeamJob, total_S: Tensor, gradient_D: Tensor) ->
     layer, _ = Ridge().solve_layer(job, total_S / job.config.num_workers, None)
     back_S = differentiate_layer(job, layer, total_S, gradient_D.double().cpu())
     slopes_n = torch.zeros(len(job.sample_weights_n), dtype=torch.float64)
-    slopes_n[job.train_ids] = differentiate_sums(back_S, *Ridge().read_shard(job, job.train_ids))
+    for share in job.shares:  # as each owner does: the last bit of a matrix product depends on its number of rows
+        slopes_n[share.train_ids] = differentiate_sums(back_S, *Ridge().read_shard(job, share.train_ids))
     return slopes_n * Ridge().weigh_classes(job)

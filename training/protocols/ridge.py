@@ -14,20 +14,27 @@ Legend: N workers, M replicas, n samples, F features, G = F + 1, C outputs.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 
 import numpy as np
 import torch
 from torch import Tensor
 
 from decentralized.training.core.prepared_job import Job
-from decentralized.training.protocols import Protocol, Round, RoundPlan
+from decentralized.training.protocols import Protocol, Round, RoundPlan, legacy
+from decentralized.training.protocols.ridge_penalty import (
+    PENALTIES as PENALTIES,
+    FeatureMoments,
+    TargetMoments,
+    choose_penalty,
+    estimate_error,
+)
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.devices import send
 from decentralized.workers.fleet import Fleet
 
-PENALTIES = torch.logspace(-7, 2, 46, dtype=torch.float64)  # for features of variance 1
 EXACT = 1e-6  # share of the disagreement that may remain where a graph never averages exactly
 MOST_ROUNDS = 1000
 SMALLEST_VARIANCE = 1e-18  # of a feature that is not constant
@@ -36,6 +43,8 @@ SMALLEST = 0.01  # mean and variance of a difference of outputs: few samples may
 OF_CLASS = 0.55  # of the squared error, in the output for the class of a sample: 0.46 to 0.5, and more in the tails
 DIGITS = 12  # to which averages are equal
 SOLUTIONS = 10  # on the way, where there are more rounds
+
+PenaltyRule = Callable[[FeatureMoments, TargetMoments], float]
 
 
 @dataclass
@@ -88,11 +97,17 @@ class Solution:
     hit: Tensor
 
 
-def solve_ridge(sums: Sums, num_workers: int, penalty: float | None = None, rounding: float = ROUNDING) -> Solution:
+def solve_ridge(
+    sums: Sums,
+    num_workers: int,
+    penalty: float | None = None,
+    rounding: float = ROUNDING,
+    penalty_rule: PenaltyRule = choose_penalty,
+) -> Solution:
     """Return the ridge regression for sums that are averages over workers: a differentiable function of them, for this
-    ``penalty`` (default: that of :func:`choose_penalty`)."""
+    ``penalty`` (default: the one that ``penalty_rule`` chooses)."""
     of_features, of_targets = standardize_sums(sums, num_workers, rounding)
-    penalty = choose_penalty(of_features, of_targets) if penalty is None else penalty
+    penalty = penalty_rule(of_features, of_targets) if penalty is None else penalty
     damped_FF = of_features.covariance_FF + penalty * torch.eye(len(of_features.std_F), dtype=torch.float64)
     inverse_FF = torch.cholesky_inverse(torch.linalg.cholesky(damped_FF))
     weight_FC = inverse_FF @ of_targets.products_FC
@@ -124,25 +139,6 @@ def choose_scale(solution: Solution) -> Tensor:
     return 2 * mean.clamp(min=SMALLEST) / (squares - mean.square()).clamp(min=SMALLEST)
 
 
-@dataclass
-class FeatureMoments:
-    """Mean and deviation of the features, and the covariance [F, F] of standardized ones, over ``n`` samples."""
-
-    n: Tensor
-    mean_F: Tensor
-    std_F: Tensor
-    covariance_FF: Tensor
-
-
-@dataclass
-class TargetMoments:
-    """Mean and variance of the targets, and their covariance with standardized features."""
-
-    mean_C: Tensor
-    variance_C: Tensor
-    products_FC: Tensor
-
-
 def standardize_sums(sums: Sums, num_workers: int, rounding: float = ROUNDING) -> tuple[FeatureMoments, TargetMoments]:
     """Return the moments of features and targets from sums that are averages over workers."""
     gram_GG, products_GC = num_workers * sums.gram_GG, num_workers * sums.products_GC
@@ -160,27 +156,11 @@ def standardize_sums(sums: Sums, num_workers: int, rounding: float = ROUNDING) -
     )
 
 
-@torch.no_grad()
-def choose_penalty(of_features: FeatureMoments, of_targets: TargetMoments) -> float:
-    """Return the penalty with the least generalized cross-validation error (Golub et al. 1979). Other than the
-    leave-one-out error, it follows from the sums alone, without another exchange of messages."""
-    values_F, vectors_FF = torch.linalg.eigh(of_features.covariance_FF)
-    values_F = values_F.clamp(min=0)
-    squares_FC = (vectors_FF.T @ of_targets.products_FC).square()
-    best, least = PENALTIES[-1].item(), torch.inf
-    for penalty in PENALTIES.tolist():
-        explained_C = (squares_FC * ((values_F + 2 * penalty) / (values_F + penalty).square())[:, None]).sum(0)
-        share = (1 + (values_F / (values_F + penalty)).sum()) / of_features.n
-        if share < 1:
-            error = estimate_error(of_targets.variance_C - explained_C, share).sum().item()
-            best, least = (penalty, error) if error < least else (best, least)
-    return best
-
-
-def estimate_error(residual_C: Tensor, share: Tensor) -> Tensor:
-    """Return the generalized cross-validation error from the mean squared residual [C], and the degrees of freedom as a
-    ``share`` of the samples."""
-    return residual_C.clamp(min=1e-12) / (1 - share).square()
+def find_penalty_rule(job: Job) -> PenaltyRule:
+    """Return the function that chooses the penalty of a run."""
+    if not job.execution.rules.has_ridge_for_copies:
+        return legacy.choose_penalty
+    return partial(choose_penalty, has_classes=job.dataset.task.one_class)
 
 
 def differentiate_layer(job: Job, layer: dict[str, Tensor], sums_S: Tensor, gradient_D: Tensor) -> Tensor:
@@ -304,7 +284,8 @@ class Ridge(Protocol):
         """Return the last layer for averaged sums, and its penalty."""
         G, C = job.samples.shape[0] + 1, job.dataset.task.num_outputs
         rounding = ROUNDING if job.execution.rules.has_relative_constants else 0.0
-        solution = solve_ridge(Sums.from_vector(sums_S, G, C), job.config.num_workers, penalty, rounding)
+        sums = Sums.from_vector(sums_S, G, C)
+        solution = solve_ridge(sums, job.config.num_workers, penalty, rounding, find_penalty_rule(job))
         scale = choose_scale(solution) if job.dataset.task.one_class else 1.0
         return {"weight": scale * solution.weight_CF, "bias": scale * solution.bias_C}, solution.penalty
 
