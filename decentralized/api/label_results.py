@@ -40,7 +40,7 @@ def write_results(
 def record_review(check: LabelCheck, table: pd.DataFrame) -> dict[str, Any]:
     """Return the samples that the report offers for review, and the run's corrections of all other samples."""
     data, is_wrong_m = check.run.job.dataset, check.judgement.is_wrong_m
-    places_k = check.order_m[: min(max(RECORDED, int(is_wrong_m.sum())), MOST_REVIEWED)]
+    places_k = check.order_m[: min(max(RECORDED, int(check.is_first_m.sum())), MOST_REVIEWED)]
     inputs_k = check.take_inputs(places_k)
     contents = describe_inputs(data, inputs_k)
     has_pictures = data.pictures or not (data.vocabulary or any(contents))

@@ -2,7 +2,10 @@
 
     model_outputs.py    the outputs for all labelled samples, at several states of the training
     memorization.py     the same without what a training sample has taught the models about itself
+    ridge_twins.py      the same for a ridge regression, without a sample and its copies
     label_noise.py      classes and findings: how often labels are wrong, and which ones (with calibration.py)
+    misfiled_batches.py classes: many samples of one class with the label of one other
+    equal_samples.py    equal samples with different labels
     value_outliers.py   values: which ones are far from the prediction
     label_check.py      the ranking of a run; label_listing.py has it as a table and in words
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import dataclasses
 from dataclasses import dataclass
-from functools import cached_property
+from functools import cached_property, partial
 
 import numpy as np
 import torch
@@ -15,8 +15,15 @@ import torch
 from decentralized.data.tasks.task import Task
 from decentralized.training.core.new_labels import KINDS, view_labels
 from decentralized.training.core.prepared_job import Job
+from decentralized.training.labels.equal_samples import find_conflicts, settle_conflicts
 from decentralized.training.labels.label_noise import Judgement, judge_classes, judge_findings
-from decentralized.training.labels.model_outputs import collect_outputs, is_solved, leave_one_out, list_parts
+from decentralized.training.labels.model_outputs import (
+    collect_outputs,
+    is_solved,
+    leave_one_out,
+    list_parts,
+    read_copy_groups,
+)
 from decentralized.training.labels.value_outliers import judge_values
 from decentralized.training.scoring.stage1 import FinishedRun
 from decentralized.utils.errors import UsageError
@@ -29,7 +36,8 @@ FEWEST_SAMPLES = 20
 @dataclass(frozen=True)
 class LabelCheck:
     """The samples of a run and what is thought of their labels. ``part_m``: places in PARTS. ``ids_m``: sample ids, and
-    numbers of test samples. ``worker_m``: -1 outside training. Labels are as the data set has them."""
+    numbers of test samples. ``worker_m``: -1 outside training. Labels are as the data set has them. ``conflicts``: the
+    places of the samples in each group of equal samples whose labels differ."""
 
     run: FinishedRun
     part_m: np.ndarray
@@ -37,11 +45,31 @@ class LabelCheck:
     worker_m: np.ndarray
     labels_m: np.ndarray
     judgement: Judgement
+    conflicts: tuple[np.ndarray, ...] = ()
+
+    @cached_property
+    def is_conflict_m(self) -> np.ndarray:
+        """Return which samples equal one with another label."""
+        is_conflict_m = np.zeros(len(self.ids_m), bool)
+        for places_k in self.conflicts:
+            is_conflict_m[places_k] = True
+        return is_conflict_m
+
+    @property
+    def is_first_m(self) -> np.ndarray:
+        """Return which samples precede all others in the ranking: those in a conflict, and those called wrong."""
+        return self.is_conflict_m | self.judgement.is_wrong_m
 
     @cached_property
     def order_m(self) -> np.ndarray:
-        """Return the places of the samples, most suspicious first; those that are called wrong precede all others."""
-        return np.lexsort((-self.judgement.suspicion_m, ~self.judgement.is_wrong_m))
+        """Return the places of the samples, most suspicious first: equal samples with different labels, then the other
+        samples that are called wrong, then the rest."""
+        return np.lexsort((-self.judgement.suspicion_m, ~self.judgement.is_wrong_m, ~self.is_conflict_m))
+
+    @property
+    def trust_m(self) -> np.ndarray:
+        """Return the rank of each sample, from the least trusted: all that are called wrong precede all others."""
+        return np.argsort(np.lexsort((-self.judgement.suspicion_m, ~self.judgement.is_wrong_m)))
 
     def take_inputs(self, places_k: np.ndarray) -> torch.Tensor:
         """Return the inputs of some samples, as the data set holds them."""
@@ -68,18 +96,24 @@ def check_labels(run: FinishedRun, has_test: bool = True) -> LabelCheck:
     labels_m, outputs_SmC = view_labels(targets_m, data.task.kind).numpy(), collect_outputs(run, has_test)
     is_trained_m = part_m == TRAIN
     is_trained_m[: len(ids[TRAIN])] = job.sample_weights_n[job.train_ids].numpy() > 0
+    has_misfiled_labels = job.execution.rules.has_misfiled_labels
     if data.task.kind == "regression":
         judgement = judge_values(outputs_SmC, data.task.encoded(targets_m)[:, 0].numpy(), is_trained_m)
         judgement = restore_unit(judgement, data.task, targets_m)
     else:
         group_m = np.where(part_m == TRAIN, worker_m, len(job.shards) + part_m - VAL)
-        judge = judge_classes if data.task.one_class else judge_findings
+        judge = partial(judge_classes, has_batches=has_misfiled_labels) if data.task.one_class else judge_findings
         judgement = judge(outputs_SmC, labels_m, is_trained_m, group_m, read_rows(job, has_test))
         if is_solved(job) and judgement.is_wrong_m.any():  # wrong labels also spoil the outputs for other samples
             trust_m = 1 - judgement.expected_m * judgement.is_wrong_m
             outputs_SmC = leave_one_out(job, trust_m, has_test)[None].float().numpy()
             judgement = judge(outputs_SmC, labels_m, is_trained_m, group_m)
-    return LabelCheck(run, part_m, ids_m, worker_m, labels_m, judgement)
+    conflicts = []
+    if has_misfiled_labels:
+        conflicts = find_conflicts(read_copy_groups(job, has_test, is_exact=True), labels_m, data.task)
+    if conflicts and data.task.one_class:
+        judgement = settle_conflicts(judgement, conflicts, labels_m)
+    return LabelCheck(run, part_m, ids_m, worker_m, labels_m, judgement, tuple(conflicts))
 
 
 def check_task(task: Task) -> None:

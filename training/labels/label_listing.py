@@ -16,11 +16,13 @@ from decentralized.data.core.file_search import listed
 from decentralized.data.display import describe_inputs
 from decentralized.data.tasks.task import Task
 from decentralized.training.labels.label_check import PARTS, TEST, LabelCheck, has_rows
+from decentralized.training.labels.misfiled_batches import Batch
 from decentralized.utils.statistics import measure_detection
 from decentralized.utils.stored.formats import FORMAT
 
 RECORDED = 50  # of the most suspicious samples, for the report
 NEXT_TO_NONE = 3, 0.005  # a number and a share of wrong labels, below both of which there seem to be none
+MOST_BATCHES = 5  # that are named
 DOMINANT = 10  # times the variance of the other values
 
 
@@ -89,14 +91,19 @@ def record_check(check: LabelCheck, table: pd.DataFrame) -> dict[str, Any]:
     )
     lines = describe_check(check)
     record = {"format": FORMAT, "lines": lines, "has_wrong_labels": has_wrong_labels(check)}
-    record["is_unsure"] = found.is_unsure
+    record["is_unsure"] = cannot_tell(check)
     return record | {"parts": parts, "owners": owners, "suspects": suspects}
 
 
 def has_wrong_labels(check: LabelCheck) -> bool:
     """Return whether more labels seem wrong than the few odd samples that any data have."""
     estimate, (number, share) = round(check.judgement.expected_m.sum()), NEXT_TO_NONE
-    return bool(estimate > min(number, share * len(check.ids_m)))
+    return bool(check.conflicts) or bool(estimate > min(number, share * len(check.ids_m)))
+
+
+def cannot_tell(check: LabelCheck) -> bool:
+    """Return whether wrong labels may hide among the mistakes of the model."""
+    return check.judgement.is_unsure or any(not batch.is_clear for batch in check.judgement.batches)
 
 
 def is_dominated(check: LabelCheck) -> bool:
@@ -105,23 +112,63 @@ def is_dominated(check: LabelCheck) -> bool:
     return bool(pd.DataFrame(check.labels_m).var().gt(DOMINANT * pd.DataFrame(usual_kC).var()).any())
 
 
-def describe_check(check: LabelCheck) -> list[str]:
-    """Return how many labels seem wrong, and what limits that estimate."""
-    job, found, m = check.run.job, check.judgement, len(check.ids_m)
-    task, estimate, called = job.dataset.task, found.expected_m.sum(), int(found.is_wrong_m.sum())
+def describe_verdict(check: LabelCheck) -> str:
+    """Return the result in one sentence, which the report shows at its top."""
+    found, m = check.judgement, len(check.ids_m)
+    estimate = found.expected_m.sum()
     if has_wrong_labels(check):
         of_parts = np.bincount(check.part_m, found.expected_m)
         shares = ", ".join(f"{count:,.0f} in {part}" for part, count in zip(PARTS, of_parts, strict=True))
-        lines = [f"about {estimate:,.0f} of {m:,} labels are wrong ({100 * estimate / m:.1f} %): {shares}"]
-    elif found.is_unsure:
-        lines = [f"no wrong labels stand out among {m:,}, but there may be some"]
-    elif round(estimate):
-        lines = [f"there seem to be no wrong labels, or next to none: about {estimate:.0f} of {m:,}"]
+        verdict = f"about {estimate:,.0f} of {m:,} labels are wrong ({100 * estimate / m:.1f} %): {shares}"
+        if not check.conflicts:
+            return verdict
+        conflict = f"{check.is_conflict_m.sum():,} samples have an equal sample with a different label"
+        return f"{verdict}; {conflict}" if round(estimate) else conflict
+    contradicted = 0 if found.is_contradicted_m is None else int(found.is_contradicted_m.sum())
+    if cannot_tell(check) and contradicted:
+        return f"the model contradicts {contradicted:,} of {m:,} labels, and the check cannot tell how many are wrong"
+    if cannot_tell(check):
+        return f"no wrong labels stand out among {m:,}, but there may be some"
+    if round(estimate):
+        verdict = f"there seem to be no wrong labels, or next to none: about {estimate:.0f} of {m:,}"
     else:
-        lines = [f"there seem to be no wrong labels among {m:,}"]
-    if called:
+        verdict = f"there seem to be no wrong labels among {m:,}"
+    if contradicted:
+        verdict += f"; the model contradicts {contradicted:,}, which its own mistakes can explain"
+    return verdict
+
+
+def describe_conflicts(check: LabelCheck) -> str:
+    """Return what the ranking begins with, where equal samples have different labels."""
+    is_wrong_m, is_conflict_m = check.judgement.is_wrong_m, check.is_conflict_m
+    line = f"the first {is_conflict_m.sum():,} samples are the equal samples with different labels"
+    if num_suggested := np.count_nonzero(is_wrong_m & is_conflict_m):
+        line += f", and another label is suggested for {num_suggested:,} of them"
+    if num_others := np.count_nonzero(is_wrong_m & ~is_conflict_m):
+        line += f"; the next {num_others:,} are probably wrong" if num_others > 1 else "; the next is probably wrong"
+    return line
+
+
+def describe_batch(batch: Batch, task: Task) -> str:
+    """Return which samples seem to be filed under the wrong class."""
+    label, suggested = task.names[batch.label], task.names[batch.suggested]
+    line = f"{len(batch.places_k):,} samples with the label {label} look like {suggested}"
+    if batch.is_clear:
+        return f"{line}: they were probably filed under the wrong class"
+    return f"{line}: they are misfiled, or the model confuses these classes"
+
+
+def describe_check(check: LabelCheck) -> list[str]:
+    """Return how many labels seem wrong, and what limits that estimate."""
+    job, found = check.run.job, check.judgement
+    task, called = job.dataset.task, int(found.is_wrong_m.sum())
+    lines = [describe_verdict(check)]
+    if check.conflicts:
+        lines.append(describe_conflicts(check))
+    elif called:
         first = f"the first {called:,} samples are" if called > 1 else "the first sample is"
         lines.append(f"{first} probably wrong, and another label is suggested")
+    lines += [describe_batch(batch, task) for batch in found.batches[:MOST_BATCHES]]
     if found.is_unsure:
         lines.append("the model is often unsure, so the estimate is rough: a more accurate model finds more")
     if called and task.kind == "regression" and is_dominated(check):

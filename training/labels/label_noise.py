@@ -10,7 +10,7 @@ Legend: S states, m samples, C classes, G groups, F features of a table.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import numpy as np
 from scipy.special import expit, gammaln, softmax
@@ -18,6 +18,7 @@ from scipy.special import expit, gammaln, softmax
 from decentralized.data.tasks.multilabel import UNKNOWN
 from decentralized.training.labels.calibration import Calibration
 from decentralized.training.labels.memorization import remove_memorization
+from decentralized.training.labels.misfiled_batches import Batch, find_batches
 
 FIRST_RATE = 0.15  # of wrong labels: estimates fall to the truth faster than they rise to it
 HIGHEST_RATE = 0.5  # of the samples of a class: above it the label would be the class
@@ -40,7 +41,9 @@ class Judgement:
     """Hold a verdict on each label. ``suspicion_m``: higher where it is more likely wrong. ``is_wrong_m``: it is
     called wrong. ``suggested_m``: the better label of these, and the given one of the others. ``probability_m``: the
     model's, of the label. ``expected_m``: sums to the estimated number of wrong labels. ``unknown``: classes that the
-    model recognizes too rarely to judge their labels well. ``is_unsure``: the model is too weak to rule out any."""
+    model recognizes too rarely to judge their labels well. ``is_unsure``: the model is too weak to rule out any.
+    ``is_contradicted_m``: the model prefers another label; None for regression. ``batches``: misfiled ones, clear or
+    possible, that the rates of wrong labels have missed."""
 
     suspicion_m: np.ndarray
     is_wrong_m: np.ndarray
@@ -49,6 +52,8 @@ class Judgement:
     expected_m: np.ndarray
     is_unsure: bool
     unknown: tuple[int, ...] = ()
+    is_contradicted_m: np.ndarray | None = None
+    batches: tuple[Batch, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -183,8 +188,10 @@ def judge_classes(
     is_trained_m: np.ndarray,
     group_m: np.ndarray,
     rows_mF: np.ndarray | None = None,
+    has_batches: bool = True,
 ) -> Judgement:
-    """Judge labels by the logits of S states of a training. ``rows_mF``: the inputs, where they are rows of a table."""
+    """Judge labels by the logits of S states of a training. ``rows_mF``: the inputs, where they are rows of a table.
+    ``has_batches``: misfiled batches are looked for."""
     _, m, C = outputs_SmC.shape
     is_label_mC = labels_m[:, None] == np.arange(C)
     centred_SmC = outputs_SmC - outputs_SmC.mean(2, keepdims=True)
@@ -203,7 +210,29 @@ def judge_classes(
     unknown = tuple(np.flatnonzero(~is_known_C & is_label_mC.any(0)).tolist())
     suggested_m = np.where(is_wrong_m, other_m, labels_m)
     is_unsure = bool(probabilities_mC.max(1).mean() < WEAK or is_known_C.sum() < 2)
-    return Judgement(odds_m, is_wrong_m, suggested_m, probabilities_mC[is_label_mC], wrong_m, is_unsure, unknown)
+    probability_m = probabilities_mC[is_label_mC]
+    is_contradicted_m = probability_m < probabilities_mC.max(1)
+    judgement = Judgement(
+        odds_m, is_wrong_m, suggested_m, probability_m, wrong_m, is_unsure, unknown, is_contradicted_m
+    )
+    if not has_batches:
+        return judgement
+    batches = find_batches(centred_SmC.mean(0), labels_m, probability_m, is_known_C, is_table=rows_mF is not None)
+    return add_batches(judgement, batches)
+
+
+def add_batches(judgement: Judgement, batches: list[Batch]) -> Judgement:
+    """Return a judgement that also has the batches which it had mostly missed. The clear ones are called wrong."""
+    missed = tuple(batch for batch in batches if judgement.is_wrong_m[batch.places_k].mean() < 0.5)
+    is_wrong_m = judgement.is_wrong_m.copy()
+    suggested_m = judgement.suggested_m.copy()
+    expected_m = judgement.expected_m.copy()
+    for batch in missed:
+        if batch.is_clear:
+            is_wrong_m[batch.places_k] = True
+            suggested_m[batch.places_k] = batch.suggested
+            expected_m[batch.places_k] = np.maximum(expected_m[batch.places_k], batch.confidence)
+    return replace(judgement, is_wrong_m=is_wrong_m, suggested_m=suggested_m, expected_m=expected_m, batches=missed)
 
 
 def judge_findings(
@@ -217,6 +246,7 @@ def judge_findings(
     m, C = labels_mC.shape
     odds_m, right_m, probability_m = np.full(m, -np.inf), np.ones(m), np.ones(m)
     suggested_mC, unknown, unsure = labels_mC.copy(), [], 0
+    is_contradicted_m = np.zeros(m, bool)
     for c in range(C):
         known = np.flatnonzero(labels_mC[:, c] != UNKNOWN)
         labels, logits_Sk = labels_mC[known, c].astype(np.int64), outputs_SmC[:, known, c]
@@ -225,12 +255,16 @@ def judge_findings(
             continue
         outputs_Sk2 = np.stack([np.zeros_like(logits_Sk), logits_Sk], 2)
         rows = None if rows_mF is None else rows_mF[known]
-        one = judge_classes(outputs_Sk2, labels, is_trained_m[known], group_m[known], rows)
+        one = judge_classes(outputs_Sk2, labels, is_trained_m[known], group_m[known], rows, has_batches=False)
         odds_m[known] = np.logaddexp(odds_m[known], one.suspicion_m)
         right_m[known] *= 1 - one.expected_m
         probability_m[known] *= one.probability_m
         suggested_mC[known, c] = one.suggested_m
+        is_contradicted_m[known] |= one.probability_m < 0.5
         unknown += [c] * bool(one.unknown)
         unsure += one.is_unsure
     is_wrong_m = (suggested_mC != labels_mC).any(1)
-    return Judgement(odds_m, is_wrong_m, suggested_mC, probability_m, 1 - right_m, 2 * unsure >= C, tuple(unknown))
+    is_unsure = 2 * unsure >= C
+    return Judgement(
+        odds_m, is_wrong_m, suggested_mC, probability_m, 1 - right_m, is_unsure, tuple(unknown), is_contradicted_m
+    )

@@ -14,11 +14,20 @@ import torch
 from torch import Tensor
 
 from decentralized.data.core.batches import Samples
+from decentralized.data.duplicates import find_copies
 from decentralized.training.core.prepared_job import Job
+from decentralized.training.labels.ridge_twins import leave_twins_out
 from decentralized.training.measuring.evaluation_plan import evenly_spread
 from decentralized.training.protocols import load_protocol
-from decentralized.training.protocols.ridge import Ridge, Sums, choose_scale, solve_ridge, standardize_sums
-from decentralized.training.scoring.stage1 import FinishedRun
+from decentralized.training.protocols.ridge import (
+    Ridge,
+    Sums,
+    choose_scale,
+    find_penalty_rule,
+    solve_ridge,
+    standardize_sums,
+)
+from decentralized.training.scoring.stage1 import FinishedRun, has_rows
 from decentralized.training.storage import checkpoint
 from decentralized.training.storage.kept_models import choose_rounds, read_model
 from decentralized.training.storage.legacy import rename_first_tensors
@@ -39,6 +48,19 @@ def list_parts(job: Job, has_test: bool = True) -> list[tuple[Samples, Tensor]]:
     """Return the samples and the ids for training, validation and testing."""
     parts = [(job.samples, job.train_ids), (job.samples, job.val_ids)]
     return parts + [(job.test_samples, torch.arange(len(job.dataset.test_targets_m)))] * has_test
+
+
+def read_copy_groups(job: Job, has_test: bool = True, is_exact: bool = False) -> np.ndarray:
+    """Return the group of copies [m] of each sample, or -1. Rows of a table have none: equal rows are often different
+    cases. ``is_exact``: near copies do not count."""
+    ids = torch.cat([job.train_ids, job.val_ids])
+    m = sum(len(part_ids) for _, part_ids in list_parts(job, has_test))
+    if has_rows(job.dataset):
+        return np.full(m, -1)
+    copies = job.once("copies", lambda: find_copies(job.dataset))
+    if is_exact:
+        return torch.cat([copies.exact_group_n[ids], copies.test_exact_group_m])[:m].numpy()
+    return torch.cat([copies.group_n[ids], copies.test_group_m])[:m].numpy()
 
 
 def is_solved(job: Job) -> bool:
@@ -100,7 +122,7 @@ def select_models(job: Job, fleet: Fleet) -> Tensor:
 
 def leave_one_out(job: Job, trust_m: np.ndarray | None = None, has_test: bool = True) -> Tensor:
     """Return the output [m, C] for each sample of the ridge regression of all others, of any part of the data.
-    ``trust_m`` multiplies their weights.
+    ``trust_m`` multiplies their weights. The copies of a sample are left out with it (ridge_twins.py).
 
     Without a sample of leverage h its residual is 1 / (1 - h) times as large. That is exact for a fixed penalty and
     scale of the features, and needs the sample and the sums that workers average, no other sample."""
@@ -122,12 +144,18 @@ def leave_one_out(job: Job, trust_m: np.ndarray | None = None, has_test: bool = 
     for piece in read_pieces():
         total_S = total_S + Sums.of_samples(*piece).flatten()
     sums = Sums.from_vector(total_S, job.samples.shape[0] + 1, C)
-    solution, (moments, _) = solve_ridge(sums, 1), standardize_sums(sums, 1)
+    solution = solve_ridge(sums, 1, penalty_rule=find_penalty_rule(job))
+    moments, _ = standardize_sums(sums, 1)
     inverse_FF = torch.linalg.inv(moments.covariance_FF + solution.penalty * torch.eye(len(moments.std_F)).double())
-    outputs = []
+    outputs, leverages = [], []
     for features_bF, targets_bC, weights_b in read_pieces():
         scaled_bF = (features_bF - moments.mean_F) / moments.std_F
         leverage_b = weights_b * (1 + (scaled_bF @ inverse_FF * scaled_bF).sum(1)) / moments.n
         residuals_bC = targets_bC - features_bF @ solution.weight_CF.T - solution.bias_C
         outputs.append(targets_bC - residuals_bC / (1 - leverage_b[:, None]).clamp(min=1e-12))
-    return torch.cat(outputs) * (choose_scale(solution) if task.one_class else 1.0)
+        leverages.append(leverage_b)
+    outputs_mC = torch.cat(outputs)
+    if job.execution.rules.has_ridge_for_copies:
+        copy_group_m = read_copy_groups(job, has_test)
+        leave_twins_out(outputs_mC, read_pieces(), torch.cat(leverages), copy_group_m, solution, moments, inverse_FF)
+    return outputs_mC * (choose_scale(solution) if task.one_class else 1.0)

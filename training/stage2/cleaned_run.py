@@ -41,7 +41,7 @@ def retrain_cleaned(check: LabelCheck, action: str) -> dict[str, Any]:
         with within("stage 2"):
             stage2 = train_variant(check, run_dir, action, 1.0, {"new_labels": list_suggested_labels(check)})
         return compare_stages(run, action, 1.0, stage2, equal_steps=equal_steps)
-    kept_k = select_samples(check, np.argsort(check.order_m))
+    kept_k = select_samples(check, check.trust_m)
     ratio = round(len(kept_k) / len(run.job.train_ids), 4)
     control: tuple[dict[str, Any] | None, Path | None] = None, None
     if run.config.control and len(kept_k) < len(run.job.train_ids):
