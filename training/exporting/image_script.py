@@ -43,7 +43,7 @@ def read_image(file: str | Path, metadata: dict[str, str]) -> np.ndarray:
         image = fits[settings["fit"]](image, (width, height), Image.Resampling.BILINEAR)
     if metadata["channels"] == "1":
         image = image.convert("L")
-    pixels = np.atleast_3d(image).transpose(2, 0, 1)
+    pixels = np.atleast_3d(np.asarray(image)).transpose(2, 0, 1)
 
     black, white = json.loads(metadata["pixel_range"])
     if (black, white) == (0, 255):
