@@ -112,7 +112,7 @@ $(VENV)/browser: $(VENV)/dev requirements/browser.txt
 	@touch $@
 
 test-report: $(VENV)/browser  ## reports in headless Chromium, which must be installed (Debian: apt install chromium); a minute
-	$(RUN) -m pytest tests/visualization/report/test_report_browser.py -m browser -rs
+	$(RUN) -m pytest tests/visualization/report -m browser -rs
 
 test-federated: $(VENV)/dev $(VENV)-federated/done  ## the Flower deployment on loopback, about five minutes
 	$(RUN) -m pytest tests/federated/test_federated.py -m deployment
