@@ -111,7 +111,8 @@ def measure_case(case: Case, name: str, seed: int, options: Options) -> Figures:
     run, begun = open_finished_run(config), time.perf_counter()
     check = check_labels(run)
     figures = {"seconds": time.perf_counter() - begun, "wrong": float(is_wrong_m.sum())}
-    rank_m = np.argsort((check.ids_m + len(data.targets_n) * (check.part_m == TEST))[check.order_m])
+    # By suspicion alone, as for cleanlab: the list for users also shows the right twin of a conflict at its top.
+    rank_m = check.trust_m[np.argsort(check.ids_m + len(data.targets_n) * (check.part_m == TEST))]
     figures |= {"estimate": float(check.judgement.expected_m.sum()), **measure_ranking(rank_m, is_wrong_m)}
     if importlib.util.find_spec("cleanlab"):
         figures |= measure_cleanlab(features_mF.numpy(), join_labels(data), is_wrong_m, seed)
