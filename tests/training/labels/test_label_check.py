@@ -237,7 +237,7 @@ def test_the_report_shows_the_pictures_of_each_seed(tmp_path, capsys):
     said = capsys.readouterr().out
     assert said.count("labels were flipped on purpose") == 2 and "samples that the run did not use" in said
     for seed in (tmp_path / "run").glob("seed-*"):
-        assert (seed / "report.html").read_text().count('alt="The samples whose labels are most likely wrong') == 1
+        assert (seed / "report.html").read_text().count('alt="The sample ') >= 50
 
 
 @pytest.mark.slow
