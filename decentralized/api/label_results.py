@@ -46,11 +46,13 @@ def record_review(check: LabelCheck, table: pd.DataFrame) -> dict[str, Any]:
     has_pictures = data.pictures or not (data.vocabulary or any(contents))
     pictures = draw_thumbnails(as_plotted(data, inputs_k)) if has_pictures else [""] * len(places_k)
 
+    twin_labels = find_twin_labels(check, table)
     samples = []
     for k, row in enumerate(table.head(len(places_k)).to_dict("records")):
         sample = {name: format_cell(row[name]) for name in ("part", "sample", "source", "owner", "label", "suggested")}
         sample["original"] = format_cell(row.get("original", row["label"]))
         shown = {"probability": row["probability"], "content": contents[k], "picture": pictures[k]}
+        shown["twin_labels"] = twin_labels.get(places_k[k], [])
         samples.append(sample | shown | {"is_wrong": bool(is_wrong_m[places_k[k]])})
     return {
         "kind": data.task.kind,
@@ -58,6 +60,18 @@ def record_review(check: LabelCheck, table: pd.DataFrame) -> dict[str, Any]:
         "samples": samples,
         "earlier": list_corrections(table.iloc[len(places_k) :]),
     }
+
+
+def find_twin_labels(check: LabelCheck, table: pd.DataFrame) -> dict[int, list[str]]:
+    """Return, for the place of each sample in a conflict, the other labels that equal samples have."""
+    row_m = check.order_m.argsort()  # the table is in the order of suspicion
+    twin_labels = {}
+    for places_k in check.conflicts:
+        labels = [format_cell(label) for label in table["label"].iloc[row_m[places_k]]]
+        distinct_labels = set(labels)
+        for place, label in zip(places_k, labels, strict=True):
+            twin_labels[place] = sorted(distinct_labels - {label})
+    return twin_labels
 
 
 def write_labels_csv(path: str | os.PathLike[str], table: pd.DataFrame) -> None:

@@ -52,6 +52,8 @@ def test_a_messy_folder_becomes_a_corrected_and_exported_model(tmp_path, monkeyp
     assert len(copies) == 24
     assert (copies.part.nunique() == 1).all()
 
+    assert (first / "report.html").read_text().count("An equal sample has the label") == 8
+
     check = pd.read_csv(first / "label_check.csv")
     changed = check[check.suggested != check.label]
     is_right = [NAMES[row.suggested] in row.source for row in changed.itertuples()]

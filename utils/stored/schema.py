@@ -156,10 +156,12 @@ class Tally(TypedDict):
 
 class ReviewedSample(Suspect):
     """A suspect with all digits of its labels. ``original``: its label before the run's corrections. ``picture``: what
-    follows 'data:image/' in the address of its picture, if it has one."""
+    follows 'data:image/' in the address of its picture, if it has one. ``twin_labels``: the other labels of samples
+    that equal it."""
 
     original: str
     picture: str
+    twin_labels: list[str] | None
 
 
 class LabelReview(TypedDict):

@@ -48,7 +48,7 @@ def test_a_sample_without_a_suggestion_has_no_line_for_it():
 
 @pytest.mark.parametrize("has_review", [False, True])
 def test_only_a_check_with_a_review_offers_choices(tmp_path, has_review):
-    samples = [SUSPECT | {"original": "cat", "picture": ""}]
+    samples = [SUSPECT | {"original": "cat", "picture": "", "twin_labels": ["<i>dog"]}]
     review = {"kind": "classification", "names": ["cat", "dog"], "samples": samples, "earlier": []}
     parts = [{"name": "train", "samples": 900, "estimate": 400.0, "called": 400}]
     check = {"lines": [], "suspects": [SUSPECT], "parts": parts, "owners": [], "review": review if has_review else None}
@@ -56,3 +56,4 @@ def test_only_a_check_with_a_review_offers_choices(tmp_path, has_review):
     text = page.read_text(encoding="utf-8")
     assert "&lt;/script&gt;&lt;b&gt;.png" in text and SUSPECT["source"] not in text
     assert ("Save corrections.csv" in text) == ("399 more are probably wrong" in text) == has_review
+    assert ("An equal sample has the label <bdi>&lt;i&gt;dog</bdi>." in text) == has_review
