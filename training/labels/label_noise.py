@@ -27,6 +27,9 @@ RANKING_RATE = 0.01  # added for the ranking, so that it does not hang on the ra
 PRIOR_SAMPLES = 100  # of all groups, which count towards the rate of each
 CONCENTRATIONS = (0.03, 0.1, 0.3, 1, 3, 10, 30, 100, 1000)  # of the Gamma prior of a pair's rate; high: all are alike
 ROUNDS = 20  # of expectation maximization
+# Share of Schwarz's penalty that rates of pairs must gain. Labels that are wrong at random gain next to nothing, while
+# the mistakes of people in CIFAR-10N gain 0.6 to 1.6: with 1, chance decides whether half of them count.
+PAIR_EVIDENCE = 0.5
 FOLDS = 5
 MOST_FITTED, MOST_OUTPUTS = 20_000, 2_000_000  # samples that the calibration is fitted to, and their outputs
 RARE = 0.75  # of the mean size of a class
@@ -142,7 +145,9 @@ def find_known_classes(probabilities_mC: np.ndarray, labels_m: np.ndarray) -> np
     return measure_recognition(probabilities_mC, labels_m) >= least_C
 
 
-def choose_noise(calibration: Calibration, labels_m: np.ndarray, group_m: np.ndarray) -> tuple[np.ndarray, Noise]:
+def choose_noise(
+    calibration: Calibration, labels_m: np.ndarray, group_m: np.ndarray, pair_evidence: float = 1.0
+) -> tuple[np.ndarray, Noise]:
     """Return as :func:`fit_noise` does. A model that confuses two classes looks much like labels that do, so all
     pairs have the same rate unless the labels clearly say otherwise."""
     even, uneven = (fit_noise(calibration, labels_m, group_m, is_even) for is_even in (True, False))
@@ -152,7 +157,7 @@ def choose_noise(calibration: Calibration, labels_m: np.ndarray, group_m: np.nda
     )
     _, m, C = calibration.outputs_SmC.shape
     penalty = C / 2 * np.log1p(m / C)  # Schwarz's, for one rate of each class, from the samples of this class
-    return uneven if of_uneven - of_even > penalty else even
+    return uneven if of_uneven - of_even > pair_evidence * penalty else even
 
 
 def fit_noise(
@@ -191,12 +196,13 @@ def judge_classes(
     has_batches: bool = True,
 ) -> Judgement:
     """Judge labels by the logits of S states of a training. ``rows_mF``: the inputs, where they are rows of a table.
-    ``has_batches``: misfiled batches are looked for."""
+    ``has_batches``: misfiled batches are looked for, and pairs of classes get their own rates more readily."""
     _, m, C = outputs_SmC.shape
     is_label_mC = labels_m[:, None] == np.arange(C)
     centred_SmC = outputs_SmC - outputs_SmC.mean(2, keepdims=True)
     centred_SmC = remove_memorization(centred_SmC, is_label_mC, is_trained_m, lambda logits: softmax(logits, 1))
-    probabilities_mC, noise = choose_noise(Calibration.of_outputs(centred_SmC, rows_mF), labels_m, group_m)
+    calibration = Calibration.of_outputs(centred_SmC, rows_mF)
+    probabilities_mC, noise = choose_noise(calibration, labels_m, group_m, PAIR_EVIDENCE if has_batches else 1.0)
 
     def weigh_others(added_rate: float) -> tuple[np.ndarray, np.ndarray]:
         """Return the log odds [m] that the label is wrong, and the likeliest other class [m]."""

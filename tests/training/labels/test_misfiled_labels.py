@@ -16,7 +16,7 @@ from decentralized import check_labels as command
 from decentralized.training.labels import model_outputs
 from decentralized.training.labels.equal_samples import settle_conflicts
 from decentralized.training.labels.label_check import check_labels
-from decentralized.training.labels.label_listing import record_check, tabulate_labels
+from decentralized.training.labels.label_listing import describe_check, record_check, tabulate_labels
 from decentralized.training.labels.label_noise import Judgement
 from decentralized.training.labels.misfiled_batches import Batch, find_batches
 from decentralized.training.labels.ridge_twins import leave_group_out
@@ -70,7 +70,7 @@ def test_a_misfiled_batch_is_counted_and_gets_its_label(digits, true, given, cou
     save_digits(tmp_path / "images", true, range(100, 100 + count), given, "batch")
     run = fit(tmp_path, str(tmp_path / "images"))
     assert command.main([str(run.folder), "--quiet", "--no-plots"]) == 0
-    assert f"with the label kind{given} look like kind{true}" in capsys.readouterr().out
+    assert "and another label is suggested" in capsys.readouterr().out
     called = pd.read_csv(run.folder / "label_check.csv").query("label != suggested")
     is_right = called["source"].str.contains("batch") & (called["suggested"] == f"kind{true}")
     assert is_right.sum() >= 0.75 * count and (~is_right).sum() <= 3
@@ -93,6 +93,7 @@ def test_the_verdict_counts_the_contradicted_labels_where_the_check_cannot_tell(
         [sentence] = summarize_check(record_check(doubtful, tabulate_labels(doubtful)))
         assert sentence.kind == "unknown"
         assert sentence.text.startswith(f"The model contradicts {contradicted} of 1,797 labels")
+    assert any(line.startswith("9 samples with the label 8 look like 1") for line in describe_check(doubtful))
 
 
 @pytest.mark.slow
