@@ -567,7 +567,8 @@ def test_scored_texts_are_shown_as_text(tmp_path, capsys, model):
     """In tables, in explanations and, escaped, in the report."""
     data = (books if model == "gpt" else folders)(tmp_path / "data")
     for file in data.rglob("*.txt"):
-        file.write_text(f"<b>$x_1$ {file.read_text()}")
+        text = file.read_text().replace(" ", " <b>$x_1$ ") if model == "gpt" else file.read_text()  # in every piece
+        file.write_text(f"<b>$x_1$ {text}")
     flags = ["--dataset_name", "text", "--dataset_path", str(data), "--model", model, "--layers", "1", "--width", "16",
              "--context", "24", "--num_workers", "2", "--partition", "iid", "--optimizer", "sgd", "--lr", "0.1",
              "--epochs", "2", "--results_dir", str(tmp_path), "--run_name", "s", "--quiet", "--no-control"]  # fmt: skip
