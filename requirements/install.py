@@ -18,12 +18,13 @@ import textwrap
 from importlib.util import find_spec
 from optparse import Values
 from pathlib import Path
+from urllib.parse import urlsplit
 
 CONSTRAINTS = Path(__file__).with_name("constraints.txt")  # it has the version of uv
 PIP_INSTALL = [sys.executable, "-m", "pip", "install", "--quiet"]
 UV_INSTALL = [sys.executable, "-m", "uv", "pip", "install", "--python", sys.executable, "--quiet", "--color", "never"]
-# Settings of pip that restrict what it installs, and are not passed on. With one of them pip does the work itself.
-LEFT_TO_PIP = ("require_hashes", "uploaded_prior_to")
+# The user's own settings for uv would overrule pip's indexes, so uv gets neither these variables nor its files.
+UV_SOURCES = ("UV_INDEX", "UV_INDEX_URL", "UV_EXTRA_INDEX_URL", "UV_DEFAULT_INDEX", "UV_FIND_LINKS")
 UV_TIMEOUT = 30  # seconds that uv waits for an answer by default
 LONGEST_REASON = 200  # characters
 INTERRUPTED = 130  # the exit code after Ctrl-C
@@ -46,16 +47,15 @@ def main(arguments: list[str]) -> int:
 def install_with_uv(arguments: list[str]) -> None:
     """Get uv, and let it install from where pip would. Raise UvUnusable if a step fails."""
     settings = read_pip_settings()
-    for name in LEFT_TO_PIP:
-        if getattr(settings, name, None):
-            raise UvUnusable(f"pip is configured with --{name.replace('_', '-')}")
+    check_uv_can_follow(settings)
 
     if find_spec("uv") is None:
         get_uv = [*PIP_INSTALL, "--only-binary", "uv", "--constraint", str(CONSTRAINTS), "uv"]
         run_step(get_uv, dict(os.environ), failure="uv could not be installed")
 
     command = [*UV_INSTALL, *make_uv_flags(settings), *arguments]
-    environment = {**os.environ, **make_uv_variables(settings)}
+    environment = {name: value for name, value in os.environ.items() if name not in UV_SOURCES}
+    environment.update(make_uv_variables(settings))
     run_step(command, environment, failure="uv failed")
 
 
@@ -73,10 +73,23 @@ def read_pip_settings() -> Values:
     return settings
 
 
+def check_uv_can_follow(settings: Values) -> None:
+    """Raise UvUnusable for settings of pip that are not passed on, and without which uv could install other files."""
+    for name in "require_hashes", "uploaded_prior_to":
+        if getattr(settings, name, None):
+            raise UvUnusable(f"pip is configured with --{name.replace('_', '-')}")
+
+    # pip asks a keyring or the user for a missing password. uv would skip that index without a word.
+    addresses = [urlsplit(index) for index in (settings.index_url, *settings.extra_index_urls)]
+    lacks_password = any(address.username and address.password is None for address in addresses)
+    if lacks_password or getattr(settings, "keyring_provider", None) in ("import", "subprocess"):
+        raise UvUnusable("an index needs a password that only pip can get")
+
+
 def make_uv_flags(settings: Values) -> list[str]:
     """Return the flags that let uv choose the files that pip would choose."""
     # Like pip, take the best version of all indexes. By default uv stops at the first index that has the package.
-    flags = ["--index-strategy", "unsafe-best-match", "--system-certs"]
+    flags = ["--index-strategy", "unsafe-best-match", "--system-certs", "--no-config"]
     repeated_flags = {
         "--constraints": settings.constraints,
         "--allow-insecure-host": settings.trusted_hosts,

@@ -90,10 +90,18 @@ def test_pip_takes_over_with_one_line(monkeypatch, capsys, pip_calls, has_uv, co
     assert pip_calls == [[*install.PIP_INSTALL, "-r", "some.txt"]]
 
 
-def test_a_restriction_that_is_not_passed_on_leaves_the_work_to_pip(configure_pip, capsys, pip_calls):
-    configure_pip("[install]\nrequire-hashes = true\n")
+@pytest.mark.parametrize(
+    ("setting", "reason"),
+    [
+        ("require-hashes = true", "pip is configured with --require-hashes"),
+        ("keyring-provider = subprocess", "an index needs a password that only pip can get"),
+        ("extra-index-url = https://me@cpu.invalid/whl", "an index needs a password that only pip can get"),
+    ],
+)
+def test_a_setting_that_is_not_passed_on_leaves_the_work_to_pip(configure_pip, capsys, pip_calls, setting, reason):
+    configure_pip(f"[install]\n{setting}\n")
     assert install.main(["some"]) == 0
-    assert capsys.readouterr().err == f"{FALLBACK}pip is configured with --require-hashes\n"
+    assert capsys.readouterr().err == f"{FALLBACK}{reason}\n"
     assert len(pip_calls) == 1
 
 
@@ -138,8 +146,13 @@ disable-pip-version-check = true
     venv.create(tmp_path / "env")
     python = tmp_path / "env" / "bin" / "python"
     environment = {**os.environ, "PYTHONPATH": str(Path(find_spec("uv").origin).parent.parent)}
+    # The user's settings for uv name another index, which must not count.
+    publish_wheel(tmp_path / "other", "fitting", "3.0")
+    environment["UV_EXTRA_INDEX_URL"] = (tmp_path / "other").as_uri()
+    (tmp_path / "uv").mkdir()
+    (tmp_path / "uv" / "uv.toml").write_text(f'[[index]]\nurl = "{(tmp_path / "other").as_uri()}"')
     if is_uv_broken:
-        environment["UV_CONFIG_FILE"] = str(tmp_path / "missing.toml")
+        environment["UV_LINK_MODE"] = "unknown"
     command = [python, install.__file__, "byindex==1.0", "bylink==1.0", "capped", "fitting"]
     process = subprocess.run(command, env=environment, capture_output=True, text=True, check=True)
     assert process.stderr.count(FALLBACK) == is_uv_broken
