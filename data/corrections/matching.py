@@ -5,6 +5,7 @@ Legend: n training and validation samples, m test samples, s = n + m: all of the
 
 from __future__ import annotations
 
+import warnings
 from dataclasses import dataclass
 from functools import cached_property
 
@@ -64,10 +65,12 @@ def match_corrections(file: CorrectionFile, data: Arrays) -> Corrections:
 
     first_lines: dict[int, int] = {}
     faults = []
+    num_moved = 0
     for row in file.rows:
         try:
             places = select_by_label(row, samples.find(row), old_labels_s, reader)
             place = places[0]
+            num_moved += samples.has_moved(row, places)
             label = old_labels_s[place] if row.is_left_out else reader.read_new_label(row, old_labels_s[place])
             if not row.is_left_out and np.array_equal(label, old_labels_s[place], equal_nan=True):
                 continue
@@ -84,6 +87,14 @@ def match_corrections(file: CorrectionFile, data: Arrays) -> Corrections:
     if faults:
         count = f" ({len(faults):,} of {len(file.rows):,} rows are refused)" if len(faults) > 1 else ""
         raise UsageError(f"--corrections {file.path}, {faults[0]}{count}.")
+    if num_moved:
+        warnings.warn(
+            f"--corrections {file.path}: {num_moved:,} of {len(file.rows):,} samples have entered or left the test set "
+            "since the review, so the two runs are tested on different samples. If the reviewed run is from an older "
+            "version, add --rules with its format (config.json has it). If a table has changed, its lines now name "
+            "other rows: check a new run",
+            stacklevel=2,
+        )
     return Corrections(samples.sources.names, samples.first_test, old_labels_s, new_labels_s, is_left_out_s)
 
 
@@ -134,6 +145,10 @@ class SampleIndex:
         if "?" in row.source:  # what a spreadsheet writes for letters that its encoding lacks
             raise BadRow(f"no sample is called {name_sample(row)}: save the file as CSV UTF-8")
         raise BadRow(f"no sample is called {name_sample(row)}: use the data that were reviewed, or remove the row")
+
+    def has_moved(self, row: CorrectionRow, places: list[int]) -> bool:
+        """Return whether the row's sample was reviewed as a test sample and is none now, or the other way round."""
+        return row.part.lower() in PARTS and not self._select_part(row, places)
 
     def _find_number(self, row: CorrectionRow) -> list[int]:
         """Return the place of a sample id, or of the number of a test sample."""

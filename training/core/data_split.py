@@ -180,7 +180,8 @@ def correct_split(split: DataSplit, corrections: Corrections) -> DataSplit:
     shards = [remove_left_out(shard, corrections) for shard in split.shards]
     for k, shard in enumerate(shards):
         if len(shard) == 0:
-            raise UsageError(f"--corrections leaves out all samples of worker {k}: keep some, or use fewer workers.")
+            name = dataset.owners.names[split.owners[k]] if split.owners and dataset.owners else f"worker {k}"
+            raise UsageError(f"--corrections leaves out all samples of {name}: keep some.")
     val_ids = remove_left_out(split.val_ids, corrections)
     if len(val_ids) == 0:
         raise UsageError("--corrections leaves out all validation samples: keep some, or raise --val_fraction.")
