@@ -18,7 +18,7 @@ FEWEST = 6  # samples of a batch: clean data have smaller groups of odd samples
 HALFWAY = 0.4, 0.6  # the places between two classes that belong to neither
 CHANCE = 2  # doubtful samples that are assumed beside the counted ones, since small counts are partly luck
 CLEAR = 1.5  # samples of a batch for each doubtful sample, from which it is called wrong
-POSSIBLE = 1.0  # the same, above which it cannot be ruled out
+POSSIBLE = 0.85  # the same, above which it cannot be ruled out; confusions of clean digits reach 0.8
 DOUBTED = 0.8  # median probability of the labels of a batch, from which the model has learned to tell it apart
 # The same, for a clear batch in a table. There, some cases of an outcome often have the features of another outcome.
 DOUBTED_IN_TABLES = 0.1
