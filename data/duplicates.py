@@ -17,6 +17,7 @@ from decentralized.data.core.file_search import listed
 from decentralized.data.core.near_copies import NEIGHBOURS, group_images
 from decentralized.data.tasks.language import NOTHING, Language
 
+IN_TRAINING = "in the training set, so"  # in each note of say_shared_copies
 FEW_CROWDED = 0.05  # share of the test images in crowds that is not worth a note
 
 
@@ -64,8 +65,12 @@ def name_samples(dataset: Arrays) -> str:
 
 
 def say_copies(arrays: Arrays) -> tuple[str, ...]:
+    """Return notes on the copies that make test or validation results too good."""
+    return (*say_shared_copies(arrays, find_copies(arrays)), *_say_crowds(arrays))
+
+
+def say_shared_copies(arrays: Arrays, copies: Copies) -> list[str]:
     """Return notes on test samples, and on given validation samples, that have a copy in the training set."""
-    copies = find_copies(arrays)
     is_val_n = torch.zeros(len(copies.group_n), dtype=torch.bool) if arrays.val_n is None else arrays.val_n
     exact_n = copies.exact_group_n.masked_fill(is_val_n, -1)
     group_n = copies.group_n.masked_fill(is_val_n, -1)
@@ -78,16 +83,16 @@ def say_copies(arrays: Arrays) -> tuple[str, ...]:
         is_equal = (held_exact >= 0) & torch.isin(held_exact, exact_n)
         is_near = (held_group >= 0) & torch.isin(held_group, group_n) & ~is_equal
         held = f"{len(held_group):,} {part} {name_samples(arrays)}"
-        doubt = f"so {part} results may be too good"
+        doubt = f"{part} results may be too good"
         if count := int(is_equal.sum()):
             verb = "is" if count == 1 else "are"
             names = _name_originals(arrays, torch.isin(exact_n, held_exact[is_equal]))
-            notes.append(f"{count:,} of {held} {verb} also in the training set, {doubt}{names}")
+            notes.append(f"{count:,} of {held} {verb} also {IN_TRAINING} {doubt}{names}")
         if count := int(is_near.sum()):
             verb = "has" if count == 1 else "have"
             names = _name_originals(arrays, torch.isin(group_n, held_group[is_near]))
-            notes.append(f"{count:,} of {held} {verb} a near copy in the training set, {doubt}{names}")
-    return (*notes, *_say_crowds(arrays))
+            notes.append(f"{count:,} of {held} {verb} a near copy {IN_TRAINING} {doubt}{names}")
+    return notes
 
 
 def _name_originals(arrays: Arrays, is_copied_n: Tensor) -> str:

@@ -41,7 +41,7 @@ from decentralized.training.setup.stage_plan import in_words
 from decentralized.training.storage import checkpoint, kept_models
 from decentralized.training.storage.described_columns import say_columns, write_columns
 from decentralized.training.storage.legacy import rename_first_tensors
-from decentralized.training.storage.listed_copies import say_copy_groups, write_copies
+from decentralized.training.storage.listed_copies import list_data_notes, say_copy_groups, write_copies
 from decentralized.training.storage.same_run import check_same_run, follow_stored_rules
 from decentralized.training.storage.stored_corrections import store_corrections
 from decentralized.utils.config.conditions import asks_graph
@@ -175,7 +175,7 @@ class Trainer:
                 for line in describe_job(self.job, self.rounds):  # of several trainings, what differs
                     say_once(line)
                 say_columns(self.job)
-            for line in (*(f"left out: {note}" for note in self.job.dataset.skipped), *self.job.dataset.notes):
+            for line in (*(f"left out: {note}" for note in self.job.dataset.skipped), *list_data_notes(self.job)):
                 say_once(line)
             if RunFolder(self.run_dir).is_stage1:
                 say_copy_groups(self.job)

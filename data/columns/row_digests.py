@@ -85,11 +85,16 @@ def read_as_categories(tables: Sequence[Table], column: Column) -> np.ndarray:
 
 
 def is_counter(values_R: np.ndarray) -> bool:
-    """Return whether numbers count the rows, even after some rows were deleted, repeated or moved."""
-    if values_R.dtype == object or not len(values_R) or (values_R % 1 != 0).any():
+    """Return whether numbers count the rows, even after some rows were deleted, repeated or moved.
+
+    Most of them differ, and most follow another one by 1. A few empty cells or outliers must not change the answer,
+    because that would change the digest of every row.
+    """
+    if values_R.dtype == object:
         return False
-    distinct = len(pd.unique(values_R))
-    return bool(distinct > 0.8 * len(values_R) and np.ptp(values_R) < 2 * distinct)
+    distinct_D = np.unique(values_R[np.isfinite(values_R)])
+    steps = np.count_nonzero(np.diff(distinct_D) == 1)
+    return bool(len(distinct_D) > 0.7 * len(values_R) and steps > 0.6 * len(distinct_D))
 
 
 def digest_cells(name: str, values_R: np.ndarray) -> np.ndarray:

@@ -2,6 +2,7 @@
 
 import csv
 import json
+import re
 
 import numpy as np
 import pytest
@@ -129,6 +130,36 @@ def test_a_run_keeps_copies_on_one_side_and_lists_them(tmp_path, capsys):
     section = page.split('<h2 id="copies">')[1].split("</section>")[0]
     assert "in 60 groups. The labels differ within 1 group." in section and "data:image/png" in section
     assert "<td>=cat/misfiled.png</td>" in section and "&lt;b&gt;dog/59.png" in section and "<b>" not in section
+
+
+@pytest.mark.slow
+def test_copies_that_corrections_leave_out_are_not_listed(tmp_path, capsys):
+    root, photos = tmp_path / "images", make_photos(40)
+    for k, photo in enumerate(photos):
+        save(photo, root / "ab"[k % 2] / f"{k}.png")
+    for k in range(0, 40, 2):
+        save(photos[k], root / "a" / f"{k}_again.png")
+    rows = "".join(f"a/{k}_again.png,a,a,yes\n" for k in range(2, 40, 2))
+    (tmp_path / "corrections.csv").write_text(f"source,label,suggested,leave_out\n{rows}")
+    flags = "--dataset_path", root, "--partition", "iid", "--corrections", tmp_path / "corrections.csv"
+    assert main.main(arguments(tmp_path, *flags)) == 0
+    assert re.search(r"^2 of \d+ images are copies of each other", capsys.readouterr().err, re.MULTILINE)
+    assert {row["source"] for row in read_copies(tmp_path / "run")} == {"a/0.png", "a/0_again.png"}
+
+
+@pytest.mark.slow
+def test_a_corrected_run_warns_only_of_the_test_copies_that_remain(tmp_path, capsys):
+    root, photos = tmp_path / "images", make_photos(40)
+    for k, photo in enumerate(photos):
+        save(photo, root / "train" / "ab"[k % 2] / f"{k}.png")
+    for k, photo in enumerate(torch.cat([photos[:3], make_photos(5, seed=9)])):
+        save(photo, root / "test" / "ab"[k % 2] / f"{k}.png")
+    rows = "test/a/0.png,a,a,yes\ntrain/b/1.png,b,b,yes\n"
+    (tmp_path / "corrections.csv").write_text(f"source,label,suggested,leave_out\n{rows}")
+    flags = "--dataset_path", root, "--partition", "iid", "--corrections", tmp_path / "corrections.csv"
+    assert main.main(arguments(tmp_path, *flags)) == 0
+    [line] = [line for line in capsys.readouterr().err.splitlines() if "too good" in line]
+    assert line.startswith("1 of 7 test images is also in the training set") and line.endswith("(train/a/2.png)")
 
 
 @pytest.mark.slow

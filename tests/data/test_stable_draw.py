@@ -154,6 +154,15 @@ def test_flags_notation_and_row_numbers_draw_no_other_rows(tmp_path, counter):
         assert count_moved(before, find_row_parts(tmp_path / "d.csv", shorter)) <= 2
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("cell", [None, 9999, 17.5, 17])
+def test_an_odd_cell_in_a_running_number_draws_no_other_rows(tmp_path, cell):
+    frame = make_table().assign(position=np.random.default_rng(1).permutation(300)).astype({"position": object})
+    before = find_row_parts(tmp_path / "a.csv", frame)
+    frame.loc[300] = [40, 1.25, "north", 2, "ill", cell]
+    assert count_moved(before, find_row_parts(tmp_path / "b.csv", frame)) <= 2
+
+
 def test_equal_rows_of_a_table_are_on_both_sides(tmp_path):
     frame = make_table()[["ward", "grade", "label"]]
     parts = pd.Series(find_row_parts(tmp_path / "a.csv", frame))

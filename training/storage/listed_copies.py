@@ -16,9 +16,9 @@ import torch
 from PIL import Image, ImageDraw, ImageOps
 from torch import Tensor
 
-from decentralized.data.core.arrays import Arrays
+from decentralized.data.core.arrays import Arrays, Copies
 from decentralized.data.display import texts_of
-from decentralized.data.duplicates import find_copies, has_images, name_samples
+from decentralized.data.duplicates import IN_TRAINING, find_copies, has_images, name_samples, say_shared_copies
 from decentralized.training.core.prepared_job import Job
 from decentralized.utils.files import protect_cell, replaced
 from decentralized.utils.process.progress import say_once
@@ -46,7 +46,7 @@ def write_copies(job: Job, stage: Path) -> None:
     folder = RunFolder(stage)
     if not folder.is_stage1:
         return
-    groups = list_groups(job.dataset)
+    groups = list_groups(job)
     text = io.StringIO()
     rows = ([protect_cell(cell) for cell in row] for row in tabulate_groups(job, groups))
     csv.writer(text, lineterminator="\n").writerows([HEADER, *rows])
@@ -57,10 +57,18 @@ def write_copies(job: Job, stage: Path) -> None:
             draw_groups(job.dataset, groups[:SHOWN_GROUPS]).save(draft, "PNG")
 
 
+def list_data_notes(job: Job) -> list[str]:
+    """Return the notes on the data. Those on copies are made again, because corrections may have left these out."""
+    if job.corrections is None:
+        return list(job.dataset.notes)
+    notes = [note for note in job.dataset.notes if IN_TRAINING not in note]
+    return [*notes, *say_shared_copies(job.dataset, find_kept_copies(job))]
+
+
 def say_copy_groups(job: Job) -> None:
     """Print how many samples have a copy, and whether drawn validation images do. Equal rows of a table are normal."""
     data = job.dataset
-    copies = find_copies(data)
+    copies = find_kept_copies(job)
     group_k = torch.cat([copies.group_n, copies.test_group_m])
     is_row = not data.vocabulary and data.inputs_n.dim() < 4 and data.reading.get("kind") != "audio"
     if is_row or not (group_k >= 0).any():
@@ -78,9 +86,30 @@ def say_copy_groups(job: Job) -> None:
         )
 
 
-def list_groups(data: Arrays) -> list[Group]:
+def find_kept_copies(job: Job) -> Copies:
+    """Return the groups without the samples that ``--corrections`` leaves out. One remaining sample is no group."""
+    copies = find_copies(job.dataset)
+    if job.corrections is None:
+        return copies
+    n = len(copies.group_n)
+    is_left_out_n = torch.from_numpy(job.corrections.is_left_out_s[:n])  # such test samples are gone already
+
+    def remove_left_out(group_n: Tensor, test_group_m: Tensor) -> tuple[Tensor, Tensor]:
+        group_k = torch.cat([group_n.masked_fill(is_left_out_n, -1), test_group_m])
+        size_k = torch.bincount(group_k + 1)[group_k + 1]
+        group_k[size_k == 1] = -1
+        return group_k[:n], group_k[n:]
+
+    return Copies(
+        *remove_left_out(copies.group_n, copies.test_group_m),
+        *remove_left_out(copies.exact_group_n, copies.test_exact_group_m),
+    )
+
+
+def list_groups(job: Job) -> list[Group]:
     """Return the groups of copies, first those whose labels differ."""
-    copies = find_copies(data)
+    data = job.dataset
+    copies = find_kept_copies(job)
     group_k = torch.cat([copies.group_n, copies.test_group_m])
     ids = (group_k >= 0).nonzero().squeeze(1)
     labels = name_labels(data, torch.cat([data.targets_n, data.test_targets_m])[ids])
@@ -107,7 +136,7 @@ def name_labels(data: Arrays, targets_k: Tensor) -> list[str]:
 def tabulate_groups(job: Job, groups: Sequence[Group]) -> list[tuple[str, ...]]:
     """Return a row for each sample of the groups. Its match is 'equal' if it equals another sample, and else 'near'."""
     data = job.dataset
-    copies = find_copies(data)
+    copies = find_kept_copies(job)
     is_equal_k = (torch.cat([copies.exact_group_n, copies.test_exact_group_m]) >= 0).tolist()
     part_k = np.array(["unused"] * len(data.inputs_n) + ["test"] * len(data.test_inputs_m), object)
     part_k[job.train_ids.numpy()] = "train"
