@@ -70,6 +70,7 @@ def test_data_of_a_program_are_read_anew(registries):
         assert load_dataset("changing").inputs_n.unique().tolist() == [value]
 
 
+@pytest.mark.slow
 def test_owners_are_counted_wherever_a_configuration_is_taken(registries, tmp_path):
     """``partition="natural"`` without ``num_workers``, as the commands take it."""
     import torch

@@ -168,6 +168,7 @@ def test_losses_and_outputs_are_those_of_the_workers_models(run):
     np.testing.assert_allclose(run.scores(entropy), run.scores(power), rtol=1e-6)
 
 
+@pytest.mark.fast_cases(4)
 @pytest.mark.parametrize(
     ("method", "line"),
     [

@@ -105,6 +105,7 @@ def test_cascade_warns_where_it_predicts_the_impossible(monkeypatch):
         torch.testing.assert_close(score_samples("cascade", run), 1e6 * usual_n)
 
 
+@pytest.mark.slow
 def test_dice_is_the_sum_over_paths():
     """Theorem 2 enumerated: every path of r hops, with dense Hessians from autograd."""
     job = digits_job(model="mlp_tiny", momentum=0.0, wd=0.0, mode="ring", num_workers=4, max_train=120, epochs=6)
@@ -167,7 +168,7 @@ def test_dice_with_the_last_source_only_is_cascades_contribution_of_the_step(opt
     )
 
 
-@pytest.mark.fast_cases(1)
+@pytest.mark.slow
 @pytest.mark.parametrize(("optimizer", "momentum"), [("sgd", 0.0), ("nesterov", 0.9)])
 def test_one_hop_dice_tends_to_its_ground_truth_as_the_rate_falls(optimizer, momentum):
     """DICE-GT by really leaving a sample out of one step; the relative error falls in proportion to lr."""

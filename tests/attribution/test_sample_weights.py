@@ -54,7 +54,7 @@ def test_influence_functions_have_one_scale_for_all_weights():
     assert small > 0 and small == pytest.approx(large, rel=0.5)
 
 
-@pytest.mark.fast_cases(2)
+@pytest.mark.fast_cases(1)
 @pytest.mark.filterwarnings("ignore:scores of 'if'")
 @pytest.mark.parametrize("method", ["cascade", "dice", "delete", "if"])
 def test_a_sample_without_weight_has_no_score(method, tmp_path):

@@ -97,6 +97,7 @@ def test_fewest_factors(n, largest):
         assert len(found) == count and math.prod(found) == n and max(found, default=1) <= largest
 
 
+@pytest.mark.slow
 def test_base_is_quick_at_scale_and_its_gap_is_one():
     start = time.perf_counter()
     topology = build_topology("base", 3001)

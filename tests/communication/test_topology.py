@@ -51,6 +51,7 @@ def test_every_topology_is_doubly_stochastic_and_connected(mode, num_workers, se
     assert 0 < topology.spectral_gap <= 1
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None)
 @given(modes, st.integers(2, 24))
 def test_spectral_gap_is_its_definition(mode, num_workers):
@@ -168,6 +169,7 @@ def test_reading_a_topology_does_not_change_it():
     assert np.array_equal(dense(topology)[0], before)
 
 
+@pytest.mark.slow
 @settings(max_examples=40, deadline=None)
 @given(modes, st.integers(1, 20))
 def test_json_round_trip(mode, num_workers):

@@ -40,6 +40,7 @@ def test_images_that_are_on_both_sides_are_counted_in_the_run(tmp_path, capsys):
     assert f"{note} (train/ant/0.png, train/bee/1.png)" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_sounds_and_texts_that_are_on_both_sides_are_counted(tmp_path):
     root = sound_folder(tmp_path / "sounds")
     assert said("audiofolder", root) == []

@@ -58,6 +58,7 @@ def test_unknown_name_and_bad_image_size():
 # --------------------------------------------------------------- the validation split
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None)
 @given(st.lists(st.integers(0, 4), min_size=1, max_size=80), st.floats(0.01, 0.99), st.integers(0, 2**40))
 def test_split_properties(labels, fraction, seed):

@@ -153,6 +153,7 @@ def test_min_shard_holds():
     assert min(map(len, without)) < 28 <= min(map(len, shards))
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None)
 @given(labels, st.data(), seeds)
 def test_iid(labels_n, data, seed):

@@ -92,6 +92,7 @@ HELD = {  # files -> the data set that reads them
 }  # fmt: skip
 
 
+@pytest.mark.fast_cases(8)
 @pytest.mark.parametrize("what", HELD)
 def test_what_is_there_is_recognized_and_said(tmp_path, capsys, what):
     make, name = HELD[what]
@@ -218,6 +219,7 @@ def test_a_grid_looks_once_and_names_it(tmp_path, monkeypatch):
 # ---- runs of older formats ---------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_run_that_took_the_digits_is_found_and_continued(tmp_path, capsys, monkeypatch):
     """Until format 3 only --dataset_name said what is read."""
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
@@ -233,6 +235,7 @@ def test_a_run_that_took_the_digits_is_found_and_continued(tmp_path, capsys, mon
     assert {path.name.partition("_")[0] for path in (tmp_path / "r").iterdir()} == {"digits-mine", "imagefolder-mine"}
 
 
+@pytest.mark.slow
 def test_a_run_continues_with_the_sheet_that_it_was_begun_with(tmp_path, monkeypatch):
     """Which has another number of sites, so that another number of workers is in the name of the run."""
     openpyxl = pytest.importorskip("openpyxl")

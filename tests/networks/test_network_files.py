@@ -63,6 +63,7 @@ def test_save_and_load_round_trip(saved):
     assert [file.name for file in path.parent.iterdir()] == [path.name]  # no temporary file is left
 
 
+@pytest.mark.slow
 def test_a_state_of_views_without_counters_in_channels_last_can_be_saved(saved):
     """As the fleet holds it: float tensors that are views into one row, integer counters elsewhere."""
     model, path = saved
@@ -143,7 +144,7 @@ def _weights_file(hub: Path, name: str) -> Path:
     return hub / url.rpartition("/")[2]
 
 
-@pytest.mark.fast_cases(2)
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize(
     ("name", "shape", "fresh"),
     [

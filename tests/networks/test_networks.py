@@ -225,6 +225,7 @@ def test_variants_of_the_smooth_cnn_have_the_parts_that_they_are_asked_for():
     ]
 
 
+@pytest.mark.fast_cases(3)
 @pytest.mark.parametrize("name", NETWORKS)
 def test_hooks_see_what_a_layer_returned(name):
     """No in-place activation overwrites the output of a convolution or linear layer."""

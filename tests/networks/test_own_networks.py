@@ -187,6 +187,7 @@ def test_common_architectures_go_all_the_way(own, model, monkeypatch):
     torch.testing.assert_close(predicted.to(kept.dtype), kept, rtol=1e-3, atol=1e-4)
 
 
+@pytest.mark.slow
 def test_own_code_runs_only_where_it_is_named(own, capsys, monkeypatch):
     name, folder = f"{own}:plain", str(own.parent)
     assert main.main(["--model", name, *SMALL, "--results_dir", folder, "--run_name", "a"]) == 0
@@ -213,6 +214,7 @@ def test_own_code_runs_only_where_it_is_named(own, capsys, monkeypatch):
     assert "has a different --model" in refused(capsys, main.main(again))
 
 
+@pytest.mark.slow
 def test_own_data_algorithms_and_graphs(own, capsys):
     own.write_text('''
 import scipy.sparse as sp

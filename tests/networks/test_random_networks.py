@@ -126,7 +126,7 @@ def test_it_is_refused(monkeypatch, name):
         job_with(monkeypatch, RANDOM[name])
 
 
-@pytest.mark.fast_cases(2)
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("name", SEEDED)
 def test_draws_follow_from_seed_worker_and_step(monkeypatch, name):
     """The same steps give the same rows on every engine, whatever global generators do meanwhile, and other keys other

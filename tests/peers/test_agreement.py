@@ -44,7 +44,7 @@ def test_each_owner_writes_its_table_in_its_own_way(tmp_path):
     assert any("no owner has 5 times have no feature, in pain" in note for note in owners[2].job.dataset.notes)
 
 
-@pytest.mark.fast_cases(2)
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("change, line", [
     (lambda table: table.drop(columns="pulse"), "the column pulse is at bonn, lyon, but not at graz.*--ignore_columns"),
     (lambda table: table.assign(age=np.where(table.age > 50, "old", "young")),
@@ -89,6 +89,7 @@ def test_what_looks_like_a_slip_is_said(tmp_path):
     assert re.search(r"the median of age is about 6\d\d here and \d\d at the other owners", notes)
 
 
+@pytest.mark.slow
 def test_another_unit_is_noticed_by_two_owners_of_one_size_and_no_slip_by_none(tmp_path):
     bonn, graz = (make_patients(k, 60).assign(label=lambda table: 2 * table.pulse) for k in range(2))
     assert not [note for note in agree(tmp_path / "same", [bonn, graz]).dataset.notes if "warning" in note]
@@ -110,6 +111,7 @@ def test_values_are_standardized_by_those_of_all_owners(tmp_path):
     )
 
 
+@pytest.mark.slow
 def test_images_get_the_classes_colours_and_scaling_of_all(tmp_path):
     folders = [
         write_images(tmp_path / name, name, seed=k, is_coloured=k == 1) for k, name in enumerate(("bc", "ab", "d"))

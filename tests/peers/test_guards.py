@@ -20,6 +20,7 @@ pytestmark = [
 FLAGS = "--model mlp --epochs 1"
 
 
+@pytest.mark.slow
 def test_no_message_holds_a_marked_sample_and_sums_are_masked(tmp_path):
     tables, sent = [make_patients(k) for k in range(3)], []
     tables[0] = tables[0].assign(name=[f"Marked Person{i}" for i in range(45)])
@@ -33,7 +34,7 @@ def test_no_message_holds_a_marked_sample_and_sums_are_masked(tmp_path):
     assert histograms and min(np.median(np.abs(counts.astype(float))) for counts in histograms) > 1e18
 
 
-@pytest.mark.fast_cases(1)
+@pytest.mark.slow
 @pytest.mark.parametrize("phase, index, damage, line", [
     (TRAIN, 0, lambda data: data[:-4], "bytes instead of"),
     (TRAIN, 0, lambda data: b"", "has 0 bytes instead of"),

@@ -146,6 +146,7 @@ def test_a_run_is_replayed(copied, tmp_path, name):
     torch.testing.assert_close(rows(tmp_path / "again/stage1"), rows(STORED / name / "stage1"), rtol=0, atol=1e-5)
 
 
+@pytest.mark.slow
 def test_a_run_with_smooth_layers_is_replayed(copied, tmp_path):
     """Name its network, which is own code."""
     _, words = copied("ebb0c73/smooth")
@@ -198,6 +199,7 @@ def test_a_control_is_the_answer(copied, capsys):
     assert load(run / "comparison.json")["stage2"] == load(STORED / "4877c18/digits/stage2_random_0.6/summary.json")
 
 
+@pytest.mark.fast_cases(10)
 @pytest.mark.parametrize("name", RUNS)
 def test_a_model_predicts(name):
     """The figure of its summary, from its file and the data."""

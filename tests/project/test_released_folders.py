@@ -64,9 +64,9 @@ def test_a_finished_run_is_returned_and_not_written(copy_stage, name):
     assert read_files(stage.parent) == before
 
 
+@pytest.mark.fast_cases(2)
 @pytest.mark.filterwarnings("ignore:the model always gives the same answer")
 @pytest.mark.filterwarnings("ignore:.* was written by an older version")
-@pytest.mark.fast_cases(len(FIRST))
 @pytest.mark.parametrize("name", FINISHED)
 def test_an_interrupted_run_ends_as_it_would_have(copy_stage, name):
     """From its last checkpoint but one, or from the start."""
@@ -105,6 +105,7 @@ def test_observers_see_the_end_of_a_finished_run(copy_stage):
     assert Trainer(build(config), stage).job.execution.rules == 3
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:--protocol d2 adjusts the weights")
 def test_runs_beside_a_stored_one_follow_its_rules(copy_stage):
     """The baseline, and a stage 2 with another network."""

@@ -22,6 +22,7 @@ def stored(request, tmp_path):
     return folder, PROGRAMS[request.param](results)
 
 
+@pytest.mark.fast_cases(2)
 def test_the_same_objects_return_the_stored_run(stored):
     folder, objects = stored
     before = read_files(folder.parent)
@@ -29,7 +30,7 @@ def test_the_same_objects_return_the_stored_run(stored):
     assert read_files(folder.parent) == before
 
 
-@pytest.mark.fast_cases(2)
+@pytest.mark.fast_cases(1)
 def test_the_same_objects_finish_an_interrupted_run(stored):
     folder, objects = stored
     then = load(folder / "stage1" / "summary.json")

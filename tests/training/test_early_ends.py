@@ -49,6 +49,7 @@ def test_rounds_without_workers_are_trained_replayed_and_differentiated(protocol
     assert all(score_samples(method, run).isfinite().all() for method in ("dice", "delete"))
 
 
+@pytest.mark.slow
 def test_a_prediction_is_explained_through_rounds_without_workers(tmp_path):
     stage1 = open_stage1(PruningConfig(**ABSENT, model="mlp", eval_every=1, results_dir=str(tmp_path), quiet=True))
     unknown = [line["train_loss"] is None for line in metrics(stage1.run_dir)[1:]]
@@ -61,6 +62,7 @@ def test_a_run_ends_when_all_workers_are_isolated(tmp_path, capsys):
     assert "all workers have been isolated" in refused(capsys, main.main(words))
 
 
+@pytest.mark.fast_cases(2)
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 def test_max_rounds_ends_with_the_average(protocol, tmp_path):
     found = summary(train(tmp_path, "--protocol", protocol, "--final_average", "--max_rounds", "4"))
@@ -76,7 +78,7 @@ def test_the_average_leaves_out_isolated_workers_only():
     assert fleet.consensus_distance() < 1e-9
 
 
-@pytest.mark.fast_cases(1)
+@pytest.mark.slow
 @pytest.mark.parametrize("flags", [
     "--protocol gossip", "--protocol tracking --absent_workers 0.3", "--protocol d2", "--protocol qg --eval_every 1",
     "--optimizer adam --lr 0.01 --lost_messages 0.2",

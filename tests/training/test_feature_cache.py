@@ -41,6 +41,7 @@ def compute(change=lambda features: features, slope=0.01, **settings) -> torch.T
     return build(Config(**SETTINGS, **settings)).test_samples.inputs_n
 
 
+@pytest.mark.fast_cases(2)
 @pytest.mark.parametrize(
     ("before", "after"),
     [

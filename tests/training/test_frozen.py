@@ -54,6 +54,7 @@ def test_features_are_standardized_outputs_of_the_network():
     assert torch.allclose(again_mF, features_mF[:5], atol=1e-5)
 
 
+@pytest.mark.slow
 def test_features_are_computed_once_and_only_for_samples_that_are_used(monkeypatch, cache):
     counts, compute = [], FrozenNetwork.compute_features
 
@@ -121,6 +122,7 @@ def test_scores_audits_and_explanations_are_those_of_the_last_layer(tmp_path):
     assert run.audit(audit_groups=8, methods=["cascade"]).loc["cascade", "lds"] > 0.9
 
 
+@pytest.mark.slow
 def test_each_worker_has_its_model(tmp_path):
     assert main.main(arguments(tmp_path, "--protocol", "local")) == 0
     run = dl.open(tmp_path / "run")

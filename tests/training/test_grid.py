@@ -84,6 +84,7 @@ def test_an_interrupted_grid_goes_on(tmp_path, monkeypatch, capsys):
     assert len(read_json(tmp_path / "grid" / "grid.json")["runs"]) == 2
 
 
+@pytest.mark.slow
 def test_listed_commands_train_the_same(tmp_path, capsys):
     words = [*WORDS, "--results_dir", str(tmp_path), "--run_name", "g", "--lr", "0.02", "0.1", "--no-plots", "--list"]
     assert main(words) == 0

@@ -92,6 +92,7 @@ def test_every_flag_is_in_help_all_with_a_text(kind, capsys):
         assert len(words) >= 1 and " ".join(words) in shown, f.name
 
 
+@pytest.mark.fast_cases(6)
 @pytest.mark.filterwarnings("ignore:.* has no effect here")
 @pytest.mark.parametrize("name", BOOLEANS)
 def test_boolean_flags(name):
@@ -246,6 +247,7 @@ def test_flags_override_the_config_file(finished):
     assert not config.resume and not config.overwrite and config.run_name is None
 
 
+@pytest.mark.slow
 def test_replay_takes_the_recorded_execution(finished, tmp_path, monkeypatch):
     """What 'auto' chose at the first start is part of the record: measuring anew could change the bits."""
     run_dir = train(tmp_path, "--engine", "auto", name="first")
@@ -267,6 +269,7 @@ def test_replay_takes_the_recorded_execution(finished, tmp_path, monkeypatch):
 # ---- what a run can do --------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_several_seeds_report_mean_and_deviation(tmp_path, finished, capsys):
     assert main.main(arguments(tmp_path, "--seeds", "2")) == 0
     both = [summary(tmp_path / "run" / f"seed-{s}" / "stage1") for s in (0, 1)]
@@ -296,6 +299,7 @@ def test_no_early_stopping_by_default(finished):
     assert summary(finished)["stopped_early"] is False
 
 
+@pytest.mark.slow
 def test_dropped_samples_change_the_result_and_nothing_else(tmp_path, finished):
     shards = read_partition(finished)
     ids = tmp_path / "ids.txt"
@@ -346,7 +350,7 @@ def interrupt(*_, **__):
     raise KeyboardInterrupt
 
 
-@pytest.mark.fast_cases(2)
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize(
     ("where", "words", "what"),
     [

@@ -22,6 +22,7 @@ from tests.runs import digits_job
 FLAGS = ("--protocol", "local", "--epochs", "8", "--lr", "0.2", "--eval_every", "8")
 
 
+@pytest.mark.slow
 def test_figures_are_means_over_the_workers(tmp_path, capsys):
     run_dir = train(tmp_path, *FLAGS)
     found, lines = summary(run_dir), metrics(run_dir)
@@ -76,6 +77,7 @@ def test_one_worker_is_its_own_consensus(tmp_path):
     assert (run_dir / "predictions.npz").exists()
 
 
+@pytest.mark.slow
 def test_runs_of_format_3_report_the_mean_model(tmp_path):
     run_dir = train(tmp_path, *FLAGS, "--rules", "3")
     assert summary(run_dir)["has_consensus"] and "consensus_val_loss" in metrics(run_dir)[-1]
@@ -93,6 +95,7 @@ def test_a_graph_of_two_parts_has_no_consensus(tmp_path, protocol, has_consensus
         assert found["test_accuracy"] == pytest.approx(np.mean(found["worker_test_accuracy"]))
 
 
+@pytest.mark.slow
 def test_patience_watches_the_mean_of_the_workers(tmp_path):
     run_dir = train(tmp_path, *FLAGS, "--eval_every", "2", "--lr", "1", "--patience", "99")
     losses = {line["round"]: line["val_loss"] for line in metrics(run_dir) if line["round"]}

@@ -176,6 +176,7 @@ def test_a_stage_that_no_seed_has_finished_is_drawn_as_far_as_it_came(run, draw)
     assert read_legend(draw(run / "seed-0", "--loss", "--names", "a", "b")) == ["a", "b (unfinished)"]
 
 
+@pytest.mark.slow
 def test_the_stages_of_seeds_are_means_on_a_sheet(run, draw):
     figure = draw(*list_stages(run), "--loss", "--panels", 2)
     assert_two_means(figure)
@@ -183,6 +184,7 @@ def test_the_stages_of_seeds_are_means_on_a_sheet(run, draw):
     assert read_legend(draw(*list_stages(run), "--panels", 2, "--names", "a", "b")) == ["a", "b"]
 
 
+@pytest.mark.slow
 def test_seeds_stay_separate_with_a_name_each_or_alone_on_a_sheet(run, draw):
     assert read_legend(draw(*list_stages(run), "--panels", 2, "--names", *"abcdef")) == list("abcdef")
     assert read_legend(draw(*list_stages(run)[:3], "--panels", 2)) == ["seed-0", "seed-1", "seed-2"]

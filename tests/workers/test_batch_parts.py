@@ -88,6 +88,7 @@ def test_multiplications_of_a_sample():
     )
 
 
+@pytest.mark.fast_cases(7)
 @pytest.mark.parametrize(
     ("settings", "parts"),
     [

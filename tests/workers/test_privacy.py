@@ -201,6 +201,7 @@ def test_sequences_have_private_steps_too(model):
     torch.testing.assert_close(*ends, rtol=1e-7, atol=1e-9)
 
 
+@pytest.mark.slow
 def test_mixed_precision_is_near():
     ends = [run_steps(digits_job(model="mlp", dtype="float32", amp=amp, engine=engine, dp_noise=0.5).make_fleet(), 2)
             for amp, engine in ((False, "loop"), (True, "loop"), (True, "vmap"))]  # fmt: skip
@@ -330,7 +331,7 @@ def test_a_run_goes_on_to_the_bit_from_any_round(protocol):
 # ---- what it comes to ---------------------------------------------------------------------------------------
 
 
-@pytest.mark.fast_cases(2)
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("settings", [
     dict(local_steps=3), dict(protocol="local"), dict(protocol="fedavg", fraction_fit=0.5, local_epochs=2),
     dict(protocol="fedasync", speed_spread=0.5), dict(protocol="chained", chain_order="random"),

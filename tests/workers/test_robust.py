@@ -162,6 +162,7 @@ def test_threads_processes_and_repetition_give_the_same_bits(rule, mode):
 # ---- bad workers ---------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None)
 @given(st.data())
 def test_the_result_stays_among_the_honest_rows(data):
@@ -327,6 +328,7 @@ def test_robust_rules_reach_the_honest_optimum_where_the_mean_fails(mode, attack
     assert max(errors.values()) < (0.15 if mode == "all" else 0.35)
 
 
+@pytest.mark.slow
 def test_the_mean_is_best_where_nobody_is_bad():
     errors = {rule: descend(rule, "exponential", NOBODY) for rule in AGGREGATIONS}
     assert min(errors, key=errors.get) == "mean"

@@ -2,6 +2,7 @@
 
 import dataclasses
 
+import pytest
 import torch
 from torch import nn
 
@@ -65,6 +66,7 @@ def test_frozen_modules_stay_in_evaluation_mode():
     assert not list_frozen_modules(job.model)
 
 
+@pytest.mark.slow
 def test_other_frozen_weights_are_refused(tmp_path, monkeypatch, capsys):
     """They are not in checkpoints, so a run would continue with another network."""
     words = ["--model", "plain", "--num_workers", "3", "--max_train", "200", "--results_dir", str(tmp_path)]

@@ -40,6 +40,7 @@ def move(engine, **settings):
     return fleet.rows_RD - job.initial_ND
 
 
+@pytest.mark.fast_cases(4)
 @pytest.mark.parametrize("engine", ["loop", "vmap"])
 @pytest.mark.parametrize(("optimizer", "eps"), [("sgd", 1e-8), ("adam", 1e-4), ("adamw", 0.1)])
 def test_steps_are_in_proportion_to_shards(optimizer, eps, engine):
@@ -85,6 +86,7 @@ def test_an_older_run_is_found_by_its_command(tmp_path):
     assert json.loads((run / "stage1" / "config.json").read_text())["config"]["worker_weights"] == "equal"
 
 
+@pytest.mark.slow
 def test_owners_without_test_rows_are_valued(tmp_path):
     job = build(
         parse(ValuationConfig, [*write_clinics(tmp_path), "--partition=natural", "--num_workers=8"], "").training()

@@ -39,6 +39,7 @@ OPTIMIZERS = {
 }  # fmt: skip
 
 
+@pytest.mark.fast_cases(7)
 @pytest.mark.parametrize("name", OPTIMIZERS)
 @pytest.mark.parametrize("model", ["mlp", "cnn", NORMED])
 @pytest.mark.parametrize("channels_last", [False, True])
@@ -224,7 +225,7 @@ def test_a_module_holds_views_into_its_row():
     assert all((p == 0.25).all() for p in module.parameters())
 
 
-@pytest.mark.fast_cases(16)
+@pytest.mark.fast_cases(14)
 @pytest.mark.parametrize("mode", ["ring", "all", "grid", "exponential", "exponential_one_peer", "random", "star"])
 @pytest.mark.parametrize("threads", [1, 2])
 @pytest.mark.parametrize("width", [77, 2 * COLUMNS + 77])

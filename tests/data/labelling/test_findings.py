@@ -34,6 +34,7 @@ def read_by_source(data):
     return dict(zip(data.sources, data.targets_n.tolist(), strict=True))
 
 
+@pytest.mark.fast_cases(2)
 @pytest.mark.parametrize("write", [
     lambda labels: labels, lambda labels: labels * 2 - 1, lambda labels: labels == 1, lambda labels: labels / 1,
 ], ids=["0 and 1", "-1 and 1", "words", "fractions"])  # fmt: skip

@@ -46,6 +46,7 @@ def test_imagefolder_order_is_class_then_file_name(tmp_path, load):
     assert data.test_inputs_m[:, 0, 3, 3].tolist() == [110, 111, 112, 60, 61, 62, 10, 11, 12]
 
 
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("size", [6, 100])  # small files are decoded in one thread, large ones in several
 def test_many_files_keep_their_order(tmp_path, load, monkeypatch, size):
     monkeypatch.setattr("data.readers.image_files.cores", lambda: 3)

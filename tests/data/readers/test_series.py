@@ -277,6 +277,7 @@ def test_air_is_what_its_source_says(air):
     assert persistence["rmse"].item() == pytest.approx(9.6254, abs=1e-3)
 
 
+@pytest.mark.slow
 def test_a_linear_autoregression_has_the_published_skill(air):
     """On the same windows, fitted on the training part; what gossip has to beat."""
     def design(inputs):

@@ -13,7 +13,7 @@ from tests.peers.links.conftest import DIGEST, NAMES, PATIENCE, at, wait_until
 SKIP_AFTER = 1.0
 
 
-@pytest.mark.fast_cases(1)
+@pytest.mark.slow
 @pytest.mark.parametrize("pattern, absent", [("LCC", 2), ("LLC", 0)], ids=["caller", "listener"])
 def test_an_absent_owner_is_left_out_and_catches_up(pattern, absent, make_team):
     team = make_team(pattern)

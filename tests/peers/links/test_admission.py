@@ -135,6 +135,7 @@ def test_loopback_never_goes_through_a_proxy(make_team, monkeypatch):
         assert team.run_step(0) == [[1], [0]] and not select.select([proxy], [], [], 0)[0]
 
 
+@pytest.mark.slow
 def test_grpc_prints_nothing_and_the_links_load_no_arrays(make_team):
     team = make_team("LC")
     make_key("bonn", team.cards[0].address, team.folder / "other")

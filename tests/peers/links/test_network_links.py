@@ -19,6 +19,7 @@ from decentralized.utils.errors import UsageError
 from tests.peers.links.conftest import NAMES, PATIENCE, at, begin, wait_until
 
 
+@pytest.mark.fast_cases(2)
 @pytest.mark.parametrize("pattern", ["LL", "CL", "CLLC", "CCCL"])
 def test_all_reach_all_and_leave_no_message(pattern, make_team):
     team, everybody = make_team(pattern), range(len(pattern))
@@ -67,6 +68,7 @@ def test_messages_of_any_size_are_sealed_and_counted(make_team):
     assert sender.received_bytes < CONTENT / 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("victim", [0, 1], ids=["listener", "caller"])
 def test_a_restart_at_each_point_loses_nothing(victim, make_team):
     team, others = make_team("LCC"), [1 - victim, 2]
@@ -161,6 +163,7 @@ def test_a_sender_waits_while_too_many_of_its_messages_do(sender, make_team, mon
     task.result(PATIENCE)
 
 
+@pytest.mark.fast_cases(6)
 @pytest.mark.parametrize("receiver", [0, 1])
 @pytest.mark.parametrize("fault", ["large", "short", "whole pieces", "empty", "changed", "renamed"])
 def test_a_bad_message_names_its_sender(fault, receiver, make_team):

@@ -110,6 +110,7 @@ def test_memorization_is_what_training_samples_gain_beyond_held_out_ones():
         assert np.abs(corrected[1] - (states[1] - GAIN * own_mC)).max() < 0.01
 
 
+@pytest.mark.slow
 def test_findings_are_judged_one_by_one_and_unknown_ones_stay():
     generator = np.random.default_rng(8)
     true_mC = (generator.random((1000, 3)) < [0.4, 0.1, 0.0]).astype(np.uint8)

@@ -60,6 +60,7 @@ def test_the_next_steps_follow_from_the_last_ones(run, tmp_path, capsys):
     assert [float(row.split("\t")[2]) for row in rows] == pytest.approx(expected, rel=1e-4)
 
 
+@pytest.mark.slow
 def test_thousands_that_may_be_fractions_are_named(run, tmp_path, capsys):
     rows = "".join(f"{day:%Y-%m-%d};1,{234 + k};7\n" for k, day in enumerate(DAYS[:20]))
     (tmp_path / "new.csv").write_text(f"day;load;wind\n{rows}")

@@ -122,7 +122,7 @@ def test_replicas_are_runs_of_their_own(name, directed):
     assert not torch.equal(ends[1], ends[2])
 
 
-@pytest.mark.fast_cases(2)
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("engine", ["vmap", "threads", "graph"])
 @pytest.mark.parametrize("name", ["d2", "scaffold", "fedprox", "relay"])
 @pytest.mark.filterwarnings("ignore:--protocol d2 adjusts the weights")
@@ -137,11 +137,13 @@ def test_on_every_engine(name, engine):
 # ---- what papers say of special cases ------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_choco_that_sends_all_is_gossip():
     one = trained(job_of(dict(protocol="choco", compression="none", consensus_step=1.0)))[0]
     torch.testing.assert_close(one.rows_RD, trained(job_of({}))[0].rows_RD, rtol=1e-12, atol=1e-13)
 
 
+@pytest.mark.slow
 def test_pushsum_with_doubly_stochastic_weights_is_gossip():
     one = trained(job_of(dict(protocol="pushsum", mode="exponential")))[0]
     two = trained(job_of(dict(mode="exponential")))[0]

@@ -43,6 +43,7 @@ def trained(job, rounds=None):
     return fleet, events
 
 
+@pytest.mark.fast_cases(2)
 @pytest.mark.parametrize("extra", [dict(momentum=0.0), dict(keep_momentum=True)])
 @pytest.mark.parametrize("local_epochs", [1, 2])
 def test_fedavg_with_everybody_is_gossip_on_the_complete_graph(extra, local_epochs):
@@ -64,7 +65,7 @@ def test_fedasync_with_equal_speeds_and_a_full_buffer_is_fedavg():
     torch.testing.assert_close(left.rows_RD, right.rows_RD, rtol=1e-10, atol=1e-12)
 
 
-@pytest.mark.fast_cases(1)
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", ["chained", "local"])
 def test_one_worker_alone_is_a_plain_pytorch_loop(protocol):
     job = digits_job(protocol=protocol, num_workers=1, partition="iid", max_train=96, epochs=4, model="cnn")

@@ -39,7 +39,7 @@ def train(config: Config):
     return job, fleet
 
 
-@pytest.mark.fast_cases(1)
+@pytest.mark.slow
 @pytest.mark.parametrize(("mode", "workers"), [("base", 7), ("exponential_one_peer", 8), ("all", 5)])
 def test_every_worker_has_the_solution_of_all_data(mode, workers):
     """However skewed the shards are; scikit-learn solves it with the same penalty."""
@@ -79,7 +79,7 @@ def test_outputs_are_scaled_to_probabilities():
     assert losses[2] < 1.1 * min(losses) and losses[2] < 0.7 * min(losses[0], losses[-1])
 
 
-@pytest.mark.fast_cases(1)
+@pytest.mark.slow
 @pytest.mark.parametrize("flags", [{}, dict(mode="ring"), dict(mode="ring", max_rounds=3, class_weights="balanced")])
 def test_the_derivative_is_that_of_finite_differences(flags):
     job, fleet = train(dataclasses.replace(CONFIG, **flags, dtype="float64"))

@@ -49,6 +49,7 @@ def measure_accuracy(features_nF, labels_n, rule=choose_for_classes):
     return (outputs.argmax(1) == test_labels).mean()
 
 
+@pytest.mark.fast_cases(5)
 @pytest.mark.parametrize("n", [80, 100, 400])
 @pytest.mark.parametrize(("noise", "shift"), [(0.0, 0), (0.02, 0), (0.0, 1), (0.02, 1)])
 def test_a_few_copies_cost_no_accuracy(n, noise, shift):

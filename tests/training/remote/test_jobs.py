@@ -218,6 +218,7 @@ def test_a_file_that_is_no_recipe_is_refused_before_any_is_run(there, capsys, te
     assert "recipe" in refused(capsys, do(folder)) and not list(folder.glob("*.result.json"))
 
 
+@pytest.mark.slow
 def test_a_recipe_of_other_data_is_refused(tmp_path, capsys):
     """Written with one set of pictures, run with another."""
     from PIL import Image

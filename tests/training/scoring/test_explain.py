@@ -29,7 +29,7 @@ def normalized(outputs, shape):
     )
 
 
-@pytest.mark.fast_cases(2)
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("engine", ["loop", "vmap"])
 @pytest.mark.parametrize("settings", [
     {"model": "mlp_smooth"}, {"model": "mine"}, {"model": "mlp_smooth", "optimizer": "nesterov", "local_steps": 2},
@@ -73,7 +73,7 @@ def test_networks_that_cannot_be_batched_have_gradients_of_samples(monkeypatch):
     torch.testing.assert_close(losses_Q.mean(), loss.mean())
 
 
-@pytest.mark.fast_cases(1)
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:scores of 'if' may be unreliable")
 @pytest.mark.parametrize("method", ["cascade", "dice", "delete", "if"])
 def test_scores_of_queries_add_up(folder, method):

@@ -43,6 +43,7 @@ def stage1(tmp_path, monkeypatch):
     return make
 
 
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize(
     ("model", "steps", "settings", "reason"),
     [

@@ -204,6 +204,7 @@ def test_a_share_that_is_given_wins_over_one_that_a_replay_chooses(chosen, capsy
     assert "no effect" not in capsys.readouterr().err
 
 
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("method", ["random", "noprune"])
 def test_what_has_no_scores_does_not_choose(copy, method):
     folder = prune(copy, "--pruning_algorithm", method, "--choose_ratio", "0.001", "--train_ratio", "0.5")

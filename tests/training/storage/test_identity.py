@@ -79,6 +79,7 @@ def test_a_run_is_not_resumed_on_other_data(tmp_path, folder, capsys):
     assert before == {p: p.read_bytes() for p in run_dir.rglob("*") if p.is_file()}
 
 
+@pytest.mark.slow
 def test_another_folder_of_as_many_pictures_is_noticed(tmp_path, folder, capsys):
     prune(tmp_path, *picture_flags(folder), "--stage", "1")
     other = pictures(tmp_path / "other", seed=1)
@@ -87,12 +88,14 @@ def test_another_folder_of_as_many_pictures_is_noticed(tmp_path, folder, capsys)
     assert not (tmp_path / "run" / "audit.json").exists()
 
 
+@pytest.mark.slow
 def test_labels_that_changed_are_noticed(tmp_path, folder, capsys):
     prune(tmp_path, *picture_flags(folder), "--stage", "1")
     (folder / "train" / "bright" / "000.png").rename(folder / "train" / "dark" / "000b.png")
     assert "then" not in refused(capsys, main_pruned.main(arguments(tmp_path, *picture_flags(folder))))
 
 
+@pytest.mark.slow
 def test_data_that_only_moved_are_the_same(tmp_path, folder):
     run_dir = train(tmp_path, *picture_flags(folder))
     (run_dir / "summary.json").unlink()
@@ -227,6 +230,7 @@ def test_stage_2_makes_as_many_steps_as_stage_1(tmp_path, protocol):
     assert summary(run / "stage1")["rounds"] == summary(run / "stage2_random_0.3")["rounds"]
 
 
+@pytest.mark.slow
 def test_the_replay_command_of_the_readme(tmp_path, capsys):
     words = ["--model", "mlp", "--epochs", "1", "--no-plots", "--quiet", "--results_dir", str(tmp_path)]
     assert main.main(words) == 0
@@ -348,6 +352,7 @@ def test_an_audit_of_tiny_shards(tmp_path):
     assert command.load(run / "audit.json")["masked_vs_removed"] is None
 
 
+@pytest.mark.slow
 def test_dropping_samples_that_count_for_nothing_is_said(tmp_path, capsys, finished_run):
     from decentralized.utils.stored.run_files import read_partition
 

@@ -92,7 +92,7 @@ def signal_in_round(monkeypatch, count: int, *numbers: int) -> None:
 SELDOM = (*LONGER, "--checkpoint_every", "99")
 
 
-@pytest.mark.fast_cases(1)
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("signals", "longest_end", "kept", "told"),
     [
@@ -198,7 +198,7 @@ def test_killed_again_and_again(tmp_path, whole):
     assert_same_end(train(tmp_path, *LONGER, "--resume"), whole)
 
 
-@pytest.mark.fast_cases(1)
+@pytest.mark.slow
 @pytest.mark.parametrize("where", ["save_model", "write_json"])
 def test_killed_between_training_and_the_summary(tmp_path, whole, monkeypatch, where):
     original = getattr(training_result, where)
@@ -294,6 +294,7 @@ def test_any_flipped_bit_of_a_checkpoint_is_noticed(tmp_path, copy_run, killed_r
     assert not missed
 
 
+@pytest.mark.slow
 def test_all_checkpoints_damaged_starts_anew(tmp_path, whole, capsys, copy_run, killed_run):
     run_dir = copy_run(killed_run) / "stage1"
     for path in checkpoint.stored(run_dir / "checkpoints"):
@@ -397,6 +398,7 @@ def test_file_size_limit(tmp_path, capsys, limit):
     assert not list(tmp_path.rglob("*.tmp"))
 
 
+@pytest.mark.slow
 def test_full_disk_while_the_model_is_written(tmp_path, capsys, monkeypatch):
     """Training is done: nothing of it may be lost."""
     from decentralized.networks import model_files

@@ -24,6 +24,7 @@ DATA = ROOT / "tests" / "released" / "23af286" / "data"
 TABLE = ROOT / "tests" / "released" / "5cf48c2" / "data" / "table"
 
 
+@pytest.mark.fast_cases(2)
 @pytest.mark.parametrize(("path", "name", "model"), [
     (TABLE, "table", "mlp_table"), (DATA / "text", "text", "transformer"), (DATA / "series", "timeseries", "lstm_ar"),
     (DATA / "sound", "audiofolder", "cnn"), (DATA / "pictures", "imagefolder", "cnn_smooth_stem"),
@@ -89,7 +90,7 @@ def test_a_constant_answer_gets_a_warning(tmp_path, capsys, monkeypatch):
     assert "seed-1: The model always gives" in write_report(folder).read_text()
 
 
-@pytest.mark.fast_cases(1)
+@pytest.mark.slow
 @pytest.mark.parametrize(("rules", "rounds"), [(7, [0, 20]), (8, [0, 4, 8, 12, 16, 20])])
 def test_a_run_whose_evaluation_costs_much_has_a_curve(tmp_path, rules, rounds):
     run_dir = train(tmp_path, "--max_train", 80, "--batch_size", 2, "--rules", rules)

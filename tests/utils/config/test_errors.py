@@ -44,6 +44,7 @@ def test_bad_values_of_main(name, tmp_path, capsys):
         assert name in line or name.replace("_", " ") in line or (value and value in line), line
 
 
+@pytest.mark.fast_cases(7)
 @pytest.mark.parametrize("name", BAD_PRUNING)
 def test_bad_values_of_main_pruned(name, tmp_path, capsys):
     for value in BAD_PRUNING[name]:

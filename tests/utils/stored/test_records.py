@@ -168,6 +168,7 @@ def test_metrics_round_trip(tmp_path):
     assert log.read() == records.read_metrics(tmp_path / "run") == lines
 
 
+@pytest.mark.slow
 @given(st.data())
 @settings(max_examples=60, deadline=None)
 def test_a_file_torn_at_any_byte_is_read_cut_and_continued(tmp_path_factory, data):

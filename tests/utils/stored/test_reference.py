@@ -41,6 +41,7 @@ def recorded(tmp_path_factory) -> tuple[set[str], set[str]]:
     return lines, {"FIELD_std" if key.endswith("_std") else key for key in summaries}
 
 
+@pytest.mark.slow
 def test_every_field_is_in_the_reference(recorded):
     lines, summaries = recorded
     assert lines == read_fields("A line of `metrics.jsonl`")

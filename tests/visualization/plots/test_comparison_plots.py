@@ -80,6 +80,7 @@ def test_a_pruning_shows_test_accuracies_with_intervals_and_says_what_its_curves
     assert "chose" not in draw_comparison(stages, chosen=False).axes[1].get_title(loc="left")
 
 
+@pytest.mark.slow
 def test_equal_stages_are_not_blown_up():
     lines = [{"round": 0, "epoch": 0, "val_loss": 1.0, "val_accuracy": 0.5}]
     end = Final(np.array([0.9]))

@@ -123,7 +123,7 @@ def test_scores_are_legible_at_every_size(classes, workers, n, heavy):
         np.testing.assert_allclose(np.array(labels) * 10.0**power, axes.get_xticks(), atol=1e-12)
 
 
-@pytest.mark.fast_cases(1)
+@pytest.mark.slow
 @pytest.mark.parametrize("scores_n", [np.zeros(0), np.zeros(20), np.full(20, 3.0)])
 def test_degenerate_scores_are_drawn(scores_n):
     zeros_n = np.zeros(len(scores_n), int)

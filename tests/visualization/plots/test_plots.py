@@ -233,6 +233,7 @@ def test_class_mix_counts_and_draws_every_shard():
     assert [tick.get_text() for tick in heat.get_xticklabels()] == ["ant", "bee", "cat"]
 
 
+@pytest.mark.slow
 def test_class_mix_of_many_classes_and_long_names_stays_legible():
     counts_NC = np.random.default_rng(0).multinomial(300, np.ones(200) / 200, size=100)
     figure = draw_class_mix(counts_NC, [f"n{k:08d} or so" * 2 for k in range(200)])
@@ -364,7 +365,7 @@ def test_the_smallest_runs_are_drawn(tmp_path, workers, rounds):
     assert plot_compare([path], tmp_path / "compare.png").exists()
 
 
-@pytest.mark.fast_cases(2)
+@pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("workers", [1, 2, 40, 1024])
 def test_fine_tuning_is_legible_and_survives_unknown_accuracies(workers):
     rng = np.random.default_rng(0)

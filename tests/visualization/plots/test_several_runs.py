@@ -55,6 +55,7 @@ def test_a_run_of_several_seeds_is_a_mean_with_its_deviation_on_a_sheet_of_sever
     assert final.get_xlabel().endswith("bar: ± standard deviation over 3 seeds")
 
 
+@pytest.mark.slow
 def test_runs_that_send_little_keep_their_place_on_the_axis_of_bytes():
     def run(sent):
         return [[{"round": r, "epoch": r, "bytes": sent * r, "consensus_val_accuracy": 0.1 * r} for r in range(6)]]

@@ -215,7 +215,7 @@ def test_an_audit_names_the_unit_of_the_loss():
 # ---- predictions -----------------------------------------------------------------------------------------
 
 
-@pytest.mark.fast_cases(1)
+@pytest.mark.slow
 @pytest.mark.parametrize("samples", [50, 3000])
 def test_values_are_drawn_against_what_came_with_the_forecast_to_beat(samples):
     rng = np.random.default_rng(0)

@@ -163,6 +163,7 @@ def test_seeds_have_a_report_each_and_one_of_all(tmp_path):
     assert all((tmp_path / "run" / f"seed-{seed}" / "report.html").is_file() for seed in range(3))
 
 
+@pytest.mark.slow
 def test_a_schedule_that_began_anew_is_told(tmp_path):
     page = report_without_plots(tmp_path, "--restarts", "1", "2")
     assert "a new learning rate schedule after epoch 1 and 2." in page.text

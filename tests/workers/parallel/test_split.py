@@ -265,6 +265,7 @@ def test_what_does_not_go_together(flags, words, tmp_path, capsys):
     assert words in refused(capsys, main.main(arguments(tmp_path, *SPLIT, "--dtype", "float32", *flags)))
 
 
+@pytest.mark.fast_cases(4)
 @pytest.mark.filterwarnings("ignore:--microbatches 1 is less than --stages 2")
 @pytest.mark.parametrize(
     ("settings", "world", "words"),
