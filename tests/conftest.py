@@ -170,7 +170,7 @@ def pytest_runtest_call(item):
     """Measure the CPU time of a test and its processes, unless it is marked as slow."""
     before = sum(os.times()[:4])
     result = yield
-    if not item.get_closest_marker("slow"):
+    if not item.get_closest_marker("slow") and not item.get_closest_marker("browser"):
         item.user_properties.append(("cpu_seconds", sum(os.times()[:4]) - before))
     return result
 

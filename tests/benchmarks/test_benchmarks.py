@@ -102,6 +102,7 @@ def failing_build():
     return measure
 
 
+@pytest.mark.slow
 def test_a_failing_process_says_why():
     with Probe(failing_build) as probe, pytest.raises(RuntimeError, match="ValueError: too bad"):
         probe("too bad")

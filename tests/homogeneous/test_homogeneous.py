@@ -187,6 +187,7 @@ def test_an_environment_passes_both_checks(small):
     assert env.action_masks().all()
 
 
+@pytest.mark.slow
 def test_the_agent_learns_again_what_it_learned(tmp_path, capsys):
     pytest.importorskip("stable_baselines3")
     flags = [*SMALL, "--results_dir", str(tmp_path), "--policies", "random", "--episodes", "9", "--side_by_side", "3"]

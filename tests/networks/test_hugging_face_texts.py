@@ -56,10 +56,11 @@ def decoder(tmp_path_factory, transformers, tokenizers):
 def reviews(tmp_path):
     draw = np.random.default_rng(0)
     lines = ["text,label"]
-    for _ in range(120):
+    for number in range(120):  # it keeps the texts from being copies
         label = int(draw.integers(2))
         word = draw.choice(["bad", "dull"] if label else ["good", "fine"])
-        lines.append(f"the {draw.choice(['film', 'plot', 'story'])} was {word},{'poor' if label else 'great'}")
+        subject = draw.choice(["film", "plot", "story"])
+        lines.append(f"the {subject} was {word} {number},{'poor' if label else 'great'}")
     (tmp_path / "data").mkdir()
     (tmp_path / "data" / "reviews.csv").write_text("\n".join(lines))
     return tmp_path / "data"
@@ -163,5 +164,5 @@ def test_texts_are_explained_under_a_frozen_network(encoder, reviews, tmp_path, 
     for asked in ([3], tmp_path / "new.txt"):
         assert len(run.explain(asked)) == 10
         [query] = json.loads((run.folder / "explain.json").read_text())["queries"]
-        assert query["text"].split()[::2] == ["the", "was"]
+        assert query["text"].split()[::2] == ["the", "was", "[UNK]"]
     assert query["text"] == "the plot was dull"

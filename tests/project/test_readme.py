@@ -34,7 +34,7 @@ TYPED = sorted({in_one_line(found) for page in PAGES for found in COMMAND.findal
 NAMES = "NAME|IMAGES|REVIEWS|TEXTS|PATIENTS|PICTURES|SERIES|SOUND|CIFAR|FASHION|HOST|FILE|FOLDER"
 PLACEHOLDERS = re.compile(rf"\b({NAMES})\b")
 # What a user's folder holds, or a recorded run: these flags name something that is not here.
-ELSEWHERE = ("--config", "--resume", "--stage1_dir")
+ELSEWHERE = ("--config", "--corrections", "--resume", "--stage1_dir")
 
 
 @pytest.fixture

@@ -42,17 +42,20 @@ class Group:
 
 
 def write_copies(job: Job, stage: Path) -> None:
-    """Write all groups of copies beside a stage 1, and a picture of the first ones into it."""
+    """Write all groups of copies beside a stage 1, and a picture of the first ones into it. Without copies, no file."""
     folder = RunFolder(stage)
     if not folder.is_stage1:
         return
     groups = list_groups(job)
+    if not groups:
+        folder.parent.copies_path.unlink(missing_ok=True)  # of an earlier run in this folder
+        return
     text = io.StringIO()
     rows = ([protect_cell(cell) for cell in row] for row in tabulate_groups(job, groups))
     csv.writer(text, lineterminator="\n").writerows([HEADER, *rows])
     with replaced(folder.parent.copies_path) as draft:
         draft.write_bytes(text.getvalue().encode(errors="replace"))
-    if groups and job.config.plots and has_images(job.dataset):
+    if job.config.plots and has_images(job.dataset):
         with replaced(folder.copies_picture_path) as draft:
             draw_groups(job.dataset, groups[:SHOWN_GROUPS]).save(draft, "PNG")
 

@@ -441,7 +441,7 @@ class Kill(Observer):
 @pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:scores of 'if' may be unreliable")
 @pytest.mark.filterwarnings("ignore:the model always gives the same answer")
-@pytest.mark.filterwarnings("ignore:only 4 validation samples")
+@pytest.mark.filterwarnings("ignore:only .* validation samples")
 @pytest.mark.parametrize("model", ["transformer", "gpt", "gpt_smooth"])
 def test_texts_go_all_the_way(tmp_path, model):
     """Train, kill, resume and replay to the same bits, and score by the methods that there are."""

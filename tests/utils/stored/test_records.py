@@ -51,6 +51,7 @@ def files_limited_to(size: int):
 # ---- JSON ---------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @given(json_values)
 @settings(max_examples=40, deadline=None)
 def test_json_round_trip_is_exact(tmp_path_factory, value):
