@@ -8,12 +8,13 @@ import pytest
 from decentralized.benchmarks.learning.sentences import main
 from decentralized.utils.errors import UsageError
 from decentralized.utils.hub import read_tokenizer
+from tests import import_beside_torchvision
 
 
 @pytest.mark.slow
 def test_ridge_on_minilm_is_within_a_point_of_logistic_regression(tmp_path):
     """In the mean of ten seeds: single ones differ by up to 1.75 points, which are 7 texts."""
-    pytest.importorskip("transformers")
+    import_beside_torchvision("transformers")
     if not os.path.isdir(folder := os.environ.get("BANKING77", "")):
         pytest.skip("BANKING77 names no folder")
     try:

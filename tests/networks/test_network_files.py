@@ -23,6 +23,7 @@ from decentralized.utils.registry import DATASETS
 from decentralized.utils.stored.formats import FORMAT
 from decentralized.utils.stored.run_files import read_predictions
 from decentralized.utils.torchvision_shim import torchvision
+from tests import import_beside_torchvision
 from tests.networks.test_networks import states_equal
 
 pytestmark = pytest.mark.numpy1  # also runs with NumPy 1
@@ -254,7 +255,7 @@ def test_pretrained_weights_that_cannot_be_had(hub):
 @pytest.mark.slow
 @pytest.mark.parametrize(("channels", "mean"), [(3, (0.485, 0.456, 0.406)), (1, (0.449,))])
 def test_networks_of_timm_start_from_their_published_weights(channels, mean):
-    pytest.importorskip("timm")
+    import_beside_torchvision("timm")
     try:
         model = load_model("timm:resnet18.a1_in1k", 1000, (channels, 64, 64), pretrained=True, seed=0)
     except UsageError as error:
@@ -276,7 +277,7 @@ def test_networks_of_timm_start_from_their_published_weights(channels, mean):
     ("resnet19", r"Did you mean 'resnet18'\? Choose from: (\w+, ){19}\w+ and 1?,?\d+ more"),
 ])  # fmt: skip
 def test_names_that_timm_does_not_know(name, words):
-    pytest.importorskip("timm")
+    import_beside_torchvision("timm")
     with pytest.raises(UsageError, match=words):
         load_model(f"timm:{name}", 10, (3, 224, 224), pretrained=True)
 

@@ -335,7 +335,7 @@ def test_images_that_are_normalized_otherwise_are_not_cut_off(tmp_path):
 @pytest.fixture
 def of_timm(tmp_path, monkeypatch):
     """Return a tiny network of timm, whose published weights are those in the folder of the test."""
-    timm = pytest.importorskip("timm")
+    timm = import_beside_torchvision("timm")
     network = timm.create_model("test_vit.r160_in1k").eval()
     timm.models.save_for_hf(network, tmp_path, safe_serialization=True)
     create, weights = timm.create_model, {"file": str(tmp_path / "model.safetensors")}

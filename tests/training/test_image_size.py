@@ -8,6 +8,7 @@ import decentralized as dl
 from decentralized import main
 from decentralized.networks.input_size import read_input_size
 from decentralized.utils.stored.run_files import read_json
+from tests import import_beside_torchvision
 from tests.command import refused
 from tests.networks.test_published_networks import publish
 from tests.peers.teams import SmallTeam
@@ -76,7 +77,7 @@ def test_owners_whose_images_differ_among_and_between_them(tmp_path, network):
 
 
 def test_libraries_tell_the_size_without_a_download():
-    pytest.importorskip("timm")
+    import_beside_torchvision("timm")
     sizes = {
         "resnet18": 224, "torchvision:inception_v3": 299, "timm:test_vit.r160_in1k": 160, "timm:resnet18": 224,
         "mlp": None,

@@ -140,7 +140,7 @@ def train_run(top):
 @pytest.fixture(scope="module")
 def exported(tmp_path_factory):
     """Export all. Return their folder, what a consumer found, and the models with the inputs that it was given."""
-    pytest.importorskip("timm")
+    import_beside_torchvision("timm")
     top = tmp_path_factory.mktemp("folders")
     folder, files = top / "given", write_images(top)
     models = {name: make_trained(top / "source", name) for name in CASES}
