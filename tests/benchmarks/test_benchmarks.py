@@ -393,7 +393,7 @@ def test_waits_are_counted_by_place():
 
 
 def test_a_command_is_timed_in_process(tmp_path, monkeypatch):
-    monkeypatch.setattr("training.trainer.Trainer", training_trainer.Trainer)  # it is replaced: put it back
+    monkeypatch.setattr(training_trainer, "Trainer", training_trainer.Trainer)  # it is replaced: put it back
     flags = ["--model", "mlp", "--max_train", "200", "--epochs", "1", "--no-plots", "--quiet", "--device", "cpu"]
     answer = gpu_probes.command_times([*flags, "--results_dir", str(tmp_path)])("run", False)
     assert 0 < answer["training"] < answer["command"] and answer["busy"] == 0

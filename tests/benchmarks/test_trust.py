@@ -90,12 +90,14 @@ def test_what_a_stopped_one_has_retrained_is_kept(tmp_path, monkeypatch):
         retrained.append(len(masks_Mn))
         return real(job, rounds, masks_Mn, *rest)
 
-    monkeypatch.setattr("training.scoring.audit.compare_mask_with_removal", lambda *_: None)
-    monkeypatch.setattr("training.scoring.audit.train_replicas", stops_in_the_second_audit)
+    monkeypatch.setattr("decentralized.training.scoring.audit.compare_mask_with_removal", lambda *_: None)
+    monkeypatch.setattr("decentralized.training.scoring.audit.train_replicas", stops_in_the_second_audit)
     assert trust.main(words) == 130
     [kept] = (tmp_path / "trust.jsonl.runs").glob("*/seconds.json")
     seconds = json.loads(kept.read_text())
-    monkeypatch.setattr("training.scoring.audit.train_replicas", lambda *a: retrained.append(len(a[2])) or real(*a))
+    monkeypatch.setattr(
+        "decentralized.training.scoring.audit.train_replicas", lambda *a: retrained.append(len(a[2])) or real(*a)
+    )
     assert trust.main(words) == 0
     assert sum(retrained) == 2 * 5  # the whole run and four groups, of 1 and of 5 %
     assert json.loads((tmp_path / "trust.jsonl").read_text())["seconds"] == seconds
