@@ -128,8 +128,8 @@ def clean_labels(config: PruningConfig, action: str) -> dict[str, Any]:
 
 def publish_check(check: LabelCheck, has_plots: bool, shown: int = 0) -> None:
     """Write the results of a check, and print the verdict and so many samples."""
-    from decentralized.api.label_results import write_results
     from decentralized.training.labels.earlier_corrections import tabulate_for_review
+    from decentralized.training.labels.label_results import write_results
 
     table = tabulate_for_review(check)
     record = write_results(check, table, has_plots, has_review=True)

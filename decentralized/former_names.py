@@ -23,6 +23,7 @@ TOP_LEVEL = {
     "utils", "valuation", "visualization", "workers",
 }  # fmt: skip
 MOVED = {  # since version 0.1, inside the package; modules of a package that moved are found there
+    "api.label_results": "training.labels.label_results",
     "api.model_object": "training.prediction.model_object",
     "arguments": "api.keywords",
     "benchmarks.algorithms": "benchmarks.learning.algorithms",

@@ -25,7 +25,6 @@ from decentralized.api.inputs.new_inputs import find_files, find_texts, make_inp
 from decentralized.api.inputs.user_data import GivenData, read_names
 from decentralized.api.inputs.user_series import forecast_series
 from decentralized.api.keywords import make_arguments, name_keywords
-from decentralized.api.label_results import write_results
 from decentralized.api.own_ideas import ask_for_method, name_method, register_ideas
 from decentralized.api.stored_answers import check_answers
 from decentralized.api.user_network import restore_network
@@ -34,6 +33,7 @@ from decentralized.training.core.frozen_features import take_raw_features
 from decentralized.training.export import export_model
 from decentralized.training.labels.earlier_corrections import list_corrections, tabulate_for_review
 from decentralized.training.labels.label_check import check_labels
+from decentralized.training.labels.label_results import write_results
 from decentralized.training.prediction.model_object import Model
 from decentralized.training.prediction.trained_model import TrainedModel, open_model
 from decentralized.training.scoring.audit import audit

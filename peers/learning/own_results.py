@@ -15,7 +15,6 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from decentralized.api.label_results import write_results
 from decentralized.data.display import describe_inputs, texts_of
 from decentralized.peers.learning.own_rounds import count_rounds
 from decentralized.peers.learning.team_job import TeamJob, isolate_job
@@ -23,6 +22,7 @@ from decentralized.peers.learning.team_result import Ending
 from decentralized.peers.learning.team_ridge import sum_shard
 from decentralized.training.labels.label_check import check_labels
 from decentralized.training.labels.label_listing import tabulate_labels
+from decentralized.training.labels.label_results import write_results
 from decentralized.training.labels.model_outputs import OTHER_SUMS
 from decentralized.training.measuring.final_result import FEWEST_TO_COMPARE, measure_lead, save_result
 from decentralized.training.scoring.stage1 import FinishedRun, has_rows

@@ -23,12 +23,13 @@ FOLDERS = """
     data/corrections data/preparation data
     communication attribution networks/architectures networks workers/engines workers workers/parallel
     training/core training/prediction training/exporting training/protocols training/setup training/storage
-    training/measuring training/remote training training/scoring training/labels training/stage2
-    visualization/drawing visualization/reading visualization/plots visualization/report
-    visualization valuation homogeneous/report homogeneous ledger/signing ledger/checking ledger/payment ledger
+    training/measuring training/remote training training/scoring
+    visualization/drawing visualization/reading visualization/plots visualization/report visualization
+    training/labels training/stage2
+    valuation homogeneous/report homogeneous ledger/signing ledger/checking ledger/payment ledger
     federated federated/app
-    decentralized/api/inputs decentralized/api/modules decentralized/api
     peers/links peers/exchange peers/agreement peers/learning peers
+    decentralized/api/inputs decentralized/api/modules decentralized/api
     decentralized
     benchmarks benchmarks/learning benchmarks/scores benchmarks/speed benchmarks/device benchmarks/simulators
     benchmarks/applications benchmarks/labels benchmarks/pruning

@@ -8,6 +8,7 @@
     equal_samples.py    equal samples with different labels
     value_outliers.py   values: which ones are far from the prediction
     label_check.py      the ranking of a run; label_listing.py has it as a table and in words
+    label_results.py    the files that hold the ranking
 
 Only the first of these steps reads inputs, and an owner needs its own samples and the models for it. The others fit a
 few numbers by sums over samples. docs/manual/wrong-labels.md describes the method.

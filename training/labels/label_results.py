@@ -1,4 +1,4 @@
-"""Write the results of a check of labels into the folder of its run, for the command and for ``Run.check_labels``."""
+"""Write the results of a check of labels into the folder of its run, for the command, ``Run`` and real owners."""
 
 from __future__ import annotations
 
