@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from decentralized.utils.config.parser import Parser
 from decentralized.utils.process.command import command
+from decentralized.utils.wording import count_noun, format_bytes
 
 
 @command
@@ -21,9 +22,10 @@ def main(argv: list[str]) -> None:
     from decentralized.data.cache import default_cache_dir
 
     def describe(files: list[space.CachedFile]) -> str:
-        return f"{space.format_size(sum(file.size for file in files))} in {len(files):,} file{'s' * (len(files) != 1)}"
+        total_size = sum(file.size for file in files)
+        return f"{format_bytes(total_size)} in {count_noun(len(files), 'file')}"
 
-    limit = space.format_size(space.read_limit())
+    limit = format_bytes(space.read_limit())
     if clear:
         files = space.list_features() + (space.list_data_sets() if clear == "all" else [])
         for file in files:

@@ -11,9 +11,14 @@ from pathlib import Path
 
 from decentralized.data.cache import default_cache_dir
 from decentralized.utils.errors import UsageError
+from decentralized.utils.wording import format_bytes
 
-LIMIT_VARIABLE, DEFAULT_GB = "DECENTRALIZED_FEATURE_CACHE_GB", 10.0
-FEATURES, DATA_SETS = r"[0-9a-f]{64}\.safetensors", r".+-[0-9a-f]{16}\.safetensors"  # names of files
+LIMIT_VARIABLE = "DECENTRALIZED_FEATURE_CACHE_GB"
+DEFAULT_GB = 10.0
+FEATURES = r"[0-9a-f]{64}\.safetensors"  # the name of a file of features
+DATA_SETS = r".+-[0-9a-f]{16}\.safetensors"  # the name of a file of a decoded data set
+
+format_size = format_bytes  # the released name
 
 
 @dataclass(frozen=True, order=True)
@@ -71,9 +76,3 @@ def make_room(path: Path, size: int) -> None:
         with contextlib.suppress(OSError):  # Windows deletes no file that is in use
             file.path.unlink(missing_ok=True)
             excess -= file.size
-
-
-def format_size(size: int) -> str:
-    """Return a number of bytes as people read it."""
-    unit, name = (1e9, "GB") if size >= 1e9 else (1e6, "MB") if size >= 1e6 else (1e3, "kB")
-    return f"{size / unit:,.1f} {name}".replace(".0 ", " ")

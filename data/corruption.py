@@ -12,8 +12,8 @@ from typing import Any
 import torch
 from torch import Tensor
 
+from decentralized.data.bad_workers import bad_workers
 from decentralized.data.dataset_loader import Dataset
-from decentralized.utils.bad_workers import bad_workers
 from decentralized.utils.errors import UsageError
 from decentralized.utils.random import integers, permutations, uniform
 

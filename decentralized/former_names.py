@@ -219,6 +219,7 @@ MOVED = {  # since version 0.1, inside the package; modules of a package that mo
     "training.write": "training.prediction.text_output",
     "utils.args": "utils.config",
     "utils.awaited": "utils.process.pending_results",
+    "utils.bad_workers": "data.bad_workers",
     "utils.carried": "training.protocols.recurrence",
     "utils.checked": "utils.stored.checked_json",
     "utils.columns": "data.tables.cell_values",

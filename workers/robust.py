@@ -28,7 +28,7 @@ import torch.nn.functional as F
 from scipy import sparse
 from torch import Tensor
 
-from decentralized.utils.bad_workers import bad_workers
+from decentralized.data.bad_workers import bad_workers
 from decentralized.utils.process import devices
 from decentralized.utils.process.devices import send
 from decentralized.utils.random import derive_seed

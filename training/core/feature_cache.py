@@ -18,10 +18,11 @@ import torch
 from torch import Tensor, nn
 
 from decentralized.data.cache import warn_damaged
-from decentralized.data.cache_space import LIMIT_VARIABLE, format_size, locate_features, make_room, read_limit
+from decentralized.data.cache_space import LIMIT_VARIABLE, locate_features, make_room, read_limit
 from decentralized.data.core.batches import Samples
 from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.stored.tensor_files import read_tensors, write_tensors
+from decentralized.utils.wording import format_bytes
 
 OF_SPREAD, OF_SIZE = 1e-4, 1e-5  # rounding: shares of a feature's deviation over the probes, and of the size of all
 HEADER = 1024  # bytes of a file beside its tensors, at most
@@ -73,7 +74,7 @@ def write_features(key: str, features: Mapping[str, Tensor]) -> bool:
     """Keep features in the cache, and return whether they are. Warn where they exceed its limit, or where nothing can
     be written."""
     file, size, limit = locate_features() / f"{key}.safetensors", count_bytes(features), read_limit()
-    reason = f"their {format_size(size)} exceed the limit of {format_size(limit)}: raise {LIMIT_VARIABLE}"
+    reason = f"their {format_bytes(size)} exceed the limit of {format_bytes(limit)}: raise {LIMIT_VARIABLE}"
     if size <= limit:
         try:
             make_room(file, size)

@@ -1,0 +1,31 @@
+"""Numbers in messages, pages and plots: a count with its noun, and a number of bytes with its unit."""
+
+from __future__ import annotations
+
+BYTE_UNITS = ("B", "kB", "MB", "GB", "TB")
+
+
+def count_noun(count: float, noun: str, plural: str | None = None) -> str:
+    """Return a count with its noun: '1 value', '1,200 values', '0.5 epochs'.
+
+    Pass ``plural`` where it is not the noun with an s: ``count_noun(3, "class", "classes")``.
+    """
+    number = f"{int(count):,}" if float(count).is_integer() else f"{count:,g}"
+    return f"{number} {inflect_noun(count, noun, plural)}"
+
+
+def inflect_noun(count: float, noun: str, plural: str | None = None) -> str:
+    """Return the singular or plural that fits a count, for a sentence that omits the number or formats it itself."""
+    if count == 1:
+        return noun
+    return plural or f"{noun}s"
+
+
+def format_bytes(count: float) -> str:
+    """Return a number of bytes with three significant digits and a decimal unit: '512 B', '1.5 kB', '1 MB'."""
+    amount = float(f"{count:.3g}")  # round before choosing the unit, so that 999,900 bytes are 1 MB
+    for unit in BYTE_UNITS[:-1]:
+        if amount < 1000:
+            return f"{amount:g} {unit}"
+        amount /= 1000
+    return f"{amount:,g} {BYTE_UNITS[-1]}"
