@@ -325,7 +325,10 @@ MOVED_APART = {  # where a module's names went that did not move with the rest: 
     "utils.recorded": "utils.config.legacy",
     "utils.records": "former_code",
     "visualization.class_plots": "visualization.reading.run_records",
+    "visualization.grid": "visualization.reading.run_names",
+    "visualization.paper_columns": "visualization.reading.varied_settings",
     "visualization.report.rooms": "homogeneous.report.page",
+    "visualization.runs": "visualization.reading.run_rows visualization.reading.run_names visualization.run_table",
 }
 
 

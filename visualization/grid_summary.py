@@ -24,28 +24,15 @@ from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import PathLike, read_record
 from decentralized.visualization.drawing.measures import Measure, number_axis
 from decentralized.visualization.drawing.style import LONGEST_LABEL, category, note, plain, save, styled
-from decentralized.visualization.runs import Row, rows_of, table, write_index
+from decentralized.visualization.reading.run_names import spell_flag
+from decentralized.visualization.reading.run_rows import Row, rows_of
+from decentralized.visualization.run_table import table, write_index
 
 MOST_PANELS = 6
 MOST_LINES = 28
 MOST_TICKS = 9  # values with a label at the axis
 LONGEST_VALUE = 34  # letters of a name at the axis
 RATES = ("lr", "server_lr", "outer_lr", "wd")  # always on a logarithmic axis
-WORDS = {  # what flags set, where their names do not say it
-    "alpha": "Dirichlet concentration",
-    "dataset_name": "data set",
-    "flip_labels": "flipped labels",
-    "kept": "samples kept",
-    "lr": "learning rate",
-    "max_train": "training samples",
-    "mode": "graph",
-    "model": "network",
-    "num_workers": "number of workers",
-    "outer_lr": "outer learning rate",
-    "protocol": "algorithm",
-    "server_lr": "learning rate of the server",
-    "wd": "weight decay",
-}
 
 
 def sum_up(folder: PathLike, plots: bool = True) -> list[str]:
@@ -164,11 +151,6 @@ def draw_grid(axes: dict[str, list[str]], points: list[tuple[dict[str, str], Row
         title += f"; left out: {unfinished} unfinished run{'s' * (unfinished > 1)}"
     figure.suptitle(textwrap.fill(title, round(12 * figure.get_figwidth())), x=0.01, ha="left", fontsize=11)
     return figure
-
-
-def spell_flag(name: str) -> str:
-    """Return what a flag sets, in words."""
-    return WORDS.get(name, name.replace("_", " "))
 
 
 def _draw_numbers(axes: Axes, every: list[_Series], values: list[str], number_V: np.ndarray, is_log: bool) -> None:

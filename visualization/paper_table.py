@@ -5,39 +5,24 @@ Names, paths and settings are users' text and may hold any letter; none of them 
 
 from __future__ import annotations
 
-import dataclasses
 import math
 import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.run_files import write_atomically
 from decentralized.utils.stored.run_result import spell_metric
-from decentralized.utils.user_code import is_own
-from decentralized.visualization.grid_summary import spell_flag
-from decentralized.visualization.paper_columns import choose_columns, has_effect, list_left_out
+from decentralized.visualization.paper_columns import choose_columns
+from decentralized.visualization.reading.run_names import name_data, spell_flag, spell_settings
+from decentralized.visualization.reading.run_rows import FIGURES, Row, find_best, group_comparable
 from decentralized.visualization.reading.stage_groups import add_progress
-from decentralized.visualization.runs import (
-    FIGURES,
-    Row,
-    find_best,
-    group_comparable,
-    name_data,
-    number_alike,
-    read_columns,
-    shorten_path,
-    spell_column,
-    spell_setting,
-)
+from decentralized.visualization.reading.varied_settings import list_left_out
+from decentralized.visualization.run_table import read_columns, spell_column
 
 DIGITS = 4  # significant ones of the largest result; accuracies have two decimals of a percentage
 UNKNOWN = "–"
-PATHS = {  # settings that may name a file or a folder
-    flag.name for flag in dataclasses.fields(PruningConfig) if re.search("FILE|FOLDER", flag.metadata["metavar"] or "")
-}
 
 # A file that a paper reads with \input begins after \documentclass, which LaTeX has redefined by then.
 LATEX_START = r"""% \input{%NAME%} in a paper that loads booktabs, or compile this file alone.
@@ -119,11 +104,9 @@ def _spell_column(rows: Sequence[Row], column: str) -> list[str]:
     """Return the heading of a column, and then its text for each run."""
     if column == "result":
         return _spell_results(rows)
-    if column in ("run", "data", *FIGURES):
+    if column in ("run", "run_name", "data", *FIGURES):
         return spell_column(rows, column)
-    values = [row.config.get(column) if has_effect(row, column) else None for row in rows]
-    texts = [_spell_value(column, value) for value in values]
-    return [spell_flag(column), *number_alike(texts, list(map(spell_setting, values)))]
+    return [spell_flag(column), *spell_settings(rows, column)]
 
 
 def _spell_results(rows: Sequence[Row]) -> list[str]:
@@ -140,19 +123,6 @@ def _spell_results(rows: Sequence[Row]) -> list[str]:
 def _name_metric(name: str, unit: str) -> str:
     units = "%" if name == "accuracy" else unit
     return f"test {spell_metric(name)}" + f" ({units})" * bool(units)
-
-
-def _spell_value(name: str, value: object) -> str:
-    """Return a setting for a reader, without the folders of a file or of own code."""
-    if isinstance(value, bool):
-        return "yes" if value else "no"
-    if isinstance(value, list):
-        return " ".join(_spell_value(name, one) for one in value)
-    if isinstance(value, str) and value.startswith("hf:"):  # hf:OWNER/NAME, or a folder
-        return value if re.fullmatch(r"hf:\w[\w.-]*(/[\w.-]+)?", value) else f"hf:{shorten_path(value[3:])}"
-    if isinstance(value, str) and (name in PATHS or is_own(value)):
-        return shorten_path(value)
-    return spell_setting(value)
 
 
 def _spell_result(row: Row, alike: Sequence[Row]) -> str:

@@ -102,7 +102,7 @@ def test_mixed_runs_are_compact_and_compete_on_their_data(tmp_path):
     [({}, {"model": "resnet9_pooled", "lr": 0.1}, ["Network"]),
      ({}, {"model": "resnet9_pooled", "lr": 0.3}, ["Network", "Learning rate"]),
      ({"protocol": "gossip"}, {"protocol": "fedavg", "mode": "all"}, ["Algorithm"]),
-     ({}, {"seed": 1}, ["Seed"]), ({"threads": 1}, {"threads": 2}, ["Run"])],
+     ({}, {"seed": 1}, ["Seed"]), ({"threads": 1}, {"threads": 2}, ["Threads"]), ({}, {}, ["Run"])],
 )  # fmt: skip
 def test_what_tells_two_runs_apart(tmp_path, one, other, head):
     rows = [make_unnamed(0.5, **one), make_unnamed(0.6, **other)]

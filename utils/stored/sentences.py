@@ -161,6 +161,53 @@ def describe_privacy(found: Mapping[str, Any]) -> str:
 
 # ---- pruning --------------------------------------------------------------------------------------------------------
 
+SHORT_METHODS = {
+    "cascade": "Cascade",
+    "dice": "DICE",
+    "delete": "Delete",
+    "if": "IF",
+    "noprune": "no pruning",
+    "drop": "wrong labels dropped",
+    "relabel": "wrong labels replaced",
+}
+SELECTIONS = {"cover": "cover", "grow": "grown", "top": "top"}  # by the value of --selection
+UNSCORED = ("random", "noprune", *CLEANINGS)  # prunings in which no score has a say
+
+
+def spell_method(method: str) -> str:
+    """Return the short name of a method for legends, tables and verdicts, such as "IF"."""
+    return SHORT_METHODS.get(method, method)
+
+
+def spell_selection(selection: str) -> str:
+    """Return a value of ``--selection`` as legends, tables and verdicts name it."""
+    return SELECTIONS.get(selection, selection)
+
+
+def get_selection(pruning: Mapping[str, Any]) -> str | None:
+    """Return the selection of a pruning; None where no scores select. A record that names none means ``top``."""
+    if pruning.get("algorithm") in (None, *UNSCORED):
+        return None
+    return str(pruning.get("selection") or "top")
+
+
+def name_pruning(pruning: Mapping[str, Any]) -> str:
+    """Return the method of a pruning or a comparison with its selection, such as "IF (cover)" or "DICE (top) in 2
+    steps"."""
+    name = spell_method(pruning["algorithm"])
+    if selection := get_selection(pruning):
+        name += f" ({spell_selection(selection)})"
+    if pruning.get("steps", 1) > 1:
+        name += f" in {pruning['steps']} steps"
+    if pruning.get("folds", 1) > 1:
+        name += f" by {pruning['folds']} folds"
+    return name
+
+
+def format_share(share: float) -> str:
+    """Return a share of the samples as a percentage."""
+    return f"{100 * share:.4g} %"
+
 
 def describe_pruning_method(pruning: Mapping[str, Any]) -> str:
     """Return the method of a pruning with its selection, and in how many steps and by how many folds where there are

@@ -1,0 +1,180 @@
+"""Name runs by the settings in which they differ, for legends and tables."""
+
+from __future__ import annotations
+
+import dataclasses
+import re
+from collections.abc import Sequence
+from typing import Any
+
+from decentralized.utils.config.pruning_flags import PruningConfig
+from decentralized.utils.files import PathLike
+from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.sentences import format_share, name_pruning
+from decentralized.utils.stored.stage_folders import seeds_or_stage
+from decentralized.utils.user_code import is_own, short
+from decentralized.visualization.reading.run_rows import Row, number_data, read_row
+from decentralized.visualization.reading.varied_settings import (
+    are_distinct,
+    choose_settings,
+    get_effective_setting,
+    spell_setting,
+)
+
+READERS = ("imagefolder", "audiofolder", "timeseries", "text", "table")  # they say what kind of data, not which
+PATHS = {  # settings that may name a file or a folder
+    flag.name for flag in dataclasses.fields(PruningConfig) if re.search("FILE|FOLDER", flag.metadata["metavar"] or "")
+}
+DEFAULT_FOLDER = re.compile(r".+_.+_.+\d_.+_seed-?\d+(_replay)?")  # data, network, graph and workers, partition, seed
+GRAPHS = {"all": "all-to-all", "exponential_one_peer": "one-peer exponential"}
+WORDS = {  # what flags set, where their names do not say it
+    "alpha": "Dirichlet concentration",
+    "dataset_name": "data set",
+    "flip_labels": "flipped labels",
+    "kept": "samples kept",
+    "lr": "learning rate",
+    "max_train": "training samples",
+    "mode": "graph",
+    "model": "network",
+    "num_workers": "number of workers",
+    "outer_lr": "outer learning rate",
+    "protocol": "algorithm",
+    "server_lr": "learning rate of the server",
+    "wd": "weight decay",
+}
+PHRASES = {  # settings that a legend does not write as "name value"
+    "model": "{}",
+    "protocol": "{}",
+    "num_workers": "{} workers",
+    "lr": "lr {}",
+    "alpha": "alpha {}",
+    "kept": "{} kept",
+}
+UNCLEAR_GRAPHS = ("base", "random", "file", "nearest")  # these names need the word "graph"
+
+
+def name_runs(folders: Sequence[PathLike]) -> list[str]:
+    """Return a different name for each folder, made of the settings that differ: "ring", "all-to-all".
+
+    A folder is a stage, a run or a run of several seeds; a run stands for its stage 1. A stage 2 is named with its
+    pruning, as in "ring, IF (cover), 50 % kept". Runs with equal settings keep the names of their folders.
+    """
+    rows = []
+    for folder in folders:
+        stage = RunFolder(seeds_or_stage(folder)[0].resolve())
+        run = stage.parent.parent if stage.parent.is_seed else stage.parent
+        rows.append(read_row(run.path.name, run.path, [stage]))
+    return name_rows(rows)
+
+
+def name_rows(rows: Sequence[Row]) -> list[str]:
+    """Return a different name for each row, as :func:`name_runs` does."""
+    settings = choose_settings(rows)
+    columns = [_phrase_setting(rows, name) for name in settings]
+    if not are_distinct(rows, settings):
+        columns.insert(0, _name_folders(rows))
+    if not columns:  # a single run
+        columns = [name_data(rows), _phrase_setting(rows, "model"), _phrase_setting(rows, "mode")]
+    names = [", ".join(filter(None, parts)) or "default" for parts in zip(*columns, strict=True)]
+    return number_alike(names, range(len(rows)))
+
+
+def _name_folders(rows: Sequence[Row]) -> list[str]:
+    """Return the last part of each run's path that is not the same for all; empty where they are one run."""
+    paths = [row.folder.parts[::-1] for row in rows]
+    for parts in zip(*paths, strict=False):
+        if len(set(parts)) > 1:
+            return list(parts)
+    return [""] * len(rows)
+
+
+def _phrase_setting(rows: Sequence[Row], name: str) -> list[str]:
+    """Return for each run a setting as a part of its name; empty where the run does not have it."""
+    if name == "data":
+        return name_data(rows)
+    texts = spell_settings(rows, name)
+    return [_phrase_value(name, text) if text else "" for text in texts]
+
+
+def _phrase_value(name: str, text: str) -> str:
+    if name == "pruning":
+        return "all samples" if text == "none" else text
+    if name == "mode":
+        return f"{text} graph" if text in UNCLEAR_GRAPHS else text
+    if name == "epochs":
+        return "1 epoch" if text == "1" else f"{text} epochs"
+    if name in PHRASES:
+        return PHRASES[name].format(text)
+    if text in ("yes", "no"):
+        return spell_flag(name) if text == "yes" else f"not {spell_flag(name)}"
+    return f"{spell_flag(name)} {text}"
+
+
+def get_given_name(row: Row) -> str:
+    """Return the name that a user gave a run; empty where the name was made of its settings, as in a grid."""
+    if DEFAULT_FOLDER.fullmatch(row.folder.name) or RunFolder(row.folder).parent.grid_path.is_file():
+        return ""
+    return re.sub(r" stage2_\S+$", "", row.name)
+
+
+def spell_settings(rows: Sequence[Row], name: str) -> list[str]:
+    """Return for each run a setting as a reader expects it; empty where it does not apply to the run."""
+    if name == "pruning":
+        return [_spell_pruning(row) for row in rows]
+    values = [get_effective_setting(row, name) for row in rows]
+    texts = [_spell_value(name, value) for value in values]
+    return number_alike(texts, [spell_setting(value) for value in values])
+
+
+def _spell_pruning(row: Row) -> str:
+    method = row.config.get("pruning")
+    if method is None:
+        return "none"
+    return name_pruning({"algorithm": str(method), "selection": row.config.get("selection")})
+
+
+def _spell_value(name: str, value: object) -> str:
+    """Return a setting for a reader, without the folders of a file or of own code."""
+    if isinstance(value, bool):
+        return "yes" if value else "no"
+    if isinstance(value, list):
+        return " ".join(_spell_value(name, one) for one in value)
+    if name == "kept" and isinstance(value, int | float):
+        return format_share(value)
+    if not isinstance(value, str):
+        return spell_setting(value)
+    if value.startswith("hf:"):  # hf:OWNER/NAME, or a folder
+        return value if re.fullmatch(r"hf:\w[\w.-]*(/[\w.-]+)?", value) else f"hf:{shorten_path(value[3:])}"
+    if name in PATHS or is_own(value):
+        return shorten_path(value)
+    return GRAPHS.get(value, value) if name == "mode" else value
+
+
+def spell_flag(name: str) -> str:
+    """Return what a flag sets, in words."""
+    return WORDS.get(name, name.replace("_", " "))
+
+
+def shorten_path(path: str) -> str:
+    """Return the name of a file or folder without the folders above it."""
+    return short(path.rstrip("/\\"))
+
+
+def number_alike(names: Sequence[str], keys: Sequence[Any]) -> list[str]:
+    """Return the names, with (1), (2), ... where one name stands for several keys."""
+    meant: dict[str, set[Any]] = {}
+    for name, key in zip(names, keys, strict=True):
+        meant.setdefault(name, set()).add(key)
+    pairs = zip(names, keys, strict=True)
+    return [f"{name} ({sorted(meant[name]).index(key) + 1})" if len(meant[name]) > 1 else name for name, key in pairs]
+
+
+def name_data(rows: Sequence[Row]) -> list[str]:
+    """Return for each run a name of its data without a path. Different data have different names."""
+    numbers, names = number_data(rows), dict[int, str]()
+    for number, (name, path) in sorted(zip(numbers, (row.source for row in rows), strict=True)):
+        file = shorten_path(path).strip(".") and shorten_path(path)
+        if is_own(name):
+            name = ", ".join(filter(None, (short(name), file)))
+        names.setdefault(number, file if file and name in READERS else name)
+    return number_alike([names[number] for number in numbers], numbers)
