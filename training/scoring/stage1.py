@@ -263,8 +263,11 @@ def check_scorable(config: PruningConfig) -> None:
         if is_of_user(INFLUENCE, method):
             load_method(method)
             label_method(config, method)
-    if config.selection == "cover" and (kind := load_data(config).task.kind) not in KINDS:
-        raise UsageError(f"--selection cover needs classes, findings or values, but the task is {kind}: use top.")
+    if config.selection not in (None, "top") and (kind := load_data(config).task.kind) not in KINDS:
+        raise UsageError(
+            f"--selection {config.selection} needs classes, multi-label or regression targets, but the task is {kind}: "
+            "use top."
+        )
     if config.if_backend == "pydvl" and IF.counts(config):
         load_ekfac()
     if config.edges and not load_protocol(config).has_edges:
