@@ -1,24 +1,59 @@
 """The one exception that means 'the user has to change something'.
 
-Entry points catch :class:`UsageError`, print its single line and exit with code 2 (no traceback).
+Entry points catch :class:`UsageError`, print its single line and exit with code 2 (no traceback). Code that treats
+some errors or warnings differently asks for their type, never for their words.
+
+Messages name flags as the command line does. The Python API shows them as keywords, and recognizes them by the words
+around them (decentralized/api/own_phrases.py). A flag that is computed, or has no word beside it in its string, goes
+through :func:`name_flag`.
 """
 
 from __future__ import annotations
 
 import difflib
 import importlib.util
+import re
 import sys
 from collections.abc import Iterable, Mapping
+from contextvars import ContextVar
 from pathlib import Path
 from typing import TypeVar
 
 T = TypeVar("T")
 MANY, SHOWN = 40, 20  # so many choices are not all listed, but the nearest ones
 LEDGER = ("cryptography", "securesystemslib")  # what signing and checking records needs
+FLAG = re.compile(r"(?<![\w-])--(?P<negation>no-)?(?P<name>\w+)")
+KEYWORDS = {"num_workers": "workers", "mode": "graph"}  # flags that have another name in the Python API
+IS_IN_API: ContextVar[bool] = ContextVar("is_in_api", default=False)  # a call of the Python API is running
 
 
 class UsageError(ValueError):
     """Bad input. The message is one line: what is wrong, and what to do about it."""
+
+
+class DamagedFile(UsageError):
+    """A file does not hold what this project writes into files of its kind."""
+
+
+class ConstantAnswerWarning(UserWarning):
+    """A trained model gives the same answer for all test samples."""
+
+
+def format_keyword(flag: re.Match[str]) -> str:
+    """Return the keyword of the Python API for a match of FLAG."""
+    keyword = KEYWORDS.get(flag["name"], flag["name"])
+    return f"{keyword}=False" if flag["negation"] else keyword
+
+
+def spell_flags(own_text: str) -> str:
+    """Return a text with its flags as the user writes them: as keywords in the Python API, and else unchanged. The text
+    must hold no name, path or value of the user's."""
+    return FLAG.sub(format_keyword, own_text) if IS_IN_API.get() else own_text
+
+
+def name_flag(name: str) -> str:
+    """Return a flag as the user writes it: ``lr`` is ``--lr`` on the command line, and ``lr`` in the Python API."""
+    return spell_flags(f"--{name}")
 
 
 def advise_extra(extra: str) -> str:

@@ -13,7 +13,7 @@ from functools import cache, partial
 from types import NoneType
 from typing import TYPE_CHECKING, Annotated, Any, TypeVar, get_args, get_origin, get_type_hints
 
-from decentralized.utils.errors import UsageError
+from decentralized.utils.errors import DamagedFile
 from decentralized.utils.files import PathLike, parse_json, read_bytes
 from decentralized.utils.stored.formats import check_format
 
@@ -27,9 +27,9 @@ LARGEST = 1e200  # figures beyond it are as good as infinite: the margins of a p
 BEYOND = 2**53  # whole numbers from here on are not exact in float64
 
 
-def damaged(path: PathLike, reason: str) -> UsageError:
+def damaged(path: PathLike, reason: str) -> DamagedFile:
     """The error for a record that cannot be read."""
-    return UsageError(f"{path} is damaged ({reason}): restore it, or write it again with --overwrite")
+    return DamagedFile(f"{path} is damaged ({reason}): restore it, or write it again with --overwrite")
 
 
 def read_json(path: PathLike) -> dict[str, Any]:
@@ -88,7 +88,7 @@ def _check_count(value: Any, least: int = 0) -> int:
 def _check_numbers(values: Any, is_known: bool = False, least: float = -math.inf, length: int | None = None) -> Array:
     import numpy as np
 
-    what = "a list of numbers" + f" of at least {least}" * (least > -math.inf)
+    what = f"a list of numbers of at least {least}" if least > -math.inf else "a list of numbers"
     _expect(values, isinstance(values, list | tuple) and not any(isinstance(v, list) for v in values), what)
     array = np.array([np.nan if value is None else value for value in values])
     array = _expect(array, array.dtype.kind in "iuf", what).astype(np.float64)  # no text, objects, numbers over 64 bits
@@ -139,7 +139,10 @@ class Record:
     """A JSON object. ``name``: its place in the file; ``metric``: the name that is part of some keys."""
 
     def __init__(self, path: PathLike, values: Any, name: str = "", metric: str = "") -> None:
-        self.path, self.values, self.name, self.metric = path, values, name, metric
+        self.path = path
+        self.values = values
+        self.name = name
+        self.metric = metric
         self.check(isinstance(values, Mapping), f"{name or 'it'} is not a JSON object")
 
     def check(self, fits: object, reason: str) -> None:

@@ -1,0 +1,42 @@
+"""Notes with a kind, so that code can pick a note without reading its words. Most notes are plain strings."""
+
+from __future__ import annotations
+
+import enum
+
+
+class NoteKind(enum.StrEnum):
+    """What a note is about."""
+
+    OTHER = "other"
+    SEPARATOR = "separator"  # what separates the columns of a table
+    ENCODING = "encoding"  # a table is not in UTF-8
+    NO_HEADER = "no header"  # the columns of a table got numbers as their names
+    NOT_READ = "not read"  # lines or sheets of a table did not become rows
+    ONE_CLASS = "one class"  # all samples have the same class
+    SHARED_COPIES = "shared copies"  # test or validation samples have copies in the training set
+    SLIP = "slip"  # an owner seems to use other units or words than the others
+
+
+class Note(str):
+    """A line for the user. ``fact`` is the bare statement in it, without a prefix or advice that does not suit every
+    reader. A string that is made from a note is a plain one."""
+
+    kind: NoteKind
+    fact: str
+
+    def __new__(cls, text: str, kind: NoteKind = NoteKind.OTHER, fact: str | None = None) -> Note:
+        note = super().__new__(cls, text)
+        note.kind = kind
+        note.fact = text if fact is None else fact
+        return note
+
+
+def get_kind(note: str) -> NoteKind:
+    """Return what a note is about."""
+    return note.kind if isinstance(note, Note) else NoteKind.OTHER
+
+
+def get_fact(note: str) -> str:
+    """Return a note without its prefix and its advice."""
+    return note.fact if isinstance(note, Note) else note
