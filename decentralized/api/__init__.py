@@ -4,9 +4,7 @@ objects into flags and data, or a run into an object, belongs here."""
 from __future__ import annotations
 
 import contextlib
-import io
 import os
-import warnings
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
@@ -21,6 +19,7 @@ from decentralized.api.inputs.containers import gather_data
 from decentralized.api.inputs.data_choice import hold_data, unpack_column
 from decentralized.api.inputs.given_parts import Gathered, fill_owners
 from decentralized.api.inputs.held_data import HeldData
+from decentralized.api.inputs.leases import hold_leases, register_entry
 from decentralized.api.inputs.user_data import GivenData, check_shape, register_data
 from decentralized.api.inputs.user_frames import Frames
 from decentralized.api.keywords import make_arguments, name_keywords
@@ -29,7 +28,14 @@ from decentralized.api.own_ideas import register_ideas, reopen_ideas
 from decentralized.api.run_object import Run
 from decentralized.api.stored_answers import check_answers, find_first_stage, read_answers, write_answers
 from decentralized.api.user_graph import match_owners, register_graph, reopen_graph
-from decentralized.api.user_network import keep_network, register_network, reopen_network, trim_start, write_start
+from decentralized.api.user_network import (
+    find_original_network,
+    keep_network,
+    register_network,
+    reopen_network,
+    trim_start,
+    write_start,
+)
 from decentralized.communication.graph_objects import count_dimensions
 from decentralized.data.core.arrays import Arrays, ReadOptions
 from decentralized.data.readers.tokens import rules_of
@@ -38,6 +44,7 @@ from decentralized.networks.weight_files import has_table_network
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.core.start_model import read_meaning_of_file
 from decentralized.training.runner import train_seeds
+from decentralized.training.storage.legacy import use_stored_defaults
 from decentralized.training.storage.resolve import resolve_config
 from decentralized.training.storage.run_folder import find_run_folder, lock_run_folder
 from decentralized.utils.config import Config
@@ -77,38 +84,55 @@ def train(
     if "results_dir" in settings:
         settings["results_dir"] = Path(settings["results_dir"]).expanduser()
     settings.setdefault("resume", not settings.get("overwrite"))
-    with restore_settings(), name_keywords():
-        if settings.get("corrections") is not None:
-            results_dir = settings.get("results_dir", Config.results_dir)
-            settings["corrections"] = save_corrections(settings["corrections"], results_dir)
-        settings = register_ideas(settings)
-        is_named = isinstance(graph, str | os.PathLike | None)
-        mode, workers = (graph, workers) if is_named else register_graph(graph, workers)
-        settings |= {name: value for name, value in (("num_workers", workers), ("mode", mode)) if value is not None}
-        if model is not None:
-            settings["model"] = model if isinstance(model, str) else register_network(model)
-        if isinstance(settings.get("label_column"), list | tuple):
-            settings["label_column"] = ",".join(map(str, settings["label_column"]))
+    with restore_settings(), name_keywords(), hold_leases():
+        settings = name_objects(model, graph, workers, settings)
         given, settings = take_data(data, owners, settings)
         settings = fit_inputs(model, settings)
-        if not is_named and given is not None and not isinstance(data, Arrays) and count_dimensions(graph):
-            settings["mode"], _ = register_graph(match_owners(graph, configure_run(settings)), workers)
+        if given is not None and not isinstance(data, Arrays) and count_dimensions(graph):
+            graph_of_owners = match_owners(graph, configure_run(settings))
+            settings["mode"], _ = register_graph(graph_of_owners, settings.get("num_workers"))
         config = choose_run(configure_run(settings), lambda name: configure_run(settings | {"run_name": name}))
-        folder = find_run_folder(config)
-        with lock_run_folder(folder):
-            if not isinstance(model, str | None):
-                write_start(config.model, folder)
-            train_with_records(config)
-            if isinstance(model, nn.Module):
-                trim_start(config.model, folder)
-            if not isinstance(model, str | None):
-                keep_network(config.model, folder)
-            if isinstance(given, HeldData):
-                given = given.describe(find_options(Run(folder)))
-            if config.plots:
-                if not config.quiet:
-                    say(DRAWING)
-                Run(folder, given).report()
+        return train_in_folder(config, model, given)
+
+
+def name_objects(model: Any, graph: Any, workers: int | None, settings: dict[str, Any]) -> dict[str, Any]:
+    """Return the keywords as flags can hold them: each object but the data is registered or saved, and has a name."""
+    settings = dict(settings)
+    if settings.get("corrections") is not None:
+        results_dir = settings.get("results_dir", Config.results_dir)
+        settings["corrections"] = save_corrections(settings["corrections"], results_dir)
+    settings = register_ideas(settings)
+    if not isinstance(graph, str | os.PathLike | None):
+        graph, workers = register_graph(graph, workers)
+    if workers is not None:
+        settings["num_workers"] = workers
+    if graph is not None:
+        settings["mode"] = graph
+    if model is not None:
+        settings["model"] = model if isinstance(model, str) else register_network(model)
+    if isinstance(settings.get("label_column"), list | tuple):
+        settings["label_column"] = ",".join(map(str, settings["label_column"]))
+    return settings
+
+
+def train_in_folder(config: Config, model: Any, given: GivenData | HeldData | None) -> Run:
+    """Train the run of a configuration, or continue it, and return it. ``model``: as the program has passed it."""
+    folder = find_run_folder(config)
+    is_object = not isinstance(model, str | None)
+    with lock_run_folder(folder):
+        if is_object:
+            write_start(config.model, folder)
+        train_with_records(config)
+        if isinstance(model, nn.Module):
+            trim_start(config.model, folder)
+        if is_object:
+            keep_network(config.model, folder)
+        if isinstance(given, HeldData):
+            given = given.describe(find_options(Run(folder)))
+        if config.plots:
+            if not config.quiet:
+                say(DRAWING)
+            Run(folder, given).report()
     return Run(folder, given)
 
 
@@ -177,25 +201,38 @@ def find_reading(settings: dict[str, Any]) -> Mapping[str, Any]:
 
 
 def takes_as_array(data: Any, frames: Frames, settings: dict[str, Any]) -> bool:
-    """Return whether each column of a DataFrame is one feature, as of an array: so the program's network or weights
-    expect its numbers, and so formats 1 to 7 took them."""
+    """Return whether each column of a DataFrame is one feature, as in an array. The program's network or weights expect
+    that, and formats 1 to 7 read every DataFrame in this way."""
     if not Rules(settings.get("rules") or FORMAT).has_described_columns:
         return True
     if not frames.has_only_numbers(settings.get("label_column")):
         return False
-    name = settings.get("model")
-    is_fixed = name and (is_own(name) or not isinstance(NETWORKS.get(name, ""), str))
-    is_fixed = is_fixed or (settings.get("weights") and not has_table_network(Path(settings["weights"])))
-    is_described = any(settings.get(flag) for flag in OF_TABLES) or find_reading(settings).get("kind") == "table"
-    if is_fixed and not is_described:
-        return True
-    try:
-        given, found = name_data(data, older := dict(settings))
-        with warnings.catch_warnings(action="ignore"), contextlib.redirect_stderr(io.StringIO()):  # only a trial
-            config = configure_run({"model": choose_network(given, older), **older, **found})
-    except UsageError:  # then no older version has trained on it
+    return needs_plain_columns(settings) or continues_run_on_array(data, settings)
+
+
+def needs_plain_columns(settings: dict[str, Any]) -> bool:
+    """Return whether the network or its weights are made for the columns as they are, and nothing asks for a table."""
+    if any(settings.get(flag) for flag in OF_TABLES) or find_reading(settings).get("kind") == "table":
         return False
-    return not config.rules_in_force.has_described_columns
+    name = settings.get("model")
+    if name and (is_own(name) or not isinstance(NETWORKS.get(name, ""), str)):
+        return True
+    weights = settings.get("weights")
+    return not has_table_network(Path(weights)) if weights else False
+
+
+def continues_run_on_array(data: Any, settings: dict[str, Any]) -> bool:
+    """Return whether these keywords name a stored run of the formats that read a DataFrame as an array."""
+    settings = dict(settings)
+    try:
+        array, flags_of_array = name_data(data, settings)
+        keywords = {"model": choose_network(array, settings), **settings, **flags_of_array}
+        flags = read_flags(Config, make_arguments(keywords, Config), "")
+        config = make_config(Config, flags, varied=True)
+    except UsageError:  # the data or the keywords do not suit an array, so there is no such run
+        return False
+    stored = use_stored_defaults(config, flags, find_run_folder)
+    return not stored.rules_in_force.has_described_columns
 
 
 def configure_run(settings: dict[str, Any]) -> Config:
@@ -223,7 +260,7 @@ def open_run(
 ) -> Run:  # fmt: skip
     """Open a run that was trained before. ``data``, with its ``owners`` and the keywords that name its columns, and
     ``model``: the objects that it was made from, if it was."""
-    with restore_settings(), name_keywords():
+    with restore_settings(), name_keywords(), hold_leases():
         run = Run(folder := Path(folder).expanduser())
         for stage in [seed.stage for seed in run.seeds] or [run.stage]:
             reopen_graph(run.config["mode"], stage)
@@ -232,7 +269,9 @@ def open_run(
         given = None if data is None else reopen_data(run, data, owners, columns)
         if model is not None and not isinstance(model, str):
             reopen_same_network(run, model)
-    return Run(folder, given)
+        elif run.config["model"] not in NETWORKS:
+            reopen_original_network(run)
+        return Run(folder, given)
 
 
 def reopen_data(run: Run, data: Any, owners: Any, columns: dict[str, Any]) -> GivenData | None:
@@ -247,7 +286,7 @@ def reopen_data(run: Run, data: Any, owners: Any, columns: dict[str, Any]) -> Gi
     given, found = name_data(data, flags) if held is None else (None, {"dataset_name": held.register()})
     if found.get("dataset_name", name) != name:
         has_lost_owners = run.config.get("partition") == "natural" and not getattr(data, "has_owners", True)
-        advice = ": pass the same owners= too, if it had some" * has_lost_owners
+        advice = ": pass the same owners= too, if it had some" if has_lost_owners else ""
         raise UsageError(
             f"{run.folder} was trained on different data ({name} instead of {found['dataset_name']}){advice}."
         )
@@ -270,9 +309,18 @@ def reopen_same_network(run: Run, model: Any) -> None:
         check_same_code(stage) if read_answers(find_first_stage(stage)) is None else check_answers(stage)
     except UsageError:
         del NETWORKS[name]
-        NETWORKS.update({} if before is None else {name: before})
+        if before is not None:
+            register_entry(NETWORKS, name, before)
         raise
     keep_network(name, run.folder)
+
+
+def reopen_original_network(run: Run) -> None:
+    """Register the network of a run again, if this process has trained it and the program still has the object."""
+    network = find_original_network(run.config["model"])
+    if network is not None:
+        with contextlib.suppress(UsageError):  # it has changed since: the run opens without a network
+            reopen_same_network(run, network)
 
 
 def name_data(data: Any, settings: dict[str, Any]) -> tuple[GivenData | None, dict[str, Any]]:

@@ -6,6 +6,7 @@ import re
 import reprlib
 from typing import Any
 
+from decentralized.api.inputs.leases import register_entry
 from decentralized.api.keywords import UnknownKeyword
 from decentralized.api.modules.code_digest import digest_code
 from decentralized.api.modules.user_loss import register_loss, reopen_loss
@@ -42,10 +43,11 @@ def name_protocol(protocol: Any) -> str:
         return protocol
     check_protocol(protocol)
     place = f"{protocol.__module__}:{protocol.__name__}"
-    if known := next((name for name, entry in PROTOCOLS.items() if entry == place), None):
+    entries = PROTOCOLS.copy()  # the garbage collector may end a lease during the search
+    if known := next((name for name, entry in entries.items() if entry == place), None):
         return known
     name = f"{protocol.__name__}-{digest_code(protocol)[:6]}"
-    PROTOCOLS[name] = protocol
+    register_entry(PROTOCOLS, name, protocol)
     return name
 
 
@@ -103,7 +105,7 @@ def reopen_protocol(name: str, protocol: Any) -> None:
     if not isinstance(protocol, str):
         check_protocol(protocol)
         if re.fullmatch(re.escape(protocol.__name__) + "-[0-9a-f]{6}", name):
-            PROTOCOLS[name] = protocol
+            register_entry(PROTOCOLS, name, protocol)
             return
     given = name_protocol(protocol)
     if short(given) != short(name) and PROTOCOLS.get(name) is not protocol:

@@ -19,15 +19,16 @@ import pandas as pd
 import torch
 from torch import Tensor
 
-from decentralized.api.changed_code import check_same_code, has_own_code
+from decentralized.api.changed_code import REGISTRIES, check_same_code, has_own_code
 from decentralized.api.correction_table import EARLIER
+from decentralized.api.inputs.leases import Lease, find_lease, hold_leases
 from decentralized.api.inputs.new_inputs import find_files, find_texts, make_inputs, unpack_inputs
 from decentralized.api.inputs.user_data import GivenData, read_names
 from decentralized.api.inputs.user_series import forecast_series
 from decentralized.api.keywords import make_arguments, name_keywords
 from decentralized.api.own_ideas import ask_for_method, name_method, register_ideas
 from decentralized.api.stored_answers import check_answers
-from decentralized.api.user_network import restore_network
+from decentralized.api.user_network import find_kept_network, restore_network
 from decentralized.networks import find_head
 from decentralized.training.core.frozen_features import take_raw_features
 from decentralized.training.export import export_model
@@ -49,7 +50,6 @@ from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.utils.process.command import restore_settings
 from decentralized.utils.process.progress import say
-from decentralized.utils.registry import DATASETS, NETWORKS, PROTOCOLS
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_json, read_metrics, read_partition, read_result
 from decentralized.utils.stored.run_result import Result
@@ -67,6 +67,17 @@ class MissingClasses(UsageError, AttributeError):
     """Say that a run has no classes, also to ``hasattr``."""
 
 
+def find_leases(stage: Path) -> list[Lease]:
+    """Return the leases of the registered objects that the run of a stage names."""
+    try:
+        config = read_json(RunFolder(stage).config_path)["config"]
+        leases = [find_lease(registry, config.get(setting)) for setting, registry in REGISTRIES.items()]
+        leases.append(find_kept_network(config["model"], stage))
+    except (UsageError, KeyError, TypeError, AttributeError):  # whoever needs the damaged record will say so
+        return []
+    return [lease for lease in leases if lease is not None]
+
+
 class Run:
     """A run. ``folder``: results/NAME, where commands find it too, and of a pruned run its folder in there; ``seeds``:
     its runs, where it has several."""
@@ -78,7 +89,9 @@ class Run:
             raise UsageError(f"{folder} contains no run: give a folder such as results/NAME.")
         self._stage = stages[0] if stages else None
         self.folder = Path(folder).parent if RunFolder(folder).is_stage1 else Path(folder)
-        self._data, self.verdict = data, verdict
+        self.verdict = verdict
+        self._data = data
+        self._leases = find_leases(stages[0]) if stages else []  # the program's objects live as long as this run
 
     @property
     def stage(self) -> Path:
@@ -276,20 +289,24 @@ class Run:
     @contextlib.contextmanager
     def _configured(self, flags: dict[str, Any]) -> Iterator[PruningConfig]:
         """Lock the run, and yield its configuration with these flags."""
-        words = make_arguments(register_ideas({"stage1_dir": self.stage, **flags}), PruningConfig)
-        objects = ("data", "dataset_name", DATASETS), ("model", "model", NETWORKS), ("protocol", "protocol", PROTOCOLS)
-        for key, field, registry in objects:
-            if self.config[field] not in registry and OF_OBJECT.search(self.config[field]):
-                raise UsageError(
-                    f"{self.folder} was trained with a Python object: open it with dl.open(folder, {key}=...)."
-                )
-        with restore_settings(), name_keywords():
+        with restore_settings(), name_keywords(), hold_leases():
+            words = make_arguments(register_ideas({"stage1_dir": self.stage, **flags}), PruningConfig)
+            self._check_objects()
             config = parse(PruningConfig, words, "")
             with lock_run_folder(find_pruning_folder(config)):
                 if has_own_code(config):
                     restore_network(self.config["model"], self.stage)
                     check_same_code(self.stage)
                 yield config
+
+    def _check_objects(self) -> None:
+        """Raise UsageError where the run was trained with an object of a program that is not registered now."""
+        for keyword, setting in {"data": "dataset_name", "model": "model", "protocol": "protocol"}.items():
+            name = self.config[setting]
+            if name not in REGISTRIES[setting] and OF_OBJECT.search(name):
+                raise UsageError(
+                    f"{self.folder} was trained with a Python object: open it with dl.open(folder, {keyword}=...)."
+                )
 
     def _find_queries(self, stage1: Stage1, inputs: Any) -> Queries:
         """Return the samples whose predictions are explained."""
@@ -348,7 +365,8 @@ class Run:
 
     def __repr__(self) -> str:
         result = describe_result(Result.of(self.summary)) if self._has_ended else "interrupted, continue it with train"
-        return f"Run({str(self.folder)!r}): {result}" + f"; {self.verdict}" * bool(self.verdict)
+        line = f"Run({str(self.folder)!r}): {result}"
+        return f"{line}; {self.verdict}" if self.verdict else line
 
     def _repr_html_(self) -> str:
         """Show the result, the settings and the curves in a notebook."""

@@ -11,6 +11,7 @@ from typing import Any
 
 import pandas as pd
 
+from decentralized.api.inputs.leases import register_entry
 from decentralized.api.modules.code_digest import digest_code
 from decentralized.communication.graph_objects import count_dimensions, is_networkx_graph, read_graph
 from decentralized.communication.topology import Topology
@@ -28,7 +29,7 @@ def register_graph(graph: Any, workers: int | None) -> tuple[str, int | None]:
     """Register a graph and return its name, and its number of workers where ``workers`` does not say it."""
     if callable(graph) and not hasattr(graph, "nodes"):
         name = f"{digest_code(graph)[:6]}-{getattr(graph, '__name__', 'graph').strip('<>')}"
-        TOPOLOGIES[name] = graph
+        register_entry(TOPOLOGIES, name, graph)
         return name, workers
     if workers is None and (dimensions := count_dimensions(graph)) >= 2:
         workers = len(graph if dimensions == 2 else graph[0])
@@ -36,7 +37,7 @@ def register_graph(graph: Any, workers: int | None) -> tuple[str, int | None]:
     parts = {f"{k}.{part}": getattr(one, part) for k, one in enumerate(matrices) for part in ("data", "indices")}
     parts |= {f"{k}.indptr": one.indptr for k, one in enumerate(matrices)}
     name = f"{digest_tensors(parts)[:6]}-graph"  # the number of workers follows it in the names of runs
-    TOPOLOGIES[name] = matrices
+    register_entry(TOPOLOGIES, name, matrices)
     return name, workers
 
 
@@ -63,4 +64,5 @@ def match_owners(graph: Any, config: Config) -> Any:
 def reopen_graph(name: str, stage: Path) -> None:
     """Register the graph of a run again, which its folder records."""
     if not knows(TOPOLOGIES, name):
-        TOPOLOGIES[name] = Topology.from_json(read_json(RunFolder(stage).topology_path)).matrices
+        topology = Topology.from_json(read_json(RunFolder(stage).topology_path))
+        register_entry(TOPOLOGIES, name, topology.matrices)

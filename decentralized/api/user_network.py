@@ -6,11 +6,13 @@ another run, also after a cell of a notebook has changed.
 
 from __future__ import annotations
 
+import contextlib
 import copy
 import inspect
 import json
 import platform
 import warnings
+import weakref
 from collections.abc import Callable
 from functools import partial
 from importlib import metadata
@@ -20,6 +22,7 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
+from decentralized.api.inputs.leases import Lease, find_lease, register_entry
 from decentralized.api.modules.code_digest import digest_code
 from decentralized.networks.model_files import read_metadata
 from decentralized.networks.own_forms import check_one_input
@@ -34,6 +37,7 @@ from decentralized.utils.stored.tensor_files import read_tensor_file, write_tens
 from decentralized.utils.user_code import list_options
 
 _of_runs: dict[tuple[str, Path], Any] = {}  # networks by their name and the folder of their run
+_originals: weakref.WeakValueDictionary[str, Any] = weakref.WeakValueDictionary()  # as the program has them, by name
 
 
 class WithoutPadding(nn.Module):
@@ -64,7 +68,14 @@ def register_network(network: Any) -> str:
         check_one_input(word, network)
     name = f"{word}-{digest_code(network)[:6]}"
     _register(name, network)
+    with contextlib.suppress(TypeError):  # not every callable can have a weak reference
+        _originals[name] = network
     return name
+
+
+def find_original_network(name: str) -> Any:
+    """Return the object that was registered under a name, if the program still has it."""
+    return _originals.get(name)
 
 
 def _register(name: str, network: Callable[..., Any]) -> None:
@@ -94,7 +105,7 @@ def _register_module(name: str, network: nn.Module) -> None:
             return network
 
         vars(continue_training).update(takes="anything", learns=start.task.kind, meaning=start.meaning)
-        NETWORKS[name] = continue_training
+        register_entry(NETWORKS, name, continue_training)
     else:
         _register_function(name, partial(copy.deepcopy, start))
     NETWORKS[name].start = start  # type: ignore[attr-defined]
@@ -104,7 +115,7 @@ def _register_function(name: str, function: Callable[..., Any]) -> None:
     """Register a function without arguments, or one of the number of outputs and the shape of a sample. One that says
     what it ``takes`` is as the command line has it."""
     if hasattr(function, "takes"):
-        NETWORKS[name] = function
+        register_entry(NETWORKS, name, function)
         return
     signature = inspect.signature(function)
     try:
@@ -139,19 +150,25 @@ def _register_function(name: str, function: Callable[..., Any]) -> None:
         vars(build).update(options=list_options(function))
     else:
         build.__signature__ = signature  # type: ignore[attr-defined]  # it may have options, such as pretrained
-    NETWORKS[name] = build
+    register_entry(NETWORKS, name, build)
 
 
 def keep_network(name: str, folder: Path) -> None:
     """Remember what a name means for the run in a folder: a network that behaves otherwise may get the same one."""
-    _of_runs[name, folder.resolve()] = NETWORKS[name]
+    register_entry(_of_runs, (name, folder.resolve()), NETWORKS[name])
 
 
 def restore_network(name: str, stage: Path) -> None:
     """Let a name mean again what it meant for the run of a stage, if that was trained or opened in this process."""
     home = next((home for home in stage.resolve().parents if (name, home) in _of_runs), None)
     if home is not None and name in NETWORKS:
-        NETWORKS[name] = _of_runs[name, home]
+        register_entry(NETWORKS, name, _of_runs[name, home])
+
+
+def find_kept_network(name: str, stage: Path) -> Lease | None:
+    """Return the lease of what :func:`keep_network` remembers for the run of a stage."""
+    leases = (find_lease(_of_runs, (name, home)) for home in stage.resolve().parents)
+    return next(filter(None, leases), None)
 
 
 def write_start(name: str, folder: Path) -> None:

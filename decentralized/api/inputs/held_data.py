@@ -13,6 +13,7 @@ import pandas as pd
 from pandas.api.types import infer_dtype
 
 from decentralized.api.inputs.given_parts import Gathered
+from decentralized.api.inputs.leases import register_entry
 from decentralized.api.inputs.user_data import GivenData, order_owners
 from decentralized.data.columns.cell_counts import FEW
 from decentralized.data.core.arrays import ReadOptions
@@ -28,7 +29,9 @@ class HeldData(ABC):
     reader: ClassVar[str]
 
     def __init__(self, gathered: Gathered):
-        self.gathered, self.flags, self.name = gathered, dict[str, Any](), ""
+        self.gathered = gathered
+        self.flags: dict[str, Any] = {}
+        self.name = ""
         self._last: tuple[Any, TableData] | None = None
 
     @abstractmethod
@@ -46,7 +49,7 @@ class HeldData(ABC):
             digest.update(content)
         digest.update("\n".join(self.gathered.owner_order).encode())
         self.name = f"{self.reader}-{digest.hexdigest()[:6]}"
-        DATASETS[self.name] = lambda path, options: self.read(options).arrays
+        register_entry(DATASETS, self.name, lambda path, options: self.read(options).arrays)
         return self.name
 
     def read(self, options: ReadOptions) -> TableData:

@@ -32,6 +32,7 @@ from decentralized.api.inputs.given_parts import (
     list_objects,
     measure_shapes,
 )
+from decentralized.api.inputs.leases import register_entry
 from decentralized.data.columns.cell_counts import counts_rows
 from decentralized.data.columns.encoding import encode_given
 from decentralized.data.columns.row_parts import NOBODY
@@ -93,7 +94,7 @@ def register_data(data: Any, label_column: str | None = None) -> GivenData:
     if isinstance(data, Gathered) and (data.has_owners or data.parts[0].val_count):
         content += [data.list_owners(), data.parts[0].val_count, *data.owner_order]
     name = f"data-{digest_json(content)[:6]}"
-    DATASETS[name] = lambda path, options: arrays
+    register_entry(DATASETS, name, lambda path, options: arrays)
     input_field = data.parts[0].input_field if isinstance(data, Gathered) else None
     return GivenData(name, arrays, index, rows, test_index, input_field)
 

@@ -6,6 +6,7 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
+from decentralized.api.inputs.leases import register_entry
 from decentralized.api.modules.code_digest import digest_code
 from decentralized.data.tasks.own_loss import remove_reduction
 from decentralized.utils.errors import UsageError
@@ -26,7 +27,7 @@ def register_loss(loss: Any) -> str | None:
     if loss is None or isinstance(loss, str):
         return loss
     name, loss = name_loss(loss)
-    LOSSES[name] = loss
+    register_entry(LOSSES, name, loss)
     return name
 
 
@@ -42,4 +43,4 @@ def reopen_loss(config: Mapping[str, Any], loss: Any) -> None:
     if is_own(name):
         allow(name)
     elif loss is not None:
-        LOSSES[name] = loss
+        register_entry(LOSSES, name, loss)
