@@ -72,9 +72,7 @@ NOT_FINITE = (
 def score_by_last_layer(trajectory: Trajectory, options: Options, progress: Progress) -> Tensor:
     """Return the scores at the final consensus model, which stands for the nodes (``target`` worker:K: at worker K's).
     Warn where the layer is far from the optimum that influence functions assume."""
-    layer = trajectory.last_layer(weigh_workers(trajectory.num_workers, options.target))
-    if layer.head.out_features < layer.train_residuals.shape[1]:
-        layer = select_one_logit(layer)
+    layer = read_last_layer(trajectory, options.target)
     if options.if_backend == "pydvl":
         found_n = score_with_pydvl(layer, DAMPING)
     elif layer.train_curvatures is None:  # outputs depend on each other: cross-entropy
@@ -89,11 +87,10 @@ def score_by_last_layer(trajectory: Trajectory, options: Options, progress: Prog
     scores_n = torch.zeros(len(is_held_n), dtype=torch.float64)
     scores_n[is_held_n] = found_n.cpu()
     scores_n *= trajectory.sample_weights_n > 0
-    ratio = compute_gradient_ratio(layer.head, layer.train_features, layer.train_residuals, trajectory.weight_decay)
-    if ratio >= UNRELIABLE:
+    if doubt := doubt_convergence(layer, trajectory.weight_decay):
         warnings.warn(
-            f"scores of 'if' may be unreliable: the last layer has not converged (gradient ratio {ratio:.2f}, should "
-            f"be below {UNRELIABLE:g}). Train longer, average more often, or use 'cascade' (docs/manual/influence.md)",
+            f"scores of 'if' may be unreliable: {doubt}. This does no harm to a cover, but it matters for --selection "
+            "top and for single scores: train longer, average more often, or use 'cascade' (docs/manual/influence.md)",
             stacklevel=2,
         )
     progress(1)
@@ -101,6 +98,23 @@ def score_by_last_layer(trajectory: Trajectory, options: Options, progress: Prog
 
 
 METHOD = Method(score_by_last_layer, reads=("target",), reads_newer=("if_backend", "objective"), needs_steps=True)
+
+
+def read_last_layer(trajectory: Trajectory, target: str) -> LastLayer:
+    """Return the last layer of the model that is scored, with its inputs and derivatives."""
+    layer = trajectory.last_layer(weigh_workers(trajectory.num_workers, target))
+    if layer.head.out_features < layer.train_residuals.shape[1]:
+        return select_one_logit(layer)
+    return layer
+
+
+def doubt_convergence(layer: LastLayer, weight_decay: float) -> str | None:
+    """Return in words that a layer is far from its optimum; None where it is near enough."""
+    ratio = compute_gradient_ratio(layer.head, layer.train_features, layer.train_residuals, weight_decay)
+    if not ratio >= UNRELIABLE:
+        return None
+    shown = max(ratio, UNRELIABLE + 0.001)  # rounding must not give the limit itself
+    return f"the last layer has not converged (gradient ratio {shown:.3f}, should be below {UNRELIABLE:g})"
 
 
 @torch.no_grad()

@@ -31,6 +31,7 @@ import torch
 from torch import Tensor, nn
 from torch.utils._python_dispatch import TorchDispatchMode
 
+from decentralized.attribution.last_layer import doubt_convergence, read_last_layer
 from decentralized.networks.architectures.smooth import ENLARGED, has_batch_norm
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.scoring.retrain import (
@@ -50,6 +51,7 @@ from decentralized.utils.process.progress import Progress, bar, ignored
 from decentralized.utils.statistics import mean_interval
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_json, write_json
+from decentralized.utils.stored.sentences import spell_method
 
 SMOOTH = 0.3  # below it the LDS of cascade was mostly below 0.8, above it mostly above
 DIRECTIONS = 4  # random groups along which smoothness is measured; each adds two retrainings
@@ -75,7 +77,7 @@ def warn_of_unreliable_scores(stage1: Stage1) -> None:
     pruning = set(asked) - {"random", "noprune"} if stage1.selection == "top" else set()
     for method in sorted(pruning | ({"cascade"} if config.explain else set())):
         if reason := find_doubt(stage1, method):
-            doubts.setdefault(reason, []).append(method)
+            doubts.setdefault(reason, []).append(spell_method(method))
     lines = [f"scores of {', '.join(names)} are unlikely to predict retraining: {why}" for why, names in doubts.items()]
     ratios = [*config.sweep, *([config.train_ratio] if config.prunes_by in pruning and not config.chooses else [])]
     removed = 1 - min(ratios, default=1) ** (1 / config.prune_steps)
@@ -97,6 +99,20 @@ def warn_of_unreliable_scores(stage1: Stage1) -> None:
         )
     if lines:
         warnings.warn(f"{'; '.join(lines)} (docs/manual/influence.md)", stacklevel=2)
+
+
+def doubt_pruning_scores(stage1: Stage1, method: str) -> str | None:
+    """Return what the warnings of a command hold against the scores of a pruning, for its verdict; None for nothing.
+
+    It is found anew, since stored scores are used again without their warning.
+    """
+    doubts = []
+    if method == "if":
+        layer = read_last_layer(stage1.run, stage1.config.target)
+        doubts.append(doubt_convergence(layer, stage1.run.weight_decay))
+    if stage1.selection == "top":
+        doubts.append(find_doubt(stage1, method))
+    return "; ".join(filter(None, doubts)) or None
 
 
 def find_doubt(stage1: Stage1, method: str) -> str | None:

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import dataclasses
 import json
+import shlex
 import shutil
 import warnings
 from collections.abc import Sequence
@@ -493,21 +494,34 @@ def resolve_command(config: PruningCommand, given: Given) -> PruningConfig:
 def find_run_of_main(own: PruningConfig, given: Given) -> PruningConfig | None:
     """Return the configuration of the finished run that ``main.py`` makes of the same flags, where a pruning has no
     stage 1 of its ``own`` and takes that one, or is resumed where it was begun; None elsewhere."""
-    if not own.only_prunes or own.config or own.stage1_dir:
+    if own.config or own.stage1_dir or own.stage == 1:
         return None
     own_folder = RunFolder(find_pruning_folder(own))
     has_own = bool(own_folder.list_first_stages())
-    if has_own and (not own.resume or own_folder.has_stage2):
+    if has_own and (not own.only_prunes or not own.resume or own_folder.has_stage2):
         return None
     flags = as_flags(type(own), given)
     plain = use_model_a(use_stored_defaults(make_config(PruningConfig, flags, varied=True), flags, find_pruning_folder))
     folder = RunFolder(find_pruning_folder(plain))
-    if not all(run.stage1.is_finished for run in folder.locate_seeds(plain.seed, plain.seeds)):
+    runs = folder.locate_seeds(plain.seed, plain.seeds)
+    if not all(run.stage1.is_finished for run in runs):
+        return None
+    if not own.only_prunes:
+        say(describe_passed_run(own, plain, runs[0].path))
         return None
     if has_own and not folder.has_stage2:
         return None
     say(f"stage 1 is the finished run of main.py with these flags: {folder}")
     return plain
+
+
+def describe_passed_run(own: PruningConfig, plain: PruningConfig, folder: Path) -> str:
+    """Return that a command scores a new run of its ``own``, though ``main.py`` has trained one of the same flags."""
+    flag = f"--stage1_dir {shlex.quote(str(folder))}" if plain.seeds == 1 else f"--model {plain.model}"
+    return (
+        f"passing over the finished run of main.py ({plain.model}): a new run of {own.model} is scored, whose scores "
+        f"are more reliable\nto score the finished run instead, add {flag}"
+    )
 
 
 def use_model_a(config: PruningConfig) -> PruningConfig:

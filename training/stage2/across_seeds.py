@@ -20,8 +20,8 @@ from decentralized.utils.stored.run_result import BESIDE, Metric
 from decentralized.utils.stored.sentences import (
     align_columns,
     describe_comparison,
-    describe_differences,
     describe_sweep,
+    describe_verdict,
     name_method,
 )
 
@@ -41,7 +41,8 @@ def summarize_comparisons(folder: Path, records: Sequence[dict[str, Any]]) -> st
         ]  # fmt: skip
     metric = Metric.of(first["stage1"])
     key = f"test_{metric.name}"
-    stages = (*STAGES, *["equal_steps"] * all("equal_steps" in one for one in records))
+    has_equal_steps = all("equal_steps" in one for one in records)
+    stages = (*STAGES, "equal_steps") if has_equal_steps else STAGES
     summaries = {stage: [one[stage] for one in records] for stage in stages}
     values = {stage: [one and one[key] for one in summaries[stage]] for stage in stages}
     known = {stage: values_S for stage, values_S in values.items() if None not in values_S}
@@ -59,14 +60,13 @@ def summarize_comparisons(folder: Path, records: Sequence[dict[str, Any]]) -> st
         if all(one.get(other) is not None for one in summaries[stage])
     }
     over_equal, losers = compare_with("equal_steps"), find_losers_over_seeds(records)
-    verdict = describe_differences(method, metric, over_stage1, over_random, f"over {S} seeds", over_equal, losers)
-    record = {
+    record: dict[str, Any] = {
         "seeds": S,
         "algorithm": method,
         "ratio": ratio,
         "steps": first["steps"],
         "folds": first["folds"],
-        **{name: first[name] for name in ("selection",) if name in first},
+        **merge_conditions(records),
         "ratios": ratios,
         "runs": {stage: list_runs(records, stage) for stage in stages},
         "metric": vars(metric),
@@ -81,13 +81,26 @@ def summarize_comparisons(folder: Path, records: Sequence[dict[str, Any]]) -> st
             what: [round(statistics.fmean(one["saved"][what][stage] for one in records)) for stage in (0, 1)]
             for what in first["saved"]
         },
-        "verdict": verdict,
     }
+    record["verdict"] = describe_verdict(record, metric)
     name = first["runs"]["stage2"][0]
     if is_mixed:
         name = name.replace(f"_{method}_{ratios[0]:g}", f"_{method}_chosen", 1)
     write_comparison(folder, folder / name, record)
-    return f"mean and standard deviation of {S} seeds:\n{describe_comparison(record)}"
+    shown = record | {"shares": first.get("shares")}  # a share that --choose_ratio chose gets no advice
+    return f"mean and standard deviation of {S} seeds:\n{describe_comparison(shown)}"
+
+
+def merge_conditions(records: Sequence[dict[str, Any]]) -> dict[str, Any]:
+    """Return what the comparisons or sweeps of several seeds say of how samples were selected and trained on."""
+    merged = {name: records[0][name] for name in ("selection", "models") if name in records[0]}
+    if costs := [one["trainings"] for one in records if "trainings" in one]:
+        merged["trainings"] = max(costs)
+    if epochs := [one["epochs"] for one in records if "epochs" in one]:  # early stopping makes them differ
+        merged["epochs"] = [statistics.fmean(of_stage) for of_stage in zip(*epochs, strict=True)]
+    if doubtful := [one for one in records if "doubt" in one]:
+        merged["doubt"] = f"in {len(doubtful)} of {len(records)} seeds, {doubtful[0]['doubt']}"
+    return merged
 
 
 def list_runs(records: Sequence[dict[str, Any]], stage: str) -> list[str] | None:
@@ -115,7 +128,7 @@ def summarize_sweeps(folder: Path, records: Sequence[dict[str, Any]]) -> str:
         "ratios": records[0]["ratios"],
         "methods": methods,
         **{stage: {key: spread["mean"], f"{key}_std": spread["std"]} for stage, spread in unpruned.items()},
-        **{name: records[0][name] for name in ("selection",) if name in records[0]},
+        **merge_conditions(records),
         "metric": vars(metric),
     }
     write_json(RunFolder(folder).sweep_path, record)

@@ -16,6 +16,7 @@ import numpy as np
 
 from decentralized.data.tasks.task import Task
 from decentralized.training.measuring.final_result import measure_lead
+from decentralized.training.scoring.reliability import doubt_pruning_scores
 from decentralized.training.scoring.stage1 import FinishedRun, Stage1
 from decentralized.training.stage2.losing_groups import find_losers
 from decentralized.training.stage2.stage2_run import comparison_name, count_steps_and_folds, describe_selection
@@ -23,7 +24,8 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_partition, read_predictions, read_result, write_json
 from decentralized.utils.stored.run_result import BESIDE, Interval, Metric, Result
-from decentralized.utils.stored.sentences import describe_differences
+from decentralized.utils.stored.sentences import UNSCORED, describe_verdict
+from decentralized.utils.user_code import is_own, short
 
 Predictions = tuple[np.ndarray, np.ndarray, np.ndarray]
 
@@ -50,14 +52,12 @@ def compare_stages(
     over_equal_steps = equal_steps and measure_difference(task, run_dir, equal_steps[1])
     targets_m = stage1.job.dataset.test_targets_m.numpy()
     losers = find_losers(before, summary, task.names, targets_m, predictions[1:] if predictions else ())
-    verdict = describe_differences(
-        method, Metric.of(before), over_stage1, over_random, "over the test samples", over_equal_steps, losers
-    )
     record: dict[str, Any] = {
         "algorithm": method,
         "ratio": 1.0 if method == "noprune" else ratio,
         **count_steps_and_folds(stage1.config, method),
         **describe_selection(stage1, method),
+        **describe_training_change(stage1),
         "seed": stage1.config.seed,
         "shares": shares,
         "runs": {
@@ -76,13 +76,27 @@ def compare_stages(
             "samples": [len(stage1.job.train_ids), sum(map(len, read_partition(run_dir)))],
             "rounds": [before["rounds"], summary["rounds"]],
         },
-        "verdict": verdict,
     }
     if equal_steps:
         record |= {"equal_steps": equal_steps[0], "over_equal_steps": over_equal_steps}
         record["runs"]["equal_steps"] = [equal_steps[1].name]
+    if isinstance(stage1, Stage1) and method not in UNSCORED and ratio < 1:
+        if doubt := doubt_pruning_scores(stage1, method):
+            record["doubt"] = doubt
+    record["verdict"] = describe_verdict(record, Metric.of(before))
     write_comparison(stage1.folder, run_dir, record)
     return record
+
+
+def describe_training_change(stage1: Stage1 | FinishedRun) -> dict[str, list[Any]]:
+    """Return the ``epochs`` and the ``models`` of both stages, each only where they differ, for a record."""
+    config = stage1.config
+    changes: dict[str, list[Any]] = {}
+    if config.stage2_epochs not in (None, stage1.summary["epochs"]):
+        changes["epochs"] = [stage1.summary["epochs"], config.stage2_epochs]
+    if config.model_B and config.model_B != config.model:
+        changes["models"] = [short(model) if is_own(model) else model for model in (config.model, config.model_B)]
+    return changes
 
 
 def measure_difference(task: Task, run_dir: Path, other_dir: Path) -> Interval | None:

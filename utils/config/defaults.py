@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from decentralized.utils.errors import UsageError
+from decentralized.utils.errors import UsageError, name_flag
 from decentralized.utils.process.command import compute_once
 from decentralized.utils.registry import BUILT_IN, NETWORKS, RECOGNITION, get_reader_name, knows, load
 from decentralized.utils.stored.formats import FORMAT, Rules, resolve_network
@@ -142,8 +142,23 @@ def describe_recipe(given: Mapping[str, Any]) -> str | None:
     name = given.get("recipe")
     if name not in RECIPES:
         return None
-    flags = " ".join(f"--{flag} {value}" for flag, value in RECIPES[name].items() if flag not in given)
+    flags = " ".join(f"{name_flag(flag)} {value}" for flag, value in RECIPES[name].items() if flag not in given)
     return f"--recipe {name} stands for {flags}"
+
+
+def describe_chosen_optimizer(settings: Mapping[str, Any]) -> str | None:
+    """Return a line for the start of a run whose network or data have another default optimizer than SGD, with the
+    other defaults that come with it. Return None where the run does not use such a default."""
+    if settings["optimizer"] == "sgd" or settings["protocol"] == "ridge":
+        return None
+    leading = ("dataset_name", "model", "protocol", "trainable", "rules")
+    _, suitable = find_defaults({name: settings[name] for name in leading})
+    if suitable.get("optimizer") != settings["optimizer"]:
+        return None
+    chosen = [name for name in ("lr", "batch_size", "eps", "wd") if suitable.get(name) == settings[name]]
+    values = ", ".join(f"{name} {settings[name]:g}" for name in chosen)
+    details = f" ({values})" if values else ""
+    return f"optimizer AdamW{details} instead of SGD: the default for this network; --optimizer changes it"
 
 
 def models_language(model: str, rules: int = FORMAT) -> bool:

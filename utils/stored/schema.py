@@ -114,7 +114,8 @@ class Loser(TypedDict):
 
 class Comparison(TypedDict):
     """comparison_<method>_<share>.json. ``runs``, ``figures``: for each of STAGES the folder and the test metric of
-    each seed, or None."""
+    each seed, or None. ``epochs``, ``models``: of both stages, where they differ. ``doubt``: why the scores may be
+    unreliable. ``trainings``: the cost of ``--selection grow``."""
 
     algorithm: str
     ratio: float
@@ -126,6 +127,12 @@ class Comparison(TypedDict):
     verdict: str | None
     over_stage1: Estimate | None
     over_random: Estimate | None
+    over_equal_steps: Estimate | None
+    epochs: list[float] | None
+    models: list[str] | None
+    saved: dict[str, list[Count]] | None
+    doubt: str | None
+    trainings: float | None
     metric: Metric
     runs: dict[str, list[Path] | None]
     figures: dict[str, Array | None]
@@ -219,6 +226,9 @@ class Sweep(TypedDict):
     stage1: Unpruned
     equal_steps: Unpruned | None
     selection: str | None
+    epochs: list[float] | None
+    models: list[str] | None
+    trainings: float | None
     seeds: Positive | None
     metric: Metric
 
@@ -312,6 +322,7 @@ def convert_comparison(record: Record) -> Comparison:
             values_S = part.get("values", Numbers) if is_over_seeds else np.array([part.get(key, Number)], float)
             record.check_length(f"{part.name}.values", values_S, found["seeds"])
             found["figures"][stage] = values_S
+    _check_both_stages(record, {"epochs": found["epochs"], "models": found["models"], **(found["saved"] or {})})
     has_both = all(found["figures"][stage] is not None for stage in ("stage1", "stage2"))
     record.check(has_both, f"it has no test {metric.words} of stage 1 or stage 2")
     return found
@@ -322,10 +333,16 @@ def convert_sweep(record: Record) -> Sweep:
     metric = find_metric(record)
     record.metric = metric.name
     sweep = record.convert(Sweep, metric=metric)
+    _check_both_stages(record, {"epochs": sweep["epochs"], "models": sweep["models"]})
     for name, method in sweep["methods"].items():
         for end, values_R in ("", method["mean_R"]), ("_std", method["deviation_R"]):
             record.check_length(f"methods.{name}.test_{metric.name}{end}", values_R, len(sweep["ratios"]))
     return sweep
+
+
+def _check_both_stages(record: Record, pairs: dict[str, Any]) -> None:
+    for name, pair in pairs.items():
+        record.check(pair is None or len(pair) == 2, f"{name} needs one value for each of the two stages")
 
 
 def _check_workers(record: Record, name: str, ids: Array | list[int], workers: int) -> None:

@@ -15,6 +15,7 @@ from decentralized.utils.process.progress import say
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_result import Interval, Metric, Result, spell_metric
 from decentralized.utils.stored.schema import Loser
+from decentralized.utils.wording import count_noun
 
 DIFFERENT = 0.02  # of accuracy, or as a share of another metric: workers that differ by more are mentioned
 BETTER, WORSE, NO_DIFFERENCE = "better than", "worse than", "not significantly different from"
@@ -162,7 +163,6 @@ def describe_privacy(found: Mapping[str, Any]) -> str:
 # ---- pruning --------------------------------------------------------------------------------------------------------
 
 SHORT_METHODS = {
-    "cascade": "Cascade",
     "dice": "DICE",
     "delete": "Delete",
     "if": "IF",
@@ -172,6 +172,15 @@ SHORT_METHODS = {
 }
 SELECTIONS = {"cover": "cover", "grow": "grown", "top": "top"}  # by the value of --selection
 UNSCORED = ("random", "noprune", *CLEANINGS)  # prunings in which no score has a say
+SUBJECTS = {"random": "random pruning", "noprune": "retraining without pruning", **CLEANINGS}  # of their verdicts
+MEANINGS = {  # of the selections that are not those of the papers
+    "cover": "each worker keeps samples that represent all its data, so all methods keep nearly the same ones",
+    "grow": "each worker starts from a cover, and adds the samples that its model still gets wrong",
+}
+RANDOM_CONTROL, ALL_SAMPLES = "random pruning of the same size", "training on all samples"
+TOO_FEW_SEEDS = "two seeds are too few to tell"
+LARGE_SHARE = 0.9  # from here on, a pruning seldom changes the result
+SMALL_SHARE = 1 / 3  # up to here, grown samples are worth their cost
 
 
 def spell_method(method: str) -> str:
@@ -217,6 +226,80 @@ def describe_pruning_method(pruning: Mapping[str, Any]) -> str:
     return pruning["algorithm"] + (f" ({selection})" if selection else "") + how
 
 
+def describe_stage2_training(record: Mapping[str, Any]) -> str:
+    """Return how stage 2 of a comparison or a sweep was trained differently, such as "2 epochs instead of 5"; empty
+    where it was trained like stage 1."""
+    changes = []
+    before, after, unit = _get_lengths(record)
+    if after != before:
+        changes.append(f"{count_noun(round(after, 2), unit)} instead of {round(before, 2):,g}")
+    if models := record.get("models"):
+        changes.append(f"{models[1]} instead of {models[0]}")
+    return " and ".join(changes)
+
+
+def _get_lengths(record: Mapping[str, Any]) -> tuple[float, float, str]:
+    """Return the lengths of both stages, and their unit. Older records have only rounds, the oldest nothing."""
+    if epochs := record.get("epochs"):
+        return epochs[0], epochs[1], "epoch"
+    rounds = (record.get("saved") or {}).get("rounds") or (0, 0)
+    return rounds[0], rounds[1], "round"
+
+
+def has_too_few_seeds(record: Mapping[str, Any]) -> bool:
+    """Return whether a comparison is over two seeds, whose 95 % interval is too wide to say anything."""
+    return record.get("seeds") == 2
+
+
+def describe_verdict(record: Mapping[str, Any], metric: Metric, subject: str = "") -> str | None:
+    """Return what a comparison shows: a heading, and an indented line for each difference and each caveat.
+
+    ``subject`` replaces the usual beginning, "pruning by IF (cover)". Return None where nothing could be compared.
+    """
+    subject = subject or SUBJECTS.get(record["algorithm"]) or f"pruning by {name_pruning(record)}"
+    if training := describe_stage2_training(record):
+        subject += f" with {training}"
+    over_stage1, over_random, over_equal_steps = (record.get(f"over_{n}") for n in ("stage1", "random", "equal_steps"))
+    losers, seeds = record.get("losers") or (), record.get("seeds", 1)
+    if has_too_few_seeds(record):
+        lines = [f"{subject}: {TOO_FEW_SEEDS}; use --seeds 5"]
+        for other, change in _list_changes(over_stage1, over_random, over_equal_steps).items():
+            lines.append(f"on average {metric.format_change((change[0], math.nan, math.nan))} over {other}")
+        text: str | None = "\n  ".join([*lines, *describe_losers(losers, metric).splitlines()])
+    else:
+        scope = f"over {seeds} seeds" if seeds > 1 else "over the test samples"
+        text = describe_differences(
+            record["algorithm"], metric, over_stage1, over_random, scope, over_equal_steps, losers, subject
+        )
+    if text is None:
+        return None
+    return "\n  ".join([text, *_list_caveats(record)])
+
+
+def _list_caveats(record: Mapping[str, Any]) -> list[str]:
+    """Return what else than the pruning may explain its result: a shorter training, and unreliable scores."""
+    caveats = []
+    before, after, _ = _get_lengths(record)
+    if after < before and record["algorithm"] != "noprune":
+        caveat = "stage 2 was shorter, which alone may explain a loss against all samples"
+        if record.get("over_equal_steps") is None:
+            caveat += "; without --no-control this is measured too"
+        caveats.append(caveat)
+    if doubt := record.get("doubt"):
+        caveats.append(f"the scores may be unreliable: {doubt}")
+        if get_selection(record) != "top":
+            caveats[-1] += "; this does no harm to a cover"
+    return caveats
+
+
+def _list_changes(
+    over_stage1: Interval | None, over_random: Interval | None, over_equal_steps: Interval | None
+) -> dict[str, Interval]:
+    """Return the differences that are known, by what stage 2 is compared with."""
+    changes = {RANDOM_CONTROL: over_random, ALL_SAMPLES: over_stage1, EQUAL_STEPS: over_equal_steps}
+    return {other: change for other, change in changes.items() if change is not None}
+
+
 def describe_differences(
     method: str,
     metric: Metric,
@@ -225,39 +308,82 @@ def describe_differences(
     scope: str,
     over_equal_steps: Interval | None = None,
     losers: Sequence[Loser] = (),
+    subject: str = "",
 ) -> str | None:
     """Return whether training on the samples that a method keeps is better than on random ones and than on all, and who
-    lost by it. ``scope``: the source of variation that the intervals cover."""
-    others = {
-        "random pruning of the same size": over_random,
-        "training on all samples": over_stage1,
-        EQUAL_STEPS: over_equal_steps,
-    }
-    changes = {other: change for other, change in others.items() if change is not None}
-    what, lost = CLEANINGS.get(method, f"pruning by {method}"), describe_losers(losers, metric)
+    lost by it, each on a line of its own. ``scope``: the source of variation that the intervals cover."""
+    subject = subject or SUBJECTS.get(method) or f"pruning by {spell_method(method)}"
+    changes = _list_changes(over_stage1, over_random, over_equal_steps)
+    losses = describe_losers(losers, metric).splitlines()
     if not changes:
-        return f"{what}: {lost}" if lost else None
+        return "\n  ".join([f"{subject}:", *losses]) if losses else None
     relations = {other: describe_relation(change, metric) for other, change in changes.items()}
-    end = f"; 95 % intervals {scope}{lost and f'; {lost}'}"
     if set(relations.values()) == {NO_DIFFERENCE}:
-        parts = [f"{metric.format_change(change)} over {other}" for other, change in changes.items()]
-        return f"{what} made no measurable difference{' on average' * bool(lost)}: {', '.join(parts)}{end}"
-    parts = [f"{relations[other]} {other} ({metric.format_change(change)})" for other, change in changes.items()]
-    return f"{what}: {', '.join(parts)}{end}"
+        subject += " made no measurable difference on average" if losses else " made no measurable difference"
+        lines = [f"{metric.format_change(change)} over {other}" for other, change in changes.items()]
+    else:
+        lines = [f"{relations[other]} {other} ({metric.format_change(change)})" for other, change in changes.items()]
+    return "\n  ".join([f"{subject} (95 % intervals {scope}):", *lines, *losses])
 
 
 def describe_losers(losers: Sequence[Loser], first: Metric) -> str:
-    """Return the classes and workers that lost most; empty where none did. ``first``: the metric of the run."""
-    parts = []
+    """Return a line on the classes that lost most, and one on the workers; empty where none did. ``first``: the metric
+    of the run."""
+    lines = []
     for kind, plural in (("class", "classes"), ("worker", "workers")):
         found = [one for one in losers if one["kind"] == kind]
+        parts = []
         for one in found[:MOST_LOSERS]:
             metric = first if one["metric"] == first.name else Metric(one["metric"])
             change = f"from {metric.format(one['before'])} to {metric.format(one['after'])}"
             parts.append(f"{kind} {repr(one['name']) if kind == 'class' else one['name']} ({metric.words} {change})")
         if (more := len(found) - MOST_LOSERS) > 0:
-            parts.append(f"{more} more {plural if more > 1 else kind}")
-    return f"measurably worse than with all samples: {', '.join(parts)}" if parts else ""
+            parts.append(count_noun(more, f"more {kind}", f"more {plural}"))
+        if parts:
+            lines.append(f"measurably worse than with all samples: {', '.join(parts)}")
+    return "\n".join(lines)
+
+
+def title_comparison(record: Mapping[str, Any]) -> str:
+    """Return the title of the figure of a comparison that ``RunFolder.read_comparison`` has read: what was trained, and
+    how it compares with random pruning or else with all samples."""
+    parts = [name_pruning(record), f"{format_share(record['ratio'])} kept", describe_stage2_training(record)]
+    subject = ", ".join(filter(None, parts))
+    if has_too_few_seeds(record):
+        return f"{subject}: {TOO_FEW_SEEDS}"
+    for key, other in (("over_random", "random pruning"), ("over_stage1", ALL_SAMPLES)):
+        if record[key] is not None:
+            return f"{subject}: {describe_relation(record[key], record['metric'])} {other}"
+    return subject
+
+
+def explain_selections(selections: Sequence[str | None]) -> list[str]:
+    """Return what these selections do, and that the papers use ``top``, unless that is among them."""
+    lines = [f"{spell_selection(name)}: {meaning}" for name, meaning in MEANINGS.items() if name in selections]
+    if lines and "top" not in selections:
+        lines.append("to remove the lowest scores, as in the papers, add --selection top")
+    return lines
+
+
+def suggest_pruning(record: Mapping[str, Any], share: float) -> list[str]:
+    """Return what to try after a comparison or a sweep whose smallest ``share`` of samples is large, or small."""
+    if record.get("algorithm") in ("noprune", *CLEANINGS):
+        return []
+    selection = record.get("selection")  # none is recorded where only the highest scores can be kept
+    is_chosen = bool(record.get("shares"))  # by --choose_ratio
+    if LARGE_SHARE <= share < 1 and not is_chosen:
+        flags = "--train_ratio 0.7" if get_selection(record) == "top" else "--train_ratio 0.2"
+        return [f"keeping {format_share(share)} removes little: {flags} shows more of a difference"]
+    if share <= SMALL_SHARE and selection in ("cover", "top"):
+        return ["with a third of the samples or less, --selection grow often keeps better ones, for up to 4 trainings"]
+    return []
+
+
+def describe_growing_cost(record: Mapping[str, Any], share: float) -> str:
+    """Return how many trainings ``--selection grow`` takes for a share; empty for other selections."""
+    if not record.get("trainings") or share == 1:
+        return ""
+    return f"cost: up to {record['trainings']:.2g} trainings for each share: stage 2, and those that grow its samples"
 
 
 def describe_savings(saved: Mapping[str, Sequence[int]]) -> str:
@@ -278,12 +404,12 @@ def describe_relation(change: Interval, metric: Metric) -> str:
     return BETTER if (low > 0) == metric.higher_is_better else WORSE
 
 
-def describe_comparison(record: Mapping[str, Any]) -> str:
+def describe_comparison(record: Mapping[str, Any], has_advice: bool = True) -> str:
     """Return a comparison of trainings on all samples, on those that a method keeps and on random ones, of one run or
-    over seeds, in up to three lines."""
-    kept = f"{100 * record['ratio']:.4g} % kept by {describe_pruning_method(record)}"
-    cleaned = {"drop": f"{100 * record['ratio']:.4g} % without wrong labels", "relabel": "with suggested labels"}
-    kept = cleaned.get(record["algorithm"], kept)
+    over seeds. ``has_advice``: also explain the selection, and suggest what to try next."""
+    share = format_share(record["ratio"])
+    others = {"drop": f"{share} without wrong labels", "relabel": "with suggested labels", "noprune": "retrained"}
+    kept = others.get(record["algorithm"], f"{share} kept by {name_pruning(record)}")
     metric = Metric.of(record if "metric" in record else record["stage1"])
     key, values = f"test_{metric.name}", []
     names = {"stage1": "all samples", "stage2": kept, "control": "as many at random", "equal_steps": EQUAL_STEPS}
@@ -292,16 +418,22 @@ def describe_comparison(record: Mapping[str, Any]) -> str:
             values.append(f"{name} {format_value(metric, spread['mean'], spread['std'])}")
         elif record.get(stage):
             values.append(f"{name} {metric.format(record[stage][key])}")
-    is_pruned = "saved" in record and record["algorithm"] not in CLEANINGS
-    savings = describe_savings(record["saved"]) if is_pruned else ""
-    return "\n".join(filter(None, (f"test {metric.words}: {', '.join(values)}", record["verdict"], savings)))
+    lines = [f"test {metric.words}: {', '.join(values)}", record["verdict"]]
+    if "saved" in record and record["algorithm"] not in CLEANINGS:
+        lines.append(describe_savings(record["saved"]))
+    lines.append(describe_growing_cost(record, record["ratio"]))
+    if has_advice:
+        lines += explain_selections([get_selection(record)])
+        lines += suggest_pruning(record, record["ratio"])
+    return "\n".join(filter(None, lines))
 
 
-def describe_sweep(record: Mapping[str, Any]) -> str:
-    """Return a table of the test metric, with a row for each method and a column for each share of samples kept."""
+def describe_sweep(record: Mapping[str, Any], has_advice: bool = True) -> str:
+    """Return a table of the test metric, with a row for each method and a column for each share of samples kept.
+    ``has_advice``: as of :func:`describe_comparison`."""
     metric = Metric.of(record)
     key = f"test_{metric.name}"
-    rows = [[f"test {metric.words}", *(f"{100 * ratio:.4g} % kept" for ratio in record["ratios"])]]
+    rows = [[f"test {metric.words}", *(f"{format_share(ratio)} kept" for ratio in record["ratios"])]]
     for method, entry in record["methods"].items():
         deviations = entry.get(f"{key}_std") or [None] * len(entry[key])
         cells = [format_value(metric, value, std) for value, std in zip(entry[key], deviations, strict=True)]
@@ -311,13 +443,34 @@ def describe_sweep(record: Mapping[str, Any]) -> str:
         for stage, name in (("stage1", "all samples"), ("equal_steps", EQUAL_STEPS))
         if stage in record
     ]
-    return f"{align_columns(rows)}\n{', '.join(unpruned)}".rstrip()
+    lines = [align_columns(rows), ", ".join(unpruned), *list_sweep_notes(record, has_advice)]
+    return "\n".join(filter(None, lines))
+
+
+def list_sweep_notes(record: Mapping[str, Any], has_advice: bool = True) -> list[str]:
+    """Return the lines under the table of a sweep: how its stages 2 were trained, what they cost, and advice."""
+    smallest = min(record["ratios"], default=1)
+    lines = []
+    if training := describe_stage2_training(record):
+        lines.append(f"the pruned runs were trained with {training}")
+    if has_too_few_seeds(record):
+        lines.append(f"{TOO_FEW_SEEDS} the methods apart; use --seeds 5")
+    if cost := describe_growing_cost(record, smallest):
+        lines.append(cost)
+    if has_advice:
+        lines += explain_selections([record.get("selection")])
+    if has_advice and smallest <= SMALL_SHARE:
+        lines += suggest_pruning(record, smallest)
+    return lines
 
 
 def name_swept_method(method: str, sweep: Mapping[str, Any]) -> str:
-    """Return a method of a sweep with its selection."""
-    selection = None if method == "random" else sweep.get("selection")
-    return describe_pruning_method({"algorithm": method, "selection": selection})
+    """Return a method of a sweep with its selection. Where a sweep compares selections, its methods are called like
+    "if (cover)"."""
+    for selection in SELECTIONS:
+        if method.endswith(f" ({selection})"):
+            return name_pruning({"algorithm": method.removesuffix(f" ({selection})"), "selection": selection})
+    return name_pruning({"algorithm": method, "selection": sweep.get("selection")})
 
 
 def align_columns(rows: list[list[str]]) -> str:
@@ -426,8 +579,8 @@ def describe_metasmoothness(record: Mapping[str, Any]) -> str:
 def describe_flipped_labels(found: Mapping[str, Mapping[str, float]]) -> str:
     """Return a line for each method on how many flipped labels are among its lowest scores."""
     return "\n".join(
-        f"wrong labels: {100 * one['found_as_many']:.0f} % of the samples with the lowest scores by {method}, "
-        f"{100 * one['chance']:.0f} % of all samples (AUROC {one['auroc']:.3f})"
+        f"wrong labels: {100 * one['found_as_many']:.0f} % of the samples with the lowest scores by "
+        f"{spell_method(method)}, {100 * one['chance']:.0f} % of all samples (AUROC {one['auroc']:.3f})"
         for method, one in found.items()
     )
 

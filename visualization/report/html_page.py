@@ -25,11 +25,13 @@ HERE = Path(__file__).parent
 
 @dataclass(frozen=True)
 class Text:
-    """A paragraph; of a ``kind`` that the page shows in its own way: '', 'good', 'bad', 'unknown' or 'note'."""
+    """A paragraph; of a ``kind`` that the page shows in its own way: '', 'good', 'bad', 'unknown' or 'note'. In the
+    summary, ``details`` stand below it, each on a line of its own."""
 
     text: str
     kind: str = ""
     template: str = "text"
+    details: Sequence[str] = ()
 
 
 @dataclass(frozen=True)

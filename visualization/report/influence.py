@@ -11,13 +11,14 @@ import numpy as np
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_json
 from decentralized.utils.stored.schema import Cause, Explanation
-from decentralized.utils.stored.sentences import name_swept_method
+from decentralized.utils.stored.sentences import has_too_few_seeds, list_sweep_notes, name_swept_method, spell_method
 from decentralized.visualization.drawing.measures import Measure
 from decentralized.visualization.plots.pruning_plots import prunings
 from decentralized.visualization.reading.run_records import Records
 from decentralized.visualization.reading.sample_scores import load_rows
 from decentralized.visualization.reading.stage_groups import add_progress
-from decentralized.visualization.report.html_page import Cell, Picture, Table, number
+from decentralized.visualization.report.html_page import Cell, Picture, Table, Text, number
+from decentralized.visualization.report.summary import capitalize
 
 EXTREMES = 12  # samples of each end in a table
 LETTERS = 40  # of a text that is quoted
@@ -37,8 +38,8 @@ def scores(run: Records, drawn: Sequence[Picture]) -> list[Any]:
         rows.sort(key=lambda row: row.score)
         flipped = set(run.bad["flipped"])
         for title, chosen in (
-            (f"Samples with the lowest scores by {method}", rows[:EXTREMES]),
-            (f"Samples with the highest scores by {method}", rows[: -EXTREMES - 1 : -1]),
+            (f"Samples with the lowest scores by {spell_method(method)}", rows[:EXTREMES]),
+            (f"Samples with the highest scores by {spell_method(method)}", rows[: -EXTREMES - 1 : -1]),
         ):
             head = ["sample", "score", "worker", run.shown.group, "source"] + ["text"] * bool(rows and rows[0].text)
             table = [
@@ -107,7 +108,7 @@ def belief(run: Records, drawn: Sequence[Picture]) -> list[Any]:
     rows = []
     for name, method in run.audit["methods"].items():
         low, high = method["interval"] or (np.nan, np.nan)
-        rows.append([name, number(method["lds"], ".3f"), number(low, ".3f"), number(high, ".3f")])
+        rows.append([spell_method(name), number(method["lds"], ".3f"), number(low, ".3f"), number(high, ".3f")])
     table = Table(
         f"Rank correlation of predicted and actual change over {len(run.audit['actual'])} retrainings, each "
         f"without {100 * run.audit['fraction']:.3g}% of the samples (LDS)",
@@ -120,7 +121,7 @@ def single(run: Records) -> list[Table]:
     """How well each method predicts the loss of a single test sample."""
     found = run.audit_file.get("queries") or {}
     rows = [
-        [name, number(one["mean"], ".3f"), *(number(end, ".3f") for end in one["interval"]),
+        [spell_method(name), number(one["mean"], ".3f"), *(number(end, ".3f") for end in one["interval"]),
          number(one["above_0.8"], ".0%")]
         for name, one in found.get("methods", {}).items()
     ]  # fmt: skip
@@ -135,9 +136,10 @@ def pruned(run: Records, metric: Measure, drawn: Sequence[Picture]) -> list[Any]
         for path in paths:
             parts += shares(path)
         rows = []
+        has_intervals = not any(map(has_too_few_seeds, run.comparisons))
         for row in prunings(run.comparisons):
             ends = row.final.ends or (np.nan, np.nan)
-            over = [_difference(values, metric) for values in (row.over_random, row.over_stage1)]
+            over = [_difference(values, metric, has_intervals) for values in (row.over_random, row.over_stage1)]
             figure = Cell(metric.text(row.final.mean), row.final.mean)
             rows.append([add_progress(row.name, row.final.progress), figure, _ends(ends, metric), *over])
         head = ["run", f"test {metric.words}", "interval", "against random pruning", "against no pruning"]
@@ -152,6 +154,7 @@ def pruned(run: Records, metric: Measure, drawn: Sequence[Picture]) -> list[Any]
             for name, method in sweep["methods"].items()
         ]
         parts += [Table(f"Test {metric.words} by share of samples kept", head, rows)]
+        parts += [Text(f"{capitalize(line)}.", "note") for line in list_sweep_notes(sweep)]
     return [*parts, *drawn]
 
 
@@ -164,18 +167,19 @@ def shares(path: Path) -> list[Table]:
     for row in record["shares"]:
         figures = [number(value, "+.4f") for value in (row["change"], *row["interval"])]
         rows.append([number(row["share"], ".4g"), *figures, "chosen" if row["share"] == chosen else ""])
-    title = f"Shares to keep by {record['algorithm']}, judged by {parts} held-out parts of the validation set"
+    method = spell_method(record["algorithm"])
+    title = f"Shares to keep by {method}, judged by {parts} held-out parts of the validation set"
     title += ": none lowers their loss, so all samples are kept" if chosen == 1 else ""
     return [Table(title, ["kept", "change of their loss", "from", "to (95 %)", ""], rows)]
 
 
-def _difference(values: np.ndarray | None, metric: Measure) -> Cell:
+def _difference(values: np.ndarray | None, metric: Measure, has_interval: bool) -> Cell:
     """A difference with its interval; accuracies in points."""
     if values is None or not np.isfinite(values[0]):
         return Cell("–")
     factor, digits = (100, 1) if metric.is_accuracy else (1, 3)
     mean, low, high = (factor * float(value) for value in values)
-    ends = f" [{low:+.{digits}f}, {high:+.{digits}f}]" if np.isfinite(low) else ""
+    ends = f" [{low:+.{digits}f}, {high:+.{digits}f}]" if has_interval and np.isfinite(low) else ""
     return Cell(f"{mean:+.{digits}f}{ends}".replace("-", "−"), mean)
 
 

@@ -38,6 +38,7 @@ from decentralized.visualization.report.summary import (
     describe_unfinished_prunings,
     find_supported_sums,
     list_headlines,
+    write_audit_command,
 )
 
 UNSCORED = ("fedasync", "choco")  # protocols of older runs, which do not say whether they have a derivative,
@@ -123,10 +124,9 @@ def shows_graph(run: Records, picture: Picture) -> bool:
 
 def commands(run: Records) -> Commands:
     """What repeats the run, proves its scores, and writes the page again."""
-    own = {name: f" --{name} {_quoted(value)}" for name, value in run.config.items() if is_own(value)}
-    if isinstance(methods := run.config.get("methods"), list) and any(map(is_own, methods)):
-        own["methods"] = f" --methods {' '.join(map(_quoted, methods))}"
-    later = "".join(own.pop(name, "") for name in ("pruning_algorithm", "methods", "model_A", "model_B"))
+    of_pruning = ("pruning_algorithm", "model_A", "model_B")
+    names = [name for name, value in run.config.items() if is_own(value) and name not in of_pruning]
+    own = {name: f" --{name} {_quoted(run.config[name])}" for name in names}
     config = _quoted(run.stage_folder.config_path) + "".join(own.values())  # own code runs only where it is named
     lines = [(f"python main.py --config {config}", "repeats this run, bitwise identical on the same machine")]
     compared = {path for record in run.comparisons for path in record["runs"]["stage2"] or []}
@@ -134,12 +134,11 @@ def commands(run: Records) -> Commands:
         if stage.is_stage2 and stage.has_run and stage.path in compared:
             again = _quoted(stage.config_path) + "".join(own.values())
             lines.append((f"python main.py --config {again}", f"the pruned run {stage.path.name}"))
-    where = f"--config {config}{later} --stage1_dir {_quoted(run.stage)}"
     task = run.config_file.get("task") or {}
     if run.summary and task.get("kind") != "language" and run.label_check is None:
         lines.append((f"python -m decentralized check_labels {_quoted(run.folder)}", "finds wrong labels"))
     if run.audit is None and can_be_scored(run):
-        lines.append((f"python main_pruned.py {where} --audit", "compares scores with actual retraining"))
+        lines.append((write_audit_command(run), "compares scores with actual retraining"))
     lines.append((f"python -m visualization.report {_quoted(run.folder)}", "writes this page again"))
     return Commands(lines)
 

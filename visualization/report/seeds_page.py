@@ -15,6 +15,7 @@ from decentralized.utils.statistics import mean_interval
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.owner_results import read_gains
 from decentralized.utils.stored.run_files import read_json
+from decentralized.utils.stored.sentences import spell_method
 from decentralized.utils.stored.stage_folders import first_stage
 from decentralized.visualization.drawing.measures import Measure
 from decentralized.visualization.plots.figures import find_pictures
@@ -58,10 +59,10 @@ def report_of_seeds(folder: Path, seeds: Sequence[Path]) -> Report:
         said.append(Text("The audit belongs to other seeds: run --audit again.", "unknown"))
     for name, one_S in lds.items():
         if name != "random":
-            said.append(Text(f"LDS of {name}: {_mean(one_S, '.2f')} over {len(seeds)} seeds."))
+            said.append(Text(f"LDS of {spell_method(name)}: {_mean(one_S, '.2f')} over {len(seeds)} seeds."))
     table = Table(
         "Results by seed",
-        ["seed", f"test {metric.words}", "rounds", "seconds", *(f"LDS of {name}" for name in lds)],
+        ["seed", f"test {metric.words}", "rounds", "seconds", *(f"LDS of {spell_method(name)}" for name in lds)],
         [
             [
                 Cell(run.folder.name, href=f"{run.folder.name}/{RunFolder.report_path}"),

@@ -5,6 +5,8 @@ Legend: N workers.
 
 from __future__ import annotations
 
+import re
+import shlex
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
@@ -17,17 +19,30 @@ from decentralized.utils.stored.owner_results import OwnerGains, describe_gain
 from decentralized.utils.stored.run_result import Commonest, spell_metric
 from decentralized.utils.stored.score_files import EDGES, describe_weights, is_outdated, read_scores
 from decentralized.utils.stored.sentences import (
+    BETTER,
     CLEANINGS,
     FAIR_LDS,
     GOOD_LDS,
+    WORSE,
     describe_constant_answer,
     describe_edge_scores,
+    describe_growing_cost,
     describe_metasmoothness,
     describe_model_difference,
-    describe_pruning_method,
+    describe_relation,
+    describe_stage2_training,
+    describe_verdict,
+    explain_selections,
+    format_share,
+    get_selection,
+    has_too_few_seeds,
     judge_correlation,
     name_method,
+    name_pruning,
+    spell_method,
+    suggest_pruning,
 )
+from decentralized.utils.user_code import is_own
 from decentralized.visualization.drawing.measures import Measure, bytes_text
 from decentralized.visualization.reading.run_records import Records
 from decentralized.visualization.reading.stage_groups import group_stages
@@ -151,22 +166,51 @@ def describe_other_metrics(
 
 
 def describe_prunings(comparisons: Sequence[Mapping[str, Any]]) -> list[Text]:
-    """Return what each pruning changed."""
-    found = []
-    for record in comparisons:
-        if not record["verdict"]:
-            continue
-        over = record["over_random"] if record["over_random"] is not None else record["over_stage1"]
-        kind = "unknown"
-        if over is not None and np.isfinite(over[1]) and (over[1] > 0 or over[2] < 0):
-            kind = "good" if (over[1] > 0) == record["metric"].higher_is_better else "bad"
-        if kind == "good" and record.get("losers"):
-            kind = "unknown"
-        kept = f"{100 * record['ratio']:.4g} % of the samples kept by {describe_pruning_method(record)}"
-        verdict = record["verdict"].removeprefix("pruning by " + record["algorithm"] + ": ")
-        text = f"{verdict[0].upper()}{verdict[1:]}." if record["algorithm"] in CLEANINGS else f"{kept}: {verdict}."
-        found.append(Text(text.replace(" -", " −").replace("[-", "[−").replace("(-", "(−"), kind))
-    return found
+    """Return what each pruning changed, then what their selections mean and what to try next."""
+    verdicts = [text for record in comparisons if (text := _describe_pruning(record))]
+    selections = [get_selection(record) for record in comparisons]
+    advice = explain_selections(selections)
+    if comparisons and "grow" not in selections:
+        smallest = min(comparisons, key=lambda record: record["ratio"])
+        advice += suggest_pruning(smallest, smallest["ratio"])
+    return verdicts + [Text(f"{capitalize(line)}.", "note") for line in advice]
+
+
+def _describe_pruning(record: Mapping[str, Any]) -> Text | None:
+    """Return the verdict of a comparison. It is worded anew from its numbers, since older versions said less."""
+    subject = f"{format_share(record['ratio'])} of the samples kept"
+    if record["algorithm"] == "random":
+        subject += " at random"
+    elif get_selection(record):
+        subject += f" by {name_pruning(record)}"
+    else:
+        subject = ""
+    verdict = describe_verdict(record, record["metric"], subject) or record["verdict"]
+    if not verdict:
+        return None
+    heading, *details = (line.strip() for line in re.sub(r"-(?=\d)(?<!\w-)", "−", verdict).splitlines())
+    if cost := describe_growing_cost(record, record["ratio"]):
+        details.append(cost)
+    return Text(capitalize(heading), _judge_pruning(record), details=details)
+
+
+def _judge_pruning(record: Mapping[str, Any]) -> str:
+    """Return the kind of a verdict. A stage 2 of another length is judged only against a training as long."""
+    others = ["over_random", "over_equal_steps"]
+    if not describe_stage2_training(record):
+        others.append("over_stage1")
+    change = next((record[name] for name in others if record.get(name) is not None), None)
+    if change is None or has_too_few_seeds(record):
+        return "unknown"
+    relation = describe_relation(change, record["metric"])
+    if relation == WORSE:
+        return "bad"
+    return "good" if relation == BETTER and not record.get("losers") else "unknown"
+
+
+def capitalize(text: str) -> str:
+    """Return a text with a capital first letter, and the others as they are."""
+    return text[:1].upper() + text[1:]
 
 
 def describe_influence(
@@ -180,8 +224,9 @@ def describe_influence(
         if len(influence_N) != len(owners) or len(owners) < 2 or not np.isfinite(influence_N).all():
             continue
         best, worst = int(influence_N.argmax()), int(influence_N.argmin())
-        text = f"Total influence by {name}: highest for the data of worker {owners[best]}, lowest for those of worker "
-        text += owners[worst]
+        method = spell_method(name)
+        text = f"Total influence by {method}: highest for the data of worker {owners[best]}, "
+        text += f"lowest for those of worker {owners[worst]}"
         if bad:
             lowest = set(np.argsort(influence_N)[: len(bad)].tolist())
             text += f"; {len(lowest & set(bad))} of the {len(bad)} workers with corrupted data are the lowest"
@@ -193,7 +238,7 @@ def describe_influence(
                     text = (
                         f"The data of worker {owner} do harm: without them the loss of a test sample would change by "
                     )
-                    text += f"{change}. This is an estimate by {name}, whose scores predict retraining well here."
+                    text += f"{change}. This is an estimate by {method}, whose scores predict retraining well here."
                     found.append(Text(text, "bad"))
     return found
 
@@ -236,13 +281,12 @@ def describe_outdated_scores(run: Records) -> list[Text]:
 
 
 def describe_audit(run: Records) -> Text:
-    """Return how well scores predict retraining."""
+    """Return how well scores predict retraining, or the command that finds out."""
     audit = run.audit
     if audit is None:
         if run.scored:
-            return Text(
-                "These scores were not compared with retraining: add --audit before you rely on them.", "unknown"
-            )
+            text = "These scores were not compared with retraining. Before you rely on them, audit this run:"
+            return Text(text, "unknown", details=[write_audit_command(run)])
         if run.run_folder.explain_path.is_file():
             return Text(
                 "Single predictions are explained below; the overall influence of samples is not known.", "note"
@@ -264,6 +308,19 @@ def describe_audit(run: Records) -> Text:
     text += "; ".join(parts)
     text += f". {diverged} of them diverged, and count as the largest rise" if diverged else ""
     return Text(f"{text}.", "good" if best >= GOOD_LDS else "unknown" if best >= FAIR_LDS else "bad")
+
+
+def write_audit_command(run: Records) -> str:
+    """Return the command that audits this very run. A user's code runs only where the command names it."""
+    words: list[str] = []
+    for name, value in run.config.items():
+        if is_own(value):
+            words += [f"--{name}", value]
+    if isinstance(methods := run.config.get("methods"), list) and any(map(is_own, methods)):
+        words += ["--methods", *methods]
+    if words or "pruning_algorithm" in run.config:  # main_pruned.py trained it, and recorded how it is scored
+        words = ["--config", str(run.stage_folder.config_path), *words]
+    return shlex.join(["python", "main_pruned.py", *words, "--stage1_dir", str(run.stage), "--audit"])
 
 
 def describe_smoothness(run: Records) -> list[Text]:

@@ -81,5 +81,5 @@ def test_a_run_of_main_is_scored_and_its_network_warned_about(tmp_path, capsys):
     settings = [load(path / "config.json")["config"] for path in (run_dir, tmp_path / "run" / "stage2_if_0.95_top")]
     assert [(one["model"], one["batch_size"], one["epochs"]) for one in settings] == [("cnn", 99, 2)] * 2
     [line] = [line for line in said.err.splitlines() if "unlikely to predict retraining" in line]
-    assert line.startswith("warning: scores of if") and "ReLU or max-pooling" in line
-    assert re.search(r"wrong labels: \d+ % of the samples with the lowest scores by if, 20 % of all samples", said.out)
+    assert line.startswith("warning: scores of IF") and "ReLU or max-pooling" in line
+    assert re.search(r"wrong labels: \d+ % of the samples with the lowest scores by IF, 20 % of all samples", said.out)

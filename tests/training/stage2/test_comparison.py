@@ -50,8 +50,10 @@ def test_the_interval_is_that_of_a_paired_t_test():
 def test_the_verdict_follows_the_interval(interval, words):
     text = describe_differences("dice", Metric(), None, interval, "over the test samples")
     change = f"{100 * interval[0]:+.1f} points"
-    start = f": {words} random pruning of the same size (" if words else " made no measurable difference: "
-    assert text.startswith(f"pruning by dice{start}{change}")
+    heading, line = text.splitlines()
+    subject = "pruning by DICE" if words else "pruning by DICE made no measurable difference"
+    assert heading == f"{subject} (95 % intervals over the test samples):"
+    assert line.startswith(f"  {words} random pruning of the same size ({change}" if words else f"  {change}")
     assert "nan" not in text
 
 

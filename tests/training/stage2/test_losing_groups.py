@@ -31,7 +31,7 @@ def test_a_rare_class_is_named_where_the_accuracy_hardly_moves():
     (targets, before), (_, after) = predict(7), predict(1)
     losers = find_losers(summarize(targets, before), summarize(targets, after), NAMES, targets, (before, after))
     verdict = describe_differences("if", Metric(), (-0.02, -0.05, 0.01), None, "over the test samples", None, losers)
-    assert verdict.startswith("pruning by if made no measurable difference on average")
+    assert verdict.startswith("pruning by IF made no measurable difference on average")
     assert verdict.endswith("measurably worse than with all samples: class 'ill' (recall from 58.3 % to 8.3 %)")
 
 

@@ -100,8 +100,8 @@ def test_a_pruning_says_what_helped_and_whether_to_believe_it(pruned):
     assert f"(LDS {audit['methods']['cascade']['lds']:.2f}" in page.text.replace("−", "-")
     flipped = read_json(pruned / "stage1" / "corruption.json")["flipped"]
     assert "metasmoothness" in page.text and f"{len(flipped)} training labels were flipped on purpose" in page.text
-    verdict = read_json(pruned / "comparison.json")["verdict"].split(";")[0]
-    assert verdict.partition(": ")[2].replace("-", "−") in page.text.replace("-", "−")
+    _, *differences = read_json(pruned / "comparison.json")["verdict"].splitlines()
+    assert differences and all(line.strip() in page.text.replace("−", "-") for line in differences)
     for stem in ("audit", "edges", "comparison_cascade_0.8", "extremes_cascade", "scores_cascade", "node_view_cascade"):
         assert (pruned / f"{stem}.png").is_file()
     assert len(page.all("img")) >= 9
