@@ -80,7 +80,8 @@ def train_owner(asked: Namespace) -> None:
     with explain_interrupt(AGAIN), join_team(team, key, find_folder(team, key.name, asked), choices) as owner:
         owner.train()
         lines, absences = describe_result(owner.run)
-        lines += [f"for the scores of your samples, all owners run: {spell_command('score', asked)}"] * owner.is_scored
+        if owner.is_scored:
+            lines.append(f"for the scores of your samples, all owners run: {spell_command('score', asked)}")
         print("\n".join([*lines, publish_report(owner.run, owner.job.config), *absences]), flush=True)
 
 
@@ -149,11 +150,9 @@ def open_team(asked: Namespace) -> tuple[Team, Choices]:
     say("\n".join(describe_team(team)))
     from decentralized.peers.owner_run import Choices
 
-    path, listen, without = (
-        flags.pop("dataset_path", None),
-        getattr(asked, "listen", None),
-        getattr(asked, "without", ()),
-    )
+    path = flags.pop("dataset_path", None)
+    listen = getattr(asked, "listen", None)
+    without = getattr(asked, "without", ())
     return team, Choices(path, asked.code, listen, without, flags)
 
 

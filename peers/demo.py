@@ -19,7 +19,8 @@ from decentralized.utils.errors import UsageError
 DIGITS = {"bonn": (0, 1, 2, 3), "graz": (4, 5, 6), "lyon": (7, 8, 9)}  # most samples of each owner are these
 RARELY = 9  # one of so many samples lies with another owner
 FLAGS = "--model mlp_smooth --epochs 20 --local_steps 2"
-MARK, KILLED_AFTER = "demo.txt", 40  # rounds
+MARK = "demo.txt"
+KILLED_AFTER = 40  # rounds
 
 
 def run_demo(results: Path) -> None:
@@ -33,7 +34,7 @@ def run_demo(results: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as probe:
         address = f"127.0.0.1:{probe.getsockname()[1]}"
     for name in DIGITS:
-        run_command(folder / name, f"key {name}" + f" --address {address}" * (name == "bonn"))
+        run_command(folder / name, f"key {name} --address {address}" if name == "bonn" else f"key {name}")
     run_command(folder / "bonn", f"team {' '.join(f'../{name}/keys/{name}.card' for name in DIGITS)} {FLAGS}")
     for name in list(DIGITS)[1:]:
         shutil.copy(folder / "bonn" / "team.json", folder / name)
@@ -53,7 +54,8 @@ def write_digits(folder: Path) -> None:
     digits, names = load_digits(), list(DIGITS)
     for i, (pixels, digit) in enumerate(zip(digits.images, digits.target, strict=True)):
         usual = next(k for k, own in enumerate(DIGITS.values()) if digit in own)
-        owner = names[(usual + (i % RARELY == 0) * (1 + i % 2)) % len(names)]
+        shift = 1 + i % 2 if i % RARELY == 0 else 0
+        owner = names[(usual + shift) % len(names)]
         path = folder / owner / "images" / str(digit) / f"{i}.png"
         path.parent.mkdir(parents=True, exist_ok=True)
         Image.fromarray((pixels * 255 / 16).astype("uint8")).save(path)

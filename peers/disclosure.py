@@ -21,6 +21,7 @@ from decentralized.training.storage.kept_models import STATES
 from decentralized.training.trainer import describe_job
 from decentralized.utils.config import Config
 from decentralized.utils.errors import show_text
+from decentralized.utils.wording import format_bytes as format_bytes
 
 PLANNED = 200  # rounds that are counted; the others are taken to be like them
 SHOWN = 100  # names of classes or columns
@@ -48,45 +49,67 @@ def describe_reading(config: Config, own: OwnSamples) -> list[str]:
 
 def describe_leaving(config: Config, own: OwnSamples, team: Team) -> list[str]:
     """Return what an owner sends, before it sends anything."""
-    task, is_ridge = own.arrays.task, not load_protocol(config).has_steps
-    plain = ["how many samples you have, their shape, the unit of their labels, and your version"]
-    if team.terms.classes is None:
-        plain.append(f"the names of your {TASKS[task.kind]}: {listed(list(task.names), most=SHOWN)}")
-    masked = ["the result on your test samples"]
-    if own.table is not None:
-        names = listed([f"{one.name} ({one.kind})" for one in list_headings(own.table).columns], most=SHOWN)
-        plain += [f"the names, kinds and notations of your columns: {names}"]
-        plain += [f"the name of your label, {own.table.rows.label}"]
-        often = {name: found for name, found in list_own_categories(own.table).values.items() if found}
-        plain += [
-            f"values of {name} that you have {OFTEN} times: {listed(one, most=SHOWN)}" for name, one in often.items()
-        ]
-        masked.insert(0, "counts of categories and histograms of numbers")
-    elif own.arrays.pictures:
-        masked.insert(0, "histograms of pixels")
-    masked += ["counts of classes"] * bool(config.class_weights) + ["a histogram of labels"] * (
-        task.kind == "regression"
-    )
-    masked += ["moments of features"] * (config.trainable == "head") + ["the sums of the regression"] * is_ridge
-    masked += ["with 'score', your validation loss, its gradient, and the norm of your scores"] * team.terms.has_scores
     lines = ["this leaves the machine, encrypted; no sample, name of a file or score does:"]
-    lines += [f"  to all owners: {what}" for what in [*plain, "your final model, and whom you left out"]]
-    lines.append(f"  to all owners, masked so that they learn only the total: {'; '.join(masked)}")
-    if not is_ridge:
-        back = ", and with 'score' their derivatives" * team.terms.has_scores
-        lines.append(f"  to your neighbours: your parameters in every round{back}")
+    lines += [f"  to all owners: {item}" for item in list_open_items(own, team)]
+    masked_items = "; ".join(list_masked_items(config, own, team))
+    lines.append(f"  to all owners, masked so that they learn only the total: {masked_items}")
+    if load_protocol(config).has_steps:
+        derivatives = ", and with 'score' their derivatives" if team.terms.has_scores else ""
+        lines.append(f"  to your neighbours: your parameters in every round{derivatives}")
     if len(team.cards) == 2:
         lines.append("  two owners hide nothing by masks: the total less one's own part is the other's")
-    return [*lines, "  messages depend on your samples and can reveal them: this is no privacy (docs/manual/peers.md)"]
+    lines.append("  messages depend on your samples and can reveal them: this is no privacy (docs/manual/peers.md)")
+    return lines
+
+
+def list_open_items(own: OwnSamples, team: Team) -> list[str]:
+    """Return what all other owners can read."""
+    task = own.arrays.task
+    items = ["how many samples you have, their shape, the unit of their labels, and your version"]
+    if team.terms.classes is None:
+        items.append(f"the names of your {TASKS[task.kind]}: {listed(list(task.names), most=SHOWN)}")
+    if own.table is not None:
+        columns = [f"{column.name} ({column.kind})" for column in list_headings(own.table).columns]
+        items.append(f"the names, kinds and notations of your columns: {listed(columns, most=SHOWN)}")
+        items.append(f"the name of your label, {own.table.rows.label}")
+        for name, categories in list_own_categories(own.table).values.items():
+            if categories:
+                items.append(f"values of {name} that you have {OFTEN} times: {listed(categories, most=SHOWN)}")
+    items.append("your final model, and whom you left out")
+    return items
+
+
+def list_masked_items(config: Config, own: OwnSamples, team: Team) -> list[str]:
+    """Return what an owner adds to masked sums."""
+    items = []
+    if own.table is not None:
+        items.append("counts of categories and histograms of numbers")
+    elif own.arrays.pictures:
+        items.append("histograms of pixels")
+    items.append("the result on your test samples")
+    if config.class_weights:
+        items.append("counts of classes")
+    if own.arrays.task.kind == "regression":
+        items.append("a histogram of labels")
+    if config.trainable == "head":
+        items.append("moments of features")
+    if not load_protocol(config).has_steps:
+        items.append("the sums of the regression")
+    if team.terms.has_scores:
+        items.append("with 'score', your validation loss, its gradient, and the norm of your scores")
+    return items
 
 
 def describe_loss(team: Team, without: frozenset[int]) -> str:
     """Return what it means to go on without some owners."""
-    pair = "; the two that remain hide nothing from each other by masks" * (len(team.cards) - len(without) == 2)
-    return (
-        f"without   {', '.join(team.names[k] for k in sorted(without))}: all others repeat the same command, 'train' "
-        f"if any of them has not finished it. A sum that is made again shows the part of those that left{pair}"
+    names = ", ".join(team.names[k] for k in sorted(without))
+    line = (
+        f"without   {names}: all others repeat the same command, 'train' if any of them has not finished it. A sum "
+        "that is made again shows the part of those that left"
     )
+    if len(team.cards) - len(without) == 2:
+        line += "; the two that remain hide nothing from each other by masks"
+    return line
 
 
 def estimate_traffic(job: TeamJob, fleet: PeerFleet, is_scored: bool) -> Traffic:
@@ -114,20 +137,21 @@ def estimate_traffic(job: TeamJob, fleet: PeerFleet, is_scored: bool) -> Traffic
 
 def describe_agreement(job: TeamJob, team: Team, traffic: Traffic) -> list[str]:
     """Return the sizes of all owners, the labels, the training, and the bytes that it takes."""
-    task, (_, _, training, model) = job.dataset.task, describe_job(job, count_rounds(job))
-    sizes = ", ".join(f"{team.names[k]} {one.train:,}" for k, one in job.outlines.items())
-    to = f"; your parameters go to {', '.join(team.names[k] for k in traffic.receivers)}" * bool(traffic.receivers)
-    sent, stored = format_bytes(traffic.sent), format_bytes(traffic.stored)
+    task = job.dataset.task
+    sizes = ", ".join(f"{team.names[k]} {outline.train:,}" for k, outline in job.outlines.items())
+    _, _, training_line, model_line = describe_job(job, count_rounds(job))
+    if not load_protocol(job.config).has_steps:
+        training_line = "training  ridge, by one masked sum"
+    traffic_line = (
+        f"traffic   about {format_bytes(traffic.sent)} to send in training, plus what you carry for others; "
+        f"{format_bytes(traffic.stored)} to store"
+    )
+    if traffic.receivers:
+        traffic_line += f"; your parameters go to {', '.join(team.names[k] for k in traffic.receivers)}"
     return [
         f"agreed    training samples: {sizes}",
         f"labels    {TASKS[task.kind]}: {listed([show_text(name) for name in task.names], most=12)}",
-        training if load_protocol(job.config).has_steps else "training  ridge, by one masked sum",
-        model,
-        f"traffic   about {sent} to send in training, plus what you carry for others; {stored} to store{to}",
+        training_line,
+        model_line,
+        traffic_line,
     ]
-
-
-def format_bytes(count: float) -> str:
-    """Return a number of bytes as people read it."""
-    power = next((power for power in (4, 3, 2) if count >= 1000**power), 1)
-    return f"{count / 1000**power:.3g} {' kMGT'[power]}B"

@@ -43,14 +43,18 @@ class OwnerState:
 
     def begin_attempt(self) -> None:
         """Let the owners greet and agree anew, with data that may have changed."""
-        self.attempt, self.nonce, self.data = self.attempt + 1, secrets.token_hex(16), ""
+        self.attempt += 1
+        self.nonce = secrets.token_hex(16)
+        self.data = ""
 
     def leave_out(self, owners: frozenset[int], position: Place) -> None:
         """Go on without these owners too. A choice under which no exchange was made yet is taken back first."""
         if self.since == list(position):
             self.without = self.before
         if not owners.issubset(self.without):
-            self.since, self.before, self.without = list(position), self.without, sorted({*self.without, *owners})
+            self.since = list(position)
+            self.before = self.without
+            self.without = sorted({*self.without, *owners})
 
 
 def read_state(folder: Path, team: str, owner: str) -> OwnerState:

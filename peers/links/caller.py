@@ -41,7 +41,9 @@ class Errand:
     """Let one thread end what another one does for a message, and see what is in its way."""
 
     def __init__(self, owner: int) -> None:
-        self.owner, self.outcome, self.stopped = owner, Outcome.LATER, threading.Event()
+        self.owner = owner
+        self.outcome = Outcome.LATER
+        self.stopped = threading.Event()
         self._call: Any = None
 
     def watch(self, call: Any) -> Any:
@@ -65,11 +67,16 @@ class Caller:
     STATUS_TIMEOUT = 30.0  # seconds; a status may have to wait behind a long message
 
     def __init__(self, listener: int, key: Key, presence: Presence, traffic: Traffic, beat: float) -> None:
-        self._listener, self._presence, self._traffic, self._beat = listener, presence, traffic, beat
+        self._listener = listener
+        self._presence = presence
+        self._traffic = traffic
+        self._beat = beat
         self._card = card = presence.routes.cards[listener]
         self.confirmed: Place | None = None  # the own position as the listener knows it
         self.has_told_behind = False
-        self._is_up, self._is_due, self._is_closed = threading.Event(), threading.Event(), False
+        self._is_up = threading.Event()
+        self._is_due = threading.Event()
+        self._is_closed = False
         self._is_connected = False
         theirs, own = card.certificate.encode(), key.card.certificate.encode()
         credentials = grpc.ssl_channel_credentials(theirs, key.tls_key, own)
@@ -126,18 +133,24 @@ class Caller:
         while not self._is_closed:
             self._is_due.clear()
             failures += 1
-            is_behind, pause = self._presence.is_behind, min(self.RETRY * failures, self._beat / 2)
+            is_behind = self._presence.is_behind
+            pause = min(self.RETRY * failures, self._beat / 2)
             try:
                 with self._survive_failure(None):
                     [frame] = write_frames(self._presence.make_head(self._listener))
                     answer = self._status(frame, timeout=self.STATUS_TIMEOUT)
-                    is_new, self._is_connected = not self._is_connected, True
-                    self._traffic.count_bytes(sent=len(frame), both=Traffic.CALL + is_new * Traffic.HANDSHAKE)
+                    self._traffic.count_bytes(sent=len(frame), both=Traffic.CALL)
+                    if not self._is_connected:
+                        self._traffic.count_bytes(both=Traffic.HANDSHAKE)
+                    self._is_connected = True
                     if self._read_answer(answer)[0].outcome is Outcome.DONE:
                         self._is_up.set()
-                    self.has_told_behind, pause, failures = is_behind, self._beat, 0
+                    self.has_told_behind = is_behind
+                    pause = self._beat
+                    failures = 0
             except UsageError as error:
-                self._presence.failure, pause = str(error), self._beat
+                self._presence.failure = str(error)
+                pause = self._beat
             if not self._is_closed:
                 self._is_due.wait(pause)
 

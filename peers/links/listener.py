@@ -24,7 +24,7 @@ class Listener:
         self._routes = routes = presence.routes
         self._mailboxes = presence.mailboxes
         self._owners = {card.certificate.encode(): k for k, card in enumerate(routes.cards) if k != routes.me}
-        self._connections: dict[int, str] = {}  # where each caller last called from
+        self._connections: set[str] = set()  # where callers have called from
         handlers = {
             "Status": grpc.unary_unary_rpc_method_handler(self._answer_status),
             "Room": grpc.unary_unary_rpc_method_handler(self._answer_room),
@@ -67,7 +67,7 @@ class Listener:
         outcome = Outcome.LATER
         if is_accepted:
             label = self._make_label(head, caller, head.other, context)
-            outcome = self._mailboxes.ask_room(label, head.size, LONGEST_WAIT * head.may_wait)
+            outcome = self._mailboxes.ask_room(label, head.size, LONGEST_WAIT if head.may_wait else 0)
         return next(self._write_answer(caller, outcome))
 
     def _answer_put(self, frames: Iterator[bytes], context: grpc.ServicerContext) -> bytes:
@@ -85,7 +85,8 @@ class Listener:
             return
         label = self._make_label(head, head.other, caller, context)
         try:
-            yield from self._write_answer(caller, *self._mailboxes.get(label, head.size, LONGEST_WAIT * head.may_wait))
+            outcome, pieces = self._mailboxes.get(label, head.size, LONGEST_WAIT if head.may_wait else 0)
+            yield from self._write_answer(caller, outcome, pieces)
         except OSError:
             context.abort(grpc.StatusCode.DATA_LOSS, "the message cannot be read")
 
@@ -94,9 +95,11 @@ class Listener:
         certificate = next(iter(context.auth_context().get("x509_pem_cert", ())), b"")
         if certificate not in self._owners:
             context.abort(grpc.StatusCode.PERMISSION_DENIED, "not an owner of this team")
-        caller, connection = self._owners[certificate], context.peer()
-        is_new, self._connections[caller] = self._connections.get(caller) != connection, connection
-        self._traffic.count_bytes(received=len(frame), both=Traffic.CALL + is_new * Traffic.HANDSHAKE)
+        caller = self._owners[certificate]
+        self._traffic.count_bytes(received=len(frame), both=Traffic.CALL)
+        if context.peer() not in self._connections:
+            self._connections.add(context.peer())
+            self._traffic.count_bytes(both=Traffic.HANDSHAKE)
         try:
             head, piece = read_frame(frame, self._presence.team, len(self._routes.cards))
         except ValueError:

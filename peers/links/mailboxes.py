@@ -47,10 +47,13 @@ class Mailboxes:
     MOST_WAITING = 16  # messages of one sender for one receiver
 
     def __init__(self, folder: Path, team: str, count: int, me: int, largest: int) -> None:
-        self.folder, self.me, self.largest = folder, me, largest
+        self.folder = folder
+        self.me = me
+        self.largest = largest
         self.positions: list[Place | None] = [None] * count
         self.disk_error = ""  # why the last message could not be written
-        self._lock, self._is_closed = threading.RLock(), False
+        self._lock = threading.RLock()
+        self._is_closed = False
         # These three are by sender and receiver.
         self._sizes: dict[tuple[int, int], dict[Place, int]] = defaultdict(dict)
         self._changes: dict[tuple[int, int], threading.Condition] = defaultdict(lambda: threading.Condition(self._lock))

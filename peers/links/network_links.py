@@ -55,7 +55,9 @@ class NetworkLinks:
         if listen is not None and cards[me].address is None:
             raise UsageError(f"{key.name} has no address in the team's file, so nobody dials it: remove --listen.")
         self._routes = routes = Routes(cards, me, without)
-        self._start, self._tell, self._traffic = position, tell, Traffic()
+        self._start = position
+        self._tell = tell
+        self._traffic = Traffic()
         self._secrets = {k: key.derive_secret(cards[k], f"seal {team}".encode()) for k in routes.others}
         addresses = self._find_addresses(listen) if routes.callers else []
         with contextlib.ExitStack() as parts:
@@ -70,7 +72,8 @@ class NetworkLinks:
             parts.callback(self._threads.shutdown)
             if addresses:
                 parts.callback(Listener(addresses, key, self._presence, self._traffic).close)
-            beat, self._callers = min(self.BEAT, (skip_after or 8 * self.BEAT) / 8), {}
+            beat = min(self.BEAT, skip_after / 8) if skip_after else self.BEAT
+            self._callers: dict[int, Caller] = {}
             for k in routes.listeners:
                 self._callers[k] = Caller(k, key, self._presence, self._traffic, beat)
                 parts.callback(self._callers[k].close)
@@ -196,9 +199,10 @@ class NetworkLinks:
         most, attempt = min(count_sealed_bytes(limit), 2**62), 0
         read = functools.partial(open_message, self._secrets[label.sender], label, limit=limit)
         while self._may_try(errand, may_skip, attempt):
-            may_wait, attempt = not (may_skip and self._presence.is_absent(label.sender)), attempt + 1
+            attempt += 1
+            may_wait = not (may_skip and self._presence.is_absent(label.sender))
             if caller is None:
-                outcome, pieces = self._mailboxes.get(label, most, self.TICK * may_wait)
+                outcome, pieces = self._mailboxes.get(label, most, self.TICK if may_wait else 0)
                 message = read(pieces)
             else:
                 outcome, message = caller.get(label, most, may_wait, read, errand)
@@ -215,27 +219,34 @@ class NetworkLinks:
         return None
 
     def _linger(self) -> None:
-        routes, positions, begun = self._routes, self._mailboxes.positions, time.monotonic()
-        end, has_told = positions[routes.me] or self._start, False
+        """Stay until the listeners know the own position, and the callers have reached it."""
+        begun = time.monotonic()
+        end = self._mailboxes.positions[self._routes.me] or self._start
+        has_told = False
         for caller in self._callers.values():
             caller.hasten_status()
         while self._presence.failure is None:
             seconds = time.monotonic() - begun
-            late = [k for k in routes.callers if (position := positions[k]) is None or position < end]
-            is_untold = any(one.confirmed is None or one.confirmed < end for one in self._callers.values())
-            is_wanted = end != self._start or any(self._presence.measure_silence(k) < self.LINGER_AGAIN for k in late)
-            if not (is_untold and seconds < self.FAREWELL):
-                if not late:
+            late_callers = [k for k in self._routes.callers if not _has_reached(self._mailboxes.positions[k], end)]
+            names = self._routes.join_names(late_callers)
+            are_listeners_told = all(_has_reached(caller.confirmed, end) for caller in self._callers.values())
+            if are_listeners_told or seconds >= self.FAREWELL:
+                if not late_callers:
                     return
-                if seconds >= (self.LINGER if is_wanted else self.LINGER_AGAIN):
-                    names = routes.join_names(late)
+                if seconds >= self._choose_patience(late_callers, end):
                     self._tell(f"{names} did not confirm the end: if they still wait, repeat this command")
                     return
-            if late and seconds >= Waiting.FIRST and not has_told:
-                has_told, names = True, routes.join_names(late)
+            if late_callers and seconds >= Waiting.FIRST and not has_told:
+                has_told = True
                 self._tell(f"this owner is done, and keeps its mailboxes open for {names}; Ctrl-C ends that safely")
             time.sleep(min(self.TICK, 0.002 + seconds / 4))
         self._tell(self._presence.failure)  # the own result is complete, so it is no error here
+
+    def _choose_patience(self, late_callers: list[int], end: Place) -> float:
+        """Return the seconds for which an owner that is done waits for these callers."""
+        has_just_ended = end != self._start
+        is_called = any(self._presence.measure_silence(k) < self.LINGER_AGAIN for k in late_callers)
+        return self.LINGER if has_just_ended or is_called else self.LINGER_AGAIN
 
     def _confess_loss(self) -> None:
         """Stay until the others can have heard that this owner is behind, so that they do not wait for it."""
@@ -247,3 +258,7 @@ class NetworkLinks:
             if are_callers_told and all(caller.has_told_behind for caller in self._callers.values()):
                 return
             time.sleep(self.TICK / 10)
+
+
+def _has_reached(position: Place | None, place: Place) -> bool:
+    return position is not None and position >= place

@@ -22,7 +22,10 @@ class Presence:
     """Collect what the threads of an owner hear. Times are those of ``time.monotonic``."""
 
     def __init__(self, routes: Routes, team: str, mailboxes: Mailboxes, skip_after: float | None) -> None:
-        self.routes, self.team, self.mailboxes, self.skip_after = routes, team, mailboxes, skip_after
+        self.routes = routes
+        self.team = team
+        self.mailboxes = mailboxes
+        self.skip_after = skip_after
         self.heard = dict.fromkeys(routes.others, -math.inf)
         self.withouts = dict.fromkeys(routes.others, routes.without)  # as each owner last named them
         self.troubles: dict[int, str] = {}  # why an owner cannot be talked to

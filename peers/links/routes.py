@@ -18,7 +18,9 @@ class Routes:
     def __init__(self, cards: Sequence[Card], me: int, without: frozenset[int]) -> None:
         if me in without:
             raise UsageError(f"{cards[me].name} cannot go on without itself: name only other owners.")
-        self.cards, self.me, self.without = cards, me, without
+        self.cards = cards
+        self.me = me
+        self.without = without
         self.others = [k for k in range(len(cards)) if k != me and k not in without]
         self._reachable = [k for k, card in enumerate(cards) if card.address is not None and k not in without]
         if self.others and not self._reachable:
@@ -60,4 +62,8 @@ def describe_routes(cards: Sequence[Card], me: int, without: frozenset[int] = fr
 
 
 def _join(words: list[str]) -> str:
-    return f"{', '.join(words[:-1])} and {words[-1]}" if len(words) > 1 else words[0] if words else "nobody"
+    if not words:
+        return "nobody"
+    if len(words) == 1:
+        return words[0]
+    return f"{', '.join(words[:-1])} and {words[-1]}"

@@ -17,7 +17,9 @@ from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 
 from decentralized.peers.links.messages import Place
 
-CONTENT, NONCE, TAG = 2**20, 12, 16  # bytes in a piece; the last one has less content, or none
+CONTENT = 2**20  # bytes in a piece; the last one has less, or none
+NONCE = 12  # bytes
+TAG = 16  # bytes
 PIECE = NONCE + CONTENT + TAG
 
 
@@ -45,7 +47,9 @@ def seal_message(secret: bytes, label: Label, message: bytes) -> Iterator[bytes]
 def open_message(secret: bytes, label: Label, pieces: Iterable[bytes], limit: int) -> bytes | None:
     """Return a message, opened while it arrives. Return None unless these are exactly the pieces that were sealed under
     this label, with at most ``limit`` bytes of content."""
-    cipher, message, is_whole = ChaCha20Poly1305(secret), io.BytesIO(), False
+    cipher = ChaCha20Poly1305(secret)
+    message = io.BytesIO()
+    is_whole = False
     for piece in pieces:
         if is_whole or len(piece) < NONCE + TAG or message.tell() + len(piece) - NONCE - TAG > limit:
             return None

@@ -21,7 +21,9 @@ class Waiting:
     REPEATED = 600.0  # between lines with the same reason
 
     def __init__(self, presence: Presence, tell: Callable[[str], None]) -> None:
-        self._presence, self._routes, self._tell = presence, presence.routes, tell
+        self._presence = presence
+        self._routes = presence.routes
+        self._tell = tell
         self._lines: dict[int, tuple[float, str]] = {}  # when the last line on an owner was told, and its reason
         self._awaited: set[int] = set()  # owners whose return is still to be told
         self._skipped: set[int] = set()  # likewise
