@@ -48,6 +48,24 @@ def replaced(path: PathLike) -> Iterator[Path]:
         raise
 
 
+def flush_folder(folder: Path) -> None:
+    """Make the names in a folder survive a power failure, on systems that can."""
+    with contextlib.suppress(OSError):  # Windows does not open folders
+        descriptor = os.open(folder, os.O_RDONLY)
+        try:
+            os.fsync(descriptor)
+        finally:
+            os.close(descriptor)
+
+
+def make_flushed_folder(folder: Path) -> None:
+    """Make a folder and its missing parents, so that they survive a power failure. Raise OSError where that fails."""
+    missing = [path for path in (folder, *folder.parents) if not path.exists()]
+    folder.mkdir(parents=True, exist_ok=True)
+    for path in missing:
+        flush_folder(path.parent)
+
+
 def read_bytes(path: PathLike, what: str = "file", limit: float = LARGEST_FILE) -> bytes:
     """The content of a regular file of at most ``limit`` bytes; ``what`` names it in errors (a flag, say).
 

@@ -5,8 +5,6 @@ An entry is a file PHASE/STEP-INDEX: a checksum, the owners that were left out, 
 
 from __future__ import annotations
 
-import contextlib
-import os
 import re
 import zlib
 from collections.abc import Callable
@@ -15,7 +13,7 @@ from typing import NamedTuple
 
 from decentralized.peers.links.messages import Place
 from decentralized.utils.errors import UsageError
-from decentralized.utils.files import replaced
+from decentralized.utils.files import flush_folder, make_flushed_folder, replaced
 
 ENTRY = re.compile(r"(\d+)-(\d+)")
 NEW_RUN = "restore the folder, or start a new run with a new team file"
@@ -77,16 +75,12 @@ class Journal:
 
     def _write(self, path: Path, data: bytes) -> None:
         try:
+            make_flushed_folder(path.parent)
             with replaced(path) as draft:
                 draft.write_bytes(data)
         except OSError as error:
             raise UsageError(f"cannot write {path}: {error}. Free some disk space, and repeat the command.") from error
-        with contextlib.suppress(OSError):  # Windows does not open folders
-            folder = os.open(path.parent, os.O_RDONLY)
-            try:
-                os.fsync(folder)  # others delete their messages next, so the name must survive a power cut too
-            finally:
-                os.close(folder)
+        flush_folder(path.parent)  # others delete their messages next, so the name must survive a power cut too
 
 
 def follow(place: Place) -> Place:

@@ -60,7 +60,8 @@ class Listener:
         caller, _, _, is_accepted = self._admit_call(frame, context)
         if not is_accepted:
             return next(self._write_answer(caller, Outcome.LATER))
-        return next(self._write_answer(caller, Outcome.DONE, guests=self._presence.describe_guests(caller)))
+        report = self._presence.transfers.write_report(caller)
+        return next(self._write_answer(caller, Outcome.DONE, [report], guests=self._presence.describe_guests(caller)))
 
     def _answer_room(self, frame: bytes, context: grpc.ServicerContext) -> bytes:
         caller, head, _, is_accepted = self._admit_call(frame, context)
@@ -75,7 +76,9 @@ class Listener:
         outcome = Outcome.LATER
         if is_accepted:
             label = self._make_label(head, caller, head.other, context)
-            outcome = self._mailboxes.put(label, head.size, itertools.chain([piece], self._receive(caller, frames)))
+            pieces = itertools.chain([piece], self._receive(caller, frames))
+            with self._presence.transfers.track(label, head.size, pieces) as counted_pieces:
+                outcome = self._mailboxes.put(label, head.size, counted_pieces)
         return next(self._write_answer(caller, outcome))
 
     def _answer_get(self, frame: bytes, context: grpc.ServicerContext) -> Iterator[bytes]:
@@ -86,7 +89,8 @@ class Listener:
         label = self._make_label(head, head.other, caller, context)
         try:
             outcome, pieces = self._mailboxes.get(label, head.size, LONGEST_WAIT if head.may_wait else 0)
-            yield from self._write_answer(caller, outcome, pieces)
+            served_pieces = self._presence.transfers.serve(pieces)
+            yield from self._write_answer(caller, outcome, served_pieces, size=self._mailboxes.get_size(label))
         except OSError:
             context.abort(grpc.StatusCode.DATA_LOSS, "the message cannot be read")
 

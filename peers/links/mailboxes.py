@@ -23,6 +23,7 @@ from typing import BinaryIO
 from decentralized.peers.links.messages import Place
 from decentralized.peers.links.seals import PIECE, Label, count_sealed_bytes
 from decentralized.utils.errors import UsageError
+from decentralized.utils.files import flush_folder, make_flushed_folder
 
 POSITION = struct.Struct("<?7x3q")  # whether it is known, and the place; 32 bytes never lie in two sectors
 MESSAGE_FILE = re.compile(r"(-?\d+)_(-?\d+)_(-?\d+)_(\d+)_(\d+)\.message")
@@ -119,7 +120,7 @@ class Mailboxes:
                 if (outcome := self._find_room(label, size)) is not Outcome.FREE:
                     return outcome
                 os.replace(temporary, self._locate(label))
-            _flush_folder(self.folder)
+            flush_folder(self.folder)
             self.disk_error = ""
         except OSError as error:
             self.disk_error = error.strerror or "it cannot be written"
@@ -142,6 +143,11 @@ class Mailboxes:
             )
             outcome = self._find_message(label, limit)
         return outcome, self._read_pieces(label) if outcome is Outcome.DONE else ()
+
+    def get_size(self, label: Label) -> int:
+        """Return the bytes of a stored message, or 0 if there is none."""
+        with self._lock:
+            return self._sizes[label[1:]].get(label.place, 0)
 
     def close(self) -> None:
         """End all waiting, and store nothing more."""
@@ -180,7 +186,7 @@ class Mailboxes:
 
     def _read_folder(self, team: str) -> None:
         """Take up what an earlier process has left."""
-        self.folder.mkdir(parents=True, exist_ok=True)
+        make_flushed_folder(self.folder)
         path, count = self.folder / f"{team[:16]}.positions", len(self.positions)
         if any(other != path for other in self.folder.glob("*.positions")):
             raise UsageError(f"{self.folder} has the mailboxes of another team: use its team file, or another folder.")
@@ -196,7 +202,7 @@ class Mailboxes:
                     continue
             if found or file.suffix == ".part":
                 _delete_file(file)
-        _flush_folder(self.folder)
+        flush_folder(self.folder)
         self._record: BinaryIO = open(path, "r+b", buffering=0)
 
 
@@ -211,16 +217,6 @@ def _write_pieces(path: Path, size: int, pieces: Iterable[bytes]) -> bool:
         file.flush()
         os.fsync(file.fileno())
     return size == 0
-
-
-def _flush_folder(folder: Path) -> None:
-    """Make the names of files survive a power failure, on systems that can."""
-    with contextlib.suppress(OSError):
-        descriptor = os.open(folder, os.O_RDONLY)
-        try:
-            os.fsync(descriptor)
-        finally:
-            os.close(descriptor)
 
 
 def _delete_file(path: Path) -> None:

@@ -35,11 +35,14 @@ class NetworkLinks:
     ``team``: the digest of the team's file. ``folder``: for the mailboxes. ``position``: the first exchange that the
     journal lacks; it is never before one that :meth:`advance` was given. ``listen``: the address to listen at, if not
     that of the card. ``largest``: the most bytes of a message that is stored for others. ``tell`` prints a line.
+
+    ``run`` may be set to a name that all owners give this run, by each of them before the same exchange. Later messages
+    are sealed for that run alone, so none of them opens in another run of the same team file.
     """
 
     BEAT = 1.0  # seconds between two calls for a listener's status
     TICK = 0.1  # between two looks at those who are awaited; a message that arrives ends the wait at once
-    LINGER = 600.0  # for callers that have not reached the end
+    LINGER = 600.0  # for callers that have not reached the end, and fetch nothing
     LINGER_AGAIN = 10.0  # for those that do not call, where this owner had already ended before
     FAREWELL = 3.0  # to tell listeners the last position
 
@@ -58,7 +61,9 @@ class NetworkLinks:
         self._start = position
         self._tell = tell
         self._traffic = Traffic()
-        self._secrets = {k: key.derive_secret(cards[k], f"seal {team}".encode()) for k in routes.others}
+        self._key = key
+        self._team = team
+        self.run = ""
         addresses = self._find_addresses(listen) if routes.callers else []
         with contextlib.ExitStack() as parts:
             self._mailboxes = Mailboxes(folder, team, len(cards), me, largest)
@@ -75,9 +80,21 @@ class NetworkLinks:
             beat = min(self.BEAT, skip_after / 8) if skip_after else self.BEAT
             self._callers: dict[int, Caller] = {}
             for k in routes.listeners:
-                self._callers[k] = Caller(k, key, self._presence, self._traffic, beat)
+                self._callers[k] = Caller(k, key, self._presence, self._traffic, beat, tell)
                 parts.callback(self._callers[k].close)
             self._parts: contextlib.ExitStack | None = parts.pop_all()
+
+    @property
+    def run(self) -> str:
+        """Return the name of the run for which messages are sealed; '' while they are sealed for the team's file."""
+        return self._run
+
+    @run.setter
+    def run(self, name: str) -> None:
+        context = f"seal {self._team} {name}" if name else f"seal {self._team}"
+        cards = self._routes.cards
+        self._secrets = {k: self._key.derive_secret(cards[k], context.encode()) for k in self._routes.others}
+        self._run = name
 
     @property
     def largest(self) -> int:
@@ -233,7 +250,8 @@ class NetworkLinks:
             if are_listeners_told or seconds >= self.FAREWELL:
                 if not late_callers:
                     return
-                if seconds >= self._choose_patience(late_callers, end):
+                idle_seconds = time.monotonic() - max(begun, self._presence.transfers.last_served)
+                if idle_seconds >= self._choose_patience(late_callers, end):
                     self._tell(f"{names} did not confirm the end: if they still wait, repeat this command")
                     return
             if late_callers and seconds >= Waiting.FIRST and not has_told:

@@ -24,7 +24,7 @@ from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
 from decentralized.peers.links.addresses import split_address
 from decentralized.utils.errors import UsageError
-from decentralized.utils.files import parse_json, read_bytes, replaced
+from decentralized.utils.files import flush_folder, make_flushed_folder, parse_json, read_bytes, replaced
 
 NAME = re.compile(r"(?!(con|prn|aux|nul|com\d|lpt\d)$)[a-z0-9][a-z0-9_-]{0,31}")  # Windows has no such files
 TLS_HOST = "owner.invalid"  # in every certificate: a caller trusts only the one that it expects
@@ -150,7 +150,7 @@ def _generate_record(name: str) -> dict[str, Any]:
 
 
 def _write_private(path: Path, record: dict[str, Any]) -> None:
-    path.parent.mkdir(parents=True, exist_ok=True)
+    make_flushed_folder(path.parent)
     descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     try:
         with os.fdopen(descriptor, "wb") as file:
@@ -160,6 +160,7 @@ def _write_private(path: Path, record: dict[str, Any]) -> None:
     except BaseException:
         path.unlink()  # half a key would never be replaced
         raise
+    flush_folder(path.parent)
 
 
 def _read_private(path: Path) -> Key:

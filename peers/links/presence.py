@@ -12,6 +12,7 @@ from typing import Any
 
 from decentralized.peers.links.mailboxes import Mailboxes
 from decentralized.peers.links.routes import Routes
+from decentralized.peers.links.transfers import Transfers
 from decentralized.peers.links.wire import Guest, Head
 from decentralized.utils.errors import UsageError
 
@@ -29,6 +30,7 @@ class Presence:
         self.heard = dict.fromkeys(routes.others, -math.inf)
         self.withouts = dict.fromkeys(routes.others, routes.without)  # as each owner last named them
         self.troubles: dict[int, str] = {}  # why an owner cannot be talked to
+        self.transfers = Transfers()
         self.failure: str | None = None  # what ends the command
         self.is_behind = False
         self._hearing_since = math.inf  # since when somebody has been heard, without a long break

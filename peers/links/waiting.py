@@ -5,11 +5,21 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Callable
+from typing import NamedTuple
 
 from decentralized.peers.links.mailboxes import Outcome
 from decentralized.peers.links.presence import Presence
+from decentralized.utils.wording import format_bytes
 
 SLOW = "it is connected, but at an earlier step or still transferring"
+TRANSFER = "a transfer is under way"  # stands for all lines of progress
+
+
+class Told(NamedTuple):
+    """Hold when the last line on an owner was told, and its reason."""
+
+    time: float
+    reason: str
 
 
 class Waiting:
@@ -17,6 +27,9 @@ class Waiting:
 
     FIRST = 5.0  # seconds before the first line, and before one that says that an owner has gone or come
     SILENCE = 3.0  # after which an owner no longer counts as connected
+    TRANSFER_SILENCE = 10.0  # likewise while a long message fills the line
+    PROGRESS = 10.0  # between lines of progress; it grows by half with each of them
+    LONGEST_PROGRESS = 60.0
     CHANGED = 30.0  # between lines with different troubles
     REPEATED = 600.0  # between lines with the same reason
 
@@ -24,7 +37,8 @@ class Waiting:
         self._presence = presence
         self._routes = presence.routes
         self._tell = tell
-        self._lines: dict[int, tuple[float, str]] = {}  # when the last line on an owner was told, and its reason
+        self._lines: dict[int, Told] = {}
+        self._progress_pauses: dict[int, float] = {}  # seconds before the next line of progress on an owner
         self._awaited: set[int] = set()  # owners whose return is still to be told
         self._skipped: set[int] = set()  # likewise
 
@@ -32,24 +46,32 @@ class Waiting:
         """Say that an owner has been awaited for so long, if a line is due. ``outcomes``: of its open messages."""
         if seconds < self.FIRST:
             return
-        reason, now = self._find_reason(owner, outcomes), time.monotonic()
-        told, former = self._lines.get(owner, (-math.inf, ""))
-        pause = self.REPEATED if reason == former else self.FIRST if SLOW in (reason, former) else self.CHANGED
-        if now - told >= pause:
-            self._lines[owner] = now, reason
-            self._awaited.add(owner)
-            self._tell(f"waiting for {self._routes.cards[owner].name} since {_format_time(seconds)}: {reason}")
+        progress = self._describe_progress(owner)
+        reason = TRANSFER if progress else self._find_reason(owner, outcomes)
+        last = self._lines.get(owner, Told(-math.inf, ""))
+        pause = self._choose_pause(owner, reason, last.reason)
+        if time.monotonic() - last.time < pause:
+            return
+        self._lines[owner] = Told(time.monotonic(), reason)
+        self._awaited.add(owner)
+        if progress:
+            self._progress_pauses[owner] = min(max(1.5 * pause, self.PROGRESS), self.LONGEST_PROGRESS)
+        self._tell(f"waiting for {self._routes.cards[owner].name} since {_format_time(seconds)}: {progress or reason}")
 
     def tell_end(self, owner: int) -> None:
         """Say that an owner has done its part, if a line said that it was awaited."""
-        if owner in self._awaited:
-            self._awaited.remove(owner)
-            name = self._routes.cards[owner].name
-            if self._lines[owner][1] == SLOW:  # which may happen in every round, so its last line is remembered
-                self._tell(f"{name} has caught up")
-            else:
-                del self._lines[owner]
-                self._tell(f"{name} is back")
+        if owner not in self._awaited:
+            return
+        self._awaited.remove(owner)
+        name = self._routes.cards[owner].name
+        reason = self._lines[owner].reason
+        if reason == TRANSFER:
+            self._tell(f"the transfer with {name} is complete")
+        elif reason == SLOW:
+            self._tell(f"{name} has caught up")
+        else:
+            del self._lines[owner]  # the other two may happen in every round, so their last line is remembered
+            self._tell(f"{name} is back")
 
     def tell_skip(self, owner: int) -> None:
         """Say that an absent owner is left out, once for each absence."""
@@ -66,6 +88,27 @@ class Waiting:
             if self._presence.measure_silence(owner) < (self._presence.skip_after or 0) / 2:
                 self._skipped.remove(owner)
                 self._tell(f"{self._routes.cards[owner].name} is back")
+
+    def _choose_pause(self, owner: int, reason: str, last_reason: str) -> float:
+        """Return the seconds that must lie between the last line on an owner and one with this reason."""
+        if reason == TRANSFER:
+            return self._progress_pauses.get(owner, self.FIRST)
+        if reason == last_reason or (reason, last_reason) == (SLOW, TRANSFER):
+            return self.REPEATED
+        if reason == SLOW or last_reason in (SLOW, TRANSFER):
+            return self.FIRST
+        return self.CHANGED
+
+    def _describe_progress(self, owner: int) -> str:
+        """Return how far the long messages from and to an owner have come; '' if there are none, or it is silent."""
+        if self._presence.measure_silence(owner) >= self.TRANSFER_SILENCE:
+            return ""
+        me = self._routes.me
+        parts = []
+        for sender, receiver, which in ((owner, me, "its message"), (me, owner, "the message for it")):
+            if transfer := self._presence.transfers.find(sender, receiver):
+                parts.append(f"{format_bytes(transfer.arrived)} of {format_bytes(transfer.size)} of {which}")
+        return f"transferred {' and '.join(parts)}" if parts else ""
 
     def _find_reason(self, owner: int, outcomes: list[Outcome]) -> str:
         presence, routes = self._presence, self._routes

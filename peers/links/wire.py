@@ -1,6 +1,6 @@
 """Encode the gRPC calls between callers and listeners, and count their bytes.
 
-    Status   once a second: only the heads
+    Status   once a second: the heads, and how far long messages have come
     Room     wait until a message may be put; asked before a long message, and after a refusal
     Put      send a message, and return when it is on the disk
     Get      wait for a message, and return it
@@ -32,7 +32,7 @@ LONGEST_WAIT = 10  # seconds for which Room and Get wait
 OPTIONS = [
     ("grpc.keepalive_time_ms", 10_000),
     ("grpc.keepalive_timeout_ms", 20_000),
-    ("grpc.http2.ping_timeout_ms", 20_000),
+    ("grpc.http2.ping_timeout_ms", 1_800_000),  # on a slow line a ping waits behind megabytes in a relay's buffers
     ("grpc.keepalive_permit_without_calls", 1),
     ("grpc.http2.max_ping_strikes", 0),
     ("grpc.http2.max_pings_without_data", 0),
@@ -59,7 +59,7 @@ class Head(NamedTuple):
     is_behind: bool  # this end has lost what it confirmed
     other: int = 0  # in a call: the other owner of the mailbox
     place: Place | None = None
-    size: int = 0  # of the message; for Get its limit
+    size: int = 0  # of the message; in a call of Get its limit
     may_wait: bool = False
     outcome: Outcome = Outcome.LATER  # in an answer
     guests: tuple[Guest, ...] = ()
