@@ -14,6 +14,7 @@ from decentralized.peers.team_file import Team, describe_team, list_files, make_
 from decentralized.utils.config import Config
 from decentralized.utils.config.fields import check_run_name
 from decentralized.utils.errors import UsageError
+from decentralized.utils.hub import stay_offline
 from decentralized.utils.process.command import explain_interrupt
 from decentralized.utils.process.progress import say
 from decentralized.utils.registry import spell_dataset
@@ -61,7 +62,8 @@ def check_owner(asked: Namespace) -> None:
     from decentralized.peers.owner_run import join_team, read_owner
 
     if asked.offline:
-        config, own = read_owner(team, choices)
+        with stay_offline():
+            config, own = read_owner(team, choices)
         say("\n".join(disclosure.describe_reading(config, own) + disclosure.describe_leaving(config, own, team)))
         return
     key = find_key(team, asked.key, asked.listen)

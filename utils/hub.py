@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import contextlib
 import importlib
 import json
-from collections.abc import Callable
+import os
+import sys
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +17,41 @@ from decentralized.utils.files import read_bytes
 PACKAGES = advise_extra("pretrained")
 CONFIG, WEIGHTS = "config.json", "model.safetensors"  # the files of a network
 SENTENCE_SETTINGS = "sentence_bert_config.json"
+OFFLINE = "HF_HUB_OFFLINE"  # the variable, and the constant into which huggingface_hub reads it when it is imported
+
+
+class HubError(UsageError):
+    """Say that a network or a tokenizer cannot be loaded from the hub, or from its folder."""
+
+
+@contextlib.contextmanager
+def stay_offline() -> Iterator[None]:
+    """Let the libraries of the hub open no connection in the block: they use only what was downloaded before."""
+    former_value = os.environ.get(OFFLINE)
+    was_offline = is_offline()
+    os.environ[OFFLINE] = "1"
+    _set_offline_constant(True)
+    try:
+        yield
+    finally:
+        _set_offline_constant(was_offline)
+        if former_value is None:
+            del os.environ[OFFLINE]
+        else:
+            os.environ[OFFLINE] = former_value
+
+
+def is_offline() -> bool:
+    """Return whether the libraries of the hub are told to open no connection."""
+    if constants := sys.modules.get("huggingface_hub.constants"):
+        return bool(getattr(constants, OFFLINE))
+    value = os.environ.get(OFFLINE) or os.environ.get("TRANSFORMERS_OFFLINE") or ""
+    return value.upper() in ("1", "ON", "YES", "TRUE")
+
+
+def _set_offline_constant(value: bool) -> None:
+    if constants := sys.modules.get("huggingface_hub.constants"):
+        setattr(constants, OFFLINE, value)
 
 
 def import_library(library: str, user: str) -> Any:
@@ -36,8 +74,13 @@ def ask_hub(name: str, load: Callable[[], Any]) -> Any:
         raise
     except Exception as error:  # damaged files and unknown networks raise anything
         where = " from the Hugging Face hub" if isinstance(error, OSError) and not Path(name).is_dir() else ""
+        if where and is_offline():
+            raise HubError(
+                f"cannot load hf:{name}{where}: it is not on this machine, and nothing is downloaded offline; first "
+                f"run 'hf download {name}'."
+            ) from error
         kind = "" if isinstance(error, OSError | ValueError) else f"{type(error).__name__}: "
-        raise UsageError(f"cannot load hf:{name}{where}: {kind}{in_short(error).rstrip('. ')}.") from error
+        raise HubError(f"cannot load hf:{name}{where}: {kind}{in_short(error).rstrip('. ')}.") from error
 
 
 def find_file(name: str, file: str, is_needed: bool = False) -> Path | None:
