@@ -20,11 +20,11 @@ from __future__ import annotations
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from decentralized.pruning_figures import draw
 from decentralized.utils.process.command import command, explain_interrupt
 from decentralized.utils.stored.folder_reader import RunFolder
 
 if TYPE_CHECKING:
-    from decentralized.training.scoring.stage1 import Stage1
     from decentralized.utils.config.pruning_flags import PruningConfig
 
 
@@ -59,7 +59,6 @@ def run(config: PruningConfig) -> dict[str, Any]:
     from decentralized.utils.stored import sentences
     from decentralized.utils.stored.owner_results import describe_owners, read_gains
     from decentralized.utils.stored.run_result import Result
-    from decentralized.visualization.plots.explanations import plot_explanations
 
     if config.stage == 1:
         print(f"stage 1: {sentences.describe_result(Result.of(run_stage1(config)))}")
@@ -94,6 +93,8 @@ def run(config: PruningConfig) -> dict[str, Any]:
         record = explain.explain(stage1, queries)
         print(explain.summarize_explanations(record, stage1))
         if config.plots:
+            from decentralized.visualization.plots.explanations import plot_explanations
+
             plot_explanations(record, *queries.prepare_plot(stage1.job), stage1.folder / "explain.png")
     method, run_dir = config.prunes_by, None
     if method:
@@ -130,27 +131,3 @@ def summarize(folder: Path, results: list[dict[str, Any]], plots: bool) -> None:
         print(f"report: {write_report(folder)}")
     else:
         print(f"results: {folder}{describe_old_report(folder)}")
-
-
-def draw(stage1: Stage1, results: dict[str, Any], method: str | None, run_dir: Path | None) -> None:
-    """Draw the figures of what this command recorded (``run_dir``: stage 2), and the samples with the highest and the
-    lowest scores."""
-    from decentralized.training.scoring.stage1 import sheet_of
-    from decentralized.training.stage2.stage2_run import comparison_name
-    from decentralized.visualization.plots.contact_sheet import plot_contact_sheet
-    from decentralized.visualization.plots.figures import plot_folder, plot_run
-
-    folder, job = stage1.folder, stage1.job
-    written = [folder / f"{name}.json" for name in results]
-    written += [RunFolder(folder).edges_path] if stage1.config.edges else []
-    written += [RunFolder(folder).explain_path] if stage1.config.explain else []
-    plot_run(stage1.run_dir)
-    if run_dir is not None:
-        plot_run(run_dir)
-        written.append(folder / f"{comparison_name(run_dir)}.json")
-    if run_dir is not None and method not in (None, "noprune"):
-        scores_n, path = stage1.scores(method)
-        written += [path, RunFolder(folder).locate_node_view(stage1.label(method))]
-        flipped, what = set(job.corruption.get("flipped", [])) or None, sheet_of(job, scores_n[job.train_ids].numpy())
-        plot_contact_sheet(*what, folder / f"extremes_{path.stem}.png", flipped, path.stem, job.dataset.sources)
-    plot_folder(folder, stage1.run_dir, written)

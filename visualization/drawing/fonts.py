@@ -10,8 +10,11 @@ import functools
 import re
 import unicodedata
 import zlib
+from collections.abc import Iterator
 
 import matplotlib
+from matplotlib.artist import Artist
+from matplotlib.axis import Axis
 from matplotlib.figure import Figure
 from matplotlib.font_manager import findfont, fontManager, get_font
 from matplotlib.text import Text
@@ -139,9 +142,21 @@ def _has_outline(path: str, letter: str) -> bool:
         return False
 
 
+def find_texts(artist: Artist) -> Iterator[Text]:
+    """Find the texts that a figure has by now. ``findobj`` would first make the ticks of all axes, even hidden ones."""
+    if isinstance(artist, Text):
+        yield artist
+    if isinstance(artist, Axis):
+        children = [artist.label, artist.offsetText, *artist.majorTicks, *artist.minorTicks]
+    else:
+        children = artist.get_children()
+    for child in children:
+        yield from find_texts(child)
+
+
 def add_fonts(figure: Figure) -> None:
     """Give each text of a figure the fonts that its letters need."""
-    for text in figure.findobj(Text):
+    for text in find_texts(figure):
         if not text.get_text().isascii():
             families = dict.fromkeys(find_family(letter) for letter in text.get_text())
             if others := [family for family in families if family not in (None, "DejaVu Sans")]:

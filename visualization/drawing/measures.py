@@ -15,6 +15,7 @@ from matplotlib.ticker import PercentFormatter, ScalarFormatter
 from decentralized.utils.files import PathLike
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_result import Metric, spell_metric
+from decentralized.utils.wording import format_bytes
 from decentralized.visualization.drawing.style import plain
 
 LONGEST_UNIT = 20  # letters
@@ -144,11 +145,7 @@ def metric_scale(axes: Axes, measure: Measure) -> None:
 
 def bytes_text(count: float) -> str:
     """A number of bytes, in a unit that suits it; empty where it is not known."""
-    for unit in ("B", "kB", "MB", "GB"):
-        if count < 1000:
-            return f"{count:.3g} {unit}"
-        count /= 1000
-    return "" if np.isnan(count) else f"{count:.3g} TB"
+    return "" if np.isnan(count) else format_bytes(count)
 
 
 def setting_text(value: object) -> str:

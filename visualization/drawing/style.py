@@ -31,6 +31,7 @@ from decentralized.visualization.drawing.fonts import (
     measure_text,
     plain as plain,  # other modules take it from here
 )
+from decentralized.visualization.drawing.png_canvas import write_png
 
 Lines = list[dict[str, Any]]
 P = ParamSpec("P")
@@ -58,10 +59,13 @@ MOST_EDGES = 20_000
 LONGEST_LABEL = 60  # letters of a legend's entry
 LONGEST_OWNER = 24  # letters of an owner's name
 
+DPI = 150
+
 STYLE = {
     "font.size": 10,
     "axes.titlesize": 11,
     "axes.titlelocation": "left",
+    "axes.titley": 1.0,  # no panel has numbers at its top; to search for them takes half of the layout's time
     "axes.labelsize": 10,
     "xtick.labelsize": 9,
     "ytick.labelsize": 9,
@@ -78,8 +82,8 @@ STYLE = {
     "ytick.color": "#444444",
     "lines.solid_capstyle": "round",
     "figure.constrained_layout.use": True,
-    "figure.dpi": 150,
-    "savefig.dpi": 150,
+    "figure.dpi": DPI,
+    "savefig.dpi": DPI,
 }
 
 
@@ -109,6 +113,8 @@ def styled(draw: Callable[P, Figure]) -> Callable[P, Figure]:
             figure = draw(*args, **kwargs)
             for text in figure.texts:  # a title that is wider than the figure gets more lines
                 text.set_wrap(text.get_wrap() or text.get_text() == figure.get_suptitle())
+            for axes in figure.axes:  # a factor such as 1e7 stands above the numbers, clear of the title
+                axes.yaxis.get_offset_text().set_horizontalalignment("right")
             add_fonts(figure)
             return figure
 
@@ -122,6 +128,9 @@ def save(figure: Figure, path: PathLike) -> Path:
     kind = path.suffix.lower().removeprefix(".")
     kind = kind if kind in FORMATS else "png"
     with style():
+        if kind == "png":
+            write_atomically(path, lambda file: write_png(figure, file, DPI))
+            return path
         matplotlib.rcParams.update(VECTOR)
         if kind == "pdf" and has_postscript_font(figure):
             matplotlib.rcParams["pdf.fonttype"] = 3

@@ -12,6 +12,7 @@ import numpy as np
 from matplotlib import colormaps
 from matplotlib.axes import Axes
 from matplotlib.axis import Axis
+from matplotlib.collections import QuadMesh
 from matplotlib.colors import PowerNorm
 from matplotlib.figure import Figure
 from matplotlib.ticker import MaxNLocator, PercentFormatter
@@ -43,8 +44,6 @@ def draw_class_mix(
     With many workers the rows are sorted by main class, so that the skew stays visible. ``shown``: what classes are,
     where they are other groups of samples. ``owners``: the names of the workers.
     """
-    import seaborn
-
     shown = shown or Shown()
     workers, classes = counts_NC.shape
     many = workers > MOST_LISTED_WORKERS
@@ -60,11 +59,8 @@ def draw_class_mix(
     figure = Figure(figsize=(width, height))
     heat, bars = figure.subplots(1, 2, sharey=True, width_ratios=(4, 1))
     annotate = workers <= 20 and classes <= MOST_NUMBERED_CLASSES
-    seaborn.heatmap(
-        100 * share_NC, ax=heat, cmap="viridis", vmin=0, annot=annotate, fmt=".0f", annot_kws={"size": 9},
-        xticklabels=False, yticklabels=False, linewidths=0.6 if annotate else 0, cbar=False,
-    )  # fmt: skip
-    scale = figure.colorbar(heat.collections[0], ax=[heat, bars], shrink=0.9, label="share of the worker's samples (%)")
+    cells = _draw_heat_map(heat, 100 * share_NC, annotate)
+    scale = figure.colorbar(cells, ax=[heat, bars], shrink=0.9, label="share of the worker's samples (%)")
     scale.outline.set_visible(False)
     heat.grid(False)
     _class_ticks(heat.xaxis, class_names)
@@ -81,6 +77,21 @@ def draw_class_mix(
     bars.set(xlabel="number", title="Samples")
     bars.xaxis.set_major_locator(MaxNLocator(nbins=3, integer=True))
     return figure
+
+
+def _draw_heat_map(axes: Axes, percent_NC: np.ndarray, has_numbers: bool) -> QuadMesh:
+    """Draw a cell for each value, with the first row on top."""
+    gap = 0.6 if has_numbers else 0
+    cells = axes.pcolormesh(percent_NC, cmap="viridis", vmin=0, edgecolors="white", linewidths=gap)
+    axes.invert_yaxis()
+    axes.spines[:].set_visible(False)
+    if has_numbers:
+        brightness_NC = cells.to_rgba(percent_NC)[..., :3] @ (0.3, 0.59, 0.11)
+        for (row, column), percent in np.ndenumerate(percent_NC):
+            ink = "white" if brightness_NC[row, column] < 0.6 else "#262626"
+            label = f"{percent:.0f}"
+            axes.text(column + 0.5, row + 0.5, label, ha="center", va="center", color=ink, size=9, in_layout=False)
+    return cells
 
 
 # ---- confusion ----------------------------------------------------------------------------------
@@ -120,7 +131,8 @@ def draw_confusion(counts_CC: np.ndarray, class_names: Sequence[str]) -> Figure:
         for (row, column), count in np.ndenumerate(counts_CC):
             ink = "white" if share_CC[row, column] > 0.4 else "black"
             if count:
-                heat.text(column + 0.5, row + 0.5, f"{count}", ha="center", va="center", color=ink, size=9)
+                look = {"ha": "center", "va": "center", "color": ink, "size": 9, "in_layout": False}
+                heat.text(column + 0.5, row + 0.5, f"{count}", **look)
     else:
         _worst_confusions(rest[0], counts_CC, class_names)
     _class_accuracy(bars, share_CC.diagonal(), right / samples if samples else np.nan)

@@ -15,6 +15,7 @@ from matplotlib.figure import Figure
 from matplotlib.patches import Rectangle
 
 from decentralized.utils.stored.run_files import PathLike
+from decentralized.visualization.drawing.redrawing import pause_garbage_collection
 from decentralized.visualization.drawing.style import BLUE, LONGEST_LABEL, RED, plain, save, styled
 
 LONGEST_SOURCE = 20  # letters of a folder or file name in a cell
@@ -37,7 +38,8 @@ def plot_contact_sheet(
 ) -> Path:
     """Draw the lowest-scored and the highest-scored samples and write the sheet to ``out``."""
     args = inputs_n, labels_n, scores_m, sample_ids_m, class_names, flipped, method, sources
-    return save(draw_contact_sheet(*args), out)
+    with pause_garbage_collection():
+        return save(draw_contact_sheet(*args), out)
 
 
 @styled

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass
+from fnmatch import fnmatchcase
 from functools import partial
 from pathlib import Path
 from typing import Literal
@@ -18,6 +19,7 @@ from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import PathLike, read_confusion
 from decentralized.utils.stored.stage_folders import is_stage, stages_of
 from decentralized.visualization.drawing.picture import Picture
+from decentralized.visualization.drawing.redrawing import is_up_to_date, pause_garbage_collection
 from decentralized.visualization.drawing.style import add_owner_key, save
 from decentralized.visualization.plots.audit_plots import draw_audit, draw_sweep
 from decentralized.visualization.plots.class_plots import draw_class_mix, draw_confusion
@@ -178,6 +180,7 @@ FIGURES: dict[str, Plot] = {
     ),
     "seeds": Plot("Seeds", "Curves of all seeds, their mean and standard deviation"),
 }
+BUILT_IN = dict(FIGURES)
 FIGURES |= {name: Plot(*words) for one in PLOTS for name, words in load(PLOTS, one, "plots").items()}
 
 
@@ -204,22 +207,55 @@ def list_figures(folder: PathLike) -> dict[str, Callable[[], Figure | None]]:
 
 def plot_run(run_dir: PathLike) -> list[Path]:
     """Write the figures of a stage directory to its folder ``plots`` and return their paths."""
-    return [save(figure, Path(run_dir, "plots", f"{name}.png")) for name, figure in draw_figures(run_dir).items()]
+    with pause_garbage_collection():
+        return [save(figure, Path(run_dir, "plots", f"{name}.png")) for name, figure in draw_figures(run_dir).items()]
+
+
+def update_plots(run_dir: PathLike) -> None:
+    """Write those figures of a stage directory that are missing, or older than its records."""
+    stage = Path(run_dir)
+    RunFolder(stage).check_stage()
+    _update("stage", Records(stage.parent, stage), stage / "plots")
 
 
 def plot_folder(folder: PathLike, stage: PathLike | None = None, written: Collection[Path] | None = None) -> list[Path]:
     """Write the figures of what was computed of a run, or of its seeds, into its folder and return their paths.
 
     stage: the training, where it is not stage1 in the folder
-    written: draw only figures of these records
+    written: draw only figures of these records, unless they are up to date
     """
     run = Records(Path(folder), Path(stage) if stage else None)
-    return [save(figure, run.folder / f"{name}.png") for name, figure in _draw("run", run, written)]
+    if written is not None:
+        return _update("run", run, run.folder, written)
+    with pause_garbage_collection():
+        return [save(figure, run.folder / f"{name}.png") for name, figure in _draw("run", run)]
 
 
-def _draw(of: str, run: Records, written: Collection[Path] | None = None) -> Iterator[tuple[str, Figure]]:
-    for name, paths, draw in _find(of, run):
-        if (written is None or not set(written).isdisjoint(paths)) and (figure := draw()) is not None:
+def _update(of: str, run: Records, folder: Path, written: Collection[Path] | None = None) -> list[Path]:
+    """Write the figures that are not up to date into a folder. Return their paths, and those of the others."""
+    of_training = [path for path in run.stage.glob("*") if path.is_file()]
+    of_training.append(run.run_folder.alone.summary_path)
+    pictures = []
+    with pause_garbage_collection():
+        for name, records, draw in _find(of, run):
+            if written is not None and set(written).isdisjoint(records):
+                continue
+            picture = folder / f"{name}.png"
+            if _is_built_in(name) and is_up_to_date(picture, [*records, *of_training]):
+                pictures.append(picture)
+            elif (figure := draw()) is not None:
+                pictures.append(save(figure, picture))
+    return pictures
+
+
+def _is_built_in(name: str) -> bool:
+    """Return whether a figure is one of this file. That of a user may change with its code, or read any file."""
+    return any(fnmatchcase(name, pattern) and FIGURES.get(pattern) is plot for pattern, plot in BUILT_IN.items())
+
+
+def _draw(of: str, run: Records) -> Iterator[tuple[str, Figure]]:
+    for name, _, draw in _find(of, run):
+        if (figure := draw()) is not None:
             yield name, figure
 
 
