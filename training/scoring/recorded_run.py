@@ -377,9 +377,10 @@ class RecordedRun:
             task.weights(targets_m), judge.weigh(val_vC, targets_v), task.has_own_loss,
         )  # fmt: skip
 
-    def embed_shards(self) -> Iterator[tuple[Tensor, Tensor]]:
+    def embed_shards(self, rows_ND: Tensor | None = None) -> Iterator[tuple[Tensor, Tensor]]:
         """Yield for each worker's samples the inputs [k, F] of the last linear layer of its own final model and the
-        outputs [k, C], on the CPU. Without such a layer the outputs stand for its inputs."""
+        outputs [k, C], on the CPU. Without such a layer the outputs stand for its inputs. ``rows_ND``: other models
+        than the final ones."""
         samples = self.job.samples
         model = copy.deepcopy(self.job.model).to(samples.dtype).to(self.fleet.device).eval()
         seen = threading.local()  # threads share the module
@@ -393,7 +394,7 @@ class RecordedRun:
             has_rows = seen.inputs is not None and len(seen.inputs) == len(ids_b)
             return (seen.inputs if has_rows else outputs_bC).flatten(1).float().cpu(), outputs_bC.double().cpu()
 
-        for row_D, shard in zip(self.final(), self.job.shards, strict=True):
+        for row_D, shard in zip(self.final() if rows_ND is None else rows_ND, self.job.shards, strict=True):
             self.fleet.layout.attach(model, row_D)
             pieces = self.fleet.engine.map(embed_piece, send(shard, self.fleet.device).split(piece_size(samples)))
             features_kF, outputs_kC = (torch.cat(part) for part in zip(*pieces, strict=True))

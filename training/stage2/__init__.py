@@ -2,6 +2,7 @@
 
     prune.py             prune by scores: one method, or a sweep of methods and shares
     kept_samples.py      which samples are kept: the highest scores, or a cover (cover.py)
+    growth.py            kept samples that grow from a cover; additions.py: which ones a worker adds
     ratio_choice.py      how many are kept, where held-out samples choose it
     cleaned_run.py       without the wrong labels, or with the suggested ones
     stage2_run.py        the folder, the settings and the training of a stage 2

@@ -1,4 +1,5 @@
-"""Choose the samples that stage 2 keeps: those with the highest scores, or a cover of each worker's data (cover.py).
+"""Choose the samples that stage 2 keeps: those with the highest scores, a cover of each worker's data (cover.py), or
+samples that grow from a cover (growth.py).
 
 Legend: n samples of the data set, k samples of a worker, N workers, F features, C classes or outputs.
 """
@@ -7,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import warnings
+from typing import NamedTuple
 
 import numpy as np
 import torch
@@ -27,14 +29,23 @@ from decentralized.training.stage2.cover import (
     reserve_places,
     weigh_samples,
 )
+from decentralized.training.stage2.growth import Pool, grow_samples, measure_errors
 from decentralized.training.stage2.stage2_run import count_steps_and_folds
 from decentralized.utils.digest import digest_json, digest_tensors
-from decentralized.utils.errors import UsageError
+from decentralized.utils.errors import UsageError, name_flag
 from decentralized.utils.process.progress import bar, say, within
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.tensor_files import read_tensors, write_tensors
 
 TAIL = 3.0  # robust deviations from the median, from which a value is extreme
+
+
+class LabelDoubts(NamedTuple):
+    """What the check of labels says of each sample [n]. ``suspicion_n``: see :func:`suspect_labels`.
+    ``is_contradicted_n``: the model prefers another label, once what it has memorized is taken out."""
+
+    suspicion_n: np.ndarray
+    is_contradicted_n: np.ndarray
 
 
 def select_kept_samples(stage1: Stage1, method: str, ratio: float) -> Tensor:
@@ -46,6 +57,8 @@ def select_kept_samples(stage1: Stage1, method: str, ratio: float) -> Tensor:
     ranks_n = load_pruning_scores(stage1, method)
     if method != "random":
         ranks_n = rank_samples(stage1, ranks_n)
+    if method != "random" and stage1.selection == "grow":
+        return grow_samples(stage1, ranks_n, ratio, lambda: describe_pool(stage1))
     steps = count_steps_and_folds(config, method)["steps"]
     for step in range(1, steps):
         with within(f"pruning step {step + 1} of {steps}"):
@@ -64,7 +77,7 @@ def rank_samples(stage1: Stage1, scores_n: Tensor, pruned: Stage1 | None = None)
     path = RunFolder(stage1.folder).locate_cover(digest[:12])
     with contextlib.suppress(OSError, ValueError, KeyError):  # it is missing or damaged
         return read_tensors(path)["ranks"]
-    suspicion_n = stage1.job.once("suspicion", lambda: suspect_labels(stage1))
+    suspicion_n = suspect_labels(stage1)
     ranks_n = torch.from_numpy(-place_in_covers(scored, scores_n.numpy(), suspicion_n))
     path.parent.mkdir(parents=True, exist_ok=True)
     write_tensors(path, {"ranks": ranks_n})
@@ -74,37 +87,38 @@ def rank_samples(stage1: Stage1, scores_n: Tensor, pruned: Stage1 | None = None)
 def suspect_labels(stage1: Stage1) -> np.ndarray:
     """Return 0 for each sample [n], or up to 1 for those whose label is called wrong: the surer, the more. Test labels
     have no say, since they judge the result."""
-    suspicion_n = np.zeros(len(stage1.job.dataset.targets_n))
+    return stage1.job.once("label doubts", lambda: judge_labels(stage1)).suspicion_n
+
+
+def judge_labels(stage1: Stage1) -> LabelDoubts:
+    """Check the training and validation labels, and return the doubts about the training samples."""
+    n = len(stage1.job.dataset.targets_n)
+    doubts = LabelDoubts(np.zeros(n), np.zeros(n, bool))
     run = stage1.read_finished_run()
     try:
         check = check_labels(run, has_test=False)
     except UsageError as error:
         warnings.warn(f"the cover is chosen without a check of the labels: {error}", stacklevel=2)
-        return suspicion_n
+        return doubts
     wrong = [i for i in check.order_m if check.judgement.is_wrong_m[i] and check.part_m[i] == TRAIN]
-    suspicion_n[check.ids_m[wrong]] = np.linspace(1, 0, len(wrong), endpoint=False)
+    doubts.suspicion_n[check.ids_m[wrong]] = np.linspace(1, 0, len(wrong), endpoint=False)
+    if check.judgement.is_contradicted_m is not None:
+        doubts.is_contradicted_n[check.ids_m[check.judgement.is_contradicted_m & (check.part_m == TRAIN)]] = True
     if wrong:
         say(f"the cover first removes the samples whose label seems wrong: {len(wrong):,}")
-    return suspicion_n
+    return doubts
 
 
 def place_in_covers(stage1: Stage1, scores_n: np.ndarray, suspicion_n: np.ndarray) -> np.ndarray:
     """Return the share [n] of its worker's samples from which on each one is kept. It is above 1 for wrong labels, 3
     for samples without weight, and inf outside training."""
     job, task = stage1.job, stage1.job.dataset.task
-    targets_n, classes_n = task.encoded(job.dataset.targets_n), task.strata(job.dataset.targets_n).numpy()
+    targets_n = task.encoded(job.dataset.targets_n)
     shares_n = np.where(job.sample_weights_n.numpy() > 0, 1 + suspicion_n, 3.0)
     shares_n[stage1.run.worker_of_n.numpy() < 0] = np.inf
     shards = [shard.numpy() for shard in job.shards]
     sound = [np.flatnonzero(shares_n[shard] == 1) for shard in shards]
-    tails = [classes_n.max() + 1, classes_n.max() + 2]  # of values: classes that keep their parts
-    if task.kind == "regression":
-        side_n = find_tails(view_labels(targets_n, task.kind).numpy(), np.isfinite(shares_n))
-        classes_n = np.select([side_n < 0, side_n > 0], tails, classes_n)
-    C = tails[-1] + 1
-    counts = [np.bincount(classes_n[ids[own]], minlength=C) for ids, own in zip(shards, sound, strict=True)]
-    quota_C, offsets_NC = reserve_places(np.stack(counts))
-    quota_C[tails] = 1
+    classes_n, quota_C, offsets_NC = group_samples(stage1, shares_n == 1)
     with bar(len(job.train_ids), "covering the data", "sample", stage1.config.quiet) as ticks:
         for k, (features_kF, outputs_kC) in enumerate(stage1.run.embed_shards()):
             if len(ids_k := shards[k][sound[k]]):
@@ -113,6 +127,41 @@ def place_in_covers(stage1: Stage1, scores_n: np.ndarray, suspicion_n: np.ndarra
                 shares_n[ids_k] = place_in_cover(samples, quota_C, offsets_NC[k])
             ticks.update(len(shards[k]))
     return shares_n
+
+
+def group_samples(stage1: Stage1, is_sound_n: np.ndarray) -> tuple[np.ndarray, np.ndarray, np.ndarray]:
+    """Return the class [n] within which each sample is covered, and what :func:`reserve_places` gives these classes by
+    their sound samples. Extreme regression targets form two more classes, which keep their shares."""
+    job, task = stage1.job, stage1.job.dataset.task
+    classes_n = task.strata(job.dataset.targets_n).numpy()
+    tails = [classes_n.max() + 1, classes_n.max() + 2]
+    if task.kind == "regression":
+        values_nC = view_labels(task.encoded(job.dataset.targets_n), task.kind).numpy()
+        side_n = find_tails(values_nC, stage1.run.worker_of_n.numpy() >= 0)
+        classes_n = np.select([side_n < 0, side_n > 0], tails, classes_n)
+    shards = [shard.numpy() for shard in job.shards]
+    counts = [np.bincount(classes_n[ids[is_sound_n[ids]]], minlength=tails[-1] + 1) for ids in shards]
+    quota_C, offsets_NC = reserve_places(np.stack(counts))
+    quota_C[tails] = 1
+    return classes_n, quota_C, offsets_NC
+
+
+def describe_pool(stage1: Stage1) -> Pool:
+    """Return what a growth needs to know from stage 1 about the samples that it may add."""
+    job, task = stage1.job, stage1.job.dataset.task
+    doubts = job.once("label doubts", lambda: judge_labels(stage1))
+    is_rejected_n = (doubts.suspicion_n > 0) | (job.sample_weights_n.numpy() == 0)
+    classes_n, quota_C, _ = group_samples(stage1, ~is_rejected_n)
+    errors_n = np.zeros(len(classes_n))
+    is_doubted_n = doubts.is_contradicted_n.copy()
+    for shard, (_, outputs_kC) in zip(job.shards, stage1.run.embed_shards(), strict=True):
+        ids_k = shard.numpy()
+        errors_n[ids_k] = measure_errors(stage1, outputs_kC, shard)
+        if task.one_class:
+            is_doubted_n[ids_k] |= (outputs_kC.argmax(1) != job.dataset.targets_n[shard]).numpy()
+        elif task.kind == "regression":
+            is_doubted_n[ids_k] |= delay_outliers(errors_n[ids_k]) > 0
+    return Pool(classes_n, quota_C[classes_n] == 1, errors_n, is_doubted_n, is_rejected_n)
 
 
 def find_tails(values_nC: np.ndarray, is_trained_n: np.ndarray) -> np.ndarray:
@@ -143,11 +192,13 @@ def describe_samples(
     return Candidates(torch.cat(parts, 1).numpy(), classes_k, weights_k, delays_k)
 
 
-def select_best(scores_n: Tensor, worker_of_n: Tensor, ratio: float, scope: str = "worker") -> Tensor:
+def select_best(
+    scores_n: Tensor, worker_of_n: Tensor, ratio: float, scope: str = "worker", flag: str = "train_ratio"
+) -> Tensor:
     """Return the ids of the samples to keep, ascending: the highest-scored ``ratio`` of each worker, or of all samples
     together (then every worker keeps its best one at least).
 
-    Raises :class:`UsageError` where a worker would be left with nothing.
+    Raises :class:`UsageError` where a worker would be left with nothing; it names the ``flag`` of the ratio.
     """
     ids = (worker_of_n >= 0).nonzero()[:, 0]
     workers = worker_of_n[ids]
@@ -159,7 +210,7 @@ def select_best(scores_n: Tensor, worker_of_n: Tensor, ratio: float, scope: str 
         count = round(ratio * len(own)) if scope == "worker" else 1
         if count == 0:
             raise UsageError(
-                f"--train_ratio {ratio} would remove all {len(own)} samples of worker {k}: use at least "
+                f"{name_flag(flag)} {ratio} would remove all {len(own)} samples of worker {k}: use at least "
                 f"{1 / len(own):.2g}, or --prune_scope global."
             )
         is_kept[own[:count]] = True

@@ -153,17 +153,14 @@ def check_ratios(stage1: Stage1) -> None:
             f"--choose_ratio needs at least {2 * F} validation samples, but there are {len(stage1.job.val_ids)}: raise "
             "--val_fraction."
         )
-    flags = {"--sweep": config.sweep}
+    flags = {"sweep": config.sweep}
     if config.chooses:
-        flags["--choose_ratio"] = config.choose_ratio
+        flags["choose_ratio"] = config.choose_ratio
     elif is_pruned:
-        flags["--train_ratio"] = (config.train_ratio,)
+        flags["train_ratio"] = (config.train_ratio,)
     for flag, ratios in flags.items():
         for ratio in ratios:
-            try:
-                select_best(torch.zeros(len(worker_n)), worker_n, ratio, config.prune_scope)
-            except UsageError as error:
-                raise UsageError(str(error).replace("--train_ratio", flag, 1)) from error
+            select_best(torch.zeros(len(worker_n)), worker_n, ratio, config.prune_scope, flag)
 
 
 def write_node_view(stage1: Stage1, method: str) -> Path:

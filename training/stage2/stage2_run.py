@@ -16,6 +16,7 @@ from torch import Tensor
 from decentralized.training.runner import prepare_run
 from decentralized.training.scoring.own_methods import label_method, list_own_options
 from decentralized.training.scoring.stage1 import FinishedRun, Stage1
+from decentralized.training.stage2.growth import plan_growth
 from decentralized.training.storage.run_folder import format_name
 from decentralized.training.storage.stored_run import (
     compare_settings,
@@ -162,10 +163,13 @@ def locate_pruning(
     return name, find_stage2(folder, name, ratio, steps, folds, suffix)
 
 
-def describe_selection(stage1: Stage1 | FinishedRun, method: str) -> dict[str, str]:
-    """Return what records say of the selection: nothing where no scores select, or ``top`` goes without saying."""
+def describe_selection(stage1: Stage1 | FinishedRun, method: str) -> dict[str, Any]:
+    """Return what records say of the selection: nothing where no scores select, or ``top`` goes without saying.
+    ``grow`` also states what a share costs at most, in ``trainings`` like stage 1."""
     if method in ("random", *WITHOUT_SHARE) or not isinstance(stage1, Stage1):
         return {}
+    if stage1.selection == "grow":
+        return {"selection": "grow", "trainings": plan_growth(stage1).trainings}
     return {} if stage1.selection == stage1.default_selection == "top" else {"selection": stage1.selection}
 
 

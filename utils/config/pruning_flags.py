@@ -239,9 +239,11 @@ class CoverFlags:
     """Say how scores select the samples to keep."""
 
     selection: str | None = flag(
-        None, help="keep samples that cover each worker's data, with the size of their scores as weights (cover), or "
-        "those with the highest scores (top) (default: cover; top for --prune_scope global, language models and runs "
-        "of formats before 8)", choices=("cover", "top"), when=PRUNES_BY_SCORES,
+        None, help="keep samples that cover each worker's data, with the size of their scores as weights (cover); "
+        "begin with a cover and add what a model of the kept samples gets wrong, which is better for small shares and "
+        "costs up to four trainings (grow); or keep the highest scores (top) (default: cover; top for --prune_scope "
+        "global, language models and runs of formats before 8)", choices=("cover", "grow", "top"),
+        when=PRUNES_BY_SCORES,
     )
 
 
@@ -323,14 +325,23 @@ class PruningConfig(
                 "--wrong_labels uses no scores: ask for --pruning_algorithm, --audit, --smoothness, --sweep, --edges "
                 "or --explain in a command of its own."
             )
-        if self.selection == "cover" and self.prune_scope == "global":
-            raise UsageError(
-                "--selection cover, by which each worker chooses among its own samples, contradicts --prune_scope "
-                "global: remove one of them."
-            )
+        self._check_selection()
         if self.stage1_dir is not None and self.seeds > 1:
             raise UsageError("--seeds contradicts --stage1_dir, which has only one seed: remove one of them.")
         check_target(self.target, self.num_workers)
+
+    def _check_selection(self) -> None:
+        """Refuse the flags that a selection cannot follow."""
+        if self.selection in ("cover", "grow") and self.prune_scope == "global":
+            raise UsageError(
+                f"--selection {self.selection}, by which each worker chooses among its own samples, contradicts "
+                "--prune_scope global: remove one of them."
+            )
+        if self.selection == "grow" and self.prune_steps > 1:
+            raise UsageError(
+                "--selection grow, which adds samples in steps, contradicts --prune_steps, which removes them in "
+                "steps: remove one of them."
+            )
 
 
 class PruningCommand(PruningConfig):

@@ -13,7 +13,7 @@ from torch import nn
 import decentralized as dl
 from decentralized import main, main_pruned
 from decentralized.training.scoring.stage1 import open_stage1, resolve_command
-from decentralized.training.stage2.kept_samples import rank_samples, suspect_labels
+from decentralized.training.stage2.kept_samples import judge_labels, rank_samples, suspect_labels
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningCommand, PruningConfig
 from decentralized.utils.stored.run_files import read_partition
@@ -113,7 +113,7 @@ def test_wrong_labels_go_first_and_test_labels_have_no_say(tmp_path):
     assert not suspicion[list(kept)].any()
     stage1.job.test_samples = None
     stage1.job.dataset = dataclasses.replace(stage1.job.dataset, test_targets_m=stage1.job.dataset.test_targets_m * 0)
-    assert (suspect_labels(stage1) == suspicion).all() and (suspicion > 0).sum() > 0.7 * len(flipped)
+    assert (judge_labels(stage1).suspicion_n == suspicion).all() and (suspicion > 0).sum() > 0.7 * len(flipped)
 
 
 @pytest.mark.filterwarnings("ignore:scores of 'if' may be unreliable")
