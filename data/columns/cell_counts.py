@@ -87,42 +87,96 @@ def add_summaries(summaries: Iterable[Mapping[str, CellCounts]]) -> dict[str, Ce
 
 
 def summarize_column(column: pd.Series, separator: str, declared: str, choice: Choice | None = None) -> CellCounts:
-    """Return the counts of a column. ``declared``: what its file says of its type."""
+    """Count the cells of a column, and how many of them are numbers, times and dates.
+
+    ``declared`` is the type that the file gives the column. Parsing is slow, so a sample of the distinct cells decides
+    what is worth parsing, unless the user's ``choice`` names the kind."""
     choice = choice or Choice()
     column = empty_cells(column, choice.absent or ())
-    is_text = column.dtype.kind == "O"
-    codes_R, cells_D = pd.factorize(column.to_numpy())
-    count_D = np.bincount(codes_R[codes_R >= 0], minlength=len(cells_D))
-    is_word_D = np.array([cell.lower() in NO_NUMBER for cell in cells_D] if is_text else count_D < 0, dtype=bool)
-    words = Counter({cell: int(n) for cell, n in zip(cells_D[is_word_D], count_D[is_word_D], strict=True) if cell})
-    known_D = pd.Series(cells_D[~is_word_D], dtype=column.dtype)
-    few = frozenset(map(spell_category, write_cells(known_D))) if len(known_D) <= 2 * FEW else None
-    counts = CellCounts(
-        len(column), int(count_D[~is_word_D].sum()), len(known_D) if few is None else len(few), odd=len(known_D),
-        differing=len(column) * (len(known_D) > len(column) * (0.5 if len(column) >= SHORT else 0.8)),
-        words=words, types=Counter({declared: len(column)}), few=few if few is None or len(few) <= FEW else None,
-    )  # fmt: skip
+    counts, known_D = _count_cells(column, declared)
     sample = known_D.iloc[:: len(known_D) // SAMPLE + 1]
-    is_parsed = len(known_D) <= SAMPLE or choice.kind in ("number", "value")
-    if is_parsed or np.isfinite(parse_amounts(sample).by_mark["."]).any():
-        amounts = parse_amounts(column, separator, is_declared=declared == "number")
-        values_R = amounts.read(amounts.counts.proven or ".", amounts.counts.unit)
-        is_doubt_R = amounts.by_mark["."] != amounts.by_mark[","]
-        joined = "\n".join(known_D) if is_text and declared != "number" else ""
-        is_code = declared == "text" and not words and DIGITS.fullmatch(joined) is not None
-        counts = replace(
-            counts, amounts=amounts.counts, odd=len(np.unique(codes_R[np.isinf(values_R)])),
-            fractions=int((np.isfinite(values_R) & (values_R != np.floor(values_R)) & ~is_doubt_R).sum()),
-            padded=len(PADDED.findall(joined)), counting=len(column) * counts_rows(values_R),
-            types=Counter({"code" if is_code else declared: len(column)}),
-        )  # fmt: skip
-    if (is_text and 2 * counts.numbers < counts.known) or choice.kind in ("date", "time"):
+
+    if len(known_D) <= SAMPLE or choice.kind in ("number", "value") or _has_numbers(sample):
+        counts = _add_number_counts(counts, column, known_D, separator, declared)
+
+    is_mostly_text = column.dtype.kind == "O" and 2 * counts.numbers < counts.known
+    if is_mostly_text or choice.kind in ("date", "time"):
         if choice.kind == "time" or np.isfinite(read_hours(sample)).any():
             counts = replace(counts, hours=int(np.isfinite(read_hours(column)).sum()))
-        dated = sample[[any(map(str.isdigit, cell)) for cell in write_cells(sample)]]
-        if choice.kind == "date" or (len(dated) and 2 * parse_dates(dated)[1].dates >= len(dated)):
-            counts = replace(counts, dates=parse_dates(column)[1])
+        if choice.kind == "date" or _has_dates(sample):
+            _, date_counts = parse_dates(column)
+            counts = replace(counts, dates=date_counts)
     return counts
+
+
+def _count_cells(column: pd.Series, declared: str) -> tuple[CellCounts, pd.Series]:
+    """Return the counts that need no parsing, and the distinct cells that are neither empty nor a word such as NA."""
+    codes_R, cells_D = pd.factorize(column.to_numpy())
+    count_D = np.bincount(codes_R[codes_R >= 0], minlength=len(cells_D))
+    if column.dtype.kind == "O":
+        is_missing_D = np.array([cell.lower() in NO_NUMBER for cell in cells_D], dtype=bool)
+    else:
+        is_missing_D = np.zeros(len(cells_D), dtype=bool)
+    missing_counts = zip(cells_D[is_missing_D], count_D[is_missing_D], strict=True)
+    known_D = pd.Series(cells_D[~is_missing_D], dtype=column.dtype)
+
+    distinct_count = len(known_D)
+    few_values = None
+    if len(known_D) <= 2 * FEW:  # several spellings of one value may leave few values
+        spellings = frozenset(map(spell_category, write_cells(known_D)))
+        distinct_count = len(spellings)
+        few_values = spellings if len(spellings) <= FEW else None
+
+    row_count = len(column)
+    differing_share = 0.5 if row_count >= SHORT else 0.8
+    counts = CellCounts(
+        rows=row_count,
+        known=int(count_D[~is_missing_D].sum()),
+        distinct=distinct_count,
+        odd=len(known_D),
+        differing=row_count if len(known_D) > differing_share * row_count else 0,
+        words=Counter({word: int(count) for word, count in missing_counts if word}),
+        types=Counter({declared: row_count}),
+        few=few_values,
+    )
+    return counts, known_D
+
+
+def _add_number_counts(
+    counts: CellCounts, column: pd.Series, known_D: pd.Series, separator: str, declared: str
+) -> CellCounts:
+    """Parse a column as numbers, and return its counts with what that shows. ``known_D`` holds its distinct cells."""
+    amounts = parse_amounts(column, separator, is_declared=declared == "number")
+    values_R = amounts.read(amounts.counts.proven or ".", amounts.counts.unit)
+    depends_on_mark_R = amounts.by_mark["."] != amounts.by_mark[","]
+    is_fraction_R = np.isfinite(values_R) & (values_R != np.floor(values_R)) & ~depends_on_mark_R
+
+    is_text = column.dtype.kind == "O" and declared != "number"
+    all_text = "\n".join(known_D) if is_text else ""
+    is_code = declared == "text" and not counts.words and DIGITS.fullmatch(all_text) is not None
+    return replace(
+        counts,
+        amounts=amounts.counts,
+        odd=column[np.isinf(values_R)].nunique(),
+        fractions=int(is_fraction_R.sum()),
+        padded=len(PADDED.findall(all_text)),
+        counting=len(column) if counts_rows(values_R) else 0,
+        types=Counter({"code" if is_code else declared: len(column)}),
+    )
+
+
+def _has_numbers(cells: pd.Series) -> bool:
+    """Return whether any cell is a number."""
+    return bool(np.isfinite(parse_amounts(cells).by_mark["."]).any())
+
+
+def _has_dates(cells: pd.Series) -> bool:
+    """Return whether at least half of the cells that contain a digit are dates."""
+    with_digits = cells[[any(map(str.isdigit, cell)) for cell in write_cells(cells)]]
+    if not len(with_digits):
+        return False
+    _, date_counts = parse_dates(with_digits)
+    return 2 * date_counts.dates >= len(with_digits)
 
 
 def empty_cells(column: pd.Series, words: Collection[str]) -> pd.Series:
@@ -136,13 +190,18 @@ def empty_cells(column: pd.Series, words: Collection[str]) -> pd.Series:
 
 
 def counts_rows(values_R: np.ndarray) -> bool:
-    """Return whether numbers count rows, of which some may be gone: they are whole and all differ, though they lie so
-    close that measured ones would not, or come in order."""
+    """Return whether a column holds row numbers, of which some may be missing.
+
+    Row numbers are whole and all differ. They are also sorted, or lie so close together that measured values would
+    repeat."""
     R = len(values_R)
     if R < 5 or not np.isfinite(values_R).all() or (values_R != np.floor(values_R)).any():
         return False
     gaps = np.diff(np.sort(values_R))
     if gaps.min() != 1:
         return False
-    span, steps = gaps.sum() + 1, np.diff(values_R)
-    return bool(R * R >= 2 * COLLISIONS * span or (span <= 2 * R and ((steps > 0).all() or (steps < 0).all())))
+    span = gaps.sum() + 1
+    would_repeat = R * R >= 2 * COLLISIONS * span  # R random values in this span give R * R / (2 * span) equal pairs
+    steps = np.diff(values_R)
+    is_sorted = (steps > 0).all() or (steps < 0).all()
+    return bool(would_repeat or (is_sorted and span <= 2 * R))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import csv
 import io
 import re
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
 
@@ -22,6 +22,7 @@ from decentralized.data.tables.notation import NO_NUMBER, PROTECTED, spell_categ
 from decentralized.data.tables.table_files import SAMPLE, one_line, plain_name, read_table
 from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.utils.files import protect_cell
+from decentralized.utils.wording import count_noun
 
 HEADER = ("column", "kind", "notation", "unit", "missing", "example", "remark")
 BETWEEN = "|"  # the words that are missing
@@ -30,37 +31,51 @@ ROLES = {  # by its flag, a kind and what messages call it
     "ignore_columns": (LEFT_OUT, LEFT_OUT), "category_columns": ("category", "a category"),
 }  # fmt: skip
 MAY_BE_BOTH = {("owner", "group"), ("group", LEFT_OUT)}
-MOST_SHOWN, WIDEST = 24, 32  # columns that are printed, and letters of a cell
+MOST_SHOWN = 24  # columns that are printed
+WIDEST = 32  # letters of a printed cell
+QUANTITIES = ("number", "value", "date", "time")  # the kinds whose cells are read as numbers
+AMBIGUOUS_NUMBER = re.compile(r"\d[.,]\d{3}(?!\d)")  # 3.570 is a fraction or thousands
 
 
 # ---- what users say ----------------------------------------------------------------------------------------------
 
 
 def read_column_file(path: str) -> dict[str, Choice]:
-    """Return what a file says of each column that it names. Raises UsageError where it says something unknown."""
+    """Read the file of --columns, and return the user's choice for each column that it names. Raise UsageError for an
+    unknown kind or notation, and for a column that is named twice."""
     table = read_table(Path(path).expanduser())
-    present = set(map(plain_name, table.cells.iloc[:SAMPLE].to_numpy().ravel()))
-    table = table.with_names([*HEADER[:2], *(name for name in HEADER[2:5] if name in present)])
+    words_in_file = set(map(plain_name, table.cells.iloc[:SAMPLE].to_numpy().ravel()))
+    optional_names = [name for name in ("notation", "unit", "missing") if name in words_in_file]
+    table = table.with_names(["column", "kind", *optional_names])
     choices: dict[str, Choice] = {}
     for line, cells in table.rows():
         row = {key: PROTECTED.sub("", cell) for key, cell in cells.items()}
-        where, kind, notation = (
-            f"--columns {path}, line {line}",
-            plain_name(row["kind"]),
-            row.get("notation", "").lower(),
-        )
-        if kind not in ("", *KINDS):
-            raise UsageError(f"{where}: {unknown_name('kind', kind, KINDS)}")
-        if notation not in ("", *MARKS, *ORDERS):
-            raise UsageError(f"{where}: {unknown_name('notation', notation, [*MARKS, *ORDERS])}")
+        where = f"--columns {path}, line {line}"
+        choice = _read_choice(row, where)
         if row["column"] in choices:
             raise UsageError(f"{where}: the column {row['column']!r} is described twice: delete one line")
-        absent = (
-            tuple(word.strip() for word in row["missing"].split(BETWEEN) if word.strip()) if "missing" in row else None
-        )
-        order = notation if notation in ORDERS else ""
-        choices[row["column"]] = Choice(kind, MARKS.get(notation, ""), row.get("unit") or None, order, absent)
+        choices[row["column"]] = choice
     return choices
+
+
+def _read_choice(row: dict[str, str], where: str) -> Choice:
+    """Return the choice that one row of the file makes. ``where`` names the row in errors."""
+    kind = plain_name(row["kind"])
+    if kind not in ("", *KINDS):
+        raise UsageError(f"{where}: {unknown_name('kind', kind, KINDS)}")
+    notation = row.get("notation", "").lower()
+    if notation not in ("", *MARKS, *ORDERS):
+        raise UsageError(f"{where}: {unknown_name('notation', notation, [*MARKS, *ORDERS])}")
+    missing_words = None
+    if "missing" in row:
+        missing_words = tuple(word.strip() for word in row["missing"].split(BETWEEN) if word.strip())
+    return Choice(
+        kind=kind,
+        mark=MARKS.get(notation, ""),
+        unit=row.get("unit") or None,
+        order=notation if notation in ORDERS else "",
+        absent=missing_words,
+    )
 
 
 def list_named_labels(options: ReadOptions, described: dict[str, Choice]) -> list[str]:
@@ -95,27 +110,49 @@ def collect_choices(
 def read_role_flags(
     names: Sequence[str], options: ReadOptions, choices: dict[str, Choice], usual_labels: Sequence[str]
 ) -> dict[str, str]:
-    """Return the kind of the labels, and of each column that a flag names."""
+    """Return the kind of each label column, and of each column that a flag such as --owner_column names. Raise
+    UsageError if a column gets two roles that exclude each other."""
+    kinds = _find_label_kinds(names, options, choices, usual_labels)
+    role_names = dict(ROLES.values())
+    for flag, (kind, role_name) in ROLES.items():
+        for name in _find_flagged_columns(names, options, flag):
+            first_kind = kinds.setdefault(name, kind)
+            if first_kind != kind and (first_kind, kind) not in MAY_BE_BOTH:
+                first_role_name = role_names.get(first_kind, "the label")
+                raise UsageError(f"table: the column {name!r} cannot be both {first_role_name} and {role_name}")
+    return kinds
+
+
+def _find_label_kinds(
+    names: Sequence[str], options: ReadOptions, choices: dict[str, Choice], usual_labels: Sequence[str]
+) -> dict[str, str]:
+    """Return the label columns with their kinds. --label_column comes first, then the file, then the usual names."""
     labels = [name for name, choice in choices.items() if choice.kind in LABELS]
     if options.label_column in names:
         labels = [str(options.label_column)]
     elif options.label_column is not None or not labels:
         labels = find_label_columns(pd.DataFrame(columns=list(names)), options.label_column, usual_labels)
-    kinds = dict.fromkeys(labels, "finding")
-    if len(labels) == 1:
-        said = choices[labels[0]].kind
-        kinds[labels[0]] = options.label_kind or (said if said in ("classes", "value") else LABEL)
-    for flag, (kind, _) in ROLES.items():
-        asked = getattr(options, flag) or ()
-        for word in [asked] if isinstance(asked, str) else asked:
-            is_one = isinstance(asked, str) or plain_name(word) in map(plain_name, names)
-            for name in (match_name(part, names, f"--{flag}") for part in ([word] if is_one else word.split(","))):
-                if (first := kinds.setdefault(name, kind)) != kind and (first, kind) not in MAY_BE_BOTH:
-                    role = dict(ROLES.values())
-                    raise UsageError(
-                        f"table: the column {name!r} cannot be both {role.get(first, 'the label')} and {role[kind]}"
-                    )
-    return kinds
+    if len(labels) != 1:
+        return dict.fromkeys(labels, "finding")  # multi-label
+    [label] = labels
+    if options.label_kind:
+        return {label: options.label_kind}
+    kind_in_file = choices[label].kind
+    return {label: kind_in_file if kind_in_file in ("classes", "value") else LABEL}
+
+
+def _find_flagged_columns(names: Sequence[str], options: ReadOptions, flag: str) -> Iterator[str]:
+    """Yield the columns that a flag names. In a flag for several columns, commas separate names, unless a column has
+    that very name."""
+    value = getattr(options, flag) or ()
+    if isinstance(value, str):
+        yield match_name(value, names, f"--{flag}")
+        return
+    for word in value:
+        is_one_name = plain_name(word) in map(plain_name, names)
+        parts = [word] if is_one_name else word.split(",")
+        for part in parts:
+            yield match_name(part, names, f"--{flag}")
 
 
 def find_flags(path: str) -> dict[str, str]:
@@ -137,39 +174,84 @@ def match_name(asked: str, names: Sequence[str], what: str) -> str:
 
 
 def tabulate_column(column: Column, cells: pd.Series, values_R: np.ndarray | None) -> tuple[str, ...]:
-    """Return the row of a column, under HEADER. ``values_R``: what its cells were read as, where they were."""
-    is_quantity = column.kind in ("number", "value", "date", "time")
-    is_named = column.kind in (*FEATURES, *LABELS, "owner", "group") and (cells.dtype.kind == "O" or column.absent)
-    absent = spell_absent(column) | (NO_NUMBER if is_quantity else set())
-    texts = write_cells(cells).unique() if is_named else []
-    are_short = (text for text in texts if text and (column.absent or len(text) < 9))
-    missing = sorted(text for text in are_short if (spell_category(text) if column.absent else text.lower()) in absent)
-    upper = write_cells(cells.iloc[:SAMPLE]).tolist()
-    known = [row for row, text in enumerate(upper) if text and text not in missing]
-    example = one_line(upper[known[0]])[: 2 * WIDEST] if known else ""
-    if is_quantity and values_R is not None and (known := [row for row in known if np.isfinite(values_R[row])]):
-        row = next((row for row in known if re.search(r"\d[.,]\d{3}(?!\d)", upper[row])), known[0])
-        example, read = upper[row], write_value(column, values_R[row])
-        is_plain = re.fullmatch(r"-?[\d.]+", example) and column.mark != ","
-        example = read if is_plain or read == example else f"{example} is {read}"
-    count = f"{len(column.values):,} value{'s' * (len(column.values) > 1)}" if column.values else ""
+    """Return the row that describes a column, with the fields of HEADER. ``values_R`` holds the values that its cells
+    were read as, or is None if they were not read."""
     notation = WRITTEN.get(column.mark, column.order)
-    remark = "; ".join(filter(None, (count, column.remark)))
-    return column.name, column.kind, notation, column.unit, BETWEEN.join(missing), example, remark
+    missing_words = _list_missing_words(column, cells)
+    example = _choose_example(column, cells, values_R, missing_words)
+    remarks = []
+    if column.values:
+        remarks.append(count_noun(len(column.values), "value"))
+    if column.remark:
+        remarks.append(column.remark)
+    return column.name, column.kind, notation, column.unit, BETWEEN.join(missing_words), example, "; ".join(remarks)
+
+
+def _list_missing_words(column: Column, cells: pd.Series) -> list[str]:
+    """List the words in a column's cells that are read as missing values."""
+    is_used = column.kind in (*FEATURES, *LABELS, "owner", "group")
+    may_have_words = cells.dtype.kind == "O" or column.absent
+    if not is_used or not may_have_words:
+        return []
+    missing_words = spell_absent(column)
+    if column.kind in QUANTITIES:
+        missing_words |= NO_NUMBER
+    texts = (text for text in write_cells(cells).unique() if text)
+    if column.absent:
+        return sorted(text for text in texts if spell_category(text) in missing_words)
+    return sorted(text for text in texts if len(text) < 9 and text.lower() in missing_words)  # the usual ones are short
+
+
+def _choose_example(column: Column, cells: pd.Series, values_R: np.ndarray | None, missing_words: list[str]) -> str:
+    """Return one of the first cells as an example, with the value that it was read as if that is not obvious."""
+    texts = write_cells(cells.iloc[:SAMPLE]).tolist()
+    filled_rows = [row for row, text in enumerate(texts) if text and text not in missing_words]
+    if not filled_rows:
+        return ""
+    if column.kind in QUANTITIES and values_R is not None:
+        parsed_rows = [row for row in filled_rows if np.isfinite(values_R[row])]
+        if parsed_rows:
+            ambiguous_rows = [row for row in parsed_rows if AMBIGUOUS_NUMBER.search(texts[row])]
+            row = (ambiguous_rows or parsed_rows)[0]
+            return _show_reading(column, texts[row], values_R[row])
+    return one_line(texts[filled_rows[0]])[: 2 * WIDEST]
+
+
+def _show_reading(column: Column, cell: str, value: float) -> str:
+    """Say how a cell was read, as in '3.570 is 3570'. Return only the value if the cell is a plain number."""
+    value_text = write_value(column, value)
+    is_plain = re.fullmatch(r"-?[\d.]+", cell) and column.mark != ","
+    if is_plain or value_text == cell:
+        return value_text
+    return f"{cell} is {value_text}"
 
 
 def format_rows(rows: Sequence[Sequence[str]]) -> list[str]:
-    """Return the lines of a short table: of many columns those that are not plain features come first."""
-    ranked = sorted(range(len(rows)), key=lambda k: (rows[k][1] in FEATURES, not any(rows[k][3:5]), k))
-    shown = [HEADER, *(rows[k] for k in sorted(ranked[:MOST_SHOWN]))]
-    used = [k for k in range(len(HEADER)) if any(row[k] for row in shown[1:])]
-    cut = [
-        [row[k] if len(row[k]) <= WIDEST or k == used[-1] else f"{row[k][: WIDEST - 3]}..." for k in used]
-        for row in shown
-    ]
-    widths = [max(map(len, cells)) for cells in zip(*cut, strict=True)]
-    lines = ["  " + "  ".join(map(str.ljust, row, widths)).rstrip() for row in cut]
-    return lines + [f"  and {len(rows) - MOST_SHOWN:,} more columns"] * (len(rows) > MOST_SHOWN)
+    """Return the lines that print the description of a table. If it has too many columns, omit plain features first."""
+
+    def rank_row(place: int) -> tuple[bool, bool]:
+        row = dict(zip(HEADER, rows[place], strict=True))
+        return row["kind"] in FEATURES, not (row["unit"] or row["missing"])
+
+    shown_places = sorted(range(len(rows)), key=rank_row)[:MOST_SHOWN]
+    lines = _align_rows([rows[place] for place in sorted(shown_places)])
+    if len(rows) > MOST_SHOWN:
+        lines.append(f"  and {len(rows) - MOST_SHOWN:,} more columns")
+    return lines
+
+
+def _align_rows(rows: Sequence[Sequence[str]]) -> list[str]:
+    """Align rows below HEADER. Omit fields that are empty in all rows, and shorten long cells but for the last."""
+    fields = [k for k in range(len(HEADER)) if any(row[k] for row in rows)]
+    short_rows = []
+    for row in (HEADER, *rows):
+        short_rows.append([row[k] if k == fields[-1] else _shorten_cell(row[k]) for k in fields])
+    widths = [max(map(len, cells)) for cells in zip(*short_rows, strict=True)]
+    return ["  " + "  ".join(map(str.ljust, row, widths)).rstrip() for row in short_rows]
+
+
+def _shorten_cell(cell: str) -> str:
+    return cell if len(cell) <= WIDEST else f"{cell[: WIDEST - 3]}..."
 
 
 def format_file(rows: Sequence[Sequence[str]]) -> bytes:

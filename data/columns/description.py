@@ -53,8 +53,10 @@ class Column:
     @property
     def features(self) -> list[str]:
         """Return the names of all its features."""
-        gaps = [f"{self.name} is missing"] * self.has_gaps
-        return [*self.quantities, *(f"{self.name} = {value}" for value in self.values), *gaps]
+        names = self.quantities + [f"{self.name} = {value}" for value in self.values]
+        if self.has_gaps:
+            names.append(f"{self.name} is missing")
+        return names
 
     def record(self) -> dict[str, Any]:
         """Return what a model keeps of it. That is no remark, which may quote a cell."""

@@ -29,6 +29,7 @@ from decentralized.data.tables.notation import (
     TRUTH,
     UNKNOWN,
     Amounts,
+    NumberCounts,
     choose_marks,
     parse_amounts,
     parse_dates,
@@ -53,18 +54,11 @@ YES_OR_NO = ({"1", "true", "yes", "y"}, {"0", "false", "no", "n"})
 
 
 def read_values(table: Table, columns: Sequence[Column]) -> tuple[Values, list[str]]:
-    """Return the values of these columns of a table, and notes on cells that are not as described."""
+    """Read these columns of a table. Return their values, and notes on cells that are not as described."""
+    numeric_columns = [column for column in columns if column.kind in ("number", "value")]
+    amounts = {column.name: _parse_numeric_column(table, column) for column in numeric_columns}
+    marks, notes = follow_marks(numeric_columns, amounts)
     values: Values = {}
-    notes: list[str] = []
-    numeric = [column for column in columns if column.kind in ("number", "value")]
-    amounts = {
-        one.name: parse_amounts(
-            empty_cells(table.cells[one.name], one.absent or ()), table.separator, table.types.get(one.name) == "number"
-        )
-        for one in numeric
-    }
-    marks, of_marks = follow_marks(numeric, amounts)
-    notes += of_marks
     for column in columns:
         cells = table.cells[column.name]
         if column.kind == "category":
@@ -72,15 +66,29 @@ def read_values(table: Table, columns: Sequence[Column]) -> tuple[Values, list[s
             continue
         if column.name in amounts:
             values_R = read_numbers(column, amounts.pop(column.name), marks[column.name], notes)
+        elif column.kind == "time":
+            values_R = read_hours(empty_cells(cells, column.absent or ()))
         else:
-            known = empty_cells(cells, column.absent or ())
-            values_R = read_hours(known) if column.kind == "time" else read_days(column, known, notes)
-        if (is_odd_R := np.isinf(values_R)).any():
-            example = shortened(write_cells(cells[is_odd_R]).iloc[0])
-            many = f"{int(is_odd_R.sum()):,} cells of {column.name} are read as missing, such as {example}"
-            notes.append(many if is_odd_R.sum() > 1 else f"{example} in {column.name} is read as missing")
-        values[column.name] = np.where(is_odd_R, np.nan, values_R)
+            values_R = read_days(column, empty_cells(cells, column.absent or ()), notes)
+        is_unreadable_R = np.isinf(values_R)
+        if is_unreadable_R.any():
+            notes.append(_describe_unreadable(column.name, cells[is_unreadable_R]))
+        values[column.name] = np.where(is_unreadable_R, np.nan, values_R)
     return values, notes
+
+
+def _parse_numeric_column(table: Table, column: Column) -> Amounts:
+    """Parse the cells of a column as numbers, after emptying those that stand for a missing value."""
+    cells = empty_cells(table.cells[column.name], column.absent or ())
+    return parse_amounts(cells, table.separator, is_declared=table.types.get(column.name) == "number")
+
+
+def _describe_unreadable(name: str, cells: pd.Series) -> str:
+    """Say that these cells of a column are read as missing."""
+    example = shortened(write_cells(cells).iloc[0])
+    if len(cells) == 1:
+        return f"{example} in {name} is read as missing"
+    return f"{len(cells):,} cells of {name} are read as missing, such as {example}"
 
 
 def spell_absent(column: Column) -> frozenset[str]:
@@ -89,22 +97,44 @@ def spell_absent(column: Column) -> frozenset[str]:
 
 
 def follow_marks(columns: Sequence[Column], amounts: Mapping[str, Amounts]) -> tuple[dict[str, str], list[str]]:
-    """Return the decimal mark of each column in a table, and notes where that is not the one of its description."""
-    counts = {name: one.counts for name, one in amounts.items()}
-    proven = [counts[one.name].proven == one.mark for one in columns if one.mark and counts[one.name].proven]
-    by_itself, marks, changed = choose_marks(counts), {}, defaultdict(list)
+    """Choose the decimal mark of each numeric column in one table. Return the marks, and notes on the columns whose
+    mark differs from their description."""
+    counts = {name: column_amounts.counts for name, column_amounts in amounts.items()}
+    marks_of_cells = choose_marks(counts)
+    is_foreign = _has_other_marks(columns, counts)
+
+    marks = {}
+    changed_names = defaultdict(list)  # by their new mark
     for column in columns:
-        own, (mark, is_guess) = counts[column.name], by_itself[column.name]
-        if column.scales:
-            mark = follow_mark(column, amounts[column.name], mark, is_foreign=bool(proven) and not any(proven))
+        mark, is_guess = marks_of_cells[column.name]
+        if column.scales:  # the column is fitted, so these are new rows
+            mark = follow_mark(column, amounts[column.name], by_itself=mark, is_foreign=is_foreign)
         elif column.is_stated or (is_guess and column.mark):
             mark = column.mark
-        marks[column.name] = mark = mark or "."
-        is_shown = own.doubts or own.proofs
-        if is_shown and mark != column.mark and (column.mark or is_guess or own.doubts and mark not in own.doubt):
-            changed[mark].append(column.name)
-    notes = [f"{listed(names, most=5)}: read with a decimal {WRITTEN[mark]} here" for mark, names in changed.items()]
+        mark = mark or "."
+        marks[column.name] = mark
+        if _is_surprising_mark(mark, is_guess, column, counts[column.name]):
+            changed_names[mark].append(column.name)
+
+    notes = []
+    for mark, names in changed_names.items():
+        notes.append(f"{listed(names, most=5)}: read with a decimal {WRITTEN[mark]} here")
     return marks, notes
+
+
+def _has_other_marks(columns: Sequence[Column], counts: Mapping[str, NumberCounts]) -> bool:
+    """Return whether some columns prove their decimal mark, and each of them proves another than the described one."""
+    proving = [column for column in columns if column.mark and counts[column.name].proven]
+    return bool(proving) and all(counts[column.name].proven != column.mark for column in proving)
+
+
+def _is_surprising_mark(mark: str, is_guess: bool, column: Column, counts: NumberCounts) -> bool:
+    """Return whether the user should be told that a column is read with this decimal mark."""
+    do_cells_have_marks = counts.doubts or counts.proofs
+    if not do_cells_have_marks or mark == column.mark:
+        return False
+    is_read_as_thousands = counts.doubts and mark not in counts.doubt
+    return bool(column.mark or is_guess or is_read_as_thousands)
 
 
 def follow_mark(column: Column, amounts: Amounts, by_itself: str, is_foreign: bool) -> str:
@@ -168,26 +198,47 @@ def count_inside(values_R: np.ndarray, column: Column) -> int:
 
 
 def fit_column(column: Column, parts: Sequence[np.ndarray]) -> Column:
-    """Return a column with the categories or the scales of the training rows, which come in ``parts``: only counts of
-    them are added up. A column that does not vary is left out."""
-    rows = sum(map(len, parts))
-    if column.kind != "category":
-        gaps = sum(int(np.isnan(part).sum()) for part in parts)
-        has_hours = column.kind == "date" and any((part[np.isfinite(part)] % 1).any() for part in parts)
-        fitted = replace(measure_scales(column, parts, 3 + has_hours), has_gaps=gaps > 0)
-        is_constant = fitted.scales[0].low == fitted.scales[0].high and gaps in (0, rows)
-        return replace(column, kind=LEFT_OUT, remark=ONE_VALUE) if is_constant else fitted
-    counts: Counter[str] = sum((Counter(pd.Series(part).value_counts().to_dict()) for part in parts), Counter())
+    """Return a column with the categories or the scales of its training values, or left out if they do not vary.
+
+    The values come in ``parts``, of which only counts are added up."""
+    if column.kind == "category":
+        return _fit_categories(column, parts)
+    return _fit_quantities(column, parts)
+
+
+def _fit_quantities(column: Column, parts: Sequence[np.ndarray]) -> Column:
+    """Return a column of numbers, times or dates with its scales, and with whether values are missing."""
+    row_count = sum(map(len, parts))
+    missing_count = sum(int(np.isnan(part).sum()) for part in parts)
+    has_hours = column.kind == "date" and any((part[np.isfinite(part)] % 1).any() for part in parts)
+    fitted = measure_scales(column, parts, of_dates=4 if has_hours else 3)
+    is_constant = fitted.scales[0].low == fitted.scales[0].high and missing_count in (0, row_count)
+    if is_constant:
+        return replace(column, kind=LEFT_OUT, remark=ONE_VALUE)
+    return replace(fitted, has_gaps=missing_count > 0)
+
+
+def _fit_categories(column: Column, parts: Sequence[np.ndarray]) -> Column:
+    """Return a column of categories with its commonest values, each of which gets a feature."""
+    counts: Counter[str] = Counter()
+    for part in parts:
+        counts.update(pd.Series(part).value_counts().to_dict())
     if len(counts) < 2:
         return replace(column, kind=LEFT_OUT, remark=ONE_VALUE)
     del counts[""]
-    most = max(FEWEST_CATEGORIES, min(MOST_CATEGORIES, CATEGORY_CELLS // rows))
-    common = sorted(counts, key=lambda value: (-counts[value], value))[:most]
-    if len(counts) > FEWEST_CATEGORIES:
+
+    row_count = sum(map(len, parts))
+    feature_limit = max(FEWEST_CATEGORIES, min(MOST_CATEGORIES, CATEGORY_CELLS // row_count))
+    common = sorted(counts, key=lambda value: (-counts[value], value))[:feature_limit]
+    if len(counts) > FEWEST_CATEGORIES:  # among so many, a value that occurs once gets no feature
         common = [value for value in common if counts[value] > 1] or common[:1]
-    rare = counts.total() - sum(counts[value] for value in common)
-    remark = f"{len(counts) - len(common):,} rare values of {rare:,} rows have no feature" if rare else column.remark
-    return replace(column, values=tuple(sorted(common)), remark=remark)
+    column = replace(column, values=tuple(sorted(common)))
+
+    rare_rows = counts.total() - sum(counts[value] for value in common)
+    if rare_rows:
+        rare_values = len(counts) - len(common)
+        return replace(column, remark=f"{rare_values:,} rare values of {rare_rows:,} rows have no feature")
+    return column
 
 
 def measure_scales(column: Column, parts: Sequence[np.ndarray], of_dates: int) -> Column:
@@ -219,7 +270,8 @@ def find_scaling(reading: Mapping[str, Any]) -> tuple[Tensor, Tensor]:
 
 def encode_values(values: Values, columns: Sequence[Column]) -> np.ndarray:
     """Return the features [R, F], float32. Raises UsageError where they do not fit into memory."""
-    R, widths = len(values[columns[0].name]), [len(column.features) for column in columns]
+    R = len(values[columns[0].name])
+    widths = [len(column.features) for column in columns]
     if 3 * 4 * R * sum(widths) > free_memory():  # a run holds them as read, divided, and scaled
         widest = columns[widths.index(max(widths))].name
         raise UsageError(
@@ -233,24 +285,31 @@ def encode_values(values: Values, columns: Sequence[Column]) -> np.ndarray:
             place_R = place_categories(column, values_R)
             features_RF[place_R >= 0, start + place_R[place_R >= 0]] = 1
             continue
-        parts = split_quantities(column, values_R)[: len(column.quantities)] + [np.isnan(values_R)] * column.has_gaps
-        features_RF[:, start : start + width] = np.stack(parts, 1)
+        column_features = split_quantities(column, values_R)[: len(column.quantities)]
+        if column.has_gaps:
+            column_features.append(np.isnan(values_R))
+        features_RF[:, start : start + width] = np.stack(column_features, 1)
     return features_RF
 
 
 def encode_given(inputs: Tensor, reading: Mapping[str, Any]) -> Tensor:
-    """Return the features of an array that has the columns of the DataFrame of numbers which a model was trained on;
-    other inputs stay as they are."""
-    given = reading.get("given")
-    if not given or inputs.shape[-1] != len(given):
+    """Turn an array into the features of a model that was trained on a numeric DataFrame with the same columns. Return
+    any other inputs unchanged."""
+    frame_names = reading.get("given")
+    if not frame_names or inputs.shape[-1] != len(frame_names):
         return inputs
-    places = {name: k for k, name in enumerate(given)}
-    parts = [
-        (places[one["name"]], is_gap) for one in reading["columns"] for is_gap in (False, True)[: 1 + one["missing"]]
-    ]
-    values = inputs[..., [place for place, _ in parts]]
-    is_gap_F = torch.tensor([is_gap for _, is_gap in parts], device=inputs.device)
-    return torch.where(is_gap_F, values.isnan().to(values.dtype), values)
+    places = {name: k for k, name in enumerate(frame_names)}
+    source_places = []  # for each feature, the input column that it comes from
+    is_missing_flag = []  # for each feature, whether it says "is missing" instead of the value
+    for column in reading["columns"]:
+        source_places.append(places[column["name"]])
+        is_missing_flag.append(False)
+        if column["missing"]:
+            source_places.append(places[column["name"]])
+            is_missing_flag.append(True)
+    values = inputs[..., source_places]
+    is_missing_flag_F = torch.tensor(is_missing_flag, device=inputs.device)
+    return torch.where(is_missing_flag_F, values.isnan().to(values.dtype), values)
 
 
 def place_categories(column: Column, values_R: np.ndarray) -> np.ndarray:

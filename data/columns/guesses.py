@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from decentralized.data.columns.cell_counts import FEW, CellCounts
-from decentralized.data.columns.description import LEFT_OUT, Choice, Column
+from decentralized.data.columns.description import FEATURES, LEFT_OUT, Choice, Column
 from decentralized.data.tables.headers import MOSTLY
 from decentralized.data.tables.notation import CURRENCY, UNKNOWN, NumberCounts, choose_marks
 from decentralized.data.tables.table_files import plain_name, shortened
@@ -15,7 +15,13 @@ from decentralized.utils.errors import UsageError
 
 LABEL = "label"  # the kind of a choice that leaves open whether it has classes or a value
 WRITTEN = {".": "point", ",": "comma"}
-ONE_VALUE, IDENTIFIER, ROW_NUMBER, EMPTY = "one value", "an identifier", "row numbers", "almost empty"
+
+# Why a column is left out.
+ONE_VALUE = "one value"
+IDENTIFIER = "an identifier"
+ROW_NUMBER = "row numbers"
+EMPTY = "almost empty"
+
 PERSONS = "patient subject person participant customer client user member employee student case pat animal speaker"
 THINGS = "order record row serial sample account ticket invoice policy transaction"
 NUMBER_WORDS = {"no", "nr", "nbr", "num", "number", "nummer", "code", "key", "#"}
@@ -29,46 +35,84 @@ CALENDAR = {"year", "jahr", "month", "week", "day", "age"}
 def describe_columns(
     summary: Mapping[str, CellCounts], choices: Mapping[str, Choice], mark: str = "", order: str = ""
 ) -> tuple[list[Column], list[str]]:
-    """Return all columns, and notes on guesses that change values. ``mark`` and ``order``: for columns in doubt. Raises
-    UsageError where dates can be read in two ways."""
-    chosen = {name: choices.get(name, Choice()) for name in summary}
-    columns = [choose_kind(name, summary[name], chosen[name]) for name in summary]
-    if not any(one.kind in ("number", "date", "time", "category") for one in columns):
-        columns = [replace(one, kind="number", remark="") if one.remark == ROW_NUMBER else one for one in columns]
-    marks = choose_marks(
-        {one.name: summary[one.name].amounts for one in columns if one.kind in ("number", "value")}, mark
-    )
-    dates = [summary[one.name].dates for one in columns if one.kind == "date"]
-    certain = {one.orders[0] for one in dates if len(one.orders) == 1}
+    """Decide the kind and the notation of each column. Return the columns, and notes on guesses that change values.
+
+    ``mark`` and ``order`` are the user's decimal mark and date order for columns in doubt. Raise UsageError if dates
+    can be read in two ways."""
+    columns = _choose_kinds(summary, choices)
+    numeric_names = [column.name for column in columns if column.kind in ("number", "value")]
+    guessed_marks = choose_marks({name: summary[name].amounts for name in numeric_names}, mark)
+    certain_orders = _find_certain_orders(columns, summary)
+
+    described = []
     notes = []
-    for k, column in enumerate(columns):
-        counts, choice = summary[column.name], chosen[column.name]
-        if column.name in marks:
-            columns[k], own = choose_notation(column, counts.amounts, choice, marks[column.name], mark)
-            notes += own
+    for column in columns:
+        counts = summary[column.name]
+        choice = choices.get(column.name, Choice())
+        if column.name in guessed_marks:
+            column, notation_notes = choose_notation(column, counts.amounts, choice, guessed_marks[column.name], mark)
+            notes += notation_notes
         elif column.kind == "date":
-            columns[k] = replace(column, order=choose_order(column.name, counts, (order, choice.order), certain))
-            if counts.dates.spans.get(columns[k].order, (0, 0))[1] > FAR_AHEAD:
+            column_order = choose_order(column.name, counts, asked=(order, choice.order), beside=certain_orders)
+            column = replace(column, order=column_order)
+            _, last_day = counts.dates.spans.get(column_order, (0, 0))
+            if last_day > FAR_AHEAD:
                 notes.append(f"{column.name} has dates after 2040: years of two digits below 69 are read as 20xx")
         elif column.kind == "classes" and counts.types["code"] and counts.fractions:
             notes.append(f"{column.name} is stored as text, so its numbers are classes: see --label_kind value")
-    return columns, notes
+        described.append(column)
+    return described, notes
+
+
+def _choose_kinds(summary: Mapping[str, CellCounts], choices: Mapping[str, Choice]) -> list[Column]:
+    """Return all columns with their kinds. Row numbers become a feature if the table has no other."""
+    columns = [choose_kind(name, counts, choices.get(name, Choice())) for name, counts in summary.items()]
+    if any(column.kind in FEATURES for column in columns):
+        return columns
+    return [replace(column, kind="number", remark="") if column.remark == ROW_NUMBER else column for column in columns]
+
+
+def _find_certain_orders(columns: Sequence[Column], summary: Mapping[str, CellCounts]) -> set[str]:
+    """Return the orders of day, month and year of those date columns whose cells allow only one order."""
+    possible_orders = [summary[column.name].dates.orders for column in columns if column.kind == "date"]
+    return {orders[0] for orders in possible_orders if len(orders) == 1}
 
 
 def choose_notation(
     column: Column, counts: NumberCounts, choice: Choice, guess: tuple[str, bool], asked: str
 ) -> tuple[Column, list[str]]:
-    """Return a column of numbers with its mark and its unit, and notes. Where its tables differ it has no mark."""
-    (mark, is_guess), unit = guess, counts.unit if choice.unit is None else choice.unit
-    is_asked = bool(asked and counts.doubts and not counts.proven)
-    if is_stated := is_asked or bool(choice.mark):
-        mark, is_guess = asked if is_asked else choice.mark, False
-    elif counts.doubts and counts.proven and (len(counts.proofs) > 1 or 0 < counts.separated < counts.units.total()):
-        mark, is_guess = "", len(counts.proofs) > 1 and counts.separated in (0, counts.units.total())
-    notes = [say_doubt(column.name, counts.doubt, mark or counts.proven)] if is_guess else []
+    """Return a numeric column with its decimal mark and its unit, and notes on what is uncertain.
+
+    ``guess`` is the column's result of :func:`choose_marks`. ``asked`` is the mark of --decimal_mark, which counts only
+    if the cells leave a doubt. A column whose tables use different notations gets no mark."""
+    is_in_doubt = counts.doubts and not counts.proven
+    stated_mark = asked if asked and is_in_doubt else choice.mark
+    if stated_mark:
+        mark, is_guess = stated_mark, False
+    else:
+        mark, is_guess = _drop_mixed_mark(counts, guess)
+    unit = counts.unit if choice.unit is None else choice.unit
+
+    notes = []
+    if is_guess:
+        notes.append(say_doubt(column.name, counts.doubt, mark or counts.proven))
     if unit and counts.units[""] and not re.fullmatch(CURRENCY, unit):
         notes.append(f"{column.name} has numbers with and without {unit}, which are read alike")
-    return replace(column, mark=mark, unit=unit, is_stated=is_stated), notes
+    return replace(column, mark=mark, unit=unit, is_stated=bool(stated_mark)), notes
+
+
+def _drop_mixed_mark(counts: NumberCounts, guess: tuple[str, bool]) -> tuple[str, bool]:
+    """Return a column's guessed mark and whether it is uncertain. Replace the mark by '' if the column mixes notations,
+    so that each table is read by its own cells."""
+    if not counts.doubts or not counts.proven:
+        return guess
+    has_mixed_separators = 0 < counts.separated < counts.units.total()
+    if has_mixed_separators:  # files of different kinds explain different marks
+        return "", False
+    has_both_marks = len(counts.proofs) > 1
+    if has_both_marks:
+        return "", counts.separated in (0, counts.units.total())
+    return guess
 
 
 def say_doubt(name: str, cell: str, mark: str) -> str:
@@ -140,21 +184,41 @@ def are_numbers(counts: CellCounts) -> bool:
 
 
 def choose_label_kind(column: Column, counts: CellCounts) -> Column:
-    """Return the column to predict: a value where its numbers are many or have fractions, and else classes."""
-    are_plain = counts.numbers == counts.known > 0 and not counts.amounts.bounds
-    is_declared = counts.types["category"] or counts.types["code"] == counts.rows and 2 * counts.distinct <= counts.rows
-    has_fractions = counts.fractions or counts.amounts.doubts["."] and counts.amounts.separated
-    are_distinct = counts.distinct > max(FEW / 2, 0.8 * counts.rows)
-    is_value = are_numbers(counts) and (
-        counts.distinct - counts.odd > FEW or are_plain and (has_fractions or are_distinct)
-    )
-    if column.kind == LABEL and is_value and not is_declared and not counts.padded:
-        is_dense = counts.rows >= 10 * counts.distinct and not has_fractions
-        return replace(column, kind="value", remark="classes? see --label_kind" if is_dense else "")
-    are_numbered = are_plain and counts.distinct > 1 and counts.types["text"] < counts.rows
-    if column.absent is None and are_numbered:  # then None and - are no classes
+    """Return the label column with its kind: 'value' (regression) if it holds measurements, and otherwise 'classes'."""
+    if column.kind == LABEL and _are_measurements(counts) and not _are_codes(counts):
+        may_be_classes = counts.rows >= 10 * counts.distinct and not _has_fractions(counts)
+        return replace(column, kind="value", remark="classes? see --label_kind" if may_be_classes else "")
+    are_classes_numbered = _are_plain_numbers(counts) and counts.distinct > 1 and counts.types["text"] < counts.rows
+    if column.absent is None and are_classes_numbered:  # then None and - are no classes
         column = replace(column, absent=tuple(sorted({*UNKNOWN, *counts.words})))
     return replace(column, kind="classes")
+
+
+def _are_measurements(counts: CellCounts) -> bool:
+    """Return whether cells are numbers that take many values, have fractions, or differ in nearly all rows."""
+    if not are_numbers(counts):
+        return False
+    if counts.distinct - counts.odd > FEW:
+        return True
+    do_most_rows_differ = counts.distinct > max(FEW / 2, 0.8 * counts.rows)
+    return _are_plain_numbers(counts) and (_has_fractions(counts) or do_most_rows_differ)
+
+
+def _are_codes(counts: CellCounts) -> bool:
+    """Return whether numbers only name things: they are declared as categories, have leading zeros, or are stored as
+    text and repeat."""
+    is_repeated_text = counts.types["code"] == counts.rows and 2 * counts.distinct <= counts.rows
+    return bool(counts.types["category"] or counts.padded or is_repeated_text)
+
+
+def _are_plain_numbers(counts: CellCounts) -> bool:
+    """Return whether all known cells are numbers, and none is a bound such as <0.5."""
+    return counts.numbers == counts.known > 0 and not counts.amounts.bounds
+
+
+def _has_fractions(counts: CellCounts) -> bool:
+    """Return whether some numbers are fractions. In a file with commas between its columns, 3.570 counts as one."""
+    return bool(counts.fractions or (counts.amounts.doubts["."] and counts.amounts.separated))
 
 
 def find_identifier(name: str, kind: str, counts: CellCounts) -> str:

@@ -16,7 +16,8 @@ import numpy as np
 
 from decentralized.data.columns.description import Scale
 
-STEPS, LOWEST, HIGHEST = 32, -100, 62  # points an octave, and the powers of two at the ends
+STEPS = 32  # points between two powers of two
+LOWEST, HIGHEST = -100, 62  # the powers of two at the ends of the grid
 MOST_ROUNDS = 6  # each finds 6 of the 24 bits of a float32
 _POSITIVE = np.ldexp(1 + np.arange(STEPS) / STEPS, np.arange(LOWEST, HIGHEST)[:, None]).ravel()
 GRID_G = np.concatenate([-_POSITIVE[::-1], [0.0], _POSITIVE])

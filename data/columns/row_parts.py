@@ -62,46 +62,92 @@ def label_rows(
     sources: Sequence[Source], columns: Sequence[Column], group: str | None, where: str, rules: int = FORMAT,
     values: Values | None = None,
 ) -> LabelledRows:  # fmt: skip
-    """Return the rows with a label. ``group``: what --group_column says, which may be the owner. ``values``: of the
-    columns that are read already. Raises UsageError where too few remain for training."""
-    tables, labels = [source.table for source in sources], [one for one in columns if one.kind in LABELS]
-    label, (labels_R, notes) = ", ".join(one.name for one in labels), read_labels(tables, labels)
+    """Keep the rows that have a label, and give each its target, its part (train, val or test), group and owner.
+
+    ``group`` is the value of --group_column, which may name the owner column. ``where`` names the tables in errors.
+    ``values`` holds the columns that are already read. Raise UsageError if too few rows remain for training."""
+    tables = [source.table for source in sources]
+    label_columns = [column for column in columns if column.kind in LABELS]
+    label = ", ".join(column.name for column in label_columns)
+
+    # 1. Drop the rows without a label.
+    labels_R, notes = read_labels(tables, label_columns)
     kept_R = np.flatnonzero(~pd.isna(labels_R))
     source_R = np.array([row for source in sources for row in source.name_rows()], dtype=object)
     skipped = say_skipped(np.delete(source_R, kept_R).tolist(), f"without {label}", f"rows without {label}")
     if len(kept_R) < 2:
-        what = "a number" if labels[0].kind == "value" else "a value"
-        raise UsageError(f"table: {where} has {len(kept_R)} rows with {what} in the column {label!r}: add more")
-    labels_R, source_R = labels_R[kept_R], source_R[kept_R]
+        needed = "a number" if label_columns[0].kind == "value" else "a value"
+        raise UsageError(f"table: {where} has {len(kept_R)} rows with {needed} in the column {label!r}: add more")
+    labels_R = labels_R[kept_R]
 
-    grouping = [one for one in columns if one.kind == "group" or plain_name(one.name) == plain_name(group or "")][:1]
+    # 2. Find the rows that must stay together, and the digests by which rows are drawn.
     digest_R = digest_rows(tables, columns, values or {})[kept_R] if Rules(rules).has_draw_by_content else None
+    group_column = _find_group_column(columns, group)
     group_R = None
-    for column in grouping:
-        name_R = read_as_categories(tables, column)[kept_R]
-        group_R = number_groups(name_R)
-        digest_R = None if digest_R is None else digest_groups(name_R, digest_R)
+    if group_column is not None:
+        group_name_R = read_as_categories(tables, group_column)[kept_R]
+        group_R = number_groups(group_name_R)
+        if digest_R is not None:
+            digest_R = digest_groups(group_name_R, digest_R)
+
+    # 3. Split the rows as the tables say. Draw test rows if they name none.
     is_in_text_order = sources[0].names is not None and tables[0].types.get(label) == "text"  # as programs sort
-    part_R = read_parts(sources, [one for one in columns if one.kind == "split"])[kept_R]
+    part_R = read_parts(sources, split=[column for column in columns if column.kind == "split"])[kept_R]
     if "train" not in part_R:
         raise UsageError(f"table: no row of {where} with a label is for training: add such rows")
     if "test" not in part_R:
-        targets_R, task, _ = encode_targets(labels_R, labels, part_R != "test", is_in_text_order)
-        part_R, drawn = draw_test_rows(part_R, task.strata(targets_R), group_R, digest_R)
-        notes.append(drawn)
+        targets_R, task, _ = encode_targets(labels_R, label_columns, part_R != "test", is_in_text_order)
+        part_R, draw_note = draw_test_rows(part_R, task.strata(targets_R), group_R, digest_R)
+        notes.append(draw_note)
     is_test_R = part_R == "test"
-    targets_R, task, of_targets = encode_targets(labels_R, labels, ~is_test_R, is_in_text_order)
-    if group_R is not None and (shared := count_shared(group_R, is_test_R)):
-        notes.append(
-            f"{shared:,} test rows have the same {grouping[0].name} as a training row: results may be too good"
-        )
-    owners, test_owners, of_owners = None, tuple[str, ...](), list[str]()
-    for column in (one for one in columns if one.kind == "owner"):
-        owners, test_owners, of_owners = read_owners(column, join_cells(tables, column).iloc[kept_R], is_test_R)
+    notes += _describe_shared_groups(group_column, group_R, is_test_R)
+
+    # 4. Encode the targets and number the owners, both by the training rows.
+    targets_R, task, target_notes = encode_targets(labels_R, label_columns, ~is_test_R, is_in_text_order)
+    owners, test_owners, owner_notes = _find_owners(tables, columns, kept_R, is_test_R)
     return LabelledRows(
-        kept_R, source_R, label, labels_R, targets_R, task, part_R, group_R, owners, test_owners, skipped,
-        [*of_targets, *of_owners, *notes], digest_R,
-    )  # fmt: skip
+        kept_R=kept_R,
+        source_R=source_R[kept_R],
+        label=label,
+        labels_R=labels_R,
+        targets_R=targets_R,
+        task=task,
+        part_R=part_R,
+        group_R=group_R,
+        owners=owners,
+        test_owners=test_owners,
+        skipped=skipped,
+        notes=[*target_notes, *owner_notes, *notes],
+        digest_R=digest_R,
+    )
+
+
+def _find_group_column(columns: Sequence[Column], name: str | None) -> Column | None:
+    """Return the first column that is described as the group or has this name, or None."""
+    for column in columns:
+        if column.kind == "group" or plain_name(column.name) == plain_name(name or ""):
+            return column
+    return None
+
+
+def _describe_shared_groups(column: Column | None, group_R: np.ndarray | None, is_test_R: np.ndarray) -> list[str]:
+    """Return a note if test rows belong to the same group as a training row."""
+    if column is None or group_R is None:
+        return []
+    shared_count = count_shared(group_R, is_test_R)
+    if not shared_count:
+        return []
+    return [f"{shared_count:,} test rows have the same {column.name} as a training row: results may be too good"]
+
+
+def _find_owners(
+    tables: Sequence[Table], columns: Sequence[Column], kept_R: np.ndarray, is_test_R: np.ndarray
+) -> tuple[Owners | None, tuple[str, ...], list[str]]:
+    """Apply :func:`read_owners` to the kept rows of the owner column, if the tables have one."""
+    for column in columns:
+        if column.kind == "owner":
+            return read_owners(column, join_cells(tables, column).iloc[kept_R], is_test_R)
+    return None, (), []
 
 
 def find_split(tables: Sequence[Table]) -> list[str]:
@@ -152,14 +198,18 @@ def draw_test_rows(
 
 def read_owners(column: Column, cells_R: pd.Series, is_test_R: np.ndarray) -> tuple[Owners, tuple[str, ...], list[str]]:
     """Return the owners of the training rows in alphabetical order, the name of each test row's owner, and notes."""
-    name_R, rarer = name_alike(cells_R, spell_absent(column))
-    notes = [f"spellings of {column.name} are taken for one owner: {listed(rarer, most=3)}"] * bool(rarer)
-    if nameless := int((name_R[~is_test_R] == "").sum()):
-        notes.append(f"{nameless:,} training rows without {column.name} belong to an owner called {NOBODY}")
-    nobody = NOBODY if (name_R[~is_test_R] == "").any() else ""
-    name_R = name_R.map({name: displayable(name) or nobody for name in name_R.unique()})
+    notes = []
+    name_R, rare_spellings = name_alike(cells_R, spell_absent(column))
+    if rare_spellings:
+        notes.append(f"spellings of {column.name} are taken for one owner: {listed(rare_spellings, most=3)}")
+    nameless_count = int((name_R[~is_test_R] == "").sum())
+    if nameless_count:
+        notes.append(f"{nameless_count:,} training rows without {column.name} belong to an owner called {NOBODY}")
+    default_name = NOBODY if nameless_count else ""
+    name_R = name_R.map({name: displayable(name) or default_name for name in name_R.unique()})
+
     names_G = pd.Index(sorted(set(name_R[~is_test_R])), dtype=object)
-    owner_R = torch.from_numpy(names_G.get_indexer(name_R).astype(np.int64))
-    test_owner_m = owner_R[is_test_R] if bool((owner_R >= 0).all()) else None  # an owner may have test rows alone
+    owner_R = torch.from_numpy(names_G.get_indexer(name_R).astype(np.int64))  # -1: an owner with only test rows
+    test_owner_m = owner_R[is_test_R] if bool((owner_R >= 0).all()) else None
     owners = Owners(owner_R[~is_test_R], tuple(names_G), test_owner_m=test_owner_m)
     return owners, tuple(name_R[is_test_R]), notes

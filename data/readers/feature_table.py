@@ -79,47 +79,123 @@ def table(path: Path, options: ReadOptions) -> Arrays:
 def make_samples(
     sources: Sequence[Source], options: ReadOptions, where: str, usual_labels: Sequence[str] = OUTCOMES
 ) -> TableData:
-    """Return the samples of tables with names. ``where``: what messages call them."""
+    """Turn tables whose columns have names into training and test samples. ``where`` names the tables in errors."""
+    # 1. Decide the kind and the notation of each column.
     described = read_column_file(options.columns) if options.columns else {}
-    sources, notes = match_sources(sources, list_named_labels(options, described) or find_label(sources, usual_labels))
+    label_names = list_named_labels(options, described) or find_label(sources, usual_labels)
+    sources, source_notes = match_sources(sources, label_names)
     tables = [source.table for source in sources]
-    known = match_known(list(tables[0].cells), options.known_columns)
+    known_columns = match_known(list(tables[0].cells), options.known_columns)
     choices = choose_columns(sources, options, described, usual_labels, where)
-    columns, of_guesses = describe_tables(tables, options, choices, known)
-    labels = [one for one in columns if one.kind in LABELS]
-    found = [read_values(one, [column for column in columns if column.kind in FEATURES]) for one in tables]
-    all_values = {name: np.concatenate([values[name] for values, _ in found]) for name in found[0][0]}
-    rows = label_rows(sources, columns, options.group_column, where, options.rules, all_values)
+    columns, guess_notes = describe_tables(tables, options, choices, known_columns)
+    label_columns = [column for column in columns if column.kind in LABELS]
+
+    # 2. Read the cells, keep the rows with a label, and split them.
+    all_values, cell_notes = _read_feature_values(tables, columns)
+    rows = label_rows(sources, columns, group=options.group_column, where=where, rules=options.rules, values=all_values)
     is_test_R = rows.part_R == "test"
 
+    # 3. Fit the features to the training rows, and encode all rows.
     values = {name: values_R[rows.kept_R] for name, values_R in all_values.items()}
-    columns, of_features = fit_features(columns, values, ~is_test_R, known)
-    features, left_out = order_features(columns, known), say_left_out(columns)
+    columns, fit_notes = fit_features(columns, values, ~is_test_R, known_columns)
+    features = order_features(columns, known_columns)
+    left_out_notes = say_left_out(columns)
     if not features:
-        why = "; ".join(notes + left_out) or "there is none"
-        raise UsageError(f"table: no column of {where} beside {rows.label!r} can be used: {why}")
-    values = {one.name: values[one.name] for one in features}
+        reasons = "; ".join(source_notes + left_out_notes) or "there is none"
+        raise UsageError(f"table: no column of {where} beside {rows.label!r} can be used: {reasons}")
+    values = {column.name: values[column.name] for column in features}
     inputs_R1F = torch.from_numpy(encode_values(values, features))[:, None]
 
-    notes += [say_features(labels, features), *of_guesses, *dict.fromkeys(note for _, own in found for note in own)]
-    notes += [*left_out, *of_features, *rows.notes, *say_leaks(tables, columns, values, rows)]
-    reading: dict[str, Any] = {"kind": "table", "columns": [one.record() for one in features], "label": rows.label}
-    reading |= {"is_described": True, "is_robust": True, **record_rules(options.rules)}
-    if any("has no names" in note for note in tables[0].notes):
-        reading["unnamed"] = [one.name for one in columns]
-    if labels[0].kind == "value":
-        all_values[rows.label] = read_labels(tables, labels)[0]
-    train, test, is_val_n = torch.from_numpy(~is_test_R), torch.from_numpy(is_test_R), rows.part_R[~is_test_R] == "val"
-    arrays = Arrays(
-        inputs_R1F[train], rows.targets_R[train], inputs_R1F[test], rows.targets_R[test], rows.task,
-        skipped=rows.skipped, notes=tuple(notes), reading=reading,
-        sources=tuple(rows.source_R[~is_test_R]), test_sources=tuple(rows.source_R[is_test_R]),
-        owners=rows.owners, test_owners=rows.test_owners, val_n=torch.from_numpy(is_val_n) if is_val_n.any() else None,
-        group_n=None if rows.group_R is None else torch.from_numpy(rows.group_R[~is_test_R]),
+    # 4. Record how the tables were read, for the user and for the model.
+    notes = (
+        *source_notes,
+        say_features(label_columns, features),
+        *guess_notes,
+        *cell_notes,
+        *left_out_notes,
+        *fit_notes,
+        *rows.notes,
+        *say_leaks(tables, columns, values, rows),
+    )
+    arrays = _split_samples(
+        inputs_R1F,
+        rows,
+        notes=notes,
+        reading=_record_reading(tables[0], columns, features, rows.label, options.rules),
+        description=_tabulate_columns(tables, columns, all_values),
+    )
+    return TableData(arrays, rows_n=rows.kept_R[~is_test_R], rows_m=rows.kept_R[is_test_R])
+
+
+def _read_feature_values(tables: Sequence[Table], columns: Sequence[Column]) -> tuple[Values, list[str]]:
+    """Return the values of each feature column through all tables, and the notes on their cells, each note once."""
+    features = [column for column in columns if column.kind in FEATURES]
+    values_by_table = []
+    notes = []
+    for table in tables:
+        table_values, table_notes = read_values(table, features)
+        values_by_table.append(table_values)
+        notes += table_notes
+    values = {column.name: np.concatenate([part[column.name] for part in values_by_table]) for column in features}
+    return values, list(dict.fromkeys(notes))
+
+
+def _record_reading(
+    first_table: Table, columns: Sequence[Column], features: Sequence[Column], label: str, rules: int
+) -> dict[str, Any]:
+    """Return what a model keeps so that it reads new rows like its training rows."""
+    reading: dict[str, Any] = {
+        "kind": "table",
+        "columns": [column.record() for column in features],
+        "label": label,
+        "is_described": True,
+        "is_robust": True,
+        **record_rules(rules),
+    }
+    if any("has no names" in note for note in first_table.notes):
+        reading["unnamed"] = [column.name for column in columns]
+    return reading
+
+
+def _tabulate_columns(
+    tables: Sequence[Table], columns: Sequence[Column], feature_values: Values
+) -> tuple[tuple[str, ...], ...]:
+    """Return the description that the user sees, with a row for each column."""
+    values = dict(feature_values)
+    label_columns = [column for column in columns if column.kind in LABELS]
+    if label_columns[0].kind == "value":  # the example of a regression target shows how it was read
+        label = ", ".join(column.name for column in label_columns)
+        values[label], _ = read_labels(tables, label_columns)
+    return tuple(tabulate_column(column, join_cells(tables, column), values.get(column.name)) for column in columns)
+
+
+def _split_samples(
+    inputs_R1F: Tensor, rows: LabelledRows, notes: tuple[str, ...], reading: dict[str, Any],
+    description: tuple[tuple[str, ...], ...],
+) -> Arrays:  # fmt: skip
+    """Divide the encoded rows into the training and the test samples of a data set."""
+    is_test_R = rows.part_R == "test"
+    is_train_R = ~is_test_R  # validation rows are among them
+    is_val_n = rows.part_R[is_train_R] == "val"
+    train, test = torch.from_numpy(is_train_R), torch.from_numpy(is_test_R)
+    return Arrays(
+        inputs_R1F[train],
+        rows.targets_R[train],
+        inputs_R1F[test],
+        rows.targets_R[test],
+        rows.task,
+        skipped=rows.skipped,
+        notes=notes,
+        reading=reading,
+        sources=tuple(rows.source_R[is_train_R]),
+        test_sources=tuple(rows.source_R[is_test_R]),
+        owners=rows.owners,
+        test_owners=rows.test_owners,
+        val_n=torch.from_numpy(is_val_n) if is_val_n.any() else None,
+        group_n=None if rows.group_R is None else torch.from_numpy(rows.group_R[is_train_R]),
         digest_n=rows.get_training_digests(),
-        description=tuple(tabulate_column(one, join_cells(tables, one), all_values.get(one.name)) for one in columns),
-    )  # fmt: skip
-    return TableData(arrays, rows.kept_R[~is_test_R], rows.kept_R[is_test_R])
+        description=description,
+    )
 
 
 def say_leaks(tables: Sequence[Table], columns: Sequence[Column], values: Values, rows: LabelledRows) -> list[str]:
@@ -170,42 +246,64 @@ def choose_columns(
 def describe_tables(
     tables: Sequence[Table], options: ReadOptions, choices: dict[str, Choice], known: Mapping[str, Column]
 ) -> tuple[list[Column], list[str]]:
-    """Return all columns with their kinds and notations, and notes on guesses that change values. A model that is
-    trained further reads those that it knows as it did, and no others."""
-    free = [name for name, choice in choices.items() if choice.kind in ("", *FEATURES)]
-    free, choices = free if known.keys() & set(free) else [], dict(choices)
-    for name in free:
-        then, choice = known.get(name, Column(name, LEFT_OUT)), choices[name]
-        absent = then.absent if choice.absent is None else choice.absent
-        choices[name] = replace(choice, kind=then.kind, order=choice.order or then.order, absent=absent)
-    summary = add_summaries(summarize_table(one, choices) for one in tables)
-    mark, order = MARKS.get(options.decimal_mark or "", ""), options.date_order or ""
-    columns, notes = guesses.describe_columns(summary, choices, mark, order)
-    new = set(free) - known.keys()
-    return [replace(one, remark=NOT_KNOWN) if one.name in new else one for one in columns], notes
+    """Return all columns with their kinds and notations, and notes on guesses that change values.
+
+    ``known`` holds the feature columns of a model that is trained further. If the tables have any of them, these are
+    read as that model read them, and all other feature columns are left out."""
+    choices = dict(choices)
+    feature_names = [name for name, choice in choices.items() if choice.kind in ("", *FEATURES)]
+    unknown_names = set()
+    if any(name in known for name in feature_names):
+        unknown_names = set(feature_names) - known.keys()
+        for name in feature_names:
+            choices[name] = _follow_known_column(choices[name], known.get(name, Column(name, LEFT_OUT)))
+
+    summary = add_summaries(summarize_table(table, choices) for table in tables)
+    mark = MARKS.get(options.decimal_mark or "", "")
+    columns, notes = guesses.describe_columns(summary, choices, mark=mark, order=options.date_order or "")
+    columns = [replace(column, remark=NOT_KNOWN) if column.name in unknown_names else column for column in columns]
+    return columns, notes
+
+
+def _follow_known_column(choice: Choice, known: Column) -> Choice:
+    """Give a choice the kind of a model's column, and its date order and missing words unless the user has set them."""
+    absent = known.absent if choice.absent is None else choice.absent
+    return replace(choice, kind=known.kind, order=choice.order or known.order, absent=absent)
 
 
 def fit_features(
     columns: Sequence[Column], values: Values, is_train_R: np.ndarray, known: Mapping[str, Column]
 ) -> tuple[list[Column], list[str]]:
-    """Return the columns with what the training rows add, and notes. Those that a model knows keep their features."""
-    fitted, notes = [], list[str]()
+    """Give each feature column the categories or the scales of the training rows. Return all columns, and notes.
+
+    The columns in ``known``, of a model that is trained further, keep the features that they have in that model."""
+    fitted_columns = []
+    notes = []
     for column in columns:
-        then = known.get(column.name)
+        known_column = known.get(column.name)
         if column.kind not in FEATURES:
-            fitted.append(column)
-        elif then is None:
-            fitted.append(fit_column(column, [values[column.name][is_train_R]]))
-            notes += [f"{column.name}: {fitted[-1].remark}"] * ("rare values" in fitted[-1].remark)
+            fitted = column
+        elif known_column is None:
+            fitted = fit_column(column, [values[column.name][is_train_R]])
+            has_rare_values = fitted.kind == "category" and fitted.remark != column.remark
+            if has_rare_values:
+                notes.append(f"{column.name}: {fitted.remark}")
         elif column.kind == "category":
-            fitted.append(replace(column, values=then.values))
-            notes += say_surprises(values, fitted[-1:])
+            fitted = replace(column, values=known_column.values)
+            notes += say_surprises(values, [fitted])
         else:
-            now = measure_scales(column, [values[column.name][is_train_R]], len(then.quantities))
-            pairs = zip(now.scales, then.scales or now.scales, strict=True)
-            scales = tuple(new._replace(low=min(new.low, old.low), high=max(new.high, old.high)) for new, old in pairs)
-            fitted.append(replace(now, has_gaps=then.has_gaps, scales=scales))
-    return fitted, notes
+            fitted = _rescale_known_column(column, values[column.name][is_train_R], known_column)
+        fitted_columns.append(fitted)
+    return fitted_columns, notes
+
+
+def _rescale_known_column(column: Column, values_n: np.ndarray, known: Column) -> Column:
+    """Measure new scales for a column that a model knows. Their ranges also cover the model's earlier values."""
+    measured = measure_scales(column, [values_n], of_dates=len(known.quantities))
+    scales = []
+    for new, old in zip(measured.scales, known.scales or measured.scales, strict=True):
+        scales.append(new._replace(low=min(new.low, old.low), high=max(new.high, old.high)))
+    return replace(measured, has_gaps=known.has_gaps, scales=tuple(scales))
 
 
 def order_features(columns: Sequence[Column], known: Mapping[str, Column]) -> list[Column]:
@@ -233,25 +331,43 @@ def say_features(labels: Sequence[Column], features: Sequence[Column]) -> str:
 
 
 def encode_table(file: Path, reading: Mapping[str, Any]) -> tuple[Table, Tensor, list[str]]:
-    """Return a new table with its cells as they are, the inputs [R, 1, F] of its rows as a model takes them, and notes
-    on what the model does not know. Raises UsageError where columns are missing."""
+    """Read a file of new rows for a trained model. Return the table with its cells unchanged, the model's inputs
+    [R, 1, F], and notes on what was left out or is unknown to the model. Raise UsageError if columns are missing."""
     rules = recall_rules(reading)
     if not reading.get("is_described"):
-        _, inputs_RF, notes = legacy.encode_table(file, reading)
-        return legacy.find_rows(read_table(file, rules=rules)), inputs_RF, notes
-    whole = read_table(file, rules=rules)
-    wanted, unnamed = [one["name"] for one in reading["columns"]], list_unnamed(reading, whole.cells.shape[1])
-    found = name_table(whole, wanted, unnamed, is_new=True, rules=rules)
+        _, inputs_R1F, notes = legacy.encode_table(file, reading)
+        return legacy.find_rows(read_table(file, rules=rules)), inputs_R1F, notes
+
+    raw_table = read_table(file, rules=rules)
+    needed_names = [column["name"] for column in reading["columns"]]
+    default_names = list_unnamed(reading, raw_table.cells.shape[1])
+    table = name_table(raw_table, wanted=needed_names, known=default_names, is_new=True, rules=rules)
     if rules.has_folder_columns:
-        needed = set(map(plain_name, wanted))
-        of_folders = read_folder_columns(file.absolute())
-        of_folders = {name: cell for name, cell in of_folders.items() if plain_name(name) in needed}
-        found = add_folder_columns(found, of_folders)
-    inputs_RF, notes = encode_rows(found, reading)
-    has_breaks = any("\n" in "".join(found.cells[name]) for name in found.cells)
-    empty = 0 if has_breaks or not len(whole.line_R) else int(np.ptp(whole.line_R)) + 1 - len(whole.line_R)
-    dropped = [note for note in found.notes if "left out" in note or "sheet" in note or "the header" in note]
-    return found, inputs_RF, [*dropped, *notes, *[f"empty rows left out: {empty:,}"] * bool(empty)]
+        table = _add_needed_folder_columns(table, file, needed_names)
+    inputs_R1F, cell_notes = encode_rows(table, reading)
+
+    notes = [note for note in table.notes if "left out" in note or "sheet" in note or "the header" in note]
+    notes += cell_notes
+    empty_count = _count_empty_rows(raw_table, table)
+    if empty_count:
+        notes.append(f"empty rows left out: {empty_count:,}")
+    return table, inputs_R1F, notes
+
+
+def _add_needed_folder_columns(table: Table, file: Path, needed_names: Sequence[str]) -> Table:
+    """Add those of the needed columns that the folders above a file give, such as site=north."""
+    needed = set(map(plain_name, needed_names))
+    folder_cells = read_folder_columns(file.absolute())
+    return add_folder_columns(table, {name: cell for name, cell in folder_cells.items() if plain_name(name) in needed})
+
+
+def _count_empty_rows(raw_table: Table, named_table: Table) -> int:
+    """Count the lines that were skipped between the rows of a file. Return 0 if cells span several lines."""
+    has_line_breaks = any("\n" in "".join(named_table.cells[name]) for name in named_table.cells)
+    if has_line_breaks or not len(raw_table.line_R):
+        return 0
+    line_count = int(np.ptp(raw_table.line_R)) + 1
+    return line_count - len(raw_table.line_R)
 
 
 def list_unnamed(reading: Mapping[str, Any], count: int) -> list[str]:
