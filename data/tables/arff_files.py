@@ -6,6 +6,8 @@ Legend: R rows.
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
+from dataclasses import dataclass
 from pathlib import Path
 
 import numpy as np
@@ -26,54 +28,96 @@ JAVA_DATES = {"yyyy": "%Y", "yy": "%y", "MMMM": "%B", "MMM": "%b", "MM": "%m", "
               "HH": "%H", "H": "%H", "mm": "%M", "ss": "%S", "'": ""}  # fmt: skip
 
 
+@dataclass(frozen=True)
+class Attributes:
+    """Hold what the header of an ARFF file declares. ``date_patterns`` go by the place of a column, and ``data_line``
+    is the number of the line with @data."""
+
+    names: list[str]
+    types: dict[str, str]
+    date_patterns: dict[int, str]
+    data_line: int
+
+
 def parse_arff(
     file: Path, text: str, rules: int = FORMAT
 ) -> tuple[pd.DataFrame, np.ndarray, dict[str, str], list[str]]:
-    """Return the cells with the names as their first row, the line of each row, the type of each column, and notes. A
-    missing value is an empty cell. Raises UsageError for what is no dense ARFF."""
-    stripped = enumerate(map(str.strip, text.split("\n")), start=1)
-    lines = ((number, line) for number, line in stripped if line and not line.startswith("%"))
-    names, types, patterns, line_R = [], {}, {}, []
+    """Split the text of an ARFF file into cells. Raise UsageError if it is not dense ARFF.
+
+    Return the cells, the line of each row, the type of each column, and notes. The first row of cells holds the names,
+    and a missing value is an empty cell."""
+    has_exact_cells = Rules(rules).has_exact_cells
+    lines = _iterate_lines(text)
+    attributes = _read_attributes(file, lines)
+    rows, line_numbers, weight_count = _read_rows(file, lines, len(attributes.names), drops_weights=has_exact_cells)
+    cells = pd.DataFrame([attributes.names, *rows], dtype=object)
+
+    notes = []
+    for k, pattern in attributes.date_patterns.items():
+        has_short_years = has_exact_cells and "yy" in pattern and "yyyy" not in pattern
+        cells.iloc[1:, k] = _write_dates(cells.iloc[1:, k], pattern, has_short_years)
+        if has_short_years:
+            notes.append(f"years of two digits in {attributes.names[k]} are read as {LAST_YEAR - 99} to {LAST_YEAR}")
+    if weight_count:
+        notes.append(f"the weights of rows ({weight_count:,} in all) are left out, so every row counts once")
+    return cells, np.array([attributes.data_line, *line_numbers]), attributes.types, notes
+
+
+def _iterate_lines(text: str) -> Iterator[tuple[int, str]]:
+    """Yield the number and the text of each line that is neither empty nor a comment."""
+    for number, line in enumerate(map(str.strip, text.split("\n")), start=1):
+        if line and not line.startswith("%"):
+            yield number, line
+
+
+def _read_attributes(file: Path, lines: Iterator[tuple[int, str]]) -> Attributes:
+    """Consume the lines up to @data, and return the columns that they declare."""
+    names: list[str] = []
+    types = {}
+    date_patterns = {}
+    data_line = None
     for number, line in lines:
         if line.lower().startswith("@data"):
-            line_R.append(number)
+            data_line = number
             break
         if line.lower().startswith("@relation"):
             continue
-        if not (found := ATTRIBUTE.match(line)) or found[2].lower() not in TYPES:
+        match = ATTRIBUTE.match(line)
+        if not match or match[2].lower() not in TYPES:
             raise UsageError(
                 f"{file}, line {number}: expected @data, or an @attribute of ARFF with numbers, categories, texts or "
                 "dates: correct the line, or save the table as CSV"
             )
-        names.append(_unquote(found[1]))
-        types[names[-1]] = TYPES[found[2].lower()]
-        if found[2].lower() == "date" and found[3]:
-            patterns[len(names) - 1] = _unquote(found[3])
-    if not names or not line_R:
+        quoted_name, arff_type, date_pattern = match.groups()
+        if arff_type.lower() == "date" and date_pattern:
+            date_patterns[len(names)] = _unquote(date_pattern)
+        name = _unquote(quoted_name)
+        names.append(name)
+        types[name] = TYPES[arff_type.lower()]
+    if not names or data_line is None:
         raise UsageError(f"{file} is not a complete ARFF file: it needs lines with @attribute, and then @data")
-    rows = [names]
-    has_exact_cells = Rules(rules).has_exact_cells
-    notes = []
+    return Attributes(names, types, date_patterns, data_line)
+
+
+def _read_rows(
+    file: Path, lines: Iterator[tuple[int, str]], width: int, drops_weights: bool
+) -> tuple[list[list[str]], list[int], int]:
+    """Split the lines after @data into cells. Return the rows, their line numbers, and how many had a weight."""
+    rows = []
+    line_numbers = []
     weight_count = 0
     for number, line in lines:
         if line.startswith("{"):
             raise UsageError(f"{file}, line {number}: sparse ARFF is not read: save it as dense ARFF or as CSV")
-        if has_exact_cells and "}" in line and (weight := WEIGHT.search(line)):
+        if drops_weights and "}" in line and (weight := WEIGHT.search(line)):
             line = line[: weight.start()].rstrip()
             weight_count += 1
-        rows.append(_split_row(line))
-        line_R.append(number)
-        if len(rows[-1]) != len(names):
-            raise UsageError(f"{file}, line {number} has {len(rows[-1])} values, but there are {len(names)} attributes")
-    cells = pd.DataFrame(rows, dtype=object)
-    for k, pattern in patterns.items():
-        has_short_years = has_exact_cells and "yy" in pattern and "yyyy" not in pattern
-        cells.iloc[1:, k] = _write_dates(cells.iloc[1:, k], pattern, has_short_years)
-        if has_short_years:
-            notes.append(f"years of two digits in {names[k]} are read as {LAST_YEAR - 99} to {LAST_YEAR}")
-    if weight_count:
-        notes.append(f"the weights of rows ({weight_count:,} in all) are left out, so every row counts once")
-    return cells, np.array(line_R), types, notes
+        row = _split_row(line)
+        if len(row) != width:
+            raise UsageError(f"{file}, line {number} has {len(row)} values, but there are {width} attributes")
+        rows.append(row)
+        line_numbers.append(number)
+    return rows, line_numbers, weight_count
 
 
 def _split_row(line: str) -> list[str]:

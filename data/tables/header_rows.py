@@ -116,11 +116,10 @@ def count_wanted(names: Sequence[str], wanted: Collection[str]) -> int:
 def are_header_rows(
     titles: Sequence[str], subtitles: Sequence[str], body: pd.DataFrame, wanted: Collection[str], is_new: bool
 ) -> bool:
-    """Return whether two rows both have names, judged by the rows of data below them."""
-    spans = find_spans(titles, subtitles)
-    spanned = {k for span in spans if len(span) > 1 for k in span}
+    """Return whether the row below the titles is a second row of names, judged by the rows of data in ``body``."""
+    spanned = _find_spanned_columns(titles, subtitles)
     filled = [k for k, subtitle in enumerate(subtitles) if subtitle.lower() not in NO_NUMBER][:SAMPLE]
-    signs = [judge_cell(subtitles[k], titles[k], body.iloc[:, k], k in spanned) for k in filled]
+    signs = [judge_cell(subtitles[k], titles[k], body.iloc[:, k], is_spanned=k in spanned) for k in filled]
     name_count = sum(sign > IN_DOUBT for sign in signs)
     if not filled or 10 * signs.count(LIKE_DATA) > name_count:
         return False
@@ -130,13 +129,27 @@ def are_header_rows(
     if spanned:
         joined = name_columns(titles, subtitles, wanted)
         return has_enough_signs or count_wanted(joined, wanted) > count_wanted(titles, wanted)
+    return has_enough_signs and _describes_each_title(titles, subtitles, filled, name_count, is_new)
 
-    # Every column has a title. A row that describes them is full, and does not repeat a word such as "refused".
-    is_full = len({subtitles[k] for k in filled}) >= MOSTLY * min(len(titles), SAMPLE)
+
+def _find_spanned_columns(titles: Sequence[str], subtitles: Sequence[str]) -> set[int]:
+    """Return the columns that share their title with a neighbour."""
+    return {k for span in find_spans(titles, subtitles) if len(span) > 1 for k in span}
+
+
+def _describes_each_title(
+    titles: Sequence[str], subtitles: Sequence[str], filled: Sequence[int], name_count: int, is_new: bool
+) -> bool:
+    """Return whether a row describes columns that each have a title of their own.
+
+    ``filled`` lists the columns in which the row has a cell, and ``name_count`` of these cells look like names."""
+    distinct_count = len({subtitles[k] for k in filled})  # a word that repeats, such as "refused", is data
+    if distinct_count < MOSTLY * min(len(titles), SAMPLE):
+        return False
     has_repeated_title = any(is_same_name(titles[k], subtitles[k]) for k in filled)
-    if is_new and not has_repeated_title:
-        return has_enough_signs and is_full and name_count == len(filled)
-    return has_enough_signs and is_full and 2 * name_count >= len(filled)
+    if is_new and not has_repeated_title:  # a row to predict must not be lost, so every cell must look like a name
+        return name_count == len(filled)
+    return 2 * name_count >= len(filled)
 
 
 def judge_cell(cell: str, title: str, column: pd.Series, is_spanned: bool) -> int:

@@ -13,7 +13,7 @@ import numpy as np
 import pandas as pd
 
 from decentralized.data.tables.cell_values import times
-from decentralized.data.tables.header_rows import MOSTLY as MOSTLY, Header, join_header_rows
+from decentralized.data.tables.header_rows import MOSTLY as MOSTLY, Header, join_header_rows, read_names
 from decentralized.data.tables.notation import NO_NUMBER, parse_amounts
 from decentralized.data.tables.table_files import SAMPLE, Table, one_line, plain_name, shortened
 from decentralized.utils.errors import UsageError
@@ -34,41 +34,73 @@ FOOTNOTE = re.compile(r"[*#©`]|(?:sources?|notes?|quelle|stand)\b|(?:\S+ ){3}",
 def name_table(
     table: Table, wanted: Collection[str] = (), known: Sequence[str] = (), is_new: bool = False, rules: int = FORMAT
 ) -> Table:
-    """Return the rows of data with the names of their columns, and with notes on the rows that are left out.
+    """Find the header of a table. Return the rows of data with named columns, and with notes on the rows left out.
 
-    ``wanted``: names of which the header has some, if there is one. ``known``: the columns of a table without a header
-    that this one is like. ``is_new``: its rows are to be predicted, so one in doubt stays. Raises UsageError where the
-    table is empty, or has a name twice."""
+    wanted: names of which a header has at least one
+    known: names for the columns if there is no header, from a training table that had none
+    is_new: whether the rows are to be predicted, so that a row in doubt stays
+
+    Raise UsageError if the table is empty, or has a name twice."""
     if not len(table.cells):
         raise UsageError(f"{table.file} is empty")
-    header, has_names = (0, True) if table.types else find_header(table.cells.iloc[:SAMPLE], wanted)
-    notes = [f"the lines above line {table.line_R[header]} are left out"] if header else []
-    K = table.cells.shape[1]
+    if table.types:  # a file that declares its columns has their names in its first row
+        first_row, has_names = 0, True
+    else:
+        first_row, has_names = find_header(table.cells.iloc[:SAMPLE], wanted)
     joined = None
     if Rules(rules).has_joined_headers and not table.types:
-        joined = join_header_rows(table, header, has_names, wanted, is_new)
+        joined = join_header_rows(table, first_row, has_names, wanted, is_new)
+
     if joined and not _has_only_units(table, joined, is_new):
-        header = joined.last
-        names = joined.names
-        first_line = table.line_R[joined.first]
-        notes = [f"the lines above line {first_line} are left out"] if joined.first else []
-        notes.append(f"the header has {header - joined.first + 1} rows, from line {first_line} on, which are joined")
-    elif has_names and not (known and not _has_any(table.cells.iloc[header], wanted)):
-        names = [one_line(name) for name in table.cells.iloc[header]]
+        header = joined
+    elif has_names and (not known or _has_any(table.cells.iloc[first_row], wanted)):
+        header = Header(first=first_row, last=first_row, names=read_names(table.cells, first_row))
     else:
-        header, names = header - 1, list(known) if len(known) == K else [f"column {k + 1}" for k in range(K)]
-        notes.append(f"the first row has no names, so columns are called column 1 to column {K}")
-    if twice := [name for name, count in pd.Series(names).value_counts().items() if name and count > 1]:
-        where = ", whose header has several rows" if joined else ""
-        raise UsageError(f"{table.file}{where}: the column {twice[0]!r} is duplicated: rename or delete one")
+        header = Header(first=first_row, last=first_row - 1, names=_make_up_names(table, known))  # it has no rows
+    _check_unique_names(table, header.names, has_several_rows=joined is not None)
+    data = _take_rows_below(table, header)
+    return data if table.types else leave_out_summaries(data, is_new)
+
+
+def _make_up_names(table: Table, known: Sequence[str]) -> list[str]:
+    """Return names for a table without a header: the ``known`` ones if their number fits, or else numbered ones."""
+    K = table.cells.shape[1]
+    return list(known) if len(known) == K else [f"column {k + 1}" for k in range(K)]
+
+
+def _check_unique_names(table: Table, names: Sequence[str], has_several_rows: bool) -> None:
+    """Raise UsageError if two columns have the same name."""
+    duplicates = [name for name, count in pd.Series(names).value_counts().items() if name and count > 1]
+    if duplicates:
+        remark = ", whose header has several rows" if has_several_rows else ""
+        raise UsageError(f"{table.file}{remark}: the column {duplicates[0]!r} is duplicated: rename or delete one")
+
+
+def _take_rows_below(table: Table, header: Header) -> Table:
+    """Return the rows below a header, with its names, the types of the columns, and notes on the header."""
+    names = header.names
     if not table.separator:  # no separator can have slipped in, so a cell beside the table is a remark
         names = [name or f"column {k + 1}" for k, name in enumerate(names)]
     types = dict(table.types)
     if table.is_number_RK is not None:
-        has_numbers_K = list(np.atleast_1d(table.is_number_RK[header + 1 :].any(0)))
-        types = {name: "number" if has else "text" for name, has in zip(names, has_numbers_K, strict=True)}
-    below = replace(table.below(header, names), notes=(*table.notes, *notes), types=types, is_number_RK=None)
-    return below if table.types else leave_out_summaries(below, is_new)
+        has_numbers_K = np.atleast_1d(table.is_number_RK[header.last + 1 :].any(0))
+        types = {name: "number" if has_numbers_K[k] else "text" for k, name in enumerate(names)}
+    notes = (*table.notes, *_describe_header(table, header))
+    return replace(table.below(header.last, names), notes=notes, types=types, is_number_RK=None)
+
+
+def _describe_header(table: Table, header: Header) -> list[str]:
+    """Return notes on lines above a header, and on a header that has several rows or none."""
+    first_line = table.line_R[header.first]
+    row_count = header.last - header.first + 1
+    notes = []
+    if header.first:
+        notes.append(f"the lines above line {first_line} are left out")
+    if row_count > 1:
+        notes.append(f"the header has {row_count} rows, from line {first_line} on, which are joined")
+    elif row_count == 0:
+        notes.append(f"the first row has no names, so columns are called column 1 to column {len(header.names)}")
+    return notes
 
 
 def _has_only_units(table: Table, header: Header, is_new: bool) -> bool:
@@ -81,26 +113,45 @@ def _has_only_units(table: Table, header: Header, is_new: bool) -> bool:
 
 
 def find_header(upper: pd.DataFrame, wanted: Collection[str] = ()) -> tuple[int, bool]:
-    """Return the row in which a table begins, and whether it has names instead of data. It is the first one that fills
-    the columns which most rows fill; the cell above an index may be empty."""
+    """Return the row in which a table begins, and whether that row has names instead of data.
+
+    ``upper`` holds the first rows of a file. A row with one of the ``wanted`` names is preferred. Otherwise the table
+    begins with the first row that fills the columns which most rows fill."""
     is_filled_RK = (upper != "").to_numpy()
+    share_R = _measure_filled_shares(is_filled_RK)
+    first_full = int(share_R.argmax())
+    if share_R[first_full] < 1:  # rows have gaps in different columns
+        first_full = int((share_R >= MOSTLY * share_R.max()).argmax())
+
+    if wanted:
+        is_above_index_R = ~is_filled_RK[:, 0] & is_filled_RK[:, 1:].all(1)
+        candidates = np.flatnonzero((share_R >= 0.5) | is_above_index_R)[: 2 * LAST]
+        for row in candidates.tolist():
+            if _has_any(upper.iloc[row], wanted) and (row <= first_full or _is_late_header(upper, row, wanted)):
+                return row, True
+    if names_columns(upper.iloc[first_full], upper.iloc[first_full + 1 :]):
+        return first_full, True
+    first_half_full = int((share_R > 0.5).argmax())  # a header with a gap, or data with one
+    if first_half_full >= first_full:
+        return first_half_full, False
+    return first_half_full, names_columns(upper.iloc[first_half_full], upper.iloc[first_half_full + 1 :])
+
+
+def _measure_filled_shares(is_filled_RK: np.ndarray) -> np.ndarray:
+    """Return for each row [R] the share of the usual columns that it fills. Those are the columns most rows fill."""
     width_R = is_filled_RK.sum(1)
-    body_RK = is_filled_RK[2 * width_R > np.quantile(width_R, 0.75)]
+    body_RK = is_filled_RK[2 * width_R > np.quantile(width_R, 0.75)]  # without titles and other short rows
     is_usual_K = body_RK.mean(0) >= 0.5
-    is_usual_K[0] &= is_usual_K.sum() < 3
-    share_R = is_filled_RK[:, is_usual_K].sum(1) / max(1, is_usual_K.sum())
-    begin = int(share_R.argmax())
-    if share_R[begin] < 1:  # rows have gaps in different columns
-        begin = int((share_R >= MOSTLY * share_R.max()).argmax())
-    is_above_index_R = ~is_filled_RK[:, 0] & is_filled_RK[:, 1:].all(1)
-    for row in np.flatnonzero((share_R >= 0.5) | is_above_index_R)[: 2 * LAST] if wanted else ():
-        if _has_any(upper.iloc[row], wanted) and (row <= begin or not _has_any(upper.iloc[row + 1 :].stack(), wanted)):
-            if row <= begin or names_columns(upper.iloc[row], upper.iloc[row + 1 :]):
-                return int(row), True
-    if names_columns(upper.iloc[begin], upper.iloc[begin + 1 :]):
-        return begin, True
-    first = int((share_R > 0.5).argmax())  # a header with a gap, or data with one
-    return first, first < begin and names_columns(upper.iloc[first], upper.iloc[first + 1 :])
+    if is_usual_K.sum() >= 3:
+        is_usual_K[0] = False  # the cell above an index may be empty
+    return is_filled_RK[:, is_usual_K].sum(1) / max(1, is_usual_K.sum())
+
+
+def _is_late_header(upper: pd.DataFrame, row: int, wanted: Collection[str]) -> bool:
+    """Return whether a row is the header although a full row precedes it: it looks like names, and no later row has a
+    wanted name."""
+    below = upper.iloc[row + 1 :]
+    return not _has_any(below.stack(), wanted) and names_columns(upper.iloc[row], below)
 
 
 def _has_any(cells: pd.Series, wanted: Collection[str]) -> bool:
@@ -108,28 +159,51 @@ def _has_any(cells: pd.Series, wanted: Collection[str]) -> bool:
 
 
 def names_columns(row: pd.Series, below: pd.DataFrame) -> bool:
-    """Return whether a row names the columns: more of its cells are unlike those below them than like them. Numbers
-    that rise or fall in a line, as years and wavelengths do, are names."""
-    own_K = parse_amounts(row.astype(object)).by_mark["."]
-    steps = np.diff(own_K[np.isfinite(own_K)])
-    if len(steps) >= 2 and steps[0] != 0 and np.allclose(steps, steps[0]) and len(steps) + 2 >= len(row) / 2:
-        if len(steps) >= 4 or not _has_steps(below.iloc[:3]):
-            return True
-    if len(steps) >= 9 and ((steps > 0).all() or (steps < 0).all()) and not _has_steps(below.iloc[:3]):
+    """Return whether a row holds the names of the columns ``below`` it, and not data.
+
+    It does if its numbers form an axis, as years do, or if its cells on the whole differ from those below them."""
+    numbers_K = parse_amounts(row.astype(object)).by_mark["."]
+    if _is_axis(numbers_K, below):
         return True
     votes = 0
-    for k, name in enumerate(row.tolist()[:SAMPLE]):
-        cells = below.iloc[:, k]
-        cells = cells[[cell.lower() not in NO_NUMBER for cell in cells.tolist()]]
-        if name.lower() in NO_NUMBER or not len(cells):
-            continue
-        if np.isfinite(parse_amounts(cells).by_mark["."]).mean() >= MOSTLY:
-            votes += -2 if np.isfinite(own_K[k]) else 2
-        elif name in set(cells) or (any(map(str.isdigit, name)) and times(pd.Series([name])).known()[0]):
-            votes -= 2
-        elif 2 * cells.nunique() <= len(cells) or times(cells.iloc[:3]).known().all():  # names and texts all differ
-            votes += 1  # it may be a rare category
+    for k, cell in enumerate(row.tolist()[:SAMPLE]):
+        votes += _vote_on_name(cell, is_number=np.isfinite(numbers_K[k]), column=below.iloc[:, k])
     return votes >= 0
+
+
+def _is_axis(numbers_K: np.ndarray, below: pd.DataFrame) -> bool:
+    """Return whether the numbers of a row rise or fall as years or wavelengths do. Unless they are many and evenly
+    spaced, the rows below must not do the same."""
+    axis = numbers_K[np.isfinite(numbers_K)]
+    if len(axis) < 3:
+        return False
+    steps = np.diff(axis)
+    is_evenly_spaced = steps[0] != 0 and np.allclose(steps, steps[0])
+    fills_half_the_row = len(axis) + 1 >= len(numbers_K) / 2
+    if is_evenly_spaced and fills_half_the_row:
+        return len(axis) >= 5 or not _has_steps(below.iloc[:3])
+    is_monotonic = (steps > 0).all() or (steps < 0).all()
+    return len(axis) >= 10 and bool(is_monotonic) and not _has_steps(below.iloc[:3])
+
+
+def _vote_on_name(cell: str, is_number: bool, column: pd.Series) -> int:
+    """Return a vote from 2, if a cell looks like the name of the column below it, to -2, if it looks like its data."""
+    values = column[[value.lower() not in NO_NUMBER for value in column.tolist()]]
+    if cell.lower() in NO_NUMBER or not len(values):
+        return 0
+    is_numeric_column = np.isfinite(parse_amounts(values).by_mark["."]).mean() >= MOSTLY
+    if is_numeric_column:
+        return -2 if is_number else 2
+    if cell in set(values) or _is_date(cell):
+        return -2
+    has_categories = 2 * values.nunique() <= len(values)
+    if has_categories or times(values.iloc[:3]).known().all():
+        return 1  # only a weak sign: it may be a rare category
+    return 0  # where all cells differ, as texts do, one more says nothing
+
+
+def _is_date(cell: str) -> bool:
+    return any(map(str.isdigit, cell)) and bool(times(pd.Series([cell])).known()[0])
 
 
 def _has_steps(rows: pd.DataFrame) -> bool:
@@ -195,32 +269,77 @@ def _find_footnotes(cells: pd.DataFrame, numeric: Sequence[str]) -> list[int]:
 
 
 def find_totals(cells: pd.DataFrame, numeric: Sequence[str], is_new: bool = False) -> list[int]:
-    """Return the index of rows that sum up others. At the end a word such as Total says it, or sums do; elsewhere it
-    takes both."""
+    """Return the index of the rows that sum up other rows. ``numeric`` names the columns of numbers.
+
+    At the end of a table, either a word such as Total or the sums themselves show it. Elsewhere it takes both."""
     if not numeric or len(cells) < 3:
         return []
-    R, words = len(cells), [name for name in cells if name not in numeric]
-    named = _find_named_totals(cells)
-    ends = {name: np.abs(np.nan_to_num(_read_summands(cells[name].iloc[-SAMPLE:]))) for name in numeric[:20]}
-    if not named and not any(end.argmax() == len(end) - 1 for end in ends.values()):
+    summed_names = list(dict.fromkeys(numeric[:20]))
+    named_rows = _find_named_totals(cells)
+    if not named_rows and not any(_ends_with_largest(cells[name]) for name in summed_names):
         return []  # a sum is the largest number of its column, as a rule
-    values_RK = np.stack([_read_summands(cells[name]) for name in ends], 1)
+    values_RK = np.stack([_read_summands(cells[name]) for name in summed_names], 1)
+    text_names = [name for name in cells if name not in numeric]
+
     totals: list[int] = []
-    for row in sorted(named):
-        is_at_end = row >= R - LAST and all(later in named for later in range(row, R))
-        has_gap = cells.iloc[row].str.lower().isin(NO_NUMBER).any() or (len(words) <= 1 and not is_new)
-        above_RK = values_RK[(totals[-1] + 1 if totals else 0) : row]
-        may_be_chance = len(above_RK) < 5 and not any(map(SUBTOTAL.search, cells.iloc[row]))  # 5, 7, 12: 'average'
-        if (is_at_end and named[row] and has_gap) or _count_sums(above_RK, values_RK[row]) > may_be_chance:
+    trusts_word = len(text_names) <= 1 and not is_new
+    for row in sorted(named_rows):
+        if _is_closing_total(cells, row, named_rows, trusts_word) or _sums_other_rows(cells, values_RK, row, totals):
             totals.append(row)
-        elif row in (0, R - 1) and R > LAST and _count_sums(np.delete(values_RK, [*totals, row], 0), values_RK[row]):
-            totals.append(row)
-    if R - 1 not in totals and R > LAST:
-        filled, is_bare = np.count_nonzero(np.nan_to_num(values_RK[-1])), not any(cells[words].iloc[-1])
-        least = 1 if is_bare and (cells.iloc[-1] == "").any() and filled == 1 else max(2, filled / 2)
-        if _count_sums(np.delete(values_RK, [*totals, R - 1], 0), values_RK[-1]) >= least:
-            totals.append(R - 1)
+    last_row = len(cells) - 1
+    if last_row not in totals and _ends_with_unnamed_total(cells, values_RK, text_names, totals):
+        totals.append(last_row)
     return cells.index[totals].tolist()
+
+
+def _ends_with_largest(column: pd.Series) -> bool:
+    """Return whether a column's last number is larger in size than those shortly before it."""
+    sizes = np.abs(np.nan_to_num(_read_summands(column.iloc[-SAMPLE:])))
+    return bool(sizes.argmax() == len(sizes) - 1)
+
+
+def _is_closing_total(cells: pd.DataFrame, row: int, named_rows: dict[int, bool], trusts_word: bool) -> bool:
+    """Return whether a word such as Total suffices to call a row a total.
+
+    The word must be unique in its column, and only other such rows may follow. Unless ``trusts_word`` is set, the row
+    must also have an empty cell. ``named_rows`` is the result of :func:`_find_named_totals`."""
+    R = len(cells)
+    is_at_end = row >= R - LAST and all(later in named_rows for later in range(row, R))
+    is_word_unique = named_rows[row]
+    if not is_at_end or not is_word_unique:
+        return False
+    return trusts_word or bool(cells.iloc[row].str.lower().isin(NO_NUMBER).any())
+
+
+def _sums_other_rows(cells: pd.DataFrame, values_RK: np.ndarray, row: int, totals: list[int]) -> bool:
+    """Return whether a row sums the rows since the last of the earlier ``totals``. The first and the last row of a
+    table may sum all other rows instead."""
+    section_start = totals[-1] + 1 if totals else 0
+    section_RK = values_RK[section_start:row]
+    may_be_chance = len(section_RK) < 5 and not any(map(SUBTOTAL.search, cells.iloc[row]))  # 5, 7, 12: 'average'
+    needed_sums = 2 if may_be_chance else 1
+    if _count_sums(section_RK, values_RK[row]) >= needed_sums:
+        return True
+    R = len(cells)
+    if row not in (0, R - 1) or R <= LAST:
+        return False
+    others_RK = np.delete(values_RK, [*totals, row], 0)
+    return _count_sums(others_RK, values_RK[row]) > 0
+
+
+def _ends_with_unnamed_total(
+    cells: pd.DataFrame, values_RK: np.ndarray, text_names: list[str], totals: list[int]
+) -> bool:
+    """Return whether the numbers alone show that the last row sums all rows that are not among the ``totals``."""
+    R = len(cells)
+    if R <= LAST:
+        return False
+    number_count = np.count_nonzero(np.nan_to_num(values_RK[-1]))
+    has_text = any(cells[text_names].iloc[-1])
+    is_lone_number = number_count == 1 and not has_text and (cells.iloc[-1] == "").any()
+    needed_sums = 1 if is_lone_number else max(2, number_count / 2)
+    others_RK = np.delete(values_RK, [*totals, R - 1], 0)
+    return bool(_count_sums(others_RK, values_RK[-1]) >= needed_sums)
 
 
 def _find_named_totals(cells: pd.DataFrame) -> dict[int, bool]:

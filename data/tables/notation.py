@@ -15,6 +15,7 @@ import unicodedata
 from collections import Counter
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
+from typing import NamedTuple
 
 import numpy as np
 import pandas as pd
@@ -41,6 +42,7 @@ AMOUNT = re.compile(
     r"(?P<digits>[.,]?\d(?:[\d.,' ’]*\d)?\.?(?:[eE][+-]?\d+)?)(?P<end>\+|-(?![^\W\d]))?"
     r"[\s-]*(?P<after>[^\d\s.,;:/+()-](?:[^\d]{0,9}|[^\d]{0,8}(?<=m)[23]))?"
 )
+LONGEST_AMOUNT = 60  # characters
 SIGNS = {"EUR": "€", "USD": "$", "GBP": "£"}
 DURATION = re.compile(r"P(\d{1,6})DT(\d\d?)H(\d\d?)M(\d\d?(?:\.\d+)?)S")  # as pandas writes one
 LAKHS = re.compile(r"\d{1,2}(,\d\d)+,\d{3}(\.\d+)?")
@@ -108,47 +110,87 @@ class Amounts:
         return np.where((self.unit_R == "") | (self.unit_R == unit), values_R, np.inf)
 
 
+class SplitAmount(NamedTuple):
+    """Hold the parts of a cell such as '<-1.5 kg'. ``is_bound``: it gives a limit, not the value itself."""
+
+    digits: str
+    sign: int = 1
+    unit: str = ""
+    is_bound: bool = False
+
+
+NO_AMOUNT = SplitAmount("x")
+
+
 def parse_amounts(column: pd.Series, separator: str = "", is_declared: bool = False) -> Amounts:
     """Read a column as numbers, which may have a unit, a currency, brackets for a minus, or a bound (<0.5 is 0.5).
-    ``is_declared``: its file has stored numbers as such, so their mark is no matter of writing."""
+
+    ``separator`` is that of the column's file. ``is_declared`` says that the file stores numbers as numbers, so that
+    their points are decimal points. The cheapest way that fits the column is taken."""
     if column.dtype.kind != "O":
         values_R = column.to_numpy(np.float64)
         return _collect_plain(np.where(np.abs(values_R) > LARGEST, np.inf, values_R), [], separator)
-    if (plain_R := read_plain_numbers(column)) is not None:
+
+    plain_R = read_plain_numbers(column)
+    if plain_R is not None:
         return _collect_plain(plain_R, [] if is_declared else column.tolist(), separator)
+
+    # Try again without the missing cells.
     codes_R, texts_D = pd.factorize(column.to_numpy())
     is_known_D = np.array([text.lower() not in NO_NUMBER for text in texts_D], dtype=bool)
     filled_D = np.where(is_known_D, texts_D, "0")
-    if (plain_D := read_plain_numbers(pd.Series(filled_D, dtype=object))) is not None:
+    plain_D = read_plain_numbers(pd.Series(filled_D, dtype=object))
+    if plain_D is not None:
         texts = [] if is_declared else filled_D[codes_R].tolist()
         return _collect_plain(np.where(is_known_D, plain_D, np.nan)[codes_R], texts, separator)
 
-    parts = [_split_amount(text) if is_known else ("", 1, "", False) for text, is_known in zip(
-        texts_D, is_known_D, strict=True)]  # fmt: skip
-    digits_D, sign_D, unit_D, is_bound_D = (np.array([part[k] for part in parts], dtype=object) for k in range(4))
-    point_D, comma_D = (numbers(pd.Series(digits_D, dtype=object), mark)[0] for mark in ".,")
-    is_doubt_D = np.array([EITHER.fullmatch(text) is not None for text in digits_D], dtype=bool)
-    only_D = np.fmin(point_D, comma_D)  # 0.345 has no thousands
-    is_number_D, count_D = np.isfinite(only_D), np.bincount(codes_R, minlength=len(texts_D))
+    return _parse_written_amounts(codes_R, texts_D, is_known_D, separator, is_declared)
+
+
+def _parse_written_amounts(
+    codes_R: np.ndarray, texts_D: np.ndarray, is_known_D: np.ndarray, separator: str, is_declared: bool
+) -> Amounts:
+    """Read each distinct cell under both decimal marks, and count what the cells show of their notation.
+
+    ``codes_R`` gives the distinct cell of each row."""
+    parts = [_split_amount(text) if is_known_D[d] else SplitAmount("") for d, text in enumerate(texts_D)]
+    digits_D = pd.Series([part.digits for part in parts], dtype=object)
+    sign_D = np.array([part.sign for part in parts], dtype=float)
+    unit_D = np.array([part.unit for part in parts], dtype=object)
+    is_bound_D = np.array([part.is_bound for part in parts], dtype=bool)
+
+    by_point_D = numbers(digits_D, ".")[0]
+    by_comma_D = numbers(digits_D, ",")[0]
+    is_doubt_D = np.array([EITHER.fullmatch(part.digits) is not None for part in parts], dtype=bool)
     if is_declared:  # a cell with a comma is a text among them
-        is_doubt_D &= comma_D < point_D
-    by_mark = {mark: (sign_D.astype(float) * np.where(is_doubt_D, own_D, only_D))[codes_R]
-               for mark, own_D in ((".", point_D), (",", comma_D))}  # fmt: skip
+        is_doubt_D &= by_comma_D < by_point_D
+    certain_D = np.fmin(by_point_D, by_comma_D)  # the value of a cell that is not in doubt: 0.345 has no thousands
+    by_mark = {
+        ".": (sign_D * np.where(is_doubt_D, by_point_D, certain_D))[codes_R],
+        ",": (sign_D * np.where(is_doubt_D, by_comma_D, certain_D))[codes_R],
+    }
 
-    def count(by_D: np.ndarray, is_counted_D: np.ndarray) -> Counter[str]:
-        sums = pd.Series(count_D[is_counted_D]).groupby(by_D[is_counted_D]).sum()
-        return Counter({str(key): int(value) for key, value in sums.items()})
-
+    count_D = np.bincount(codes_R, minlength=len(texts_D))
+    is_number_D = np.isfinite(certain_D)
+    mark_D = np.where(by_point_D < by_comma_D, ".", ",")
+    is_proof_D = is_number_D & ~is_doubt_D & (by_point_D != by_comma_D)
     counts = NumberCounts(
-        proofs=count(np.where(point_D < comma_D, ".", ","), is_number_D & ~is_doubt_D & (point_D != comma_D)),
-        doubts=count(np.where(point_D < comma_D, ".", ","), is_doubt_D),
-        units=count(unit_D, is_number_D),
+        proofs=_sum_by_key(mark_D[is_proof_D], count_D[is_proof_D]),
+        doubts=_sum_by_key(mark_D[is_doubt_D], count_D[is_doubt_D]),
+        units=_sum_by_key(unit_D[is_number_D], count_D[is_number_D]),
         doubt=next(iter(texts_D[is_doubt_D]), ""),
-        short=int(count_D[(point_D == comma_D) & (only_D < 1000)].sum()),
-        bounds=int(count_D[is_number_D & is_bound_D.astype(bool)].sum()),
-        separated=int(count_D[is_number_D].sum()) * (separator == ","),
+        short=int(count_D[(by_point_D == by_comma_D) & (certain_D < 1000)].sum()),
+        bounds=int(count_D[is_number_D & is_bound_D].sum()),
+        separated=int(count_D[is_number_D].sum()) if separator == "," else 0,
     )
-    return Amounts(by_mark, unit_D[codes_R] if any(counts.units.keys() - {""}) else None, counts)
+    has_units = any(unit != "" for unit in counts.units)
+    return Amounts(by_mark, unit_R=unit_D[codes_R] if has_units else None, counts=counts)
+
+
+def _sum_by_key(keys: np.ndarray, counts: np.ndarray) -> Counter[str]:
+    """Add up the counts that have the same key."""
+    sums = pd.Series(counts).groupby(keys).sum()
+    return Counter({str(key): int(total) for key, total in sums.items()})
 
 
 def _collect_plain(values_R: np.ndarray, texts: list[str], separator: str) -> Amounts:
@@ -165,48 +207,79 @@ def _collect_plain(values_R: np.ndarray, texts: list[str], separator: str) -> Am
     return Amounts({".": values_R, ",": np.where(is_doubt_R, (1000 * values_R).round(), values_R)}, None, counts)
 
 
-def _split_amount(text: str) -> tuple[str, int, str, bool]:
-    """Return the digits of a cell, its sign, its unit, and whether it is a bound. Digits of no number are 'x'."""
+def _split_amount(text: str) -> SplitAmount:
+    """Split a cell into the parts of an amount. A cell that is no amount gets the digits 'x'."""
     text = unicodedata.normalize("NFKC", text).replace("\u2212", "-").replace("\u2013", "-").removeprefix("'")
     if text.lower() in TRUTH:
-        return f"{TRUTH[text.lower()]:.0f}", 1, "", False
-    if span := DURATION.fullmatch(text):
-        seconds = np.dot([float(part) for part in span.groups()], [DAY, 3600, 60, 1])
-        return f"{seconds:.6f}", 1, "", False
+        return SplitAmount(f"{TRUTH[text.lower()]:.0f}")
+    if duration := DURATION.fullmatch(text):
+        seconds = np.dot([float(part) for part in duration.groups()], [DAY, 3600, 60, 1])
+        return SplitAmount(f"{seconds:.6f}")
+    if len(text) > LONGEST_AMOUNT:
+        return NO_AMOUNT
+
     is_in_brackets = text.startswith("(") and text.endswith(")")
-    found = AMOUNT.fullmatch(text[1:-1] if is_in_brackets else text) if len(text) <= 60 else None
-    if found is None or (found["before"] and found["after"]):
-        return "x", 1, "", False
-    digits = found["digits"].replace(",", "") if LAKHS.fullmatch(found["digits"]) else found["digits"]
-    is_negative = is_in_brackets or "-" in (found["sign"], found["inner"], found["end"])
-    unit = re.sub(r"(?<=[a-z]{3})s$", "", (found["before"] or found["after"] or "").strip())  # 1 year, 2 years
-    unit = SIGNS.get(unit, unit.lower() if unit.lower() in ("kg", "km", "cm") else unit)
-    is_bound = found["bound"] or (found["end"] and (found["end"] == "+" or len(digits) == 1))  # 2- is a grade
-    return digits, -1 if is_negative else 1, unit, bool(is_bound)
+    match = AMOUNT.fullmatch(text[1:-1] if is_in_brackets else text)
+    if match is None or (match["before"] and match["after"]):
+        return NO_AMOUNT
+    digits = match["digits"]
+    if LAKHS.fullmatch(digits):
+        digits = digits.replace(",", "")
+    is_negative = is_in_brackets or "-" in (match["sign"], match["inner"], match["end"])
+    is_grade = match["end"] == "-" and len(digits) == 1  # such as 2-
+    is_bound = match["bound"] is not None or match["end"] == "+" or is_grade
+    return SplitAmount(digits, -1 if is_negative else 1, _spell_unit(match["before"] or match["after"]), is_bound)
+
+
+def _spell_unit(written: str | None) -> str:
+    """Return the one spelling by which a unit is compared: EUR is €, KG is kg, and years is year."""
+    if not written:
+        return ""
+    unit = re.sub(r"(?<=[a-z]{3})s$", "", written.strip())
+    if unit.lower() in ("kg", "km", "cm"):
+        return unit.lower()
+    return SIGNS.get(unit, unit)
 
 
 def choose_marks(counts: Mapping[str, NumberCounts], asked: str = "") -> dict[str, tuple[str, bool]]:
-    """Return the decimal mark of each column of numbers ('': it has shown none), and whether that is a guess which
-    changes values. ``asked``: the mark of columns in doubt."""
-    proven = {one.proven for one in counts.values()} - {""}
-    beside = proven.pop() if len(proven) == 1 else ""
-    return {name: _choose_mark(one, asked, beside) for name, one in counts.items()}
+    """Return the decimal mark of each column of numbers ('' if it shows none), and whether that is a guess which
+    changes values. ``asked`` is the user's mark for columns in doubt."""
+    proven_marks = {column.proven for column in counts.values()} - {""}
+    table_mark = proven_marks.pop() if len(proven_marks) == 1 else ""
+    return {name: _choose_mark(column, asked, table_mark) for name, column in counts.items()}
 
 
-def _choose_mark(own: NumberCounts, asked: str, beside: str) -> tuple[str, bool]:
-    if not own.doubts:
-        return own.proven, False
-    if own.proven:
-        return own.proven, len(own.proofs) > 1 and not asked
+def _choose_mark(counts: NumberCounts, asked: str, table_mark: str) -> tuple[str, bool]:
+    """Return the decimal mark of one column, and whether it is a guess.
+
+    The column's own cells decide first, then the user's ``asked`` mark, and only then a guess."""
+    if not counts.doubts:
+        return counts.proven, False
+    if counts.proven:
+        has_both_marks = len(counts.proofs) > 1
+        return counts.proven, has_both_marks and not asked
     if asked:
         return asked, False
-    written = max(".,", key=own.doubts.__getitem__)
-    is_odd = bool(own.proofs) or 20 * own.short >= own.doubts.total()  # fractions of three digits are seldom whole
-    if own.separated and written == "." and not (beside == "," and own.short):  # as programs write tables
-        return ".", is_odd or beside == ","
-    if beside:
-        return beside, is_odd or beside != written
-    return OTHER[written] if own.short or own.separated else written, True  # 3.570 beside 850 is thousands
+    return _guess_mark(counts, table_mark)
+
+
+def _guess_mark(counts: NumberCounts, table_mark: str) -> tuple[str, bool]:
+    """Guess the decimal mark of a column with cells such as 3.570. Return it, and whether the user should check it.
+
+    ``table_mark`` is the mark on which the other columns of the table agree, or ''."""
+    written_mark = max(".,", key=counts.doubts.__getitem__)
+    has_many_whole_numbers = 20 * counts.short >= counts.doubts.total()  # fractions of three digits are seldom whole
+    is_suspicious = bool(counts.proofs) or has_many_whole_numbers
+
+    is_written_by_program = counts.separated and written_mark == "."  # commas between cells, and points in numbers
+    suggests_thousands = table_mark == "," and counts.short
+    if is_written_by_program and not suggests_thousands:
+        return ".", is_suspicious or table_mark == ","
+    if table_mark:
+        return table_mark, is_suspicious or table_mark != written_mark
+    if counts.short or counts.separated:  # 3.570 beside 850 is thousands, and so is "3,570" between commas
+        return OTHER[written_mark], True
+    return written_mark, True
 
 
 def read_hours(column: pd.Series) -> np.ndarray:

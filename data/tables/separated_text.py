@@ -9,6 +9,7 @@ import csv
 import io
 import re
 from collections import Counter
+from functools import partial
 from itertools import islice
 from pathlib import Path
 
@@ -60,21 +61,51 @@ def _has_blanks_between_columns(lines: list[str]) -> bool:
 
 
 def mend_quotes(file: Path, text: str) -> tuple[str, list[str]]:
-    """Return the text with quotation marks as CSV has them, and what was otherwise. Databases put a backslash before
-    those in a cell, and a spreadsheet that has taken a row for one cell saves it in quotes."""
-    if '\\"' in text:
-        separator, mended = find_separator(file, text), re.sub(r'\\(["\\])', _unescape, text)
-        if _count_widths(mended, separator) < _count_widths(text, separator):
-            return mended, ["quotation marks behind a backslash are letters"]
-    if (text.startswith('"') or '\n"' in text) and (lines := _take_lines(text)):
-        is_every_row = all(WRAPPED.match(line) for line in lines)
-        if is_every_row or any('""' in line and WRAPPED.match(line) for line in lines):
-            mended = WRAPPED.sub(lambda at: at[1].replace('""', '"') if is_every_row or '"' in at[1] else at[0], text)
-            separator = find_separator(file, mended)
-            if separator in SEPARATORS and separator in lines[0] and _count_widths(mended, separator) == 1:
-                if is_every_row or _count_widths(text, separator) > 1:
-                    return mended, ["rows that are wholly in quotation marks are split"]
+    """Repair quotation marks that do not follow the rules of CSV. Return the text, and a note if it was repaired."""
+    unescaped = _mend_escaped_quotes(file, text)
+    if unescaped is not None:
+        return unescaped, ["quotation marks behind a backslash are letters"]
+    unwrapped = _mend_wrapped_rows(file, text)
+    if unwrapped is not None:
+        return unwrapped, ["rows that are wholly in quotation marks are split"]
     return text, []
+
+
+def _mend_escaped_quotes(file: Path, text: str) -> str | None:
+    """Treat quotation marks after a backslash as letters, as databases mean them. Return None unless that makes the
+    rows more equal in width."""
+    if '\\"' not in text:
+        return None
+    separator = find_separator(file, text)
+    mended = re.sub(r'\\(["\\])', _unescape, text)
+    return mended if _count_widths(mended, separator) < _count_widths(text, separator) else None
+
+
+def _mend_wrapped_rows(file: Path, text: str) -> str | None:
+    """Remove the quotation marks around whole rows, which a spreadsheet adds when it takes a row for one cell. Return
+    None unless that gives all rows the same width."""
+    if not text.startswith('"') and '\n"' not in text:
+        return None
+    lines = _take_lines(text)
+    wrapped_lines = [line for line in lines if WRAPPED.match(line)]
+    is_every_row_wrapped = bool(lines) and len(wrapped_lines) == len(lines)
+    if not is_every_row_wrapped and not any('""' in line for line in wrapped_lines):
+        return None
+
+    mended = WRAPPED.sub(partial(_unwrap_row, is_every_row_wrapped=is_every_row_wrapped), text)
+    separator = find_separator(file, mended)
+    if separator not in SEPARATORS or separator not in lines[0] or _count_widths(mended, separator) != 1:
+        return None
+    was_valid = not is_every_row_wrapped and _count_widths(text, separator) <= 1
+    return None if was_valid else mended
+
+
+def _unwrap_row(row: re.Match[str], is_every_row_wrapped: bool) -> str:
+    """Return a row without its outer quotation marks. If only some rows have them, it must also have inner ones."""
+    content = row[1]
+    if is_every_row_wrapped or '"' in content:
+        return content.replace('""', '"')
+    return row[0]
 
 
 def _unescape(found: re.Match[str]) -> str:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import warnings
 from collections.abc import Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Any
 
 import numpy as np
@@ -23,6 +23,7 @@ from decentralized.data.tables.time_columns import WRITTEN, Timed
 from decentralized.utils.errors import UsageError
 
 Notation = dict[str, dict[str, str]]  # by the name of a column: its decimal mark, its unit, its file's separator
+Notes = dict[tuple[str, str], str]  # by column and subject, so that many files give one note
 WORDS = {mark: word for word, mark in MARKS.items()}
 
 
@@ -50,55 +51,125 @@ def unfold_months(one: Timed) -> Timed:
     return Timed(table, True, dict.fromkeys(WRITTEN, seconds_R), {called: one.units.get(next(iter(months)), "")})
 
 
+@dataclass(frozen=True)
+class NumericColumn:
+    """Hold a parsed column of numbers, the decimal mark that its own table suggests, and whether that is a guess."""
+
+    name: str
+    amounts: Amounts
+    mark: str
+    is_guess: bool
+
+
 def write_columns_plainly(
     found: Sequence[Timed], naming: Sequence[str], asked: str | None, known: Mapping[str, Any] | None
 ) -> tuple[list[Timed], Notation, list[str]]:
-    """Return the tables with plain numbers and one spelling of each word, their notation, and notes.
+    """Rewrite tables with plain numbers and one spelling of each word. Return them, their notation, and notes.
 
-    ``naming``: plain names of columns that name sites, where 12A is no amount. ``asked``: --decimal_mark. ``known``:
-    how the tables were read that a model was trained on. Raises UsageError where nothing says what a number is."""
-    parsed = [_parse_columns(one.table, naming) for one in found]
-    marks = [choose_marks({name: amounts.counts for name, amounts in own.items()}, MARKS.get(asked or "", ""))
-             for own in parsed]  # fmt: skip
-    sizes: dict[str, list[float]] = {}
-    if any(is_guess for own in marks for _, is_guess in own.values()):
-        for own, chosen in zip(parsed, marks, strict=True):
-            for name in (name for name in own if not chosen[name][1]):
-                sizes.setdefault(plain_name(name), []).append(_measure_size(own[name], chosen[name][0]))
+    ``naming``: the plain names of the columns that name sites, where 12A is no amount. ``asked``: --decimal_mark.
+    ``known``: how a model's training tables were read. Raise UsageError if nothing decides a column's decimal mark."""
+    columns_by_table = [_find_numeric_columns(timed.table, naming, asked) for timed in found]
+    usual_sizes = _measure_usual_sizes([column for columns in columns_by_table for column in columns])
+
     notation: Notation = {}
-    notes: dict[tuple[str, str], str] = {}  # one of each kind for a column, however many files there are
-    plain = []
-    for one, own, chosen in zip(found, parsed, marks, strict=True):
-        cells, units, has_commas = one.table.cells.copy(), dict[str, str](), False
-        for name, amounts in own.items():
-            (mark, is_guess), key, counts = chosen[name], plain_name(name), amounts.counts
+    notes: Notes = {}
+    plain_tables = []
+    for timed, columns in zip(found, columns_by_table, strict=True):
+        marks = {}
+        for column in columns:
             if known is not None:
-                mark = _keep_notation(one.table, name, amounts, chosen[name], known)
-            elif is_guess and np.isfinite(size := np.median(sizes.get(key, np.nan))):
-                mark = min(".,", key=lambda tried: abs(_measure_size(amounts, tried) - size))
-            elif is_guess:
-                doubt = f"{one.table.file.name}: {counts.doubt} in the column {name!r} can be a fraction or thousands"
-                if not (counts.short or counts.separated or any(other.counts.proven for other in own.values())):
-                    raise UsageError(f"timeseries: {doubt}: set --decimal_mark to point or comma")
-                said = f"{doubt}, and is read with a decimal {WORDS[mark]}; --decimal_mark chooses another"
-                notes.setdefault((key, "mark"), said)
-            first = notation.setdefault(key, {"mark": mark, "unit": counts.unit, "separator": one.table.separator})
-            if mark and not first["mark"]:
-                first |= {"mark": mark, "separator": one.table.separator}
-            if counts.unit and first["unit"] and counts.unit != first["unit"]:
-                notes[key, "unit"] = f"the column {name!r} has {first['unit']} and {counts.unit}: neither is converted"
-            if counts.bounds:
-                notes[key, "bounds"] = f"bounds in the column {name!r} are read as values: <0.5 would be 0.5"
-            cells[name] = _write_values(cells[name], amounts.read(mark, counts.unit))
-            units |= {name: counts.unit} if counts.unit else {}
-            has_commas |= mark == ","
-        table = replace(one.table, cells=cells, notes=(*one.table.notes, *["decimal commas"] * has_commas))
-        plain.append(replace(one, table=table, units=units | one.units))
-    words = dict.fromkeys(name for one, own in zip(plain, parsed, strict=True) for name in one.table.cells
-                          if name not in own or plain_name(name) in naming)  # fmt: skip
-    merged = [text for name in words for text in _spell_alike([one.table.cells for one in plain], name)]
-    spelling = [f"names that differ only in spelling are one: {listed(merged, most=3)}"] if merged else []
-    return plain, notation, [*notes.values(), *spelling]
+                mark = _keep_notation(timed.table, column, known)
+            elif column.is_guess:
+                mark = _settle_guess(timed.table, column, columns, usual_sizes, notes)
+            else:
+                mark = column.mark
+            marks[column.name] = mark
+            _record_notation(timed.table, column, mark, notation, notes)
+        plain_tables.append(_write_numbers(timed, columns, marks))
+
+    spelling_notes = _unify_spellings(plain_tables, columns_by_table, naming)
+    return plain_tables, notation, [*notes.values(), *spelling_notes]
+
+
+def _find_numeric_columns(table: Table, naming: Sequence[str], asked: str | None) -> list[NumericColumn]:
+    """Parse a table's columns of numbers, and choose their decimal marks by this table alone."""
+    parsed = _parse_columns(table, naming)
+    marks = choose_marks({name: amounts.counts for name, amounts in parsed.items()}, MARKS.get(asked or "", ""))
+    return [NumericColumn(name, parsed[name], mark, is_guess) for name, (mark, is_guess) in marks.items()]
+
+
+def _measure_usual_sizes(columns: Sequence[NumericColumn]) -> dict[str, list[float]]:
+    """Return, by plain name, the sizes of the columns whose mark is certain. Skip the work if no mark is a guess."""
+    sizes: dict[str, list[float]] = {}
+    if any(column.is_guess for column in columns):
+        for column in columns:
+            if not column.is_guess:
+                sizes.setdefault(plain_name(column.name), []).append(_measure_size(column.amounts, column.mark))
+    return sizes
+
+
+def _settle_guess(
+    table: Table, column: NumericColumn, table_columns: Sequence[NumericColumn],
+    usual_sizes: Mapping[str, list[float]], notes: Notes,
+) -> str:  # fmt: skip
+    """Return the decimal mark of a column in doubt: the one that gives it the size that it has in other tables.
+
+    Without such tables, keep the guess and add a note, or raise UsageError if nothing supports the guess."""
+    key = plain_name(column.name)
+    usual_size = np.median(usual_sizes.get(key, np.nan))
+    if np.isfinite(usual_size):
+        return min(".,", key=lambda mark: abs(_measure_size(column.amounts, mark) - usual_size))
+
+    counts = column.amounts.counts
+    doubt = f"{table.file.name}: {counts.doubt} in the column {column.name!r} can be a fraction or thousands"
+    has_support = counts.short or counts.separated or any(other.amounts.counts.proven for other in table_columns)
+    if not has_support:
+        raise UsageError(f"timeseries: {doubt}: set --decimal_mark to point or comma")
+    note = f"{doubt}, and is read with a decimal {WORDS[column.mark]}; --decimal_mark chooses another"
+    notes.setdefault((key, "mark"), note)
+    return column.mark
+
+
+def _record_notation(table: Table, column: NumericColumn, mark: str, notation: Notation, notes: Notes) -> None:
+    """Add a column to ``notation``, where its first table and its first mark count. Note other units, and bounds."""
+    key = plain_name(column.name)
+    counts = column.amounts.counts
+    first = notation.setdefault(key, {"mark": mark, "unit": counts.unit, "separator": table.separator})
+    if mark and not first["mark"]:
+        first.update(mark=mark, separator=table.separator)
+    if counts.unit and first["unit"] and counts.unit != first["unit"]:
+        notes[key, "unit"] = f"the column {column.name!r} has {first['unit']} and {counts.unit}: neither is converted"
+    if counts.bounds:
+        notes[key, "bounds"] = f"bounds in the column {column.name!r} are read as values: <0.5 would be 0.5"
+
+
+def _write_numbers(timed: Timed, columns: Sequence[NumericColumn], marks: Mapping[str, str]) -> Timed:
+    """Return a copy of a table in which these columns hold plain numbers. Their units move to ``units``."""
+    cells = timed.table.cells.copy()
+    units = {}
+    for column in columns:
+        unit = column.amounts.counts.unit
+        cells[column.name] = _write_values(cells[column.name], column.amounts.read(marks[column.name], unit))
+        if unit:
+            units[column.name] = unit
+    notes = timed.table.notes
+    if "," in marks.values():
+        notes = (*notes, "decimal commas")
+    return replace(timed, table=replace(timed.table, cells=cells, notes=notes), units=units | timed.units)
+
+
+def _unify_spellings(
+    tables: Sequence[Timed], columns_by_table: Sequence[Sequence[NumericColumn]], naming: Sequence[str]
+) -> list[str]:
+    """Give each word and each site one spelling in all tables, in place. Return a note if spellings were merged."""
+    text_names = []
+    for timed, columns in zip(tables, columns_by_table, strict=True):
+        numeric_names = {column.name for column in columns}
+        text_names += [name for name in timed.table.cells if name not in numeric_names or plain_name(name) in naming]
+    merged = []
+    for name in dict.fromkeys(text_names):
+        merged += _spell_alike([timed.table.cells for timed in tables], name)
+    return [f"names that differ only in spelling are one: {listed(merged, most=3)}"] if merged else []
 
 
 def _parse_columns(table: Table, naming: Sequence[str]) -> dict[str, Amounts]:
@@ -121,23 +192,28 @@ def _measure_size(amounts: Amounts, mark: str) -> float:
     return float(np.log(np.median(sizes))) if len(sizes) else np.nan
 
 
-def _keep_notation(table: Table, name: str, amounts: Amounts, own: tuple[str, bool], known: Mapping[str, Any]) -> str:
-    """Return the decimal mark of a new column: that of the training, unless its cells show another one, or its file is
-    of another kind and leaves no doubt. Raises UsageError for another unit."""
-    columns, counts = list(known["notation"].values()), amounts.counts
-    is_like_first = known["layout"] == "columns" or len(columns) == 1
-    then = known["notation"].get(plain_name(name), columns[0] if is_like_first else {})
-    if counts.unit and then.get("unit") and counts.unit != then["unit"]:
+def _keep_notation(table: Table, column: NumericColumn, known: Mapping[str, Any]) -> str:
+    """Return the decimal mark of a column of new data: normally the mark that it had in training.
+
+    The column keeps its own mark if its cells prove it, or if its file has another separator and leaves no doubt. Raise
+    UsageError if its unit differs from that of the training."""
+    counts = column.amounts.counts
+    trained_columns = list(known["notation"].values())
+    is_like_first = known["layout"] == "columns" or len(trained_columns) == 1
+    trained = known["notation"].get(plain_name(column.name), trained_columns[0] if is_like_first else {})
+    if counts.unit and trained.get("unit") and counts.unit != trained["unit"]:
         raise UsageError(
-            f"timeseries: {table.file}: the column {name!r} is in {counts.unit}, but the model was trained on "
-            f"{then['unit']}: convert it"
+            f"timeseries: {table.file}: the column {column.name!r} is in {counts.unit}, but the model was trained on "
+            f"{trained['unit']}: convert it"
         )
-    if not then or counts.proven or not counts.doubts or (table.separator != then["separator"] and not own[1]):
-        return own[0]
-    mark = then["mark"] or MARKS[known["decimal_mark"]]
+    if not trained or counts.proven or not counts.doubts:
+        return column.mark
+    if table.separator != trained["separator"] and not column.is_guess:
+        return column.mark
+    mark = trained["mark"] or MARKS[known["decimal_mark"]]
     if mark not in counts.doubts:
         warnings.warn(
-            f"{table.file}, column {name!r}: {counts.doubt} is read as thousands, because the decimal "
+            f"{table.file}, column {column.name!r}: {counts.doubt} is read as thousands, because the decimal "
             f"mark of the training tables was a {WORDS[mark]}: if it is a fraction, write it with a {WORDS[mark]}",
             stacklevel=2,
         )
