@@ -27,7 +27,9 @@ class AsGiven(nn.Module):
 
     def __init__(self, network: nn.Module, shape: Sequence[int], dtype: torch.dtype | None):
         super().__init__()
-        self.network, self.shape, self.dtype = network, tuple(shape), dtype
+        self.network = network
+        self.shape = tuple(shape)
+        self.dtype = dtype
 
     def forward(self, sequences: Tensor) -> Tensor:
         """Return the outputs of samples [B, T, F + 1]."""

@@ -28,6 +28,10 @@ Loss = Callable[[Tensor, Tensor], Tensor]
 
 TAKEN = "a function (outputs, targets) that returns a loss for each sample, or a loss of PyTorch such as nn.L1Loss()"
 TRIED = 7  # samples
+PROBABILITY_LOSSES = (  # as a module, as a function, and the loss of logits that replaces it
+    (nn.NLLLoss, F.nll_loss, "nn.CrossEntropyLoss"),
+    (nn.BCELoss, F.binary_cross_entropy, "nn.BCEWithLogitsLoss"),
+)
 
 
 class OwnLoss(Task):
@@ -118,29 +122,17 @@ def derive_task_class(task_class: type[Task]) -> type[Task]:
 
 
 def remove_reduction(name: str, loss: Any) -> Loss:
-    """Return a loss that neither averages nor sums its samples, where it can be told so. Raise UsageError for what is
-    no loss, and for those of probabilities."""
+    """Return a version of a user's loss with reduction='none', or the loss itself if it has no such setting.
+
+    The user's object is not changed. Raise UsageError for a loss that cannot be used."""
     if isinstance(loss, type) and issubclass(loss, nn.Module):
         try:
             loss = loss()
         except TypeError as error:
             raise UsageError(f"the loss {name} is a class that needs arguments: pass an instance of it.") from error
-    if not callable(loss):
-        raise UsageError(f"loss is {in_short(ValueError(repr(loss)), 60)}: pass {TAKEN}.")
-    function = getattr(loss, "func", loss)
-    for layer, plain, other in (
-        (nn.NLLLoss, F.nll_loss, "nn.CrossEntropyLoss"), (nn.BCELoss, F.binary_cross_entropy, "nn.BCEWithLogitsLoss"),
-    ):  # fmt: skip
-        if type(loss) is layer or function is plain:
-            raise UsageError(
-                f"the loss {name} takes probabilities or their logarithms, but gets logits: pass {other}(), and let "
-                "the network end with its last linear layer."
-            )
-    if type(loss) is nn.PoissonNLLLoss or function is F.poisson_nll_loss:
-        raise UsageError(f"the loss {name} needs counts, but losses get standardized values: pass another one.")
+    _refuse_unusable_loss(name, loss)
+
     if isinstance(loss, nn.Module):
-        if any(parameter.requires_grad for parameter in loss.parameters()):
-            raise UsageError(f"the loss {name} has parameters, which are not trained: call its requires_grad_(False).")
         loss = copy.deepcopy(loss).cpu().eval()
     elif hasattr(loss, "reduction"):
         loss = copy.copy(loss)
@@ -148,9 +140,27 @@ def remove_reduction(name: str, loss: Any) -> Loss:
         loss.reduction = "none"
         return loss
     try:
-        return partial(loss, reduction="none") if "reduction" in inspect.signature(loss).parameters else loss
-    except ValueError:  # written in C
+        takes_reduction = "reduction" in inspect.signature(loss).parameters
+    except ValueError:  # a function written in C has no signature
         return loss
+    return partial(loss, reduction="none") if takes_reduction else loss
+
+
+def _refuse_unusable_loss(name: str, loss: Any) -> None:
+    """Raise UsageError for a loss that is not callable, expects probabilities or counts, or has trainable weights."""
+    if not callable(loss):
+        raise UsageError(f"loss is {in_short(ValueError(repr(loss)), 60)}: pass {TAKEN}.")
+    function = getattr(loss, "func", loss)  # the function inside a functools.partial
+    for module_class, functional, replacement in PROBABILITY_LOSSES:
+        if type(loss) is module_class or function is functional:
+            raise UsageError(
+                f"the loss {name} takes probabilities or their logarithms, but gets logits: pass {replacement}(), and "
+                "let the network end with its last linear layer."
+            )
+    if type(loss) is nn.PoissonNLLLoss or function is F.poisson_nll_loss:
+        raise UsageError(f"the loss {name} needs counts, but losses get standardized values: pass another one.")
+    if isinstance(loss, nn.Module) and any(parameter.requires_grad for parameter in loss.parameters()):
+        raise UsageError(f"the loss {name} has parameters, which are not trained: call its requires_grad_(False).")
 
 
 def replace_loss(task: Task, name: str, loss: Any, own_shape: tuple[int, ...], targets_n: Tensor) -> Task:
@@ -188,42 +198,66 @@ def make_trial(task: Task, targets_n: Tensor, dtype: torch.dtype) -> tuple[Tenso
 
 
 def check_loss(task: OwnLoss, name: str, function: Loss, dtype: torch.dtype, targets_n: Tensor) -> None:
-    """Raise UsageError unless a function gives each sample a loss of its own, which has a gradient."""
+    """Try a user's loss on a few samples. Raise UsageError unless each gets a loss of its own, with a gradient."""
     outputs, targets, known_BK = task.arrange_arguments(*make_trial(task, targets_n, dtype))
     outputs = outputs.clone().requires_grad_()
-    given = f"outputs {describe_tensor(outputs)} and targets {describe_tensor(targets)}"
-    given += ", both standardized" * (task.kind == "regression")
+    arguments = f"outputs {describe_tensor(outputs)} and targets {describe_tensor(targets)}"
+    if task.kind == "regression":
+        arguments += ", both standardized"
+
     try:
-        found, last = (function(outputs[start:].clone(), targets[start:].clone()) for start in (0, TRIED - 2))
+        losses = function(outputs.clone(), targets.clone())
+        last_two_losses = function(outputs[TRIED - 2 :].clone(), targets[TRIED - 2 :].clone())
     except Exception as error:  # code of the user's
-        raise UsageError(f"the loss {name} does not accept {given} ({in_short(error)}): pass {TAKEN}.") from error
-    if not isinstance(found, Tensor):
-        raise UsageError(f"the loss {name} returns a {type(found).__name__}: it must return a tensor [B] of PyTorch.")
-    if found.shape[:1] != (TRIED,) or last.shape != (2, *found.shape[1:]):
-        what, remedy = describe_tensor(found), "and keep outputs and targets in the same shape"
-        if found.numel() == 1:
-            what, remedy = "one number for a batch", "without a mean or sum over the batch (reduction='none')"
-        raise UsageError(f"the loss {name} returns {what}, of {given}: return a loss for each sample, [B], {remedy}.")
-    if not found.isfinite().all():
-        raise UsageError(f"the loss {name} is not finite for {given}: it must accept negative numbers too.")
-    if not torch.allclose(found[-2:], last, rtol=1e-4, atol=1e-6):
+        raise UsageError(f"the loss {name} does not accept {arguments} ({in_short(error)}): pass {TAKEN}.") from error
+    _check_sample_losses(name, arguments, losses, last_two_losses)
+
+    try:
+        gradient = torch.autograd.grad(losses.sum(), outputs)[0]
+    except RuntimeError as error:
+        raise UsageError(f"the loss {name} has no gradient ({in_short(error)}): compute it with PyTorch.") from error
+    if task.has_one_logit and not gradient.any() and not losses.any():
+        raise UsageError(
+            f"the loss {name} is always 0 for {arguments}: one logit needs one like nn.BCEWithLogitsLoss()."
+        )
+    if known_BK is not None and _has_unknown_targets(task, targets_n) and known_BK.numel() != losses.numel():
+        raise UsageError(
+            f"some targets are unknown, so the loss {name} must return a loss for each output, "
+            f"{describe_tensor(outputs)}, not {describe_tensor(losses)}."
+        )
+
+
+def _check_sample_losses(name: str, arguments: str, losses: Any, last_two_losses: Any) -> None:
+    """Raise UsageError unless a batch gave a finite loss for each sample, and its last two samples gave the same losses
+    as a batch of their own. ``arguments`` describes the batch in errors."""
+    if not isinstance(losses, Tensor):
+        raise UsageError(f"the loss {name} returns a {type(losses).__name__}: it must return a tensor [B] of PyTorch.")
+    if losses.shape[:1] != (TRIED,) or last_two_losses.shape != (2, *losses.shape[1:]):
+        if losses.numel() == 1:
+            result = "one number for a batch"
+            remedy = "without a mean or sum over the batch (reduction='none')"
+        else:
+            result = describe_tensor(losses)
+            remedy = "and keep outputs and targets in the same shape"
+        raise UsageError(
+            f"the loss {name} returns {result}, of {arguments}: return a loss for each sample, [B], {remedy}."
+        )
+    if not losses.isfinite().all():
+        raise UsageError(f"the loss {name} is not finite for {arguments}: it must accept negative numbers too.")
+    if not torch.allclose(losses[-2:], last_two_losses, rtol=1e-4, atol=1e-6):
         raise UsageError(
             f"the loss {name} of a sample depends on the others in its batch, or on chance: it may depend only on the "
             "outputs and the target of that sample."
         )
-    try:
-        slopes = torch.autograd.grad(found.sum(), outputs)[0]
-    except RuntimeError as error:
-        raise UsageError(f"the loss {name} has no gradient ({in_short(error)}): compute it with PyTorch.") from error
-    if task.has_one_logit and not (slopes.any() or found.any()):
-        raise UsageError(f"the loss {name} is always 0 for {given}: one logit needs one like nn.BCEWithLogitsLoss().")
-    has_unknown = (targets_n == UNKNOWN).any() if task.kind == "multilabel" else False
-    has_unknown = targets_n[:, 0].isnan().any() if task.kind == "regression" else has_unknown
-    if known_BK is not None and has_unknown and known_BK.numel() != found.numel():
-        raise UsageError(
-            f"some targets are unknown, so the loss {name} must return a loss for each output, "
-            f"{describe_tensor(outputs)}, not {describe_tensor(found)}."
-        )
+
+
+def _has_unknown_targets(task: Task, targets_n: Tensor) -> bool:
+    """Return whether some multi-label or regression targets are missing."""
+    if task.kind == "multilabel":
+        return bool((targets_n == UNKNOWN).any())
+    if task.kind == "regression":
+        return bool(targets_n[:, 0].isnan().any())
+    return False
 
 
 def check_private_loss(task: Task, name: str, targets_n: Tensor) -> None:

@@ -36,59 +36,109 @@ def read_image_size(processor: Any) -> tuple[tuple[int, int], tuple[tuple[float,
 
 
 def read_processor(processor: Any, shape: Sequence[int], rules: int = FORMAT) -> Processor:
-    """Return what an image processor of transformers does to images of this shape."""
+    """Return how an image processor of transformers resizes, crops and normalizes images of this shape."""
     if hasattr(processor, "data_config"):
         return read_timm_processor(processor.data_config, shape, rules)
-    asked, share = dict(processor.size), getattr(processor, "crop_pct", None)
-    if type(processor).__name__.startswith("Levit"):
-        share = 224 / 256
-    side, crop = asked.get("shortest_edge"), getattr(processor, "crop_size", None)
-    whole = (side, side) if side else (asked.get("height") or 224, asked.get("width") or 224)
-    is_cropped = crop and getattr(processor, "do_center_crop", True)
-    kept = (dict(crop)["height"], dict(crop)["width"]) if crop and is_cropped else whole
-    if side and (is_cropped or not share or side < WARPED_FROM):
-        size = scale_shorter_side(shape, int(side / (share or 1)))
-    else:
-        size = int(whole[0] / (share or 1)), int(whole[1] / (share or 1))
-        size = whole if side else size
-    size = max(size[0], kept[0]), max(size[1], kept[1])
+    crop_size = _read_crop_size(processor)
+    kept_height, kept_width = crop_size or _read_stated_size(processor)
+    height, width = _find_resized_size(processor, shape, is_cropped=crop_size is not None)
+    height, width = max(height, kept_height), max(width, kept_width)
+    top, left = (height - kept_height) // 2, (width - kept_width) // 2
+
     is_normalized = getattr(processor, "do_normalize", True) and getattr(processor, "image_mean", None)
-    mean, std = (processor.image_mean, processor.image_std) if is_normalized else ([0.0] * 3, [1.0] * 3)
-    corner = [(length - part) // 2 for length, part in zip(size, kept, strict=True)]
-    mode = "bilinear" if getattr(processor, "resample", None) == BILINEAR else "bicubic"
-    return Processor(list(size), [*corner, *kept], mode, list(mean), list(std), shape[0])
+    return Processor(
+        size=[height, width],
+        crop=[top, left, kept_height, kept_width],
+        mode="bilinear" if getattr(processor, "resample", None) == BILINEAR else "bicubic",
+        mean=list(processor.image_mean) if is_normalized else [0.0] * 3,
+        std=list(processor.image_std) if is_normalized else [1.0] * 3,
+        channels=shape[0],
+    )
+
+
+def _read_crop_size(processor: Any) -> tuple[int, int] | None:
+    """Return the height and the width of a processor's centre crop, or None if it has no such setting."""
+    crop_size = getattr(processor, "crop_size", None)
+    if not crop_size or not getattr(processor, "do_center_crop", True):
+        return None
+    sizes = dict(crop_size)
+    return sizes["height"], sizes["width"]
+
+
+def _read_stated_size(processor: Any) -> tuple[int, int]:
+    """Return the height and the width in a processor's setting ``size``. A shortest edge stands for a square."""
+    sizes = dict(processor.size)
+    if side := sizes.get("shortest_edge"):
+        return side, side
+    return sizes.get("height") or 224, sizes.get("width") or 224
+
+
+def _find_resized_size(processor: Any, shape: Sequence[int], is_cropped: bool) -> tuple[int, int]:
+    """Return the height and the width to which a processor resizes an image of this shape before it crops."""
+    kept_share = getattr(processor, "crop_pct", None)
+    if type(processor).__name__.startswith("Levit"):
+        kept_share = 224 / 256
+    divisor = kept_share or 1
+    side = dict(processor.size).get("shortest_edge")
+    if not side:
+        height, width = _read_stated_size(processor)
+        return int(height / divisor), int(width / divisor)
+    is_warped_to_square = kept_share and not is_cropped and side >= WARPED_FROM
+    if is_warped_to_square:
+        return side, side
+    return scale_shorter_side(shape, int(side / divisor))
 
 
 def follow_processor(name: str, processor: Any, read: Processor, shape: Sequence[int]) -> Processor:
-    """Return what was read of a processor, with the colours that it really gives. Warn where it still makes something
-    else of an image: its class may have steps of its own."""
+    """Correct the settings that were ``read`` from a processor by running it on test images.
+
+    The class of a processor may have steps that its settings do not show. Its colours are measured and adopted. Warn if
+    it also resizes or crops differently."""
     if len(read.mean) != 3:
         return read
-
-    def process(image_3HW: Tensor) -> Tensor:
-        picture = Image.fromarray((255 * image_3HW).round().byte().permute(1, 2, 0).numpy())
-        return processor(picture, return_tensors="pt").pixel_values[0].float()
-
-    def process_colour(*colour: float) -> Tensor:
-        found_3HW = process(torch.tensor(colour)[:, None, None].expand(3, *shape[1:]))
-        return found_3HW[:, found_3HW.shape[1] // 2, found_3HW.shape[2] // 2]
-
-    black_3, white_3, red_3 = process_colour(0, 0, 0), process_colour(1, 1, 1), process_colour(1, 0, 0)
-    is_flipped = bool(((red_3 - black_3) / (white_3 - black_3))[2] > 0.5)
-    std_3 = 1 / (white_3 - black_3)
-    mean_3, std_3 = (value_3.flip(0) if is_flipped else value_3 for value_3 in (-black_3 * std_3, std_3))
+    mean_3, std_3, is_flipped = _measure_colours(processor, shape)
     if not torch.allclose(torch.stack([mean_3, std_3]), torch.tensor([read.mean, read.std]).float(), atol=1e-4):
-        mean, std = ([float(f"{value:.5g}") for value in values.tolist()] for values in (mean_3, std_3))
-        read = dataclasses.replace(read, mean=mean, std=std)
+        read = dataclasses.replace(read, mean=_round_values(mean_3), std=_round_values(std_3))
     read = dataclasses.replace(read, is_flipped=is_flipped)
+
     down_HW, across_HW = torch.meshgrid(*(torch.linspace(0, 1, side) for side in shape[1:]), indexing="ij")
-    image_3HW = torch.stack([down_HW, across_HW, 1 - down_HW])
-    scaled_3HW = (image_3HW - mean_3[:, None, None]) / std_3[:, None, None]
-    own_3HW, theirs_3HW = dataclasses.replace(read, channels=3).prepare_images(scaled_3HW[None])[0], process(image_3HW)
-    if own_3HW.shape != theirs_3HW.shape or (own_3HW - theirs_3HW).abs().mean() * std_3.mean() > OTHER_CROP:
+    ramp_3HW = torch.stack([down_HW, across_HW, 1 - down_HW])
+    normalized_3HW = (ramp_3HW - mean_3[:, None, None]) / std_3[:, None, None]
+    ours_3HW = dataclasses.replace(read, channels=3).prepare_images(normalized_3HW[None])[0]
+    theirs_3HW = _run_processor(processor, ramp_3HW)
+    if ours_3HW.shape != theirs_3HW.shape or (ours_3HW - theirs_3HW).abs().mean() * std_3.mean() > OTHER_CROP:
         kind = type(processor).__name__
         warnings.warn(f"hf:{name}: images are not resized and cropped exactly as its {kind} does", stacklevel=2)
     return read
+
+
+def _measure_colours(processor: Any, shape: Sequence[int]) -> tuple[Tensor, Tensor, bool]:
+    """Return the mean [3] and the deviation [3] by which a processor normalizes, and whether it swaps red and blue."""
+
+    def process_colour(red: float, green: float, blue: float) -> Tensor:
+        image_3HW = torch.tensor([red, green, blue])[:, None, None].expand(3, *shape[1:])
+        result_3HW = _run_processor(processor, image_3HW)
+        return result_3HW[:, result_3HW.shape[1] // 2, result_3HW.shape[2] // 2]
+
+    black_3 = process_colour(0, 0, 0)
+    white_3 = process_colour(1, 1, 1)
+    red_3 = process_colour(1, 0, 0)
+    std_3 = 1 / (white_3 - black_3)
+    mean_3 = -black_3 * std_3
+    is_red_last = ((red_3 - black_3) / (white_3 - black_3))[2] > 0.5
+    if is_red_last:
+        return mean_3.flip(0), std_3.flip(0), True
+    return mean_3, std_3, False
+
+
+def _run_processor(processor: Any, image_3HW: Tensor) -> Tensor:
+    """Return what a processor makes of an image with values from 0 to 1."""
+    picture = Image.fromarray((255 * image_3HW).round().byte().permute(1, 2, 0).numpy())
+    return processor(picture, return_tensors="pt").pixel_values[0].float()
+
+
+def _round_values(values: Tensor) -> list[float]:
+    return [float(f"{value:.5g}") for value in values.tolist()]
 
 
 def read_timm_processor(settings: Mapping[str, Any], shape: Sequence[int], rules: int = FORMAT) -> Processor:
@@ -120,40 +170,61 @@ def scale_to_fit(shape: Sequence[int], height: int, width: int) -> tuple[int, in
 
 
 def read_pooling(name: str, rules: int = FORMAT) -> tuple[list[str], list[dict[str, Any]], list[str]] | None:
-    """Return the poolings of a sentence encoder, the steps after them, and the folder of each step; None of another
-    network. Raises UsageError where it has a module that is not known here."""
+    """Read how a sentence encoder turns its tokens into one embedding. Return None for any other network.
+
+    Return the names of its poolings, the steps after them, and the folder of each step. Raise UsageError for a module
+    that is not supported."""
     modules = read_settings(name, "modules.json")
     if not modules:
         return None
-    pooling: list[str] = []
-    steps: list[dict[str, Any]] = []
+    poolings: list[str] = []
+    steps = []
     folders = []
     for module in modules:
-        kind, folder = module["type"].rpartition(".")[2], module["path"]
-        if kind in ("Transformer", "Dropout"):
-            continue
-        if kind not in ("Pooling", "Dense", "Normalize"):
-            raise UsageError(f"hf:{name} has a module {kind}, which is not supported: choose another network.")
-        said = {} if kind == "Normalize" else read_settings(name, f"{folder}/{CONFIG}", is_needed=True)
+        kind = module["type"].rpartition(".")[2]
+        folder = module["path"]
         if kind == "Pooling":
-            flagged = [one for one in POOLINGS if said.get(f"pooling_mode_{POOLING_FLAGS.get(one, one)}")]
-            named = said.get("pooling_mode") or flagged
-            pooling = [named] if isinstance(named, str) else named
-            continue
-        if Rules(rules).has_all_published_settings:
-            check_module(name, kind, said or read_settings(name, f"{folder}/{CONFIG}") or {})
-        step = {"type": kind}
-        if kind == "Dense":
-            activation = said.get("activation_function", "Tanh").rpartition(".")[2]
-            if activation not in ACTIVATIONS:
-                raise UsageError(f"hf:{name} has a layer {activation}, which is not supported: choose another network.")
-            step |= {key: said[key] for key in ("in_features", "out_features")}
-            step |= {"bias": said.get("bias", True), "activation": activation}
-        steps.append(step)
-        folders.append(folder)
-    if not pooling or not set(pooling) <= set(POOLINGS):
+            poolings = _read_pooling_names(name, folder)
+        elif kind in ("Dense", "Normalize"):
+            steps.append(_read_step(name, kind, folder, rules))
+            folders.append(folder)
+        elif kind not in ("Transformer", "Dropout"):
+            raise UsageError(f"hf:{name} has a module {kind}, which is not supported: choose another network.")
+    if not poolings or not set(poolings) <= set(POOLINGS):
         raise UsageError(f"hf:{name} pools its tokens by none of {', '.join(POOLINGS)}: choose another network.")
-    return pooling, steps, folders
+    return poolings, steps, folders
+
+
+def _read_pooling_names(name: str, folder: str) -> list[str]:
+    """Return the poolings of a Pooling module, whose settings either name them or have a flag for each."""
+    settings = read_settings(name, f"{folder}/{CONFIG}", is_needed=True)
+    if named := settings.get("pooling_mode"):
+        return [named] if isinstance(named, str) else named
+    return [pooling for pooling in POOLINGS if settings.get(f"pooling_mode_{POOLING_FLAGS.get(pooling, pooling)}")]
+
+
+def _read_step(name: str, kind: str, folder: str, rules: int) -> dict[str, Any]:
+    """Describe a Dense or Normalize module as :class:`PooledClassifier` takes it."""
+    settings_file = f"{folder}/{CONFIG}"
+    is_checked = Rules(rules).has_all_published_settings
+    if kind == "Normalize":
+        if is_checked:
+            check_module(name, kind, read_settings(name, settings_file) or {})
+        return {"type": kind}
+
+    settings = read_settings(name, settings_file, is_needed=True)
+    if is_checked:
+        check_module(name, kind, settings)
+    activation = settings.get("activation_function", "Tanh").rpartition(".")[2]
+    if activation not in ACTIVATIONS:
+        raise UsageError(f"hf:{name} has a layer {activation}, which is not supported: choose another network.")
+    return {
+        "type": kind,
+        "in_features": settings["in_features"],
+        "out_features": settings["out_features"],
+        "bias": settings.get("bias", True),
+        "activation": activation,
+    }
 
 
 def check_module(name: str, kind: str, settings: Mapping[str, Any]) -> None:

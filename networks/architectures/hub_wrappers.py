@@ -88,7 +88,9 @@ class ImageClassifier(nn.Module):
 
     def __init__(self, network: nn.Module, size: tuple[int, int], pixels: tuple[tuple[float, ...], tuple[float, ...]]):
         super().__init__()
-        self.network, self.size, self.pixels = network, size, pixels
+        self.network = network
+        self.size = size
+        self.pixels = pixels
 
     def forward(self, images: Tensor) -> Tensor:
         """Return the logits [B, outputs]."""
@@ -116,7 +118,10 @@ class TextClassifier(nn.Module):
 
     def __init__(self, network: nn.Module, vocabulary: int, before: list[int], after: list[int]):
         super().__init__()
-        self.network, self.filling, self.before, self.after = network, vocabulary - 1, before, after
+        self.network = network
+        self.filling = vocabulary - 1
+        self.before = before
+        self.after = after
 
     def forward(self, tokens_BT: Tensor) -> Tensor:
         """Return the logits [B, outputs]."""
@@ -203,11 +208,14 @@ class PooledClassifier(TextClassifier):
         for unused in ("pooler", "decoder"):
             if isinstance(getattr(network, unused, None), nn.Module):
                 setattr(network, unused, nn.Identity())
-        self.pooling, self.steps, self.layers = pooling, steps, nn.Sequential()
+        self.pooling = pooling
+        self.steps = steps
+        self.layers = nn.Sequential()
         F = network.config.hidden_size * len(pooling)
         for step in steps:
             if step["type"] == "Dense":
-                dense, F = nn.Linear(step["in_features"], step["out_features"], step["bias"]), step["out_features"]
+                F = step["out_features"]
+                dense = nn.Linear(step["in_features"], F, step["bias"])
                 self.layers.append(nn.Sequential(dense, ACTIVATIONS[step["activation"]]()))
             else:
                 self.layers.append(FixedLength())
@@ -250,7 +258,9 @@ class EndingLanguageModel(LanguageModel):
 
     def __init__(self, network: nn.Module, vocabulary: int, begin: int, ends: list[int]):
         super().__init__(network)
-        self.filling, self.begin, self.ends = vocabulary - 1, begin, ends
+        self.filling = vocabulary - 1
+        self.begin = begin
+        self.ends = ends
 
     def forward(self, tokens_BT: Tensor) -> Tensor:
         """Return the logits [B, T, V]."""

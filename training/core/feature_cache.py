@@ -73,7 +73,9 @@ def count_bytes(features: Mapping[str, Tensor]) -> int:
 def write_features(key: str, features: Mapping[str, Tensor]) -> bool:
     """Keep features in the cache, and return whether they are. Warn where they exceed its limit, or where nothing can
     be written."""
-    file, size, limit = locate_features() / f"{key}.safetensors", count_bytes(features), read_limit()
+    file = locate_features() / f"{key}.safetensors"
+    size = count_bytes(features)
+    limit = read_limit()
     reason = f"their {format_bytes(size)} exceed the limit of {format_bytes(limit)}: raise {LIMIT_VARIABLE}"
     if size <= limit:
         try:

@@ -16,6 +16,7 @@ from torch import Tensor
 from decentralized.data.dataset_loader import Dataset
 from decentralized.utils.errors import UsageError
 from decentralized.utils.files import read_lines
+from decentralized.utils.wording import count_noun
 
 KINDS = ("classification", "multilabel", "regression")  # of tasks with labels
 
@@ -33,29 +34,45 @@ def format_new_labels(ids_k: Tensor, labels_k: Tensor) -> str:
 
 
 def read_new_labels(path: str, dataset: Dataset) -> tuple[Tensor, Tensor]:
-    """Return the ids [k] and the labels [k, ...] of a file. Raises :class:`UsageError` where they do not fit."""
-    if dataset.task.kind not in KINDS:
+    """Return the ids [k] and the labels [k, ...] of a file. Raise :class:`UsageError` if a line does not fit."""
+    task = dataset.task
+    if task.kind not in KINDS:
         raise UsageError("--new_labels needs classes, findings or values: remove the flag.")
-    given_n = view_labels(dataset.targets_n, dataset.task.kind)
-    width, rows = given_n[0].numel(), {}
-    highest = dataset.task.num_outputs - 1 if dataset.task.one_class else 255
+    old_labels_n = view_labels(dataset.targets_n, task.kind)
+    highest_label = task.num_outputs - 1 if task.one_class else 255
+    labels_by_id = {}
     for number, line in read_lines(path, "--new_labels"):
         if not line.strip():
             continue
-        try:
-            sample, *words = line.split()
-            labels = [float(word) if given_n.is_floating_point() else int(word) for word in words]
-            is_fit = 0 <= int(sample) < len(given_n) and len(labels) == width
-        except ValueError:
-            is_fit = False
-        if not is_fit or not (given_n.is_floating_point() or all(0 <= label <= highest for label in labels)):
-            what = f"a class from 0 to {highest}" if dataset.task.one_class else f"{width} number{'s' * (width > 1)}"
+        entry = _parse_line(line, old_labels_n, highest_label)
+        if entry is None:
+            width = old_labels_n[0].numel()
+            expected = f"a class from 0 to {highest_label}" if task.one_class else count_noun(width, "number")
+            last_id = len(old_labels_n) - 1
             raise UsageError(
-                f"--new_labels {path}, line {number}: write a sample id from 0 to {len(given_n) - 1}, then {what}."
+                f"--new_labels {path}, line {number}: write a sample id from 0 to {last_id}, then {expected}."
             )
-        rows[int(sample)] = labels
-    labels_k = torch.tensor(list(rows.values()), dtype=given_n.dtype).view(len(rows), *given_n.shape[1:])
-    return torch.tensor(list(rows), dtype=torch.int64), labels_k
+        sample_id, labels = entry
+        labels_by_id[sample_id] = labels
+    ids_k = torch.tensor(list(labels_by_id), dtype=torch.int64)
+    labels_k = torch.tensor(list(labels_by_id.values()), dtype=old_labels_n.dtype)
+    return ids_k, labels_k.view(len(ids_k), *old_labels_n.shape[1:])
+
+
+def _parse_line(line: str, old_labels_n: Tensor, highest_label: int) -> tuple[int, list[float]] | None:
+    """Return the sample id and the labels of a line, or None if they cannot replace one of the old labels."""
+    id_word, *label_words = line.split()
+    is_regression = old_labels_n.is_floating_point()
+    try:
+        sample_id = int(id_word)
+        labels = [float(word) if is_regression else int(word) for word in label_words]
+    except ValueError:
+        return None
+    if not 0 <= sample_id < len(old_labels_n) or len(labels) != old_labels_n[0].numel():
+        return None
+    if not is_regression and not all(0 <= label <= highest_label for label in labels):
+        return None
+    return sample_id, labels
 
 
 def replace_labels(dataset: Dataset, path: str, ids_k: Tensor, labels_k: Tensor) -> Dataset:

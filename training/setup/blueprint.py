@@ -17,29 +17,62 @@ from decentralized.utils.user_code import is_own, parse_options, short
 
 
 def plan_network(config: Config, sizes: Mapping[str, int]) -> dict[str, Any]:
-    """Return the name, the rules and the sizes by which a run builds its network. With ``--weights`` of a run of the
-    same network these are that run's, unless flags say otherwise."""
-    name = short(config.model) if is_own(config.model) else config.model
-    plan: dict[str, Any] = {"model": name, "rules": int(config.rules_in_force), "sizes": dict(sizes)}
-    taken = select_taken(config.option, list_takers(networks=[config.model])) if config.option else ()
-    plan["options"], start = parse_options(taken), find_start(config)
-    if start is None or not (then := start.blueprint):
+    """Return the name, the rules, the sizes and the options by which a run builds its network.
+
+    If ``--weights`` come from a run of the same network, take them from that run, unless flags say otherwise. Warn
+    where the flags do not match the model that the run starts from."""
+    plan = _plan_from_flags(config, sizes)
+    start = find_start(config)
+    if start is None or not start.blueprint:
         return plan
-    is_smooth = bool(then.get("smooth_layers"))
-    if is_smooth != config.smooth_layers and (config.weights or not is_smooth):
-        warn_unmatched(f"it was trained {'with' if is_smooth else 'without'} --smooth_layers")
+    earlier = start.blueprint
+    _warn_of_other_smoothness(config, earlier)
+
     if find_meaning_of_weights(config) is None:  # run.model is its own network
-        if config.trainable == "lora" and then.get("lora_rank", config.lora_rank) != config.lora_rank:
-            warn_unmatched(f"its LoRA matrices keep their rank {then['lora_rank']}")
+        if config.trainable == "lora" and earlier.get("lora_rank", config.lora_rank) != config.lora_rank:
+            warn_unmatched(f"its LoRA matrices keep their rank {earlier['lora_rank']}")
         return plan
-    if then["model"] != name and not all(one.startswith("hf:") for one in (name, then["model"])):
-        if has_lasting_name(name) and has_lasting_name(then["model"]):  # the name of an object says nothing
-            warn_unmatched(f"its network is {then['model']}, not {name}")
-        return plan
-    old, plan["options"] = then.get("sizes", {}), then.get("options", {}) | plan["options"]
-    if sizes.get("heads", 0) != old.get("heads", 0) and "heads" in sizes:
-        warn_unmatched(f"it was trained with --heads {old.get('heads', 'at its default')}")
-    return plan | {"rules": then["rules"], "sizes": old | {k: v for k, v in sizes.items() if k != "is_frozen"}}
+
+    name, earlier_name = plan["model"], earlier["model"]
+    are_both_from_hub = name.startswith("hf:") and earlier_name.startswith("hf:")
+    if name == earlier_name or are_both_from_hub:
+        return _inherit_settings(plan, earlier)
+    if has_lasting_name(name) and has_lasting_name(earlier_name):  # the name of an object says nothing
+        warn_unmatched(f"its network is {earlier_name}, not {name}")
+    return plan
+
+
+def _plan_from_flags(config: Config, sizes: Mapping[str, int]) -> dict[str, Any]:
+    """Return the plan of a network that starts from no earlier run."""
+    options = select_taken(config.option, list_takers(networks=[config.model])) if config.option else ()
+    return {
+        "model": short(config.model) if is_own(config.model) else config.model,
+        "rules": int(config.rules_in_force),
+        "sizes": dict(sizes),
+        "options": parse_options(options),
+    }
+
+
+def _warn_of_other_smoothness(config: Config, earlier: Mapping[str, Any]) -> None:
+    """Warn if ``--smooth_layers`` differs from the earlier run. A smooth ``run.model`` needs no flag to stay smooth."""
+    was_smooth = bool(earlier.get("smooth_layers"))
+    if config.smooth_layers and not was_smooth:
+        warn_unmatched("it was trained without --smooth_layers")
+    elif was_smooth and not config.smooth_layers and config.weights:
+        warn_unmatched("it was trained with --smooth_layers")
+
+
+def _inherit_settings(plan: dict[str, Any], earlier: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a plan with the rules of an earlier run, and with its sizes and options where the plan sets none."""
+    earlier_sizes = earlier.get("sizes", {})
+    sizes = {name: size for name, size in plan["sizes"].items() if name != "is_frozen"}
+    if "heads" in sizes and sizes["heads"] != earlier_sizes.get("heads", 0):
+        warn_unmatched(f"it was trained with --heads {earlier_sizes.get('heads', 'at its default')}")
+    return plan | {
+        "rules": earlier["rules"],
+        "sizes": earlier_sizes | sizes,
+        "options": earlier.get("options", {}) | plan["options"],
+    }
 
 
 def find_continued_blueprint(config: Config) -> dict[str, Any]:

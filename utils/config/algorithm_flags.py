@@ -52,8 +52,11 @@ IN_EPOCHS = When(
 KEEPS = When(lambda c: has_flags_of(c, *SERVERS, "fedasync"), "it needs --protocol fedavg, fedprox or fedasync")
 MOMENTUM = When(lambda c: c.momentum > 0 or c.optimizer not in ("sgd", "nesterov"), "--momentum is 0")
 FINETUNED = When(lambda c: c.finetune > 0, "it needs --finetune EPOCHS")
-CHOCO, DILOCO, ASYNC = only("protocol", "choco"), only("protocol", "diloco"), only("protocol", "fedasync")
-SERVER, CHAINED = only("protocol", *SERVERS), only("protocol", "chained")
+CHOCO = only("protocol", "choco")
+DILOCO = only("protocol", "diloco")
+ASYNC = only("protocol", "fedasync")
+SERVER = only("protocol", *SERVERS)
+CHAINED = only("protocol", "chained")
 
 
 @flag_group("algorithm")

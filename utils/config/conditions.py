@@ -118,9 +118,13 @@ def check_options(c: Any, words: Iterable[str], later: Iterable[str] = ()) -> No
 
 def refuse_option(c: Any, name: str, takers: Takers, given: str = "--option") -> UsageError:
     """Return the error for an option that nobody declares, with the option or flag that may be meant."""
-    near = nearest(name, [known for names in takers.values() for known in names])
-    flag = nearest(name, [field.name for field in dataclasses.fields(c)], 0.85)
-    hint = f" Did you mean '{near}'?" if near else f" Did you mean the flag --{flag}?" if flag else ""
+    similar_option = nearest(name, [option for options in takers.values() for option in options])
+    similar_flag = nearest(name, [field.name for field in dataclasses.fields(c)], 0.85)
+    hint = ""
+    if similar_option:
+        hint = f" Did you mean '{similar_option}'?"
+    elif similar_flag:
+        hint = f" Did you mean the flag --{similar_flag}?"
     listed = "; ".join(f"{taker} takes {', '.join(names) or 'none'}" for taker, names in takers.items())
     return UsageError(
         f"nothing takes {given} {name}.{hint} Options are keyword arguments of your own algorithm, network or scoring "
