@@ -106,7 +106,7 @@ def clean_labels(config: PruningConfig, action: str) -> dict[str, Any]:
     check = check_labels(stage1)
     publish_check(check, config.plots)
     if count_suspects(check) or RunFolder(stage1.folder).is_seed:  # a comparison over seeds needs every seed
-        results["comparison"] = retrain_cleaned(check, action)
+        results["comparison"] = retrain_cleaned(stage1, check, action)
         print(sentences.describe_comparison(results["comparison"]))
     else:
         print("no training label is called wrong, so there is nothing to train again")

@@ -24,7 +24,7 @@ from decentralized.utils.process.command import command, leave
 
 TEAM = "team.json"
 OF_SIMULATION = ("results_dir", "run_name", "device", "threads", "deterministic", "quiet")  # flags of main.py
-OF_OWNER = ("dataset_path", *OF_SIMULATION, "checkpoint_every", "plots", "compare_alone")
+OF_OWNER = ("dataset_path", *OF_SIMULATION, "checkpoint_every", "plots", "compare_alone", "log")
 OF_TEAM = (  # those that --help shows
     "model pretrained weights trainable protocol mode local_steps epochs batch_size lr optimizer class_weights seed "
     "val_fraction image_size label_column label_kind ignore_columns category_columns missing_values text_column "

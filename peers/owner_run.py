@@ -22,24 +22,26 @@ from decentralized.peers.exchange.peer_fleet import PeerFleet
 from decentralized.peers.exchange.pools import LARGEST_RECORD, Disagreement, LinkedPool
 from decentralized.peers.exchange.post import AGREE, FINISH, Post
 from decentralized.peers.learning import own_results
-from decentralized.peers.learning.own_rounds import count_rounds, measure_own_model, train_rounds
+from decentralized.peers.learning.own_rounds import Owner
 from decentralized.peers.learning.team_job import TeamJob, build_team_job, check_undirected
-from decentralized.peers.learning.team_result import finish_run
-from decentralized.peers.learning.team_ridge import add_sums, solve_together
+from decentralized.peers.learning.team_result import Ending, finish_run
 from decentralized.peers.learning.team_scores import score_own_samples
 from decentralized.peers.links.network_links import NetworkLinks, describe_routes
 from decentralized.peers.links.owner_keys import Key
 from decentralized.peers.owner_state import OwnerState, read_state
 from decentralized.peers.team_file import Team, check_gossip, configure_owner, describe_team
+from decentralized.training.measuring.observers import check_logs
+from decentralized.training.measuring.run_end import FinalModels
 from decentralized.training.protocols import check_differentiable, find_derivative_obstacle, load_protocol
 from decentralized.training.storage.described_columns import say_columns, write_columns
+from decentralized.training.trainer import Trainer
 from decentralized.utils.config import Config
 from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError, show_text
 from decentralized.utils.process.lock import locked
 from decentralized.utils.process.progress import say
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import MetricsLog, read_result, write_json
+from decentralized.utils.stored.run_files import read_result, write_json
 from decentralized.utils.stored.tensor_files import Unfinished
 
 
@@ -67,6 +69,7 @@ def read_owner(team: Team, choices: Choices) -> tuple[Config, OwnSamples]:
     if choices.dataset_path is None:
         raise UsageError("give your own data with --dataset_path: a folder of images, a table, or texts.")
     config = configure_owner(team, choices.code, dataset_path=choices.dataset_path, **choices.flags)
+    check_logs(config)
     return config, read_own_samples(config, team.terms.classes)
 
 
@@ -205,38 +208,56 @@ class OwnerRun:
 
     def train(self) -> None:
         """Make the remaining rounds, finish with the others, and write the results, unless all that is done."""
-        job, stage, absent = self.job, self.run.stage1, [self.team.names[k] for k in self.state.without]
-        self.post.enter(FINISH)
-        is_past = self.post.journal.position.phase > self.post.place.phase
-        if stage.is_finished and (is_past or read_result(stage)["team"]["without"] == absent):
+        if self._has_ended():
             return
-        if not stage.has_run:
-            own_results.write_record(job, self.run, self.team.names, self.team.fingerprint)
-        seconds = self._reach_end()
-        ending = finish_run(job, self.fleet, self.pool)
-        own_results.check_own_labels(
-            job, self.run, ending.model_1D, None if self.has_steps else add_sums(job, self.pool)
+        trainer = self._make_trainer()
+        with trainer.open():
+            trainer.run()
+            ending = finish_run(self.job, self.fleet, self.pool)
+            own_results.check_own_labels(trainer, ending.model_1D, self.pool)
+            team_result = self._describe_team_result(ending, trainer.has_consensus)
+            if self.job.config.compare_alone is not False:
+                team_result |= own_results.train_alone(self.job, self.run, ending.model_1D)
+            models = FinalModels(ending.model_1D, worker=None if trainer.has_consensus else self.post.me)
+            trainer.finish(models, {"team": team_result, "bytes": team_result["sent_bytes"]})
+
+    def _has_ended(self) -> bool:
+        """Return whether the results are written, and no owner has been given up since that they should leave out."""
+        self.post.enter(FINISH)
+        if not self.run.stage1.is_finished:
+            return False
+        has_begun_scores = self.post.journal.position.phase > self.post.place.phase
+        return has_begun_scores or read_result(self.run.stage1)["team"]["without"] == self._name_absent_owners()
+
+    def _name_absent_owners(self) -> list[str]:
+        return [self.team.names[k] for k in self.state.without]
+
+    def _make_trainer(self) -> Trainer:
+        """Return the trainer of this owner. A finished run is opened as unfinished: ``--without`` ends it anew."""
+        team_note = {"fingerprint": self.team.fingerprint, "owner": self.state.owner}
+        return Trainer(
+            self.job,
+            self.run.stage1.path,
+            snapshots=self.is_scored,
+            notes={"owners": self.team.names, "team": team_note},
+            participants=Owner(self.fleet, self.pool, self.is_scored),
+            is_finished=False,
         )
-        record = {
-            "owner": self.state.owner, "owners": self.team.names, "without": absent, "absences": ending.absences,
-            "is_common": load_protocol(job.config).has_consensus(job), "is_scored": self.is_scored,
-            "value": ending.team_value, "test_samples": sum(job.outlines[k].test for k in self.pool.present),
+
+    def _describe_team_result(self, ending: Ending, is_common: bool) -> dict[str, Any]:
+        """Return what summary.json says under ``team``."""
+        return {
+            "owner": self.state.owner,
+            "owners": self.team.names,
+            "without": self._name_absent_owners(),
+            "absences": ending.absences,
+            "is_common": is_common,
+            "is_scored": self.is_scored,
+            "value": ending.team_value,
+            "test_samples": sum(self.job.outlines[k].test for k in self.pool.present),
             "sent_bytes": self.state.sent_bytes + self.links.sent_bytes,
             "received_bytes": self.state.received_bytes + self.links.received_bytes,
-        }  # fmt: skip
-        if job.config.compare_alone is not False:
-            record |= own_results.train_alone(job, self.run, ending.model_1D)
-        own_results.write_result(job, self.run, ending, seconds, record)
-
-    def _reach_end(self) -> float:
-        """Bring the fleet to the end of the training, and return the seconds that this has taken."""
-        if self.has_steps:
-            return train_rounds(self.job, self.fleet, self.run.stage1, self.is_scored)
-        self.fleet.rows_RD.copy_(solve_together(self.job, self.pool))
-        log = MetricsLog(self.run.stage1.metrics_path)
-        log.cut_after(-1)
-        log.append(measure_own_model(self.job, self.fleet, 1, count_rounds(self.job), []))
-        return 0.0
+        }
 
     def score(self) -> None:
         """Compute the scores of the own samples with the others, unless they are there. An owner that has some from
@@ -245,11 +266,12 @@ class OwnerRun:
         path, journal = self.run.locate_scores("cascade"), self.post.journal
         unfinished = Unfinished(path.with_name(f"cascade-{len(self.state.without)}.unfinished"))
         if self.state.scored_without != self.state.without:
-            self._reach_end()
+            trainer = self._make_trainer()
+            with trainer.open():  # at the last checkpoint; rounds are repeated only where that is lost
+                trainer.run()
             scores_n = score_own_samples(self.job, self.fleet, self.pool, self.run.stage1.path, unfinished)
             if self.state.scored_without is None:
-                absent = [self.team.names[k] for k in self.state.without]
-                own_results.write_own_scores(self.job, self.run, scores_n, absent)
+                own_results.write_own_scores(self.job, self.run, scores_n, self._name_absent_owners())
             self.state.scored_without = self.state.without
             self.state.save(self.run.path)
         elif not path.is_dir():

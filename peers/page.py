@@ -168,7 +168,7 @@ def draw_curves(run: RunFolder, own: Result) -> list[Panel]:
     logs = {"together": read_metrics(run.stage1)} | (
         {"alone": read_metrics(run.alone)} if run.alone.is_finished else {}
     )
-    if len(logs["together"]) < 2:
+    if len(logs["together"]) < 3:  # ridge has only its start and its solution
         return []
 
     def read_curve(name: str, key: str) -> Line:

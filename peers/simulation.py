@@ -20,13 +20,13 @@ from decentralized.peers.exchange.pools import LocalPool
 from decentralized.peers.learning.own_rounds import count_rounds
 from decentralized.peers.learning.team_job import TeamJob, build_team_job
 from decentralized.peers.learning.team_result import Ending, finish_run
-from decentralized.peers.learning.team_ridge import solve_together
+from decentralized.peers.learning.team_ridge import load_team_protocol
 from decentralized.peers.learning.team_scores import score_own_samples
 from decentralized.peers.owner_run import Choices, read_owner
 from decentralized.peers.team_file import Team
 from decentralized.training.measuring.final_result import write_model
 from decentralized.training.measuring.round_losses import list_mean_loss
-from decentralized.training.protocols import find_derivative_obstacle, load_protocol
+from decentralized.training.protocols import find_derivative_obstacle
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import bar, say
 from decentralized.utils.stored.folder_reader import RunFolder
@@ -64,14 +64,12 @@ def simulate_team(team: Team, paths: Sequence[str], choices: Choices) -> Simulat
     )
     for note in (*skipped, *job.dataset.notes):
         say(note)
-    fleet, protocol = job.make_fleet(), load_protocol(job.config)
-    if protocol.has_steps:
-        with bar(count_rounds(job), f"{job.config.protocol}, simulated", "round", job.config.quiet) as ticks:
-            for event in itertools.islice(protocol.run(fleet, job), count_rounds(job)):
-                list_mean_loss(event)  # refuses one that is not finite
-                ticks.update()
-    else:
-        fleet.rows_RD.copy_(solve_together(job, pool))
+    fleet = job.make_fleet()
+    rounds = count_rounds(job)
+    with bar(rounds, f"{job.config.protocol}, simulated", "round", job.config.quiet) as ticks:
+        for event in itertools.islice(load_team_protocol(job, pool).run(fleet, job), rounds):
+            list_mean_loss(event)  # refuses a loss that is not finite
+            ticks.update()
     ending = finish_run(job, fleet, pool)
     is_scored = team.terms.has_scores and find_derivative_obstacle(job.config) is None
     return Simulation(job, fleet, ending, score_own_samples(job, fleet, pool) if is_scored else None)

@@ -5,8 +5,10 @@ results/<run_name>/alone/    an ordinary run with --protocol local, beside stage
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import warnings
+from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -16,7 +18,7 @@ from decentralized.training.runner import train_run
 from decentralized.training.storage.stored_run import read_run_record
 from decentralized.utils.config import Config
 from decentralized.utils.config.conditions import drop_unused_options
-from decentralized.utils.errors import UsageError
+from decentralized.utils.errors import ConstantAnswerWarning, UsageError
 from decentralized.utils.process.progress import within
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.workers.parallel import distributed
@@ -41,12 +43,19 @@ def train_baselines(config: Config, summary: dict[str, Any], run_dirs: list[Path
             epochs=summary["epochs"], max_rounds=None, restarts=tuple(stored["config"].get("restarts", ())),
             rules=Execution(**stored["execution"]).rules,
         )  # fmt: skip
-        try:
-            with within("each worker alone"), warnings.catch_warnings():
-                warnings.filterwarnings("ignore", "the model always gives")  # as a worker with one class does
-                train_run(drop_unused_options(alone), RunFolder(run_dir).parent.alone.path)
-        except UsageError as error:
-            warnings.warn(f"the baseline, each worker alone, was not trained: {error}", stacklevel=2)
+        with guard_baseline("each worker alone"), within("each worker alone"):
+            train_run(drop_unused_options(alone), RunFolder(run_dir).parent.alone.path)
+
+
+@contextlib.contextmanager
+def guard_baseline(name: str) -> Iterator[None]:
+    """Turn the failure of a baseline into a warning, so that the run which it is compared with is not lost."""
+    try:
+        with warnings.catch_warnings():
+            warnings.simplefilter("ignore", ConstantAnswerWarning)  # as a worker with one class causes it
+            yield
+    except UsageError as error:
+        warnings.warn(f"the baseline, {name}, was not trained: {error}", stacklevel=2)
 
 
 def read_baseline(folder: Path) -> float | None:

@@ -10,6 +10,7 @@ import torch
 from scipy.special import softmax
 from torch import Tensor
 
+from decentralized.training.labels.checked_run import prepare_check
 from decentralized.training.labels.model_outputs import collect_outputs
 from decentralized.training.scoring.stage1 import Stage1
 from decentralized.utils.random import numpy_rng
@@ -20,7 +21,8 @@ STRATA = 50  # as in the paper
 def measure_margins(stage1: Stage1) -> np.ndarray:
     """Return the area under the margin [n]: by how much the label leads the next class, in the mean of training."""
     ids_m, labels_n = stage1.job.train_ids.numpy(), stage1.job.dataset.targets_n.numpy()
-    probabilities_SmC = softmax(collect_outputs(stage1.read_finished_run(), has_test=False)[:, : len(ids_m)], 2)
+    run = prepare_check(stage1.read_finished_run())
+    probabilities_SmC = softmax(collect_outputs(run, has_test=False)[:, : len(ids_m)], 2)
     is_label_mC = labels_n[ids_m, None] == np.arange(probabilities_SmC.shape[2])
     margins_n = np.zeros(len(labels_n))
     margins_n[ids_m] = (probabilities_SmC[:, is_label_mC] - np.where(is_label_mC, 0, probabilities_SmC).max(2)).mean(0)

@@ -233,7 +233,7 @@ class Run:
         suggested labels (relabel), and return that run; ``verdict`` compares it with this one."""
         with self._configured({**flags, "wrong_labels": str(action)}) as config:
             stage1 = open_finished_run(config)
-            record = retrain_cleaned(check_labels(stage1), action)
+            record = retrain_cleaned(stage1, check_labels(stage1), action)
         return Run(stage1.folder / record["runs"]["stage2"][0], self._data, record["verdict"])
 
     # ---- scores -----------------------------------------------------------------------------------

@@ -36,11 +36,14 @@ class Route:
 
 class PeerFleet(ShardedFleet):
     """Hold the row of the owner of a ``post``. ``may_skip``: absent neighbours may be left out of an average.
-    ``left_out``: the rounds in which each one was."""
+    ``left_out``: the rounds in which each one was. ``sent_rows``: those of all products so far."""
 
     def __init__(self, *arguments: Any, post: Post, may_skip: bool = False, **options: Any):
         super().__init__(*arguments, **options, among=Group(post.me, len(post.names)))
-        self.post, self.may_skip, self.uncounted = post, may_skip, post.without
+        self.post = post
+        self.may_skip = may_skip
+        self.uncounted = post.without
+        self.sent_rows = 0
         self.left_out: dict[int, set[int]] = {}
 
     @property
@@ -77,6 +80,9 @@ class PeerFleet(ShardedFleet):
 
         result, left_out = self._exchange_rows(route, matrix.shape[1], source, multiply, may_skip=self.may_skip)
         target.copy_(result.view(target.shape))
+        sent_rows = sum(len(rows) for k, rows in route.sends.items() if k not in self.post.without)
+        self.sent_rows += sent_rows
+        self.crossed_bytes += sent_rows * source.shape[1] * source.element_size()
         for k in left_out:
             self.left_out.setdefault(k, set()).add(r)
 

@@ -1,27 +1,32 @@
-"""The rounds of a real owner: from its last checkpoint, with its curve on its own validation samples.
+"""A real owner as the trainer sees it: one worker here, and the others behind its post.
 
 Checkpoints need no coordination. After a restart an owner repeats its local steps with results from its journal, and
-nobody else goes back.
+no other owner goes back.
 """
 
 from __future__ import annotations
 
-import time
+import dataclasses
 from collections.abc import Iterator
+from functools import partial
+from pathlib import Path
 from typing import Any
 
+import torch
+from torch import Tensor
+
 from decentralized.peers.exchange.peer_fleet import PeerFleet
+from decentralized.peers.exchange.pools import Pool
 from decentralized.peers.exchange.post import TRAIN
+from decentralized.peers.learning import legacy
+from decentralized.peers.learning.team_ridge import load_team_protocol
 from decentralized.peers.links.messages import Place
 from decentralized.training.core.prepared_job import Job
-from decentralized.training.measuring.evaluation_plan import FEWEST_TIMES, plan_evaluations
-from decentralized.training.protocols import Round, load_protocol
-from decentralized.training.storage import checkpoint, kept_models
-from decentralized.training.trainer import SECONDS_BETWEEN_CHECKPOINTS
-from decentralized.utils.process.progress import bar
+from decentralized.training.participants import Participants
+from decentralized.training.protocols import Protocol, Round, load_protocol
+from decentralized.training.storage import checkpoint
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import MetricsLog
-from decentralized.workers.evaluation import evaluate_rows
+from decentralized.workers.fleet import Fleet
 
 
 def count_rounds(job: Job) -> int:
@@ -31,66 +36,69 @@ def count_rounds(job: Job) -> int:
     return min(rounds, job.config.max_rounds or rounds)
 
 
-def train_rounds(job: Job, fleet: PeerFleet, stage: RunFolder, is_scored: bool) -> float:
-    """Bring the fleet to the end of the run, and return the seconds that this has taken so far, waiting included.
-    ``is_scored``: the whole journal is kept, and the states that scoring replays from."""
-    config, rounds, digest = job.config, count_rounds(job), job.identity["digest"]
-    load_protocol(config).start(fleet, job)
-    done, seconds, log = 0, 0.0, MetricsLog(stage.metrics_path)
-    if (found := checkpoint.latest(stage.checkpoints_path, digest)) is not None:
-        checkpoint.restore(fleet, found.tensors)
-        done, seconds = found.round, found.state["seconds"]
-        fleet.left_out = {int(k): set(left_out) for k, left_out in found.state["left_out"].items()}
-    log.cut_after(done if found else -1)
-    if not found:
-        log.append(measure_own_model(job, fleet, 0, rounds, []))
-    every = plan_evaluations(job, rounds, 0, config.eval_every, fewest=FEWEST_TIMES).every
-    kept_rounds, losses = kept_models.plan_kept_rounds(job, stage.path, rounds), []
-    begun, saved = time.monotonic() - seconds, time.monotonic()
-    with bar(rounds, f"{config.protocol}, {config.num_workers} owners", "round", config.quiet, done) as ticks:
-        for event in make_rounds(job, fleet, done, rounds):
-            done, me, seconds = event.done, fleet.post.me, time.monotonic() - begun
-            losses += [event.train_loss_R[me].item()] * bool(event.trained_R[me])
-            if done % every == 0 or done == rounds:
-                log.append(measure_own_model(job, fleet, done, rounds, losses) | {"lr": event.lr, "seconds": seconds})
-                losses = []
-            if done in kept_rounds:
-                kept_models.write_model(job, stage.path, done, fleet.rows_RD)
-            if is_scored and done % checkpoint.snapshot_interval(rounds) == 0 and done < rounds:
-                state = checkpoint.Checkpoint(done, checkpoint.snapshot(fleet), {}, digest)
-                checkpoint.write(stage.trajectory_path, state, keep=None)
-            is_late = time.monotonic() - saved > SECONDS_BETWEEN_CHECKPOINTS
-            if done == rounds or (done % config.checkpoint_every == 0 if config.checkpoint_every else is_late):
-                save_checkpoint(job, fleet, stage, done, seconds, is_scored)
-                saved = time.monotonic()
-            ticks.update()
-    return seconds
+class Owner(Participants):
+    """A real owner. It leads in its own folder, and meets the others only in the exchanges of its fleet and its pool.
 
+    ``is_scored``: the whole journal is kept, because scoring replays it."""
 
-def make_rounds(job: Job, fleet: PeerFleet, first: int, stop: int) -> Iterator[Round]:
-    """Yield the rounds of the algorithm, each with a name for its exchanges."""
-    events = load_protocol(job.config).run(fleet, job, first)
-    for r in range(first, stop):
-        fleet.enter_round(r)
-        fleet.watch = lambda r=r: fleet.enter_round(r, is_end=True)  # type: ignore[misc]
-        yield next(events)
+    sees_all_workers = False
+    can_finish_round = False  # a neighbour may be silent for any time
+    keeps_journal = True
 
+    def __init__(self, fleet: PeerFleet, pool: Pool, is_scored: bool):
+        self.fleet = fleet
+        self.pool = pool
+        self.is_scored = is_scored
+        self.me = fleet.post.me
 
-def measure_own_model(job: Job, fleet: PeerFleet, done: int, rounds: int, losses: list[float]) -> dict[str, Any]:
-    """Return a line of metrics.jsonl, for the owner's model on its own validation samples."""
-    found = {
-        name: one.item() for name, one in evaluate_rows(job.engine, fleet.rows_RD, job.samples, job.val_ids).items()
-    }
-    line: dict[str, Any] = {"round": done, "epoch": job.config.epochs * done / rounds, "lr": 0.0}
-    line |= {"seconds": 0.0, "train_loss": sum(losses) / len(losses) if losses else None}
-    return line | {f"val_{name}": value for name, value in found.items()}
+    def load_protocol(self, job: Job) -> Protocol:
+        """Return the algorithm as a team carries it out."""
+        return load_team_protocol(job, self.pool)
 
+    def make_fleet(self, job: Job) -> Fleet:
+        """Return the fleet that has this owner's row."""
+        return self.fleet
 
-def save_checkpoint(job: Job, fleet: PeerFleet, stage: RunFolder, done: int, seconds: float, is_scored: bool) -> None:
-    """Write a checkpoint. A run that is not scored needs its journal only from the older of its two checkpoints."""
-    state = {"seconds": seconds, "left_out": {k: sorted(rounds) for k, rounds in fleet.left_out.items()}}
-    found = checkpoint.Checkpoint(done, checkpoint.snapshot(fleet), state, job.identity["digest"])
-    checkpoint.write(stage.checkpoints_path, found)
-    stored = checkpoint.stored(stage.checkpoints_path)
-    if not is_scored and len(stored) > 1:
-        fleet.post.journal.delete_before(Place(TRAIN, 2 * checkpoint.round_of(stored[0]), 0))
+    def list_shards(self, job: Job) -> list[Tensor]:
+        """Return the own shard, and an empty shard for every other owner."""
+        return [shard if k == self.me else shard[:0] for k, shard in enumerate(job.shards)]
+
+    def introduce_run(self, job: Job, rounds: int, run_dir: Path) -> None:
+        """Print nothing: the owner has been told what the team has agreed on."""
+
+    def run_rounds(self, protocol: Protocol, fleet: Fleet, job: Job, first: int) -> Iterator[Round]:
+        """Give the exchanges of each round their place, and yield this owner's own loss and costs."""
+        events = protocol.run(fleet, job, first)
+        if not protocol.has_steps:  # the masked sum of ridge has a place, and counts for one owner
+            yield from events
+            return
+        is_own_N = torch.arange(fleet.num_workers) == self.me
+        is_own_N = is_own_N.to(fleet.device)
+        for r in range(first, protocol.rounds(job)):
+            self.fleet.enter_round(r)
+            self.fleet.watch = partial(self.fleet.enter_round, r, is_end=True)
+            rows_before = self.fleet.sent_rows
+            bytes_before = self.fleet.crossed_bytes
+            event = next(events)
+            yield dataclasses.replace(
+                event,
+                trained_R=event.trained_R & is_own_N,
+                messages=self.fleet.sent_rows - rows_before,
+                sent_bytes=self.fleet.crossed_bytes - bytes_before,
+                samples=int(protocol.plan(job, r).steps_N[self.me] * job.batches.sizes_N[self.me]),
+            )
+
+    def record_state(self) -> dict[str, Any]:
+        """Return the rounds in which each neighbour was left out."""
+        return {"left_out": {k: sorted(rounds) for k, rounds in self.fleet.left_out.items()}}
+
+    def restore_state(self, state: dict[str, Any]) -> dict[str, Any]:
+        """Take back the rounds in which each neighbour was left out."""
+        self.fleet.left_out = {int(k): set(rounds) for k, rounds in state["left_out"].items()}
+        return legacy.complete_checkpoint_state(state)
+
+    def notice_checkpoint(self, run_dir: Path) -> None:
+        """Delete the journal before the older of the two checkpoints, unless scoring needs it."""
+        paths = checkpoint.stored(RunFolder(run_dir).checkpoints_path)
+        if not self.is_scored and len(paths) > 1:
+            self.fleet.post.journal.delete_before(Place(TRAIN, 2 * checkpoint.round_of(paths[0]), 0))

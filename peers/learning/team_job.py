@@ -164,18 +164,36 @@ def check_undirected(job: Job, why: str) -> None:
         raise UsageError(f"{why} needs an undirected graph, unlike --mode {job.config.mode}: use ring, grid or all.")
 
 
-def isolate_job(job: TeamJob) -> Job:
-    """Return the job of a real owner that is all by itself, with the same samples, network and settings."""
+def make_baseline_job(job: TeamJob) -> Job:
+    """Return the job of an owner's baseline: it trains alone, with the same samples, network and settings."""
     config = dataclasses.replace(
-        job.config, num_workers=1, protocol="ridge" if job.config.protocol == "ridge" else "local", mode="ring",
-        order="atc", worker_weights="equal", final_average=False, absent_workers=0.0, lost_messages=0.0, restarts=(),
-        max_rounds=None, quiet=True, log=(), tensorboard=False,
-    )  # fmt: skip
+        job.config,
+        num_workers=1,
+        protocol="ridge" if job.config.protocol == "ridge" else "local",
+        mode="ring",
+        order="atc",
+        worker_weights="equal",
+        final_average=False,
+        absent_workers=0.0,
+        lost_messages=0.0,
+        restarts=(),
+        max_rounds=None,
+        quiet=True,
+        log=(),
+        tensorboard=False,
+    )
     config = drop_unused_options(config)
-    fields = {one.name: getattr(job, one.name) for one in dataclasses.fields(Job)}
+    fields = {field.name: getattr(job, field.name) for field in dataclasses.fields(Job)}
     return dataclasses.replace(
-        Job(**fields), config=config, shards=[job.train_ids], whole_N=torch.tensor([len(job.train_ids)]),
+        Job(**fields),
+        config=config,
+        shards=[job.train_ids],
+        whole_N=torch.tensor([len(job.train_ids)]),
         dataset=dataclasses.replace(job.dataset, notes=(), skipped=()),
-        batches=Batches([job.train_ids], config.batch_size, job.batches.seed), optimizer=make_optimizer(config),
-        topology=make_topology(config, job.dataset, None), restarts=[], decisions={}, _kept={},
-    )  # fmt: skip
+        batches=Batches([job.train_ids], config.batch_size, job.batches.seed),
+        optimizer=make_optimizer(config),
+        topology=make_topology(config, job.dataset, None),
+        restarts=[],
+        decisions={},
+        _kept={},
+    )

@@ -5,6 +5,8 @@ Legend: G features and a 1, C outputs, S sums, n samples here, D floats of the l
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 import torch
 from torch import Tensor
 
@@ -12,7 +14,10 @@ from decentralized.peers.exchange.masks import TENSORS
 from decentralized.peers.exchange.pools import Pool
 from decentralized.peers.exchange.post import TRAIN
 from decentralized.peers.learning.team_job import TeamJob
+from decentralized.training.core.prepared_job import Job
+from decentralized.training.protocols import Protocol, Round, load_protocol
 from decentralized.training.protocols.ridge import Ridge, Sums, differentiate_layer, differentiate_sums
+from decentralized.workers.fleet import Fleet
 
 
 def sum_shard(job: TeamJob, ids: Tensor) -> Tensor:
@@ -21,24 +26,61 @@ def sum_shard(job: TeamJob, ids: Tensor) -> Tensor:
     return Sums.of_samples(*Ridge().read_shard(job, ids), weights_n[ids]).flatten()
 
 
+def select_sent_sums(job: Job) -> Tensor:
+    """Return which sums [S] travel: half of Z'Z, since it is symmetric, and all others."""
+    G = job.samples.shape[0] + 1
+    C = job.dataset.task.num_outputs
+    return torch.cat([torch.ones(G, G).triu().flatten(), torch.ones(G * C + C)]).bool()
+
+
 def add_sums(job: TeamJob, pool: Pool) -> Tensor:
-    """Return the sums [S] of all owners' training samples. Half of Z'Z travels, since it is symmetric."""
-    G, C = job.samples.shape[0] + 1, job.dataset.task.num_outputs
-    is_sent_S = torch.cat([torch.ones(G, G).triu().flatten(), torch.ones(G * C + C)]).bool()
+    """Return the sums [S] of all owners' training samples."""
+    is_sent_S = select_sent_sums(job)
     pool.enter(TRAIN)
     parts = [sum_shard(job, share.train_ids)[is_sent_S].numpy() for share in job.shares]
     total_S = torch.zeros(len(is_sent_S), dtype=torch.float64)
     total_S[is_sent_S] = torch.from_numpy(pool.add(parts, TENSORS))
-    gram_GG = Sums.from_vector(total_S, G, C).gram_GG
+    gram_GG = Sums.from_vector(total_S, job.samples.shape[0] + 1, job.dataset.task.num_outputs).gram_GG
     gram_GG += gram_GG.triu(1).T
     return total_S
 
 
-def solve_together(job: TeamJob, pool: Pool) -> Tensor:
-    """Return the last layer [1, D] for the samples of all owners."""
-    row_1D = job.initial_ND[:1].clone()
-    Ridge().solve(job, row_1D, add_sums(job, pool)[None] / len(pool.names))
-    return row_1D
+class TeamRidge(Ridge):
+    """Solve the last layer in one round, from the masked sum of all owners."""
+
+    def __init__(self, pool: Pool):
+        self.pool = pool
+
+    def rounds(self, job: Job) -> int:
+        """Return one, whatever the graph is."""
+        return 1
+
+    def run(self, fleet: Fleet, job: Job, first: int = 0) -> Iterator[Round]:
+        """Give all rows the solution, and yield what one owner has sent for it."""
+        assert isinstance(job, TeamJob)
+        if first > 0:
+            return
+        row_1D = job.initial_ND[:1].clone()
+        self.solve(job, row_1D, add_sums(job, self.pool)[None] / len(self.pool.names))
+        fleet.rows_RD.copy_(row_1D)
+        receivers = len(self.pool.present) - 1
+        no_loss_R = torch.zeros(fleet.num_rows, device=fleet.device)
+        yield Round(
+            done=1,
+            lr=0.0,
+            train_loss_R=no_loss_R,
+            trained_R=no_loss_R.bool(),
+            messages=receivers,
+            seconds=0.0,
+            samples=len(job.train_ids),
+            sent_bytes=receivers * TENSORS.width * int(select_sent_sums(job).sum()),
+        )
+
+
+def load_team_protocol(job: Job, pool: Pool) -> Protocol:
+    """Return the algorithm of a team. Only ridge is carried out otherwise than in a simulation."""
+    protocol = load_protocol(job.config)
+    return protocol if protocol.has_steps else TeamRidge(pool)
 
 
 def differentiate_together(job: TeamJob, total_S: Tensor, gradient_D: Tensor) -> Tensor:

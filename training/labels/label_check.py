@@ -15,6 +15,7 @@ import torch
 from decentralized.data.tasks.task import Task
 from decentralized.training.core.new_labels import KINDS, view_labels
 from decentralized.training.core.prepared_job import Job
+from decentralized.training.labels.checked_run import CheckedRun, prepare_check
 from decentralized.training.labels.equal_samples import find_conflicts, settle_conflicts
 from decentralized.training.labels.label_noise import Judgement, judge_classes, judge_findings
 from decentralized.training.labels.model_outputs import (
@@ -39,7 +40,7 @@ class LabelCheck:
     numbers of test samples. ``worker_m``: -1 outside training. Labels are as the data set has them. ``conflicts``: the
     places of the samples in each group of equal samples whose labels differ."""
 
-    run: FinishedRun
+    run: CheckedRun
     part_m: np.ndarray
     ids_m: np.ndarray
     worker_m: np.ndarray
@@ -79,6 +80,11 @@ class LabelCheck:
 
 
 def check_labels(run: FinishedRun, has_test: bool = True) -> LabelCheck:
+    """Judge every label of a simulated run."""
+    return judge_labels(prepare_check(run), has_test)
+
+
+def judge_labels(run: CheckedRun, has_test: bool = True) -> LabelCheck:
     """Judge every label of a run; without ``has_test`` no test sample is read. Raises :class:`UsageError` where there
     are no labels, or too few."""
     job, data = run.job, run.job.dataset
@@ -88,7 +94,7 @@ def check_labels(run: FinishedRun, has_test: bool = True) -> LabelCheck:
     if len(ids_m) < FEWEST_SAMPLES:
         raise UsageError(f"the run has {len(ids_m)} samples, but checking labels needs {FEWEST_SAMPLES}: add more.")
     worker_n = np.full(len(data.targets_n), -1)
-    for k, shard in enumerate(job.shards):
+    for k, shard in enumerate(run.shards):
         worker_n[shard.numpy()] = k
     worker_m = np.concatenate([worker_n[ids[TRAIN]], np.full(len(ids_m) - len(ids[TRAIN]), -1)])
     targets_m = torch.cat([data.targets_n[job.train_ids], data.targets_n[job.val_ids], data.test_targets_m])
@@ -101,12 +107,12 @@ def check_labels(run: FinishedRun, has_test: bool = True) -> LabelCheck:
         judgement = judge_values(outputs_SmC, data.task.encoded(targets_m)[:, 0].numpy(), is_trained_m)
         judgement = restore_unit(judgement, data.task, targets_m)
     else:
-        group_m = np.where(part_m == TRAIN, worker_m, len(job.shards) + part_m - VAL)
+        group_m = np.where(part_m == TRAIN, worker_m, len(run.shards) + part_m - VAL)
         judge = partial(judge_classes, has_batches=has_misfiled_labels) if data.task.one_class else judge_findings
         judgement = judge(outputs_SmC, labels_m, is_trained_m, group_m, read_rows(job, has_test))
         if is_solved(job) and judgement.is_wrong_m.any():  # wrong labels also spoil the outputs for other samples
             trust_m = 1 - judgement.expected_m * judgement.is_wrong_m
-            outputs_SmC = leave_one_out(job, trust_m, has_test)[None].float().numpy()
+            outputs_SmC = leave_one_out(job, trust_m, has_test, run.other_sums_S)[None].float().numpy()
             judgement = judge(outputs_SmC, labels_m, is_trained_m, group_m)
     conflicts = []
     if has_misfiled_labels:

@@ -49,6 +49,8 @@ def tabulate_labels(check: LabelCheck, classes: Sequence[Any] | None = None) -> 
 def name_owners(check: LabelCheck) -> pd.Series:
     """Return the owner of each sample where the data name owners, and else the worker of each training sample."""
     data = check.run.job.dataset
+    if check.run.owner is not None:
+        return pd.Series([check.run.owner] * len(check.ids_m))
     if data.owners is None:
         return pd.Series(check.worker_m, dtype="Int64").mask(check.worker_m < 0)
     owner_k = np.asarray(data.owners.owner_n)[check.ids_m[check.part_m != TEST]]

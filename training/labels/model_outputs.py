@@ -16,8 +16,8 @@ from torch import Tensor
 from decentralized.data.core.batches import Samples
 from decentralized.data.duplicates import find_copies
 from decentralized.training.core.prepared_job import Job
+from decentralized.training.labels.checked_run import CheckedRun
 from decentralized.training.labels.ridge_twins import leave_twins_out
-from decentralized.training.measuring.evaluation_plan import evenly_spread
 from decentralized.training.protocols import load_protocol
 from decentralized.training.protocols.ridge import (
     Ridge,
@@ -27,27 +27,23 @@ from decentralized.training.protocols.ridge import (
     solve_ridge,
     standardize_sums,
 )
-from decentralized.training.scoring.stage1 import FinishedRun, has_rows
-from decentralized.training.storage import checkpoint
-from decentralized.training.storage.kept_models import choose_rounds, read_model
-from decentralized.training.storage.legacy import rename_first_tensors
+from decentralized.training.scoring.stage1 import has_rows
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.machine import memory
 from decentralized.utils.process.progress import bar
 from decentralized.workers.evaluation import compute_outputs
-from decentralized.workers.fleet import Fleet
 
-MOST_MODELS = 16  # of workers that never average theirs, whose mean output stands for the run
 COPIES = 5  # of all outputs, at most, while labels are judged
 SHARE_OF_MEMORY = 0.6
-OTHER_SUMS = "sums of other owners"  # under which a job keeps them, where it has only one owner's samples
 PIECE = 8192  # samples whose features are in float64 at once
 
 
 def list_parts(job: Job, has_test: bool = True) -> list[tuple[Samples, Tensor]]:
     """Return the samples and the ids for training, validation and testing."""
     parts = [(job.samples, job.train_ids), (job.samples, job.val_ids)]
-    return parts + [(job.test_samples, torch.arange(len(job.dataset.test_targets_m)))] * has_test
+    if has_test:
+        parts.append((job.test_samples, torch.arange(len(job.dataset.test_targets_m))))
+    return parts
 
 
 def read_copy_groups(job: Job, has_test: bool = True, is_exact: bool = False) -> np.ndarray:
@@ -68,61 +64,34 @@ def is_solved(job: Job) -> bool:
     return isinstance(load_protocol(job.config), Ridge)
 
 
-def collect_outputs(run: FinishedRun, has_test: bool = True) -> np.ndarray:
+def collect_outputs(run: CheckedRun, has_test: bool = True) -> np.ndarray:
     """Return the outputs [S, m, C] in float32. Raises :class:`UsageError` where they are not finite, or too many."""
-    job, parts, rounds = run.job, list_parts(run.job, has_test), choose_rounds(run.summary["rounds"])
+    job = run.job
     if is_solved(job):
-        return leave_one_out(job, has_test=has_test)[None].float().numpy()
+        return leave_one_out(job, has_test=has_test, other_sums_S=run.other_sums_S)[None].float().numpy()
+    parts = list_parts(job, has_test)
     m, C = sum(len(ids) for _, ids in parts), job.dataset.task.num_outputs
-    if COPIES * 4 * len(rounds) * m * C > SHARE_OF_MEMORY * memory():
+    if COPIES * 4 * run.moments * m * C > SHARE_OF_MEMORY * memory():
         raise UsageError(
             f"{C:,} outputs of {m:,} samples do not fit into the memory: check a run with a smaller --max_train."
         )
-    outputs_SmC = np.empty((len(rounds), m, C), np.float32)
-    with bar(len(rounds), "checking labels", "model", job.config.quiet) as ticks:
-        for outputs_mC, rows_RD in zip(outputs_SmC, find_models(run, rounds), strict=True):
+    outputs_SmC = np.empty((run.moments, m, C), np.float32)
+    with bar(run.moments, "checking labels", "model", job.config.quiet) as ticks:
+        for outputs_mC, rows_RD in zip(outputs_SmC, run.read_models(), strict=True):
             of_parts = [compute_outputs(job.engine, rows_RD, samples, ids).float().mean(0) for samples, ids in parts]
             outputs_mC[:] = torch.cat(of_parts).cpu().numpy()
             ticks.update(1)
     if not np.isfinite(outputs_SmC).all():
-        raise UsageError(f"the outputs of {run.run_dir} are not finite: train with a smaller --lr, and check that run.")
+        raise UsageError(f"the outputs of {run.folder} are not finite: train with a smaller --lr, and check that run.")
     return outputs_SmC
 
 
-def find_models(run: FinishedRun, rounds: list[int]) -> Iterator[Tensor]:
-    """Yield the models [R, D] after these rounds, the last of which is the run's: kept ones, or else by replay."""
-    job, protocol = run.job, load_protocol(run.job.config)
-    fleet = job.make_fleet()
-    protocol.start(fleet, job)
-    missing = [done for done in rounds[:-1] if read_model(job, run.run_dir, done) is None]
-    replay = protocol.run(fleet, job)
-    with bar(max(missing, default=0), "replaying the training", "round", job.config.quiet or not missing) as ticks:
-        for done in rounds[:-1]:
-            if (model_1D := read_model(job, run.run_dir, done)) is not None:
-                yield model_1D
-                continue
-            for event in replay:
-                ticks.update(1)
-                if event.done == done:
-                    break
-            yield select_models(job, fleet)
-    checkpoint.restore(fleet, rename_first_tensors(run.final.tensors))
-    fleet.isolated = set(run.final.state.get("isolated", ()))
-    yield select_models(job, fleet)
-
-
-def select_models(job: Job, fleet: Fleet) -> Tensor:
-    """Return the run's model [1, D], or those of some workers [R, D] where their average is no model."""
-    protocol = load_protocol(job.config)
-    fleet.restack()
-    if protocol.has_consensus(job):
-        return protocol.model(fleet)
-    return fleet.rows_RD[evenly_spread(fleet.counted().nonzero()[:, 0], MOST_MODELS).to(fleet.device)]
-
-
-def leave_one_out(job: Job, trust_m: np.ndarray | None = None, has_test: bool = True) -> Tensor:
+def leave_one_out(
+    job: Job, trust_m: np.ndarray | None = None, has_test: bool = True, other_sums_S: Tensor | None = None
+) -> Tensor:
     """Return the output [m, C] for each sample of the ridge regression of all others, of any part of the data.
     ``trust_m`` multiplies their weights. The copies of a sample are left out with it (ridge_twins.py).
+    ``other_sums_S``: the sums of other owners' samples.
 
     Without a sample of leverage h its residual is 1 / (1 - h) times as large. That is exact for a fixed penalty and
     scale of the features, and needs the sample and the sums that workers average, no other sample."""
@@ -140,7 +109,7 @@ def leave_one_out(job: Job, trust_m: np.ndarray | None = None, has_test: bool = 
                 targets_bC = targets_bC.double().cpu()
                 yield features_bF.double().cpu(), targets_bC.nan_to_num(), weights_b * targets_bC.isfinite().all(1)
 
-    total_S = job.once(OTHER_SUMS, lambda: torch.zeros((), dtype=torch.float64))
+    total_S = torch.zeros((), dtype=torch.float64) if other_sums_S is None else other_sums_S
     for piece in read_pieces():
         total_S = total_S + Sums.of_samples(*piece).flatten()
     sums = Sums.from_vector(total_S, job.samples.shape[0] + 1, C)

@@ -37,6 +37,11 @@ def figures_of(values: Mapping[str, Any]) -> dict[str, float]:
     return found
 
 
+def draw_pictures(trainer: Watched) -> dict[str, Any]:
+    """Return the plots of a run by name. They show all workers, so a real owner has none."""
+    return load(PICTURES, "figures", "pictures")(trainer.run_dir) if trainer.sees_all_workers else {}
+
+
 class TensorBoard(Observer):
     """TensorBoard events, in ``tensorboard`` of the run's directory."""
 
@@ -54,7 +59,7 @@ class TensorBoard(Observer):
     def end(self, summary: dict[str, Any]) -> None:
         metrics = {f"final/{name}": value for name, value in figures_of(summary).items() if "/" not in name}
         self._events.add_hparams(settings_of(self._trainer.config), metrics, run_name=".")
-        for name, figure in load(PICTURES, "figures", "pictures")(self._trainer.run_dir).items():
+        for name, figure in draw_pictures(self._trainer).items():
             self._events.add_figure(name, figure, summary["rounds"])
 
     def close(self) -> None:
@@ -87,7 +92,7 @@ class WeightsAndBiases(Observer):
 
     def end(self, summary: dict[str, Any]) -> None:
         self._run.summary.update(figures_of(summary))
-        for name, figure in load(PICTURES, "figures", "pictures")(self._trainer.run_dir).items():
+        for name, figure in draw_pictures(self._trainer).items():
             self._run.log({name: self._wandb.Image(figure)})
 
     def close(self) -> None:

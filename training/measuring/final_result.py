@@ -21,12 +21,14 @@ from decentralized.training.core.prepared_job import Job
 from decentralized.training.measuring.finetune import finetune
 from decentralized.training.measuring.model_check import check_model_file
 from decentralized.training.measuring.owner_figures import Answers, compute_answers, measure_owners
+from decentralized.training.measuring.run_end import RunEnd
 from decentralized.training.measuring.simple_models import (
     predict_by_simple_forecasts,
     predict_by_simple_models,
     score_balanced_accuracy,
 )
 from decentralized.training.setup.privacy import spent, steps_made
+from decentralized.utils.errors import ConstantAnswerWarning
 from decentralized.utils.statistics import paired_interval
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import write_confusion, write_json, write_predictions
@@ -34,7 +36,6 @@ from decentralized.utils.stored.run_result import Interval
 from decentralized.utils.stored.sentences import describe_constant_answer, describe_model_difference
 from decentralized.workers.engines.row_layout import constants_of
 from decentralized.workers.fleet import Fleet
-from decentralized.workers.parallel import distributed
 
 RESAMPLES = 100  # of the test samples
 FEWEST_TO_COMPARE = 20  # test samples: intervals over fewer are far too narrow
@@ -159,31 +160,30 @@ def mean_of(found: list[dict[str, Any]]) -> dict[str, Any]:
     }  # fmt: skip
 
 
-def save_result(job: Job, fleet: Fleet, model_1D: Tensor, run_dir: Path, summary: dict[str, Any]) -> dict[str, Any]:
-    """Complete the summary and, in the first process, write it, with model.safetensors, predictions.npz and, where
-    there are classes, confusion.npz. Without a consensus no predictions are written, and figures are means over the
-    workers' own models."""
-    has_consensus = summary["has_consensus"]
+def save_result(job: Job, fleet: Fleet, end: RunEnd, run_dir: Path, is_lead: bool = True) -> dict[str, Any]:
+    """Return the summary of a run's end. The leading process writes it, with model.safetensors, predictions.npz and,
+    where there are classes, confusion.npz. Where results are means over the workers' own models, no predictions are
+    written."""
+    summary = end.summarize(job)
+    model_1D = end.models.model_1D
+    is_one_model = not end.models.is_mean_of_workers
     if job.config.finetune:
-        summary["finetune"] = finetune(job, model_1D if has_consensus else fleet.rows_RD)
-    if not has_consensus:
+        summary["finetune"] = finetune(job, model_1D if is_one_model else fleet.rows_RD)
+    if not is_one_model:
         summary |= figures_of_workers(job, fleet)
     if fleet.privacy is not None:
-        summary["privacy"] = spent(job, steps_made(job, summary["rounds_trained"]))
-    if isinstance(fleet, distributed.ShardedFleet):
-        summary["processes"] = distributed.world()
-        summary["crossed_bytes"] = fleet.total_crossed_bytes()
+        summary["privacy"] = spent(job, steps_made(job, end.rounds_trained))
     if fleet.isolated:
         summary["isolated"] = sorted(fleet.isolated)
     if job.byzantine is not None:
         summary["byzantine"] = {"workers": list(job.byzantine.workers), "attack": job.byzantine.attack}
-    if distributed.rank() > 0:
+    if not is_lead:
         return summary
     data, task = job.dataset, job.dataset.task
     targets_m = data.test_targets_m.numpy()
     [answers] = compute_answers(job, fleet, model_1D)
     predicted_m = answers.predicted_m
-    if has_consensus:
+    if is_one_model:
         write_predictions(run_dir, targets_m, predicted_m)
         summary |= measure_answers(task, answers, targets_m) | measure_owners(job, [answers] * len(job.shards), answers)
         if task.hits(predicted_m, targets_m) is None:  # an accuracy's follows from its figure
@@ -195,13 +195,13 @@ def save_result(job: Job, fleet: Fleet, model_1D: Tensor, run_dir: Path, summary
         summary["constant_answer"] = answer
     if (commonest := task.commonest(targets_m)) is not None:
         summary["commonest"] = commonest
-    summary |= compare_with_simple_models(job, predicted_m if has_consensus else None)
+    summary |= compare_with_simple_models(job, predicted_m if is_one_model else None)
     write_model(job, fleet, model_1D, RunFolder(run_dir).model_path)
     if (difference := check_model_file(job, model_1D, RunFolder(run_dir).model_path)) is not None:
         summary["model_difference"] = difference
     write_json(RunFolder(run_dir).summary_path, summary)
     if answer is not None:
-        warnings.warn(describe_constant_answer(summary, job.config.to_json()), stacklevel=2)
+        warnings.warn(describe_constant_answer(summary, job.config.to_json()), ConstantAnswerWarning, stacklevel=2)
     if difference is not None:
         warnings.warn(describe_model_difference(summary), stacklevel=2)
     return summary

@@ -11,7 +11,7 @@ from typing import Any, Protocol
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import Round
 from decentralized.utils.config import Config
-from decentralized.utils.errors import check_installed
+from decentralized.utils.errors import check_installed, name_flag
 from decentralized.utils.process.progress import bar
 from decentralized.utils.registry import OBSERVERS, load
 from decentralized.utils.stored.folder_reader import RunFolder
@@ -21,7 +21,7 @@ from decentralized.workers.fleet import Fleet
 
 class Watched(Protocol):
     """A run as observers see it: ``done`` rounds of those up to ``stop_after``; ``resumed``: from a checkpoint;
-    ``lead``: this process writes what all have measured."""
+    ``lead``: this process writes what all have measured; ``sees_all_workers``: false of a real owner."""
 
     job: Job
     config: Config
@@ -31,6 +31,7 @@ class Watched(Protocol):
     stop_after: int
     resumed: bool
     lead: bool
+    sees_all_workers: bool
 
 
 class Observer:
@@ -68,7 +69,8 @@ class Bar(Observer):
     """The progress bar: rounds, and how good the run's model is."""
 
     def begin(self, trainer: Watched) -> None:
-        what = f"{trainer.config.protocol} {trainer.config.num_workers} workers"
+        noun = "workers" if trainer.sees_all_workers else "owners"
+        what = f"{trainer.config.protocol} {trainer.config.num_workers} {noun}"
         self._metric = trainer.job.dataset.task.metric.name
         self._ticks = bar(trainer.stop_after, what, "round", initial=trainer.done)
 
@@ -78,9 +80,10 @@ class Bar(Observer):
     def evaluation(self, line: dict[str, Any]) -> None:
         of = "consensus_val" if "consensus_val_loss" in line else "val"
         shown = {"loss": line[f"{of}_loss"], self._metric: line[f"{of}_{self._metric}"]}
-        self._ticks.set_postfix(
-            {name: f"{value:.3f}" for name, value in shown.items()} | {"distance": f"{line['consensus_distance']:.2g}"}
-        )
+        texts = {name: f"{value:.3f}" for name, value in shown.items()}
+        if "consensus_distance" in line:  # a real owner does not know it
+            texts["distance"] = f"{line['consensus_distance']:.2g}"
+        self._ticks.set_postfix(texts)
 
     def close(self) -> None:
         self._ticks.close()
@@ -106,4 +109,4 @@ def logs_of(config: Config) -> tuple[str, ...]:
 def check_logs(config: Config) -> None:
     """Raises :class:`UsageError` where a package of theirs is missing."""
     for name in logs_of(config):
-        check_installed([name], "log", f"--log {name}")
+        check_installed([name], "log", f"{name_flag('log')} {name}")

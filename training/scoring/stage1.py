@@ -364,9 +364,7 @@ def load_scores(stage1: Stage1, method: str, fold: tuple[int, int] | None = None
     if "code" in settings:
         delete_other_scores(stage1.folder, name, settings["code"])
     path = paths[0] if fold is None and not paths[0].exists() else paths[1]
-    arrays = {"scores": scores_n[ids].numpy(), "sample_id": ids.numpy(), "worker": worker_n[ids].numpy()}
-    write_scores(path, arrays, settings)
-    write_rows(stage1)
+    write_sample_scores(path, stage1.folder, stage1.job.dataset, worker_n, scores_n, settings)
     unfinished.remove()
     return scores_n, path
 
@@ -376,11 +374,16 @@ def has_rows(data: Dataset) -> bool:
     return data.inputs_n.dim() == 3 and data.inputs_n.shape[1] == 1
 
 
-def write_rows(stage1: Stage1) -> None:
-    """Write the values of each row of a table beside its scores, for the lists that are made from records alone."""
-    data = stage1.job.dataset
-    if has_rows(data) and not RunFolder(stage1.folder).rows_path.is_file():
-        write_sources(stage1.folder, describe_inputs(data, data.inputs_n), RunFolder.rows_path)
+def write_sample_scores(
+    path: Path, folder: Path, data: Dataset, worker_n: Tensor, scores_n: Tensor, settings: dict[str, Any]
+) -> None:
+    """Write the scores of the samples that a worker has trained on. Of a table, also write the values of each row into
+    the run's ``folder``, for the lists that are made from records alone."""
+    if has_rows(data) and not RunFolder(folder).rows_path.is_file():
+        write_sources(folder, describe_inputs(data, data.inputs_n), RunFolder.rows_path)
+    ids = (worker_n >= 0).nonzero()[:, 0]
+    arrays = {"scores": scores_n[ids].numpy(), "sample_id": ids.numpy(), "worker": worker_n[ids].numpy()}
+    write_scores(path, arrays, settings)
 
 
 def load_scores_by_fold(stage1: Stage1, method: str, F: int) -> Tensor:

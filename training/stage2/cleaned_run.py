@@ -20,6 +20,7 @@ from torch import Tensor
 
 from decentralized.training.core.new_labels import format_new_labels, read_new_labels
 from decentralized.training.labels.label_check import TRAIN, LabelCheck
+from decentralized.training.scoring.stage1 import FinishedRun
 from decentralized.training.stage2.stage2_run import find_stage2, list_kept_samples, train_for_equal_steps, train_stage2
 from decentralized.training.stage2.stage_comparison import compare_stages
 from decentralized.utils.digest import digest_json
@@ -33,13 +34,12 @@ def count_suspects(check: LabelCheck) -> int:
     return int(check.judgement.is_wrong_m[check.part_m == TRAIN].sum())
 
 
-def retrain_cleaned(check: LabelCheck, action: str) -> dict[str, Any]:
+def retrain_cleaned(run: FinishedRun, check: LabelCheck, action: str) -> dict[str, Any]:
     """Train stage 2 by an ``action``, drop or relabel, and return its comparison, which is also written."""
-    run = check.run
     run_dir, equal_steps = find_stage2(run.folder, action, 1.0), train_for_equal_steps(run)
     if action == "relabel":
         with within("stage 2"):
-            stage2 = train_variant(check, run_dir, action, 1.0, {"new_labels": list_suggested_labels(check)})
+            stage2 = train_variant(run, run_dir, action, 1.0, {"new_labels": list_suggested_labels(check)})
         return compare_stages(run, action, 1.0, stage2, equal_steps=equal_steps)
     kept_k = select_samples(check, check.trust_m)
     ratio = round(len(kept_k) / len(run.job.train_ids), 4)
@@ -49,9 +49,9 @@ def retrain_cleaned(check: LabelCheck, action: str) -> dict[str, Any]:
         control_dir = RunFolder(run.folder).locate_stage2(f"{action}_random").path
         with within("random control"):
             files = {"keep_samples": list_kept_samples(drawn_k, "random")}
-            control = train_variant(check, control_dir, "random", ratio, files)
+            control = train_variant(run, control_dir, "random", ratio, files)
     with within("stage 2"):
-        stage2 = train_variant(check, run_dir, action, ratio, {"keep_samples": list_kept_samples(kept_k, action)})
+        stage2 = train_variant(run, run_dir, action, ratio, {"keep_samples": list_kept_samples(kept_k, action)})
     return compare_stages(run, action, ratio, stage2, control, equal_steps=equal_steps)
 
 
@@ -77,8 +77,8 @@ def list_suggested_labels(check: LabelCheck) -> str:
 
 
 def train_variant(
-    check: LabelCheck, run_dir: Path, algorithm: str, ratio: float, files: dict[str, str]
+    run: FinishedRun, run_dir: Path, algorithm: str, ratio: float, files: dict[str, str]
 ) -> tuple[dict[str, Any], Path]:
     """Train stage 1 again with these files, or take the run that was."""
-    pruning = {"algorithm": algorithm, "ratio": ratio, "files": digest_json(files), "stage1": check.run.final_state}
-    return train_stage2(check.run, run_dir, pruning, files, reuse=True)
+    pruning = {"algorithm": algorithm, "ratio": ratio, "files": digest_json(files), "stage1": run.final_state}
+    return train_stage2(run, run_dir, pruning, files, reuse=True)

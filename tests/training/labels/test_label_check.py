@@ -14,6 +14,7 @@ from sklearn.datasets import load_digits
 import decentralized as dl
 from decentralized import check_labels as command, main_pruned
 from decentralized.training.labels import model_outputs
+from decentralized.training.labels.checked_run import prepare_check
 from decentralized.training.protocols.ridge import Sums, choose_scale, solve_ridge
 from decentralized.training.scoring.stage1 import open_finished_run
 from decentralized.training.storage.kept_models import choose_rounds
@@ -26,6 +27,10 @@ from tests.command import LONGER, arguments, load, read_files, refused, train, t
 
 COLUMNS = ["part", "sample", "source", "owner", "label", "suggested", "probability"]
 X, Y = load_digits(return_X_y=True)
+
+
+def collect_outputs(stage):
+    return model_outputs.collect_outputs(prepare_check(open_run(stage)))
 
 
 def fit(folder, data, **flags):
@@ -147,10 +152,10 @@ SPECIAL = {
 @pytest.mark.parametrize("name", sorted({*BUILT_IN, *SPECIAL} - {"ridge"}))
 def test_every_algorithm_is_checked_and_a_replay_gives_the_kept_models(name, tmp_path):
     stage = train(tmp_path, "--epochs", "4", *SPECIAL.get(name, ("--protocol", name)))
-    kept = model_outputs.collect_outputs(open_run(stage))
+    kept = collect_outputs(stage)
     assert (stage / "models").is_dir() == (name not in ("local", "patience") and len(kept) > 1)
     shutil.rmtree(stage / "models", ignore_errors=True)
-    assert np.array_equal(model_outputs.collect_outputs(open_run(stage)), kept)
+    assert np.array_equal(collect_outputs(stage), kept)
     if name != "local":  # the last state is the model of the run
         is_hit = kept[-1, -359:].argmax(1) == open_run(stage).job.dataset.test_targets_m.numpy()
         assert is_hit.mean() == pytest.approx(load(stage / "summary.json")["test_accuracy"])
@@ -162,13 +167,13 @@ def test_kept_models_spare_the_replay_and_survive_a_kill(tmp_path, monkeypatch):
     train_until_killed(tmp_path, 9)
     stage = train(tmp_path, *LONGER, "--resume")
     assert [int(path.name[6:14]) for path in sorted((stage / "models").iterdir())] == choose_rounds(18)[:-1]
-    expected, before = model_outputs.collect_outputs(open_run(whole)), read_files(stage)
+    expected, before = collect_outputs(whole), read_files(stage)
     with monkeypatch.context() as patch:
         patch.setattr("decentralized.workers.fleet.Fleet.step", lambda *_: pytest.fail("it trains"))
-        assert np.array_equal(model_outputs.collect_outputs(open_run(stage)), expected)
+        assert np.array_equal(collect_outputs(stage), expected)
         assert check(stage, "--no-plots") == 0 and read_files(stage) == before
     sorted((stage / "models").iterdir())[2].write_bytes(b"damaged")
-    assert np.array_equal(model_outputs.collect_outputs(open_run(stage)), expected)
+    assert np.array_equal(collect_outputs(stage), expected)
 
 
 @pytest.mark.slow

@@ -107,7 +107,10 @@ def test_a_kernel_trains_and_goes_on_as_it_was(notebook, tmp_path):
     assert "run " in notebook.run("%run -m visualization.runs").out
 
     # the source as it is now
-    changes = [("training/trainer.py", "test samples", "test pictures"), ("decentralized/main.py", "report:", "page:")]
+    changes = [
+        ("training/run_start.py", "test samples", "test pictures"),
+        ("decentralized/main.py", "report:", "page:"),
+    ]
     for name, old, new in changes:
         text = (tmp_path / name).read_text()
         assert old in text

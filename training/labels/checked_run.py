@@ -1,0 +1,84 @@
+"""What the check of labels needs of a run: its samples, and its models at a few moments of the training.
+
+Legend: R models of one moment, D floats a row, S sums of a ridge regression.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+
+from torch import Tensor
+
+from decentralized.training.core.prepared_job import Job
+from decentralized.training.measuring.evaluation_plan import evenly_spread
+from decentralized.training.protocols import load_protocol
+from decentralized.training.scoring.stage1 import FinishedRun
+from decentralized.training.storage import checkpoint
+from decentralized.training.storage.kept_models import choose_rounds, read_model
+from decentralized.training.storage.legacy import rename_first_tensors
+from decentralized.utils.process.progress import bar
+from decentralized.workers.fleet import Fleet
+
+MOST_MODELS = 16  # of workers that never average theirs, whose mean output stands for the run
+
+
+@dataclass(frozen=True)
+class CheckedRun:
+    """Hold the samples whose labels are checked, and the models that judge them.
+
+    folder: where the results are written
+    shards: the ids of each worker's training samples; empty where they are not here
+    moments: how many items ``read_models`` gives
+    read_models: gives the models [R, D] of each moment, in the order of the training; the last are the run's result
+    other_sums_S: in a ridge regression, the sums of the samples that are not here
+    owner: the name of the real owner who has all of these samples
+    """
+
+    job: Job
+    folder: Path
+    shards: Sequence[Tensor]
+    moments: int
+    read_models: Callable[[], Iterable[Tensor]]
+    other_sums_S: Tensor | None = None
+    owner: str | None = None
+
+
+def prepare_check(run: FinishedRun) -> CheckedRun:
+    """Return what the check needs of a simulated run."""
+    rounds = choose_rounds(run.summary["rounds"])
+    return CheckedRun(run.job, run.folder, run.job.shards, len(rounds), partial(find_models, run, rounds))
+
+
+def find_models(run: FinishedRun, rounds: list[int]) -> Iterator[Tensor]:
+    """Yield the models [R, D] after these rounds, the last of which is the run's: kept ones, or else by replay."""
+    job = run.job
+    protocol = load_protocol(job.config)
+    fleet = job.make_fleet()
+    protocol.start(fleet, job)
+    missing = [done for done in rounds[:-1] if read_model(job, run.run_dir, done) is None]
+    replay = protocol.run(fleet, job)
+    with bar(max(missing, default=0), "replaying the training", "round", job.config.quiet or not missing) as ticks:
+        for done in rounds[:-1]:
+            if (model_1D := read_model(job, run.run_dir, done)) is not None:
+                yield model_1D
+                continue
+            for event in replay:
+                ticks.update(1)
+                if event.done == done:
+                    break
+            yield select_models(job, fleet)
+    checkpoint.restore(fleet, rename_first_tensors(run.final.tensors))
+    fleet.isolated = set(run.final.state.get("isolated", ()))
+    yield select_models(job, fleet)
+
+
+def select_models(job: Job, fleet: Fleet) -> Tensor:
+    """Return the run's model [1, D], or those of some workers [R, D] where their average is no model."""
+    protocol = load_protocol(job.config)
+    fleet.restack()
+    if protocol.has_consensus(job):
+        return protocol.model(fleet)
+    return fleet.rows_RD[evenly_spread(fleet.counted().nonzero()[:, 0], MOST_MODELS).to(fleet.device)]

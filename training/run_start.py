@@ -1,0 +1,157 @@
+"""Write and print what is known about a run before it trains."""
+
+from __future__ import annotations
+
+import warnings
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+from torch import Tensor
+
+from decentralized.data.display import texts_of
+from decentralized.networks.frozen_parts import list_shared_tensors
+from decentralized.networks.own_forms import has_one_logit
+from decentralized.training.core.prepared_job import Job
+from decentralized.training.setup.build import describe
+from decentralized.training.setup.stage_plan import in_words
+from decentralized.training.storage.described_columns import say_columns, write_columns
+from decentralized.training.storage.listed_copies import list_data_notes, say_copy_groups, write_copies
+from decentralized.training.storage.stored_corrections import store_corrections
+from decentralized.utils.config.conditions import asks_graph
+from decentralized.utils.process.progress import say_once
+from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.run_files import write_json, write_labels, write_partition, write_sources
+from decentralized.utils.wording import count_noun
+from decentralized.workers.robust import exposed
+
+LONGEST_TEXT = 200  # letters of each sample that a run records
+
+
+def write_record(job: Job, run_dir: Path, shards: Sequence[Tensor], notes: Mapping[str, Any]) -> None:
+    """Write the graph, the shards, the labels and the configuration. ``notes``: further entries of config.json."""
+    folder = RunFolder(run_dir)
+    data = job.dataset
+    write_json(folder.topology_path, job.topology.to_json())
+    write_partition(run_dir, [shard.numpy() for shard in shards])
+    write_labels(run_dir, data.task.strata(data.targets_n).numpy(), data.task.stratum_names(data.targets_n))
+    write_sources(run_dir, data.sources)
+    if data.vocabulary:
+        write_sources(run_dir, texts_of(data, data.inputs_n, LONGEST_TEXT), RunFolder.texts_path.name)
+    write_columns(job, run_dir)
+    write_copies(job, run_dir)
+    if job.config.corrections:
+        store_corrections(job.config.corrections, run_dir)
+    if job.corruption:
+        write_json(folder.corruption_path, job.corruption)
+    # Last: a folder with this file is a run, whole but for its training.
+    write_json(folder.config_path, {**describe(job), **notes})
+
+
+def introduce_run(job: Job, rounds: int, run_dir: Path) -> None:
+    """Print the job and the notes on its data. Of several trainings in one command, print only what differs."""
+    if not job.config.quiet:
+        for line in describe_job(job, rounds):
+            say_once(line)
+        say_columns(job)
+    for note in job.dataset.skipped:
+        say_once(f"left out: {note}")
+    for note in list_data_notes(job):
+        say_once(note)
+    if RunFolder(run_dir).is_stage1:
+        say_copy_groups(job)
+    warn_of_exposed_workers(job)
+
+
+def warn_of_exposed_workers(job: Job) -> None:
+    """Name the workers that have more bad neighbours than ``--aggregation`` can withstand."""
+    if job.byzantine is None:
+        return
+    rule = job.config.aggregation
+    workers = {k for matrix in job.topology.matrices for k in exposed(rule, matrix, job.byzantine)}
+    if workers:
+        warnings.warn(
+            f"--aggregation {rule} cannot protect workers {sorted(workers)}, because too many of their neighbours "
+            "are bad: use a denser --mode",
+            stacklevel=2,
+        )
+
+
+def describe_job(job: Job, rounds: int) -> list[str]:
+    """Return one line each on the data, the workers, the training and the model."""
+    return [
+        f"data      {describe_data(job)}",
+        f"workers   {describe_workers(job)}",
+        f"training  {describe_training(job, rounds)}",
+        f"model     {describe_model(job)}",
+    ]
+
+
+def describe_data(job: Job) -> str:
+    """Return the name of the data, the sizes of their parts, the task and the shape of a sample."""
+    data = job.dataset
+    line = (
+        f"{data.name}: {len(job.train_ids):,} training, {len(job.val_ids):,} validation and "
+        f"{len(data.test_targets_m):,} test samples {data.task.what}, {describe_shape(job)}"
+    )
+    return line if job.config.scale else f"{line}, not scaled"
+
+
+def describe_shape(job: Job) -> str:
+    """Return the shape of one sample: '3 x 32 x 32', '12 features' or '64 tokens'."""
+    data = job.dataset
+    user_shape = data.reading.get("form", {}).get("shape", ())  # as a program passed its samples
+    if len(user_shape) > 1:
+        return " x ".join(map(str, user_shape))
+    lengths = data.inputs_n.shape[1:]
+    is_table_row = len(lengths) == 2 and lengths[0] == 1
+    if is_table_row:
+        return count_noun(lengths[1], "feature")
+    shape = " x ".join(map(str, lengths))
+    return f"{shape} tokens" if data.vocabulary else shape
+
+
+def describe_workers(job: Job) -> str:
+    """Return the number of workers and the sizes of their shards."""
+    smallest = int(job.batches.lengths_N.min())
+    largest = int(job.batches.lengths_N.max())
+    sizes = f"{smallest:,} to {largest:,}" if smallest < largest else f"{smallest:,}"
+    line = f"{job.config.num_workers:,} with {sizes} samples"
+    if job.config.num_workers > 1:
+        line += " each"
+    if len(set(job.worker_weights_N)) > 1:
+        line += "; samples count alike (--worker_weights equal: workers do)"
+    return line
+
+
+def describe_training(job: Job, rounds: int) -> str:
+    """Return the algorithm, its graph, its length and a loss that the user has chosen."""
+    config = job.config
+    line = "each worker alone" if config.protocol == "local" else config.protocol
+    if asks_graph(config):
+        line += f" (graph: {config.mode})"
+    line += f", {count_noun(config.epochs, 'epoch')} in {count_noun(rounds, 'round')}"
+    if config.loss:
+        line += f", loss {config.loss}"
+        if job.dataset.task.kind == "regression":
+            line += " of standardized values"
+    return line
+
+
+def describe_model(job: Job) -> str:
+    """Return the network, its size and where it runs."""
+    trained = job.engine.layout.num_parameters
+    frozen = count_frozen_parameters(job)
+    parameters = f"{trained:,} trained of {trained + frozen:,}" if frozen else f"{trained:,}"
+    line = f"{job.config.model} with {parameters} parameters on {job.execution.device}"
+    if job.stages:
+        line += f", {in_words(job.config, job.stages, job.execution.batch_parts)}"
+    if has_one_logit(job.model):
+        line += f"; its one logit is that of {job.dataset.task.names[1]}"
+    return line
+
+
+def count_frozen_parameters(job: Job) -> int:
+    """Return how many parameters of the network all workers share."""
+    frozen = list(job.frozen.body.parameters()) if job.frozen else list_shared_tensors(job.model, False).values()
+    return sum(tensor.numel() for tensor in frozen)
