@@ -19,6 +19,7 @@ from decentralized.training.storage.described_columns import say_columns, write_
 from decentralized.training.storage.listed_copies import list_data_notes, say_copy_groups, write_copies
 from decentralized.training.storage.stored_corrections import store_corrections
 from decentralized.utils.config.conditions import asks_graph
+from decentralized.utils.config.defaults import describe_chosen_optimizer
 from decentralized.utils.process.progress import say_once
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import write_json, write_labels, write_partition, write_sources
@@ -53,6 +54,8 @@ def introduce_run(job: Job, rounds: int, run_dir: Path) -> None:
     if not job.config.quiet:
         for line in describe_job(job, rounds):
             say_once(line)
+        if optimizer_line := describe_chosen_optimizer(vars(job.config)):
+            say_once(optimizer_line)
         say_columns(job)
     for note in job.dataset.skipped:
         say_once(f"left out: {note}")
