@@ -3,6 +3,7 @@
     python -m training.export results/NAME model.onnx          ONNX, with the scaling of its inputs inside
     python -m training.export results/NAME FOLDER              of --model hf:NAME, a folder that transformers loads
     python -m training.export results/NAME FOLDER --adapter    of --trainable lora, an adapter that peft loads
+    python -m training.export results/NAME model.onnx --owner NAME    the personal model of an owner
 
 Beside the ONNX file of a model of images, model_predict.py answers for image files with onnxruntime and Pillow alone.
 The export is compared with the model before it takes its place (docs/manual/export.md).
@@ -18,6 +19,7 @@ from decentralized.training.exporting.model_notes import takes_image_files
 from decentralized.training.exporting.onnx_file import export_onnx
 from decentralized.training.exporting.script_file import has_script, locate_script
 from decentralized.training.exporting.transformers_folder import export_folder
+from decentralized.training.personal.personal_files import OWNER_HELP, personalize_model
 from decentralized.training.prediction.trained_model import TrainedModel, open_model
 from decentralized.utils.config.parser import Parser
 from decentralized.utils.errors import UsageError
@@ -49,6 +51,7 @@ def main(argv: list[str]) -> None:
     parser.add_argument("run", help="folder of a run, or its model.safetensors")
     parser.add_argument("path", help="file that ends in .onnx, or a folder for transformers")
     parser.add_argument("--adapter", action="store_true", help="keep the matrices of LoRA apart, as an adapter of peft")
+    parser.add_argument("--owner", metavar="NAME", help=OWNER_HELP)
     parser.add_argument("--code", nargs="+", default=[], metavar="FILE.py:FUNCTION", help=CODE)
     parser.add_argument("--quiet", action="store_true", help="do not say that the export has begun")
     arguments = parser.parse_args(argv)
@@ -56,6 +59,8 @@ def main(argv: list[str]) -> None:
     if seeds := RunFolder(arguments.run).list_seeds():
         raise UsageError(f"{arguments.run} has a model for each seed: choose one, such as {Path(seeds[0])}.")
     trained = open_model(arguments.run)
+    if arguments.owner is not None:
+        trained = personalize_model(trained, arguments.run, arguments.owner)
     if not arguments.quiet:
         say("exporting the model, and comparing the export with it")
     path = export_model(trained, arguments.path, arguments.adapter)

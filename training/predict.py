@@ -2,6 +2,7 @@
 
     python -m training.predict results/NAME/stage1/model.safetensors FILES...    files, or folders of files
     python -m training.predict MODEL FILES... --top 3                            the three most probable classes
+    python -m training.predict MODEL FILES... --owner NAME                       the personal model of an owner
     python -m training.predict MODEL < lines.txt                                 the class of each line of text
     python -m training.predict MODEL --prompt "In the beginning"                 continue a text
 
@@ -13,6 +14,7 @@ from __future__ import annotations
 
 import argparse
 
+from decentralized.training.personal.personal_files import OWNER_HELP, personalize_model
 from decentralized.training.prediction.classify import (
     classify as classify,
     decoded as decoded,
@@ -41,6 +43,7 @@ def main(argv: list[str]) -> int:
     parser.add_argument("model", help="model.safetensors of a run")
     parser.add_argument("files", nargs="*", help="files, or folders of files")
     parser.add_argument("--top", type=int, default=1, help="number of classes per line (default: 1)")
+    parser.add_argument("--owner", metavar="NAME", help=OWNER_HELP)
     parser.add_argument("--prompt", help="language models: beginning of the text to continue")
     parser.add_argument(
         "--length", type=int, default=200, help="language models: maximum number of new tokens (default: 200)"
@@ -58,6 +61,8 @@ def main(argv: list[str]) -> int:
     if arguments.top < 1:
         raise UsageError(f"--top {arguments.top}: use 1 or more.")
     model = open_model(arguments.model)
+    if arguments.owner is not None:
+        model = personalize_model(model, arguments.model, arguments.owner)
     if model.kind not in PREDICTIONS:
         raise UsageError(
             f"{arguments.model} does not record how files are converted to samples: use it in Python "

@@ -22,7 +22,8 @@ FOLDERS = """
     data/tasks data/core data/tables data/labelling data/columns data/readers data/readers/time_series
     data/corrections data/preparation data
     communication attribution networks/architectures networks workers/engines workers workers/parallel
-    training/core training/prediction training/exporting training/protocols training/setup training/storage
+    training/core training/prediction training/personal training/exporting
+    training/protocols training/setup training/storage
     training/measuring training/remote training training/scoring
     visualization/drawing visualization/reading visualization/plots visualization/report visualization
     training/labels training/stage2

@@ -93,6 +93,10 @@ class RecordFlags:
         None, help="also train each worker alone, to show what it gains from the others (default: if the run took "
         "less than 20 seconds)", changes_results=False, common=True, when=SENDS,
     )
+    personal: bool | None = flag(
+        None, help="end with a personal model for each worker, fitted to its own samples (default: if the workers are "
+        "named owners)", changes_results=False,
+    )
     log: tuple[str, ...] = flag(
         (), help="also log metrics to TensorBoard or Weights & Biases (wandb: offline)",
         choices=("tensorboard", "wandb"), changes_results=False,

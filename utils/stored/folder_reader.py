@@ -63,6 +63,7 @@ class RunFolder:
     checkpoints_path = _Entry("checkpoints")
     trajectory_path = _Entry("trajectory")
     models_path = _Entry("models")
+    personal_path = _Entry("personal")
     # of a run
     influence_path = _Entry("influence")
     edges_path = _Entry("influence/edges.zarr")
