@@ -1,6 +1,6 @@
 """The adapted last layer on images or texts that are divided among simulated workers.
 
-    python -m benchmarks.learning.personal_layers --dataset_path IMAGES --protocol ridge --model hf:facebook/dinov2-small
+    python -m benchmarks.learning.personal_layers --dataset_path IMAGES --alpha 0.3
 
 Each worker is measured on the common test set, with the classes weighted as in its own samples. Results are means over
 workers and seeds. Further flags are those of main.py.
@@ -69,7 +69,7 @@ def main(options: Options) -> Report:
     workers = pd.DataFrame(results)
     mean = workers.mean()
     lower = int((workers["loss personal"] < workers["loss together"]).sum())
-    yield Table(["loss together", "personal", "accuracy together", "personal", "workers with a lower loss", "CPU seconds"])
+    yield Table(["loss together", "personal", "accuracy together", "personal", "workers that gain", "CPU seconds"])
     losses = [f"{mean[f'loss {model}']:.3f}" for model in ("together", "personal")]
     accuracies = [f"{100 * mean[f'accuracy {model}']:.1f} %" for model in ("together", "personal")]
     yield [*losses, *accuracies, f"{lower} of {len(workers)}", f"{workers['seconds'].max():.1f}"]

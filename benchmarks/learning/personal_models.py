@@ -154,7 +154,8 @@ def main(options: Options) -> Report:
         result = record[name] = summarize_table(samples)
         change = result["personal"] / min(result["simple alone"], result["together"]) - 1
         losses = [f"{result[model]:.3f}" for model in models]
-        yield [name, *losses, f"{100 * change:+.1f} %", *(result[count] for count in counts), f"{result['seconds']:.1f}"]
+        owners = [result[count] for count in counts]
+        yield [name, *losses, f"{100 * change:+.1f} %", *owners, f"{result['seconds']:.2f}"]
     totals = [sum(result[count] for result in record.values()) for count in counts]
     yield ["all", *[None] * (len(models) + 1), *totals, None]
     yield "The change of the loss is that of the personal model against the better of simple alone and together."

@@ -35,6 +35,7 @@ from decentralized.training.export import export_model
 from decentralized.training.labels.earlier_corrections import list_corrections, tabulate_for_review
 from decentralized.training.labels.label_check import check_labels
 from decentralized.training.labels.label_results import write_results
+from decentralized.training.personal.personal_files import personalize_model
 from decentralized.training.prediction.model_object import Model
 from decentralized.training.prediction.trained_model import TrainedModel, open_model
 from decentralized.training.scoring.audit import audit
@@ -81,6 +82,8 @@ def find_leases(stage: Path) -> list[Lease]:
 class Run:
     """A run. ``folder``: results/NAME, where commands find it too, and of a pruned run its folder in there; ``seeds``:
     its runs, where it has several."""
+
+    _personal: tuple[str, TrainedModel] | None = None  # an owner, and its model
 
     def __init__(self, folder: Path, data: GivenData | None = None, verdict: str | None = None):
         stages = stages_of(folder)
@@ -174,29 +177,39 @@ class Run:
             raise MissingClasses(f"the task of this run is {task.kind}, so it has no classes.")
         return read_names(task.names, self._trained.reading.get("labels") if task.one_class else "str")
 
-    def predict(self, inputs: Any) -> Any:
+    def predict(self, inputs: Any, owner: str | int | None = None) -> Any:
         """Return an array with the class of each input (the value, of a regression; of findings their probabilities).
         ``inputs``: one or several like those of the run, or files. Of tables of time series, return a DataFrame with
-        the next values of each site."""
+        the next values of each site. ``owner``: use this owner's personal model instead of the common one."""
+        model = self._choose_model(owner)
         if self._trained.kind == "series" and isinstance(inputs, str | Path | pd.DataFrame | pd.Series | dict):
             return forecast_series(inputs, self._check_network())
-        task, predicted = self._trained.task, self._trained.predicted(self._store(inputs)).numpy()
+        task, predicted = model.task, model.predicted(self._store(inputs)).numpy()
         if task.one_class:
             return read_names(task.names, self._trained.reading.get("labels"))[predicted]
         return predicted[:, 0] if predicted.shape[1:] == (1,) else predicted
 
-    def predict_proba(self, inputs: Any) -> np.ndarray:
+    def predict_proba(self, inputs: Any, owner: str | int | None = None) -> np.ndarray:
         """Return the probability of each class for each input, with the columns in the order of :attr:`classes`."""
-        found = self._trained.probabilities(self._store(inputs))
+        found = self._choose_model(owner).probabilities(self._store(inputs))
         if found is None:
             raise UsageError("this run has no classes, so there are no probabilities: use predict.")
         return found.numpy()
 
-    def export(self, path: str | Path, adapter: bool = False) -> Path:
+    def export(self, path: str | Path, adapter: bool = False, owner: str | int | None = None) -> Path:
         """Write the model so that it stands alone, and return the path: as ONNX where that ends in .onnx, else as a
         folder for transformers, with LoRA merged or as an ``adapter`` of peft."""
         with restore_settings(), name_keywords():
-            return export_model(copy.deepcopy(self._trained), path, adapter)
+            return export_model(copy.deepcopy(self._choose_model(owner)), path, adapter)
+
+    def _choose_model(self, owner: str | int | None) -> TrainedModel:
+        """Return the personal model of an owner, or the common model. The last personal one stays open."""
+        if owner is None:
+            return self._trained
+        if self._personal is None or self._personal[0] != str(owner):
+            with name_keywords():
+                self._personal = str(owner), personalize_model(self._trained, self.stage, owner)
+        return self._personal[1]
 
     def _store(self, inputs: Any) -> Tensor:
         """Return inputs as data sets hold them."""

@@ -30,6 +30,10 @@ ROUNDING = 1e-2  # by which the outputs of the last layer may differ from those 
 NO_LAST_LAYER = "the network does not end in a linear layer with one input per sample"
 
 
+class NoPersonalModel(UsageError):
+    """Say why no owner of a run can have a personal model."""
+
+
 @dataclass(frozen=True)
 class PersonalFit:
     """Hold a personal model, whose layer takes what the last layer of the job's network takes.
@@ -52,18 +56,17 @@ class PersonalOutputs:
     simple_mC: Tensor | None
 
 
-def find_personal_obstacle(job: Job) -> str | None:
-    """Return why the data or the task of a job allow no personal models; None where they do."""
+def check_personal_task(job: Job) -> None:
+    """Raise NoPersonalModel where the data or the task of a job allow none."""
     data, task = job.dataset, job.samples.task
     if task.kind == "language":
-        return "language models have none"
+        raise NoPersonalModel("they are not available for language models")
     if data.reading.get("kind") == "series" or data.order_n is not None:
-        return "time series have none"
+        raise NoPersonalModel("they are not available for time series")
     if task.kind not in ("classification", "regression"):
-        return "they need one class or regression targets for each sample, unlike multi-label data"
+        raise NoPersonalModel(f"they are not available for {task.kind.replace('multilabel', 'multi-label')} targets")
     if task.kind == "regression" and task.has_own_loss:
-        return "they would minimize the squared error, and not --loss"
-    return None
+        raise NoPersonalModel("they would minimize the squared error instead of --loss")
 
 
 def is_table(job: Job) -> bool:
@@ -75,8 +78,9 @@ def is_table(job: Job) -> bool:
 def fit_personal_model(job: Job, model_1D: Tensor, ids_n: Tensor) -> PersonalFit:
     """Return the personal model of the owner of these training and validation samples.
 
-    Raise UsageError where the network has no last layer that can be adapted.
+    Raise NoPersonalModel where the task or the network allows none.
     """
+    check_personal_task(job)
     ids_n = ids_n[job.sample_weights_n[ids_n] > 0].sort().values  # without --drop_samples
     network = load_network(job, model_1D)
     common = read_last_layer(network)
@@ -143,8 +147,11 @@ def read_targets(samples: Samples, ids_n: Tensor) -> tuple[Tensor, Tensor]:
 def read_rows(job: Job, inputs_n: Tensor) -> Tensor:
     """Return rows of the data set as the whole network takes them, on the CPU."""
     samples = job.samples if job.frozen is None else job.frozen.samples
-    on_cpu = {"mean_C": samples.mean_C.cpu(), "std_C": samples.std_C.cpu(), "targets_n": torch.zeros(len(inputs_n))}
-    return dataclasses.replace(samples, inputs_n=inputs_n, **on_cpu).plain(torch.arange(len(inputs_n)))[0]
+    ids_n = torch.arange(len(inputs_n))
+    rows = dataclasses.replace(
+        samples, inputs_n=inputs_n, targets_n=ids_n, mean_C=samples.mean_C.cpu(), std_C=samples.std_C.cpu()
+    )
+    return rows.plain(ids_n)[0]
 
 
 # ---- the common network -------------------------------------------------------------------------------
@@ -158,7 +165,10 @@ def load_network(job: Job, model_1D: Tensor) -> nn.Module:
 
 def read_last_layer(network: nn.Module) -> Layer:
     """Return the last linear layer, in float64 on the CPU."""
-    head = find_head(network)[1]
+    try:
+        head = find_head(network)[1]
+    except UsageError as error:
+        raise NoPersonalModel(NO_LAST_LAYER) from error
     weight_CH = head.weight.detach().cpu().double()
     bias_C = weight_CH.new_zeros(len(weight_CH)) if head.bias is None else head.bias.detach().cpu().double()
     return Layer(weight_CH, bias_C)
@@ -180,7 +190,7 @@ def narrow_layer(layer: Layer, num_outputs: int) -> Layer:
 
 @torch.no_grad()
 def compute_hidden(network: nn.Module, samples: Samples, ids_n: Tensor) -> Tensor:
-    """Return the inputs [n, H] of the last layer on the CPU. Raise UsageError unless that layer gives the answer."""
+    """Return the inputs [n, H] of the last layer on the CPU. Raise NoPersonalModel unless it ends the network."""
     layer = widen_layer(read_last_layer(network), samples.task.num_outputs)
     seen: list[Tensor] = []
     batches = []
@@ -190,7 +200,7 @@ def compute_hidden(network: nn.Module, samples: Samples, ids_n: Tensor) -> Tenso
             with avoid_fused_attention():
                 outputs_BC = network(samples.plain(ids_B)[0]).cpu().double()
             if len(seen) != 1 or seen[0].numel() != len(ids_B) * layer.weight_CH.shape[1]:
-                raise UsageError(NO_LAST_LAYER)
+                raise NoPersonalModel(NO_LAST_LAYER)
             hidden_BH = seen[0].reshape(len(ids_B), -1).cpu()
             check_last_layer(layer.apply(hidden_BH), outputs_BC, samples.task.one_class)
             batches.append(hidden_BH)
@@ -198,11 +208,11 @@ def compute_hidden(network: nn.Module, samples: Samples, ids_n: Tensor) -> Tenso
 
 
 def check_last_layer(of_layer_BC: Tensor, of_network_BC: Tensor, has_classes: bool) -> None:
-    """Raise UsageError unless the last layer answers as the network does. A log-softmax may follow it."""
+    """Raise NoPersonalModel unless the last layer answers as the network does. A log-softmax may follow it."""
     if not of_network_BC.isfinite().all():
-        raise UsageError("the outputs of the common model are not finite")
+        raise NoPersonalModel("the outputs of the common model are not finite")
     if has_classes:
         of_layer_BC, of_network_BC = of_layer_BC.log_softmax(1), of_network_BC.log_softmax(1)
     tolerance = ROUNDING * max(1.0, float(of_network_BC.abs().max()))
     if of_layer_BC.shape != of_network_BC.shape or (of_layer_BC - of_network_BC).abs().max() > tolerance:
-        raise UsageError(NO_LAST_LAYER)
+        raise NoPersonalModel(NO_LAST_LAYER)

@@ -43,7 +43,7 @@ class BlendedNetwork(nn.Module):
 
 
 def blend_outputs(adapted_BC: Tensor, simple_BC: Tensor, simple_share: float, has_classes: bool) -> Tensor:
-    """Return the weighted mean of two regression outputs, or the logarithm of that of two classifiers' probabilities."""
+    """Return the weighted mean of two outputs. Of classes the probabilities are averaged, and not the logits."""
     if not simple_share:
         return adapted_BC
     if not has_classes:

@@ -83,7 +83,7 @@ def count_classes(rows: Rows, num_classes: int) -> Tensor:
 
 
 def compute_log_losses(p_nS: np.ndarray, fitted_n: np.ndarray, classes_n: np.ndarray, num_classes: int) -> np.ndarray:
-    """Return the loss [n] of rows of these classes, under a model that was fitted to rows of the classes ``fitted_n``."""
+    """Return the loss [n] of each row. ``fitted_n``: the classes of the rows that the model was fitted to."""
     is_right_nS = classes_n[:, None] == np.unique(fitted_n)
     right_n = torch.from_numpy(np.where(is_right_nS, p_nS, 0.0).sum(1))
     return -smooth_probabilities(right_n, len(fitted_n), num_classes).log().numpy()
@@ -136,7 +136,8 @@ def fit_logistic_regression(rows: Rows, num_classes: int) -> SimpleFit:
         fitted, held_out = scaled.select(fold_n != fold), scaled.select(fold_n == fold)
         for k, (weight_SF, bias_S) in enumerate(solve_logistic_path(fitted, INVERSE_PENALTIES)):
             p_nS = softmax(held_out.features_nF @ weight_SF.T + bias_S, axis=1)
-            losses[k] += held_out.weights_n @ compute_log_losses(p_nS, fitted.targets_n, held_out.targets_n, num_classes)
+            losses_n = compute_log_losses(p_nS, fitted.targets_n, held_out.targets_n, num_classes)
+            losses[k] += held_out.weights_n @ losses_n
 
     best = int(losses.argmin())
     [(weight_SF, bias_S)] = solve_logistic_path(scaled, INVERSE_PENALTIES[best : best + 1])

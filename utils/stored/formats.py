@@ -169,6 +169,8 @@ class Rules(int):
     has_all_published_settings = Since(9)
     # the check of labels counts misfiled batches and copies with different labels; before, it could miss both
     has_misfiled_labels = Since(9)
+    # a run with named owners ends with a personal model for each, unasked
+    has_personal_models = Since(9)
 
 
 def record_rules(rules: int) -> dict[str, int]:
