@@ -20,7 +20,7 @@ import numpy as np
 import scipy.sparse as sp
 
 from decentralized.communication.graph_files import check_entries, check_square
-from decentralized.communication.topology import Matrices, metropolis_hastings
+from decentralized.communication.mixing_weights import Matrices, metropolis_hastings
 from decentralized.utils.errors import UsageError, in_short
 
 FORMS = "an N x N matrix or a networkx graph, or a tuple of these that are used in turn"

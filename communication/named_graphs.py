@@ -18,7 +18,7 @@ from scipy.sparse.csgraph import connected_components
 from scipy.spatial.distance import cdist
 
 from decentralized.communication.graph_files import read_topology_file
-from decentralized.communication.topology import Matrices, metropolis_hastings, with_own_share
+from decentralized.communication.mixing_weights import Matrices, metropolis_hastings, with_own_share
 from decentralized.utils.errors import UsageError
 from decentralized.utils.random import numpy_rng
 from decentralized.utils.stored.formats import FORMAT

@@ -24,11 +24,16 @@ from scipy.sparse.csgraph import connected_components
 from scipy.sparse.linalg import ArpackNoConvergence, eigs
 
 from decentralized.communication.graph_files import ROW_SUM_TOLERANCE
+from decentralized.communication.graph_objects import call_graph, read_graph
+from decentralized.communication.mixing_weights import (
+    Matrices,
+    make_canonical,
+    metropolis_hastings as metropolis_hastings,
+    with_own_share as with_own_share,
+)
 from decentralized.utils.errors import UsageError
 from decentralized.utils.random import numpy_rng
 from decentralized.utils.registry import TOPOLOGIES, load
-
-Matrices = tuple[sp.csr_array, ...]
 
 DENSE_LIMIT = 2048  # workers up to which a general spectrum is computed
 PROBES = 4  # random vectors that tell whether a period averages exactly
@@ -45,7 +50,7 @@ class Topology:
     def __post_init__(self) -> None:
         if not self.matrices:
             raise ValueError(f"topology '{self.mode}' has no mixing matrix")
-        object.__setattr__(self, "matrices", tuple(_canonical(matrix) for matrix in self.matrices))
+        object.__setattr__(self, "matrices", tuple(make_canonical(matrix) for matrix in self.matrices))
         for matrix in self.matrices:
             if matrix.shape != (self.num_workers, self.num_workers):
                 raise ValueError(f"topology '{self.mode}': {matrix.shape} for {self.num_workers} workers")
@@ -164,8 +169,6 @@ def build_topology(mode: str, num_workers: int, seed: int = 0, **options: object
     Raises UsageError for an unknown name, fewer than one worker, options that do not fit, or a file that is no valid
     topology.
     """
-    from decentralized.communication.graph_objects import call_graph, read_graph  # which imports this module
-
     graph, name = load(TOPOLOGIES, mode, "topology (--mode)"), f"the graph of --mode {mode}"
     if num_workers < 1:
         raise UsageError(f"--num_workers must be 1 or more, not {num_workers}.")
@@ -175,33 +178,6 @@ def build_topology(mode: str, num_workers: int, seed: int = 0, **options: object
     if not topology.is_connected:  # only a user's own: those that have a name are connected, and files are checked
         warnings.warn(f"{name} is not connected: some workers never exchange information", stacklevel=2)
     return topology
-
-
-def metropolis_hastings(adjacency: sp.sparray) -> sp.csr_array:
-    """Weights for an undirected graph: W[i, j] = 1 / (1 + max(degree_i, degree_j)) on its edges, and the
-    rest of each row on the diagonal: symmetric, doubly stochastic (Xiao & Boyd 2004,
-    doi:10.1016/j.sysconle.2004.02.022). ``adjacency``: [N, N], symmetric; its diagonal and values are
-    ignored."""
-    pattern = sp.csr_array(adjacency, dtype=np.float64, copy=True)
-    pattern.setdiag(0)
-    pattern.eliminate_zeros()
-    degree_N = np.diff(pattern.indptr)
-    links = pattern.tocoo()
-    weight_E = 1.0 / (1.0 + np.maximum(degree_N[links.row], degree_N[links.col]))
-    weights = sp.csr_array((weight_E, (links.row, links.col)), shape=pattern.shape)
-    return with_own_share(weights)
-
-
-def with_own_share(weights: sp.csr_array) -> sp.csr_array:
-    """The mixing matrix of these weights off the diagonal, [N, N]: what a row lacks of 1 is the worker's own share."""
-    return _canonical(weights + sp.diags_array(1.0 - weights.sum(axis=1)))
-
-
-def _canonical(matrix: sp.sparray) -> sp.csr_array:
-    matrix = sp.csr_array(matrix, dtype=np.float64)
-    matrix.sum_duplicates()  # sorts the column indices as well
-    matrix.eliminate_zeros()
-    return matrix
 
 
 def _is_circulant(matrix: sp.csr_array) -> bool:

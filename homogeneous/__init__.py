@@ -7,6 +7,7 @@ policies.py     who decides without having learned: random, tours, staying, the 
 schedule.py     a fixed order of visits, improved by the exact gradient of what it leads to
 agent.py        who has learned: a DQN, trained, kept and read back
 paper.py        the paper's world and its agent, as published (--paper)
+paper_nodes.py  the samples of its nodes
 order.py        the agent's choices as the order of a real run (main.py --chain_order policy)
 policy_comparison.py
                 all of them on walks that nobody has seen, with intervals

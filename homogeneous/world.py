@@ -27,7 +27,8 @@ from typing import Any
 import numpy as np
 from scipy.sparse.csgraph import shortest_path
 
-from decentralized.homogeneous.args import WalkConfig
+from decentralized.homogeneous.args import PaperConfig, WalkConfig
+from decentralized.homogeneous.paper_nodes import paper_job
 from decentralized.homogeneous.walk import Walks
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.setup.build import build
@@ -85,12 +86,12 @@ class World:
     @classmethod
     def of(cls, config: WalkConfig) -> World:
         """The world that the configuration describes."""
-        if config.paper:
-            from decentralized.homogeneous.paper import paper_world
-
-            return paper_world(config)
         distance_NN = distances(config.distances, config.num_workers)
-        return cls(build(config.training()), Rules(config.goal, config.max_hops, config.cost_weight, distance_NN))
+        rules = Rules(config.goal, config.max_hops, config.cost_weight, distance_NN)
+        job = build(config.training())
+        if isinstance(config, PaperConfig):
+            job = paper_job(job, config.test_samples)
+        return cls(job, rules, published=config.paper)
 
     @property
     def num_nodes(self) -> int:

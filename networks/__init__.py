@@ -27,6 +27,7 @@ from decentralized.networks.model_files import read_model_file, write_model_file
 from decentralized.networks.own_forms import EMBEDDINGS, check_one_input, complete_outputs, restore_form
 from decentralized.networks.pretrained import PRETRAINED, is_counter, load_pretrained
 from decentralized.networks.randomness import seed_global_generators
+from decentralized.networks.trial_pass import find_head as find_head
 from decentralized.utils.errors import UsageError, in_short
 from decentralized.utils.registry import NETWORKS, is_of_user, load
 from decentralized.utils.stored.formats import FORMAT, Rules, resolve_network
@@ -293,17 +294,6 @@ def _taken_shape(name: str, takes: str, num_outputs: int, shape: tuple[int, ...]
     return shape
 
 
-def find_head(model: nn.Module) -> tuple[str, nn.Linear]:
-    """Return the name of the last linear layer, and the layer. Raises UsageError without one."""
-    if hasattr(model, "head_name"):  # as networks.trial_pass has found it
-        return model.head_name, model.get_submodule(model.head_name)
-    linear = [(name, module) for name, module in model.named_modules() if isinstance(module, nn.Linear)]
-    if not linear:
-        own = model.network if hasattr(model, "remove_padding") else model  # within a wrapper for its inputs
-        raise UsageError(f"{type(own).__name__} has no nn.Linear: a network must end with one.")
-    return linear[-1]
-
-
 def read_trained(path: str | Path) -> tuple[nn.Module, dict[str, Any]]:
     """The network of a :func:`save_model` file in eval mode, and what the file says of it (``num_outputs``,
     ``input_shape`` and the notes that were given). Raises UsageError as :func:`load_trained` does."""
@@ -342,7 +332,7 @@ def build_from_blueprint(blueprint: Mapping[str, Any], num_outputs: int, input_s
     if "head" in blueprint:
         model.head_name = blueprint["head"]
     if "lora_rank" in blueprint:
-        from decentralized.networks.lora import add_lora  # which imports this module
+        from decentralized.networks.lora import add_lora
 
         add_lora(model, blueprint["lora_rank"])
     in_precision(model, torch.float32)

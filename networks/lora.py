@@ -10,7 +10,7 @@ from typing import Any
 import torch
 from torch import nn
 
-from decentralized.networks import find_head
+from decentralized.networks.trial_pass import find_head
 from decentralized.utils.errors import UsageError
 from decentralized.utils.hub import PACKAGES
 

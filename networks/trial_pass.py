@@ -133,3 +133,14 @@ def _ending(outputs_BC: Tensor) -> str:
             return f"ends with {what}"
     inside = bool(((outputs_BC >= 0) & (outputs_BC <= 1)).all())
     return "seems to end with Sigmoid" if inside else "changes the outputs of its last linear layer"
+
+
+def find_head(model: nn.Module) -> tuple[str, nn.Linear]:
+    """Return the name of the last linear layer, and the layer. Raises UsageError without one."""
+    if hasattr(model, "head_name"):  # as the trial pass has found it
+        return model.head_name, model.get_submodule(model.head_name)
+    linear = [(name, module) for name, module in model.named_modules() if isinstance(module, nn.Linear)]
+    if not linear:
+        own = model.network if hasattr(model, "remove_padding") else model  # within a wrapper for its inputs
+        raise UsageError(f"{type(own).__name__} has no nn.Linear: a network must end with one.")
+    return linear[-1]

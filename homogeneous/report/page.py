@@ -28,7 +28,10 @@ def report_of_walks(folder: Path) -> Report:
         if name in less:
             share, (low, high) = less[name]["total"], less[name]["total_interval"]
             text = f"{name} needs {_share(share, low, high)} less than the random policy (hops and weighted distance)."
-            said.append(Text(text, "good" if low > 0 else "bad" if high < 0 else "unknown"))
+            if low > 0:
+                said.append(Text(text, "good"))
+            else:
+                said.append(Text(text, "bad" if high < 0 else "unknown"))
     rows = []
     for name, one in policies.items():
         means = [number(float(np.mean(one[key])), ".3g") for key in ("counted", "cost", "total")]

@@ -111,7 +111,10 @@ def imports(path: Path, at_start: bool = False, types: bool = False) -> set[str]
             found |= {alias.name for alias in node.names}
         elif isinstance(node, ast.ImportFrom):
             assert node.level == 0, f"{path}: a relative import"
-            found |= {f"{node.module}.{alias.name}" for alias in node.names} | {node.module}
+            names = {f"{node.module}.{alias.name}" for alias in node.names}
+            found |= names
+            if not all(name.removeprefix("decentralized.") in MODULES for name in names):  # not only submodules
+                found.add(node.module)
         elif isinstance(node, ast.Constant) and isinstance(node.value, str) and not at_start:
             module = node.value.partition(":")[0].removeprefix("decentralized.")  # registries say 'module:name'
             if module in MODULES and "." in module:
@@ -176,11 +179,11 @@ def test_the_settings_name_the_folders_and_files_that_are_there():
 
 
 def test_no_cycles():
-    """Not for types either: a reader follows those too."""
+    """Not inside functions or for types either: a reader follows those too."""
     graph = {}
     for path in FILES:
         name = module_of(path)
-        graph[name] = {n for n in imports(path, at_start=True, types=True) if n in MODULES} - {name}
+        graph[name] = {n for n in imports(path, types=True) if n in MODULES} - {name}
     done: set[str] = set()
 
     def visit(name: str, trail: tuple[str, ...]) -> None:
@@ -348,5 +351,5 @@ def test_imports_are_found(tmp_path):
         "def f():\n    from workers.fleet import Fleet\nLAZY = {'a': 'training.protocols.gossip:Gossip'}\n"
     )
     assert imports(path) >= {"utils.files", "training.grid", "workers.fleet", "training.protocols.gossip"}
-    assert imports(path, at_start=True) == {"utils.files", "training", "training.grid"}
+    assert imports(path, at_start=True) == {"utils.files", "training.grid"}
     assert "data" in imports(path, at_start=True, types=True)

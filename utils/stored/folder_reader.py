@@ -12,6 +12,7 @@ import math
 import os
 import re
 from pathlib import Path
+from typing import Any
 
 from decentralized.utils.errors import UsageError
 from decentralized.utils.stored import schema
@@ -297,14 +298,29 @@ class RunFolder:
     @staticmethod
     def read_comparison(path: Path) -> schema.Comparison:
         """Read one of `list_comparisons`."""
-        from decentralized.utils.stored.legacy import with_runs  # it asks this class for paths
-
         return schema.convert_comparison(Record(path, with_runs(path, read_json(path))))
 
     @staticmethod
     def read_shares(path: Path) -> schema.Shares | None:
         """Read how the share of one of `list_comparisons` was chosen; None where it was given."""
         return _open(path).get("shares", schema.Shares | None)
+
+
+def with_runs(path: Path, record: dict[str, Any]) -> dict[str, Any]:
+    """Return a comparison with what format 1 did not record: the folders of its ``runs`` and, over several seeds,
+    ``algorithm`` and ``ratio``."""
+    if "runs" in record:
+        return record
+    prefixes = [""]
+    if "seeds" in record:
+        seeds = [seed for seed in RunFolder(path.parent).list_seeds() if seed.last_comparison_path.is_file()]
+        prefixes = [f"{seed.path.name}/" for seed in seeds]
+        if seeds:
+            record = read_json(seeds[0].last_comparison_path) | record
+    method = record.get("algorithm")
+    pruned = "stage2_noprune" if method == "noprune" else f"stage2_{method}_{record.get('ratio', 1):g}"
+    runs = {"stage1": [f"{prefix}stage1" for prefix in prefixes], "stage2": [prefix + pruned for prefix in prefixes]}
+    return {**record, "runs": runs}
 
 
 def _open(path: Path) -> Record:

@@ -13,7 +13,7 @@ from typing import Any
 
 from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.checked_json import read_json
-from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.folder_reader import RunFolder, with_runs as with_runs
 
 
 def is_first(record: Mapping[str, Any]) -> bool:
@@ -53,19 +53,6 @@ def check_length(path: Path, record: Mapping[str, Any]) -> None:
 def kept_text(method: str, ids: list[int]) -> bytes:
     """kept_samples.txt of a run that a method pruned."""
     return (f"# {len(ids)} samples that {method} keeps\n" + "\n".join(map(str, ids)) + "\n").encode()
-
-
-def with_runs(path: Path, record: dict[str, Any]) -> dict[str, Any]:
-    """The comparison with what later versions add: ``runs`` and, over several seeds, ``algorithm`` and ``ratio``."""
-    if "runs" in record:
-        return record
-    seeds = [seed for seed in RunFolder(path.parent).list_seeds() if seed.last_comparison_path.is_file()]
-    if "seeds" in record and seeds:
-        record = read_json(seeds[0].last_comparison_path) | record
-    method = record.get("algorithm")
-    pruned = "stage2_noprune" if method == "noprune" else f"stage2_{method}_{record.get('ratio', 1):g}"
-    within = [f"{seed.path.name}/" for seed in seeds] if "seeds" in record else [""]
-    return {**record, "runs": {"stage1": [f"{w}stage1" for w in within], "stage2": [w + pruned for w in within]}}
 
 
 def _rounds_of_stage1(stage2: Path) -> int | None:
