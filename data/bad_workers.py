@@ -7,7 +7,7 @@ from collections.abc import Iterable
 
 import torch
 
-from decentralized.utils.errors import UsageError, unknown_name
+from decentralized.utils.errors import UsageError, spell_flags, unknown_name
 from decentralized.utils.random import permutations
 
 
@@ -19,6 +19,7 @@ def bad_workers(
     Raises UsageError, with the flag's name, for other text, a kind that is not among ``kinds``, a COUNT below ``least``
     or one that leaves no honest worker.
     """
+    flag = spell_flags(flag)
     kinds = list(kinds)
     match = re.fullmatch(r"([0-9]{1,9}):(.*)", text.strip())
     if match is None:

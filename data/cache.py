@@ -18,9 +18,10 @@ from decentralized.data.core.file_search import files_under
 from decentralized.data.tasks.task import task_of
 from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError
+from decentralized.utils.process.notes import Note, NoteKind, get_fact, get_kind
 from decentralized.utils.stored.tensor_files import PRIVATE, read_tensor_file, write_tensor_file
 
-CACHE_VERSION = "13"  # raise it when a reader gives other samples or another order, or the cache holds something else
+CACHE_VERSION = "14"  # raise it when a reader gives other samples or another order, or the cache holds something else
 TENSORS = ("inputs_n", "targets_n", "test_inputs_m", "test_targets_m")
 
 
@@ -73,7 +74,7 @@ def read_cache(file: Path, files: str) -> tuple[Arrays, dict[str, Any]] | None:
             owners,
             tensors.get("order_n"),
             notes["gap"],
-            tuple(notes["notes"]),
+            tuple(Note(text, NoteKind(kind), fact) for text, kind, fact in notes["notes"]),
             tensors.get("val_n"),
             notes["reading"],
             notes["vocabulary"],
@@ -105,7 +106,7 @@ def write_cache(file: Path, arrays: Arrays, fingerprint: dict[str, Any], files: 
             "sources": arrays.sources,
             "owners": owners and owners.names,
             "gap": arrays.gap,
-            "notes": arrays.notes,
+            "notes": [(note, get_kind(note), get_fact(note)) for note in arrays.notes],
             "reading": arrays.reading,
             "vocabulary": arrays.vocabulary,
             "test_sources": arrays.test_sources,

@@ -35,6 +35,7 @@ from decentralized.data.readers.image_files import Reading, check_memory
 from decentralized.data.tasks.classification import Classification
 from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError
+from decentralized.utils.process.notes import Note, NoteKind
 from decentralized.utils.registry import DATASETS, load, spell_dataset
 from decentralized.utils.user_code import is_own
 
@@ -164,7 +165,7 @@ def _decoded(name: str, arrays: Arrays, options: ReadOptions) -> Arrays:
             f"all samples have the same class ({arrays.task.names[0]}), so there is nothing to learn: add samples of "
             "other classes"
         )
-        arrays = replace(arrays, notes=(*arrays.notes, alone))
+        arrays = replace(arrays, notes=(*arrays.notes, Note(alone, NoteKind.ONE_CLASS)))
     if arrays.pictures and not arrays.reading and options.rules.has_recorded_reading:
         arrays = replace(arrays, reading=Reading(fit=options.image_fit or "stretch", ground=255).record())
     if arrays.digest_n is not None and len(arrays.digest_n) != len(arrays.targets_n):  # a program has shortened it

@@ -16,8 +16,8 @@ from decentralized.data.core.digests import digest_samples
 from decentralized.data.core.file_search import listed
 from decentralized.data.core.near_copies import NEIGHBOURS, group_images
 from decentralized.data.tasks.language import NOTHING, Language
+from decentralized.utils.process.notes import Note, NoteKind
 
-IN_TRAINING = "in the training set, so"  # in each note of say_shared_copies
 FEW_CROWDED = 0.05  # share of the test images in crowds that is not worth a note
 
 
@@ -87,12 +87,12 @@ def say_shared_copies(arrays: Arrays, copies: Copies) -> list[str]:
         if count := int(is_equal.sum()):
             verb = "is" if count == 1 else "are"
             names = _name_originals(arrays, torch.isin(exact_n, held_exact[is_equal]))
-            notes.append(f"{count:,} of {held} {verb} also {IN_TRAINING} {doubt}{names}")
+            notes.append(f"{count:,} of {held} {verb} also in the training set, so {doubt}{names}")
         if count := int(is_near.sum()):
             verb = "has" if count == 1 else "have"
             names = _name_originals(arrays, torch.isin(group_n, held_group[is_near]))
-            notes.append(f"{count:,} of {held} {verb} a near copy {IN_TRAINING} {doubt}{names}")
-    return notes
+            notes.append(f"{count:,} of {held} {verb} a near copy in the training set, so {doubt}{names}")
+    return [Note(note, NoteKind.SHARED_COPIES) for note in notes]
 
 
 def _name_originals(arrays: Arrays, is_copied_n: Tensor) -> str:

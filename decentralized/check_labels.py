@@ -111,14 +111,14 @@ def clean_labels(config: PruningConfig, action: str) -> dict[str, Any]:
     else:
         print("no training label is called wrong, so there is nothing to train again")
     if config.plots:
-        from decentralized.visualization.plots.figures import plot_folder, plot_run
+        from decentralized.visualization.plots.figures import plot_folder, update_plots
 
         if not config.quiet:
             say(sentences.DRAWING)
-        plot_run(stage1.run_dir)
+        update_plots(stage1.run_dir)
         folder = RunFolder(stage1.folder)
         if results:
-            plot_run(folder.locate_stage2(action))
+            update_plots(folder.locate_stage2(action))
         plot_folder(folder, stage1.run_dir, [folder.last_comparison_path, folder.locate_comparison(action)])
         publish_report(stage1.folder, stage1.run_dir)
     else:

@@ -15,7 +15,7 @@ from torch import Tensor, nn
 from decentralized.networks import find_head
 from decentralized.networks.model_files import read_metadata, read_model_file
 from decentralized.networks.pretrained import is_counter
-from decentralized.utils.errors import UsageError
+from decentralized.utils.errors import UsageError, name_flag
 
 WITHIN = ("state_dict", "model_state_dict", "model", "module")  # where training scripts put it in a checkpoint
 WRAPPER = "network."  # what a module of this project calls the one within it
@@ -26,7 +26,7 @@ LORA_SCALE = 2  # lora_alpha / rank: networks/lora.py
 def start_from(model: nn.Module, path: str | Path) -> list[str]:
     """Give the network what a file holds in the shapes that it has; returns the names of the tensors that stay as they
     were. Raises :class:`UsageError` where the file is no ``state_dict``, or has nothing of this network."""
-    return copy_weights(model, read_state(Path(path)), f"--weights {path}")[0]
+    return copy_weights(model, read_state(Path(path)), f"{name_flag('weights')} {path}")[0]
 
 
 def copy_weights(

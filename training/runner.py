@@ -27,7 +27,7 @@ from decentralized.training.storage.stored_run import check_other_seeds, read_st
 from decentralized.training.trainer import train
 from decentralized.utils.config import Config
 from decentralized.utils.config.fields import marked
-from decentralized.utils.errors import LEDGER, UsageError, check_installed
+from decentralized.utils.errors import LEDGER, UsageError, check_installed, name_flag
 from decentralized.utils.process.progress import within
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_json, read_result, write_json
@@ -84,7 +84,7 @@ def check_packages(config: Config) -> None:
                 f"--ledger cannot be combined with --protocol {config.protocol}, which sends more than parameters: "
                 "remove --ledger."
             )
-        check_installed(LEDGER, "ledger", "--ledger")
+        check_installed(LEDGER, "ledger", name_flag("ledger"))
     check_accountant(config)
 
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import numpy as np
 
-from decentralized.utils.errors import UsageError
+from decentralized.utils.errors import UsageError, spell_flags
 
 MAX_DRAWS = 10_000  # flwr-datasets gives up after 11, which refuses usual skews; each takes a fraction of a millisecond
 MOST_SHARES = 5 * 10**7  # numbers drawn in all, some seconds: fewer draws where there are many classes and workers
@@ -65,7 +65,7 @@ def dirichlet_partition(
             if _draw_until(again, counts_C, num_workers, larger, self_balancing, min_shard, TRIED)[1] >= min_shard:
                 ways.append(f"--alpha {larger:g}")
                 break
-        works = f"use {' or '.join(ways)}" if ways else "lower --num_workers"
+        works = spell_flags(f"use {' or '.join(ways)}") if ways else "lower --num_workers"
         raise UsageError(
             f"none of {draws:,} random partitions with --alpha {alpha:g} gave each of the {num_workers} workers at "
             f"least {min_shard} of the {n} samples (--min_shard): {works}."

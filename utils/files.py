@@ -19,7 +19,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from decentralized.utils.errors import UsageError
+from decentralized.utils.errors import UsageError, spell_flags
 
 PathLike = str | os.PathLike[str]
 
@@ -84,7 +84,7 @@ def read_bytes(path: PathLike, what: str = "file", limit: float = LARGEST_FILE) 
         reason = error.strerror or str(error)
     except ValueError:  # NUL characters and lone surrogates
         reason = "the file name is invalid"
-    raise UsageError(f"cannot read {what} {path}: {reason}; check the path.")
+    raise UsageError(f"cannot read {spell_flags(what)} {path}: {reason}; check the path.")
 
 
 def read_lines(path: PathLike, what: str = "file") -> Iterator[tuple[int, str]]:
@@ -95,7 +95,7 @@ def read_lines(path: PathLike, what: str = "file") -> Iterator[tuple[int, str]]:
         for number, line in enumerate(lines, start=1):
             yield number, line.partition("#")[0]
     except UnicodeDecodeError as error:
-        raise UsageError(f"cannot read {what} {path}: it is not UTF-8 text: save it as UTF-8.") from error
+        raise UsageError(f"cannot read {spell_flags(what)} {path}: it is not UTF-8 text: save it as UTF-8.") from error
 
 
 def check_text(what: str, text: str) -> None:
@@ -106,7 +106,7 @@ def check_text(what: str, text: str) -> None:
     except UnicodeEncodeError:
         sound = False
     if not sound:
-        raise UsageError(f"{what} is {reprlib.repr(text)}: remove NUL characters and lone surrogates.")
+        raise UsageError(f"{spell_flags(what)} is {reprlib.repr(text)}: remove NUL characters and lone surrogates.")
 
 
 def parse_json(data: str | bytes) -> Any:

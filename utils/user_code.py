@@ -23,7 +23,7 @@ from pathlib import Path
 from types import CodeType
 from typing import Any
 
-from decentralized.utils.errors import UsageError, unknown_name
+from decentralized.utils.errors import UsageError, spell_flags, unknown_name
 from decentralized.utils.files import check_text
 
 NAMED = re.compile(r"(?P<file>.+\.py):(?P<function>[A-Za-z_]\w*)")
@@ -129,7 +129,7 @@ def parse_options(words: Iterable[str], flag: str = "--option") -> dict[str, Any
         check_text(flag, str(word))
         name, equals, text = str(word).partition("=")
         if not equals or not (name := name.strip().replace("-", "_")).isidentifier():
-            raise UsageError(f"{flag} {word}: use NAME=VALUE, as in beta=0.3.")
+            raise UsageError(f"{spell_flags(flag)} {word}: use NAME=VALUE, as in beta=0.3.")
         options[name] = parse_value(text)
     return options
 
@@ -149,7 +149,9 @@ def parse_value(text: str) -> Any:
 def format_options(options: Mapping[str, Any] | Iterable[str], flag: str = "--option") -> tuple[str, ...]:
     """Return options as a configuration holds them: words NAME=VALUE, sorted, with one spelling for each value."""
     if not isinstance(options, Iterable):
-        raise UsageError(f"{flag} is {reprlib.repr(options)}: give names with values, as in {{'beta': 0.3}}.")
+        raise UsageError(
+            f"{spell_flags(flag)} is {reprlib.repr(options)}: give names with values, as in {{'beta': 0.3}}."
+        )
     if isinstance(options, Mapping):
         options = [f"{name}={_format_value(name, value)}" for name, value in options.items()]
     values = parse_options([options] if isinstance(options, str) else options, flag)

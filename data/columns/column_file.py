@@ -20,7 +20,7 @@ from decentralized.data.labelling.label_columns import find_label_columns
 from decentralized.data.tables.cell_values import MARKS, ORDERS
 from decentralized.data.tables.notation import NO_NUMBER, PROTECTED, spell_category, write_cells
 from decentralized.data.tables.table_files import SAMPLE, one_line, plain_name, read_table
-from decentralized.utils.errors import UsageError, unknown_name
+from decentralized.utils.errors import UsageError, name_flag, unknown_name
 from decentralized.utils.files import protect_cell
 from decentralized.utils.wording import count_noun
 
@@ -146,13 +146,13 @@ def _find_flagged_columns(names: Sequence[str], options: ReadOptions, flag: str)
     that very name."""
     value = getattr(options, flag) or ()
     if isinstance(value, str):
-        yield match_name(value, names, f"--{flag}")
+        yield match_name(value, names, name_flag(flag))
         return
     for word in value:
         is_one_name = plain_name(word) in map(plain_name, names)
         parts = [word] if is_one_name else word.split(",")
         for part in parts:
-            yield match_name(part, names, f"--{flag}")
+            yield match_name(part, names, name_flag(flag))
 
 
 def find_flags(path: str) -> dict[str, str]:

@@ -12,6 +12,7 @@ from decentralized.data.tables.headers import MOSTLY
 from decentralized.data.tables.notation import CURRENCY, UNKNOWN, NumberCounts, choose_marks
 from decentralized.data.tables.table_files import plain_name, shortened
 from decentralized.utils.errors import UsageError
+from decentralized.utils.process.notes import Note
 
 LABEL = "label"  # the kind of a choice that leaves open whether it has classes or a value
 WRITTEN = {".": "point", ",": "comma"}
@@ -118,10 +119,10 @@ def _drop_mixed_mark(counts: NumberCounts, guess: tuple[str, bool]) -> tuple[str
 def say_doubt(name: str, cell: str, mark: str) -> str:
     """Say how a number is read that fits both decimal marks, and how to say otherwise."""
     meant, other = ("a fraction", "thousands") if mark in cell else ("thousands", "a fraction")
-    return (
-        f"{shortened(cell)} in {name} is read as {meant}: if it is {other}, add --decimal_mark "
-        f"{WRITTEN[',' if mark == '.' else '.']}, or say it for this column with --columns"
-    )
+    other_mark = WRITTEN["," if mark == "." else "."]
+    fact = f"{shortened(cell)} in {name} is read as {meant}"
+    advice = f"if it is {other}, add --decimal_mark {other_mark}, or say it for this column with --columns"
+    return Note(f"{fact}: {advice}", fact=fact)
 
 
 def choose_order(name: str, counts: CellCounts, asked: Sequence[str], beside: set[str]) -> str:

@@ -31,6 +31,7 @@ from decentralized.data.tables.table_files import (
     write_cell,
 )
 from decentralized.utils.errors import UsageError
+from decentralized.utils.process.notes import NoteKind, get_kind
 from decentralized.utils.stored.formats import FORMAT, Rules
 
 SUBMISSION = re.compile(r"submission", re.IGNORECASE)  # the form of an answer, on Kaggle
@@ -54,27 +55,42 @@ class Source:
 
 def read_sources(path: Path, labels: Collection[str], rules: int = FORMAT) -> tuple[list[Source], list[str]]:
     """Return the tables of a file or a folder, and notes. ``labels``: what the column to predict may be called."""
-    files = [path] if path.is_file() else _find_tables(path)
-    beside = [file for file in files if SUBMISSION.search(file.name) or is_about(file.name)]
-    if not (files := [file for file in files if file not in beside] or files):
-        raise UsageError(f"table: {path} contains no tables: give a CSV, Excel or Parquet file, or a folder of them")
-    sources, beside = [], [file for file in beside if file not in files]
+    files, side_files = _list_data_files(path)
+    has_only_txt = all(file.suffix.lower() == ".txt" for file in files)
+    sources = []
     for file in files:
         try:
             table = name_table(read_table(file, rules=rules), labels, rules=rules)
         except UsageError:
-            if file.suffix.lower() != ".txt" or all(one.suffix.lower() == ".txt" for one in files):
+            if file.suffix.lower() != ".txt" or has_only_txt:
                 raise
-            beside.append(file)  # it describes the data, say
-            continue
-        inside = file.relative_to(path) if path.is_dir() else Path(file.name)
-        if Rules(rules).has_folder_columns:
-            table = add_folder_columns(table, read_folder_columns(inside))
-        words = [file.stem, *inside.parts[:-1]] if path.is_dir() else []
-        part = next((PARTS[word.lower()] for word in words if word.lower() in PARTS), "")
-        sources.append(Source(table, f"{displayable(str(inside))}, line", part))
-    notes = [f"files beside the tables are left out: {listed([file.name for file in beside], most=3)}"] * bool(beside)
+            side_files.append(file)  # a text beside real tables probably describes them
+        else:
+            sources.append(_make_source(table, file, path, rules))
+    notes = []
+    if side_files:
+        notes.append(f"files beside the tables are left out: {listed([file.name for file in side_files], most=3)}")
     return sources, notes
+
+
+def _list_data_files(path: Path) -> tuple[list[Path], list[Path]]:
+    """Return the files that may hold samples, and those that their names show to be descriptions or submissions."""
+    files = [path] if path.is_file() else _find_tables(path)
+    if not files:
+        raise UsageError(f"table: {path} contains no tables: give a CSV, Excel or Parquet file, or a folder of them")
+    side_files = [file for file in files if SUBMISSION.search(file.name) or is_about(file.name)]
+    data_files = [file for file in files if file not in side_files]
+    return (data_files, side_files) if data_files else (files, [])
+
+
+def _make_source(table: Table, file: Path, path: Path, rules: int) -> Source:
+    """Return a table with what its place below ``path`` says: its part, and columns that its folders name."""
+    inside = file.relative_to(path) if path.is_dir() else Path(file.name)
+    if Rules(rules).has_folder_columns:
+        table = add_folder_columns(table, read_folder_columns(inside))
+    words = [file.stem, *inside.parts[:-1]] if path.is_dir() else []
+    part = next((PARTS[word.lower()] for word in words if word.lower() in PARTS), "")
+    return Source(table, f"{displayable(str(inside))}, line", part)
 
 
 def _find_tables(folder: Path) -> list[Path]:
@@ -101,11 +117,18 @@ def match_sources(sources: Sequence[Source], labels: Collection[str]) -> tuple[l
     labelled = [one for one in kept if has_label(one)] or kept
     shared = [name for name in names if all(name in one.table.cells for one in labelled)]
     partial = list(dict.fromkeys(name for one in labelled for name in one.table.cells if name not in shared))
-    notes = [f"{one.table.file.name}: {note}" for one in kept for note in one.table.notes
-             if not note.startswith(("columns separated by", "in "))]  # fmt: skip
-    notes += [f"tables with other columns are left out: {listed(others, most=3)}"] * bool(others)
-    notes += [f"columns that are not in all tables are left out: {listed(partial, most=5)}"] * bool(partial)
+    notes = [note for source in kept for note in _list_file_notes(source.table)]
+    if others:
+        notes.append(f"tables with other columns are left out: {listed(others, most=3)}")
+    if partial:
+        notes.append(f"columns that are not in all tables are left out: {listed(partial, most=5)}")
     return [replace(one, table=select_columns(one.table, shared)) for one in kept], notes
+
+
+def _list_file_notes(table: Table) -> list[str]:
+    """Return the notes on a table under the name of its file. Its separator and its encoding are no news."""
+    notes = [note for note in table.notes if get_kind(note) not in (NoteKind.SEPARATOR, NoteKind.ENCODING)]
+    return [f"{table.file.name}: {note}" for note in notes]
 
 
 def rename_columns(table: Table, names: Sequence[str]) -> Table:

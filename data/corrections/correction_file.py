@@ -7,7 +7,7 @@ from pathlib import Path
 
 from decentralized.data.tables.notation import spell_category
 from decentralized.data.tables.table_files import plain_name, read_table, shortened
-from decentralized.utils.errors import UsageError
+from decentralized.utils.errors import UsageError, name_flag
 
 COLUMNS = ("part", "sample", "source", "original", "label", "suggested", "leave_out")  # others are not read
 YES = ("yes", "y", "x", "1", "true")
@@ -55,7 +55,7 @@ def read_corrections(path: str) -> CorrectionFile:
     try:
         table = read_table(Path(path)).with_names(("label", "suggested"))
     except UsageError as error:
-        raise UsageError(f"--corrections: {error}") from error
+        raise UsageError(f"{name_flag('corrections')}: {error}") from error
     names = [plain_name(name).replace(" ", "_") for name in table.cells.columns]
     for name in COLUMNS:
         if names.count(name) > 1:

@@ -17,7 +17,7 @@ from decentralized.data.corrections.correction_file import BadRow, CorrectionFil
 from decentralized.data.corrections.label_cells import LabelReader, NameIndex, make_label_reader
 from decentralized.data.tables.notation import spell_value
 from decentralized.data.tables.table_files import shortened
-from decentralized.utils.errors import UsageError
+from decentralized.utils.errors import UsageError, name_flag
 
 PARTS = ("train", "val", "test")
 ROW_PREFIXES = ("row ", "test row ")  # of the sources of arrays and DataFrames; the program's own index follows
@@ -86,7 +86,7 @@ def match_corrections(file: CorrectionFile, data: Arrays) -> Corrections:
             faults.append(f"line {row.line}: {fault}")
     if faults:
         count = f" ({len(faults):,} of {len(file.rows):,} rows are refused)" if len(faults) > 1 else ""
-        raise UsageError(f"--corrections {file.path}, {faults[0]}{count}.")
+        raise UsageError(f"{name_flag('corrections')} {file.path}, {faults[0]}{count}.")
     if num_moved:
         warnings.warn(
             f"--corrections {file.path}: {num_moved:,} of {len(file.rows):,} samples have entered or left the test set "

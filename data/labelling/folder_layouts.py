@@ -23,6 +23,7 @@ from decentralized.data.core.file_search import displayable, find_files, listed,
 from decentralized.data.labelling.legacy import draw_by_place
 from decentralized.utils.errors import UsageError
 from decentralized.utils.files import read_bytes
+from decentralized.utils.process.notes import Note
 from decentralized.utils.stored.formats import FORMAT, Rules
 
 if TYPE_CHECKING:
@@ -247,10 +248,11 @@ def draw_test_samples(found: Found, kind: Kind, digest_k: np.ndarray, group_k: n
 
 def _say_drawn(found: Found, kind: Kind) -> str:
     count = sum(sample.part == "test" for sample in found.samples)
-    return (
+    fact = (
         f"there is no test set: {count:,} of {len(found.samples):,} {kind.many} are drawn at random, the same in "
-        "every run; use folders train/ and test/ to choose them"
+        "every run"
     )
+    return Note(f"{fact}; use folders train/ and test/ to choose them", fact=fact)
 
 
 def _say_untested(found: Found, kind: Kind) -> list[str]:

@@ -13,7 +13,7 @@ from decentralized.data.labelling.sample_list import PART_COLUMNS, PARTS
 from decentralized.data.tables.cell_values import MISSING
 from decentralized.data.tables.notation import NO_NUMBER, UNKNOWN, name_alike, read_categories
 from decentralized.data.tables.table_files import plain_name
-from decentralized.utils.errors import unknown_name
+from decentralized.utils.errors import name_flag, unknown_name
 
 WHOLE = re.compile(r"([+-]?\d+)(?:[.,]0*)?")  # pandas writes 1 as 1.0 where another value of the column is missing
 
@@ -58,7 +58,7 @@ def find_column(cells: pd.DataFrame, asked: str | None, known: Iterable[str], fl
     if asked is None:
         return next((names[name] for name in known if name in names), None)
     if plain_name(asked) not in names:
-        raise unknown_name(f"--{flag}", asked, list(names.values()))
+        raise unknown_name(name_flag(flag), asked, list(names.values()))
     return names[plain_name(asked)]
 
 

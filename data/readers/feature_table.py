@@ -46,6 +46,7 @@ from decentralized.data.tables.headers import name_table
 from decentralized.data.tables.notation import read_categories
 from decentralized.data.tables.table_files import Table, plain_name, read_table
 from decentralized.utils.errors import UsageError
+from decentralized.utils.process.notes import NoteKind, get_kind
 from decentralized.utils.stored.formats import recall_rules, record_rules
 
 NOT_KNOWN = "not known to the model"
@@ -152,7 +153,7 @@ def _record_reading(
         "is_robust": True,
         **record_rules(rules),
     }
-    if any("has no names" in note for note in first_table.notes):
+    if NoteKind.NO_HEADER in map(get_kind, first_table.notes):
         reading["unnamed"] = [column.name for column in columns]
     return reading
 
@@ -346,7 +347,7 @@ def encode_table(file: Path, reading: Mapping[str, Any]) -> tuple[Table, Tensor,
         table = _add_needed_folder_columns(table, file, needed_names)
     inputs_R1F, cell_notes = encode_rows(table, reading)
 
-    notes = [note for note in table.notes if "left out" in note or "sheet" in note or "the header" in note]
+    notes = [note for note in table.notes if get_kind(note) == NoteKind.NOT_READ]
     notes += cell_notes
     empty_count = _count_empty_rows(raw_table, table)
     if empty_count:

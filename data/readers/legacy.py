@@ -31,6 +31,7 @@ from decentralized.data.tasks.classification import Classification
 from decentralized.data.tasks.multilabel import Multilabel
 from decentralized.data.tasks.regression import Regression
 from decentralized.utils.errors import UsageError
+from decentralized.utils.process.notes import Note, NoteKind, get_kind
 from decentralized.utils.stored.formats import Rules
 
 RULES = Rules.before("has_one_table_path")  # by which files are split into cells
@@ -125,7 +126,7 @@ def read_rows(path: Path) -> Rows:
         raise UsageError(f"table: {path} contains no tables: give a CSV, Excel or Parquet file, or a folder of them")
     tables = [name_columns(read_table(file, rules=RULES)) for file in files]
     notes = [f"{one.file.name}: {note}" for one in tables for note in one.notes
-             if not one.separator or "no names" in note]  # fmt: skip
+             if not one.separator or get_kind(note) == NoteKind.NO_HEADER]  # fmt: skip
     cells = pd.concat([one.cells for one in tables], ignore_index=True).fillna("")
     partial = [str(name) for name in cells if not all(name in one.cells for one in tables)]
     places = [displayable(str(one.file.relative_to(path))) if path.is_dir() else path.name for one in tables]
@@ -153,7 +154,7 @@ def find_rows(table: Table) -> Table:
     if not has_names(names, table.cells.iloc[header + 1 : header + 1 + SAMPLE]):
         header, names = -1, [f"column {k + 1}" for k in range(len(names))]
         note = f"the first row has no names, so columns are called column 1 to column {len(names)}"
-        table = replace(table, notes=(*table.notes, note))
+        table = replace(table, notes=(*table.notes, Note(note, NoteKind.NO_HEADER)))
     if twice := [name for name in names if name and names.count(name) > 1]:
         raise UsageError(f"table: {table.file}: the column {twice[0]!r} is duplicated: delete one")
     return table.below(header, names)

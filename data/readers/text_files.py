@@ -52,6 +52,7 @@ from decentralized.data.tables.table_files import (
 )
 from decentralized.utils.errors import UsageError, advise_extra, in_short
 from decentralized.utils.files import parse_json, read_bytes
+from decentralized.utils.process.notes import NoteKind, get_fact, get_kind
 from decentralized.utils.stored.formats import FORMAT, Rules
 
 TABLES = (".csv", ".tsv", ".parquet", ".arff", *LINES, *SHEETS)
@@ -235,7 +236,7 @@ def read_rows(
                 "column with --label_column, or train a language model with --model gpt"
             )
         place = displayable(os.path.relpath(table.file, path) if path.is_dir() else path.name)
-        found.notes += [f"{place}: {note}" for note in table.notes if not note.startswith("columns separated")]
+        found.notes += [f"{place}: {note}" for note in table.notes if get_kind(note) != NoteKind.SEPARATOR]
         upper = table.cells.iloc[:SAMPLE]
         unread = [name for name in names if name not in (text, owner, *labels) and is_in_words(upper[name])]
         if unread:
@@ -299,7 +300,7 @@ def _take_scores(found: Found, tables: list[Table], kind: str | None) -> None:
     found.target = name, column.unit
     if kind is None:
         found.notes.append(f"{name} has numbers, so a value is predicted; --label_kind classes makes each a class")
-    found.notes += [*notes, *(doubt.partition(": if")[0] for doubt in doubts)]  # texts have no flags for the mark
+    found.notes += [*notes, *map(get_fact, doubts)]  # texts have no flags for the mark
     _leave_out_unlabelled(found)
 
 

@@ -14,6 +14,7 @@ import numpy as np
 import pandas as pd
 
 from decentralized.utils.errors import UsageError
+from decentralized.utils.process.notes import Note, NoteKind
 from decentralized.utils.stored.formats import FORMAT, Rules
 
 QUOTED = r"""'(?:[^'\\]|\\.)*+'|"(?:[^"\\]|\\.)*+\""""
@@ -59,7 +60,8 @@ def parse_arff(
         if has_short_years:
             notes.append(f"years of two digits in {attributes.names[k]} are read as {LAST_YEAR - 99} to {LAST_YEAR}")
     if weight_count:
-        notes.append(f"the weights of rows ({weight_count:,} in all) are left out, so every row counts once")
+        note = f"the weights of rows ({weight_count:,} in all) are left out, so every row counts once"
+        notes.append(Note(note, NoteKind.NOT_READ))
     return cells, np.array([attributes.data_line, *line_numbers]), attributes.types, notes
 
 

@@ -17,6 +17,7 @@ from decentralized.data.tables.header_rows import MOSTLY as MOSTLY, Header, join
 from decentralized.data.tables.notation import NO_NUMBER, parse_amounts
 from decentralized.data.tables.table_files import SAMPLE, Table, one_line, plain_name, shortened
 from decentralized.utils.errors import UsageError
+from decentralized.utils.process.notes import Note, NoteKind
 from decentralized.utils.stored.formats import FORMAT, Rules
 
 LAST = 6  # rows, among which totals and footnotes stand
@@ -93,13 +94,15 @@ def _describe_header(table: Table, header: Header) -> list[str]:
     """Return notes on lines above a header, and on a header that has several rows or none."""
     first_line = table.line_R[header.first]
     row_count = header.last - header.first + 1
-    notes = []
+    notes: list[str] = []
     if header.first:
-        notes.append(f"the lines above line {first_line} are left out")
+        notes.append(Note(f"the lines above line {first_line} are left out", NoteKind.NOT_READ))
     if row_count > 1:
-        notes.append(f"the header has {row_count} rows, from line {first_line} on, which are joined")
+        note = f"the header has {row_count} rows, from line {first_line} on, which are joined"
+        notes.append(Note(note, NoteKind.NOT_READ))
     elif row_count == 0:
-        notes.append(f"the first row has no names, so columns are called column 1 to column {len(header.names)}")
+        note = f"the first row has no names, so columns are called column 1 to column {len(header.names)}"
+        notes.append(Note(note, NoteKind.NO_HEADER))
     return notes
 
 
@@ -235,7 +238,8 @@ def leave_out_summaries(table: Table, is_new: bool = False) -> Table:
             is_kept_R[rows] = False
             example = shortened(next(cell for cell in cells.iloc[rows[0]] if cell))
             more = f" and {len(rows) - 1:,} more such" if len(rows) > 1 else ""
-            notes.append(f"line {table.line_R[rows[0]]} ({example}){more} is left out as {what}")
+            note = f"line {table.line_R[rows[0]]} ({example}){more} is left out as {what}"
+            notes.append(Note(note, NoteKind.NOT_READ))
     if is_kept_R.all():
         return table
     kept = cells[is_kept_R].reset_index(drop=True)

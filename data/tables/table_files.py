@@ -44,6 +44,7 @@ from decentralized.data.tables.separated_text import (
 from decentralized.utils.errors import UsageError, in_short
 from decentralized.utils.files import LARGEST_FILE, parse_json, read_bytes
 from decentralized.utils.process.machine import free_memory
+from decentralized.utils.process.notes import Note, NoteKind
 from decentralized.utils.stored.formats import FORMAT, Rules
 
 MOST_ROWS = 5_000_000
@@ -189,7 +190,7 @@ def _read_cells(file: Path, whole: bool, rules: int, beginning: bool) -> Table:
     if suffix in LINES:
         return _objects(file, beginning)
     text, encoding = text_of(file, beginning)
-    notes = [f"in {encoding}"] if encoding != "UTF-8" else []
+    notes: list[str] = [Note(f"in {encoding}", NoteKind.ENCODING)] if encoding != "UTF-8" else []
     if suffix == ".arff" and Rules(rules).has_one_table_path:
         _check_room(file, text.count(",") + text.count("\n"))
         cells, line_R, types, of_arff = parse_arff(file, text, rules)
@@ -205,7 +206,8 @@ def _read_cells(file: Path, whole: bool, rules: int, beginning: bool) -> Table:
         text = text.replace('"', PLAIN_QUOTE)
     _check_room(file, text.count("\n") + (0 if separator == " " else text.count(separator)))
     cells, line_R = split_cells(file, text, separator)
-    notes = [f"columns separated by {NAMED[separator]}", *notes] if separator in NAMED else notes
+    if separator in NAMED:
+        notes.insert(0, Note(f"columns separated by {NAMED[separator]}", NoteKind.SEPARATOR))
     width_R = count_cells(file, text, separator) if whole else None
     first = 1 if hint else 0
     table = Table(file, cells, line_R, separator, tuple(notes), width_R)
@@ -395,7 +397,7 @@ def _sheet(rules: int, rows: int | None, file: Path, data: bytes) -> tuple[pd.Da
     fullest = max(filled, key=lambda name: filled[name])
     others = [repr(one_line(name)) for name, count in filled.items() if count and name != fullest]
     left_out = f"only the sheet {one_line(fullest)!r} is read, not {', '.join(others[:3])}"
-    notes = (left_out + ", ..." * (len(others) > 3),) if others else ()
+    notes = (Note(left_out + ", ..." * (len(others) > 3), NoteKind.NOT_READ),) if others else ()
     sheet = sheets[fullest]
     if Rules(rules).has_exact_cells:
         for k in sheet:

@@ -1,20 +1,19 @@
-"""Keyword arguments as the flags of commands, and errors that name them as keywords."""
+"""Keyword arguments as the flags of commands, and messages that name these flags as keywords."""
 
 from __future__ import annotations
 
 import contextlib
 import dataclasses
 import re
-import sys
 import warnings
 from collections.abc import Iterator, Mapping
 from typing import Any
 
+from decentralized.api.own_phrases import is_own_flag
 from decentralized.utils.config import Config
-from decentralized.utils.config.parser import OPTIONS
-from decentralized.utils.config.pruning_flags import PruningConfig
+from decentralized.utils.config.parser import OPTIONS, Value
 from decentralized.utils.config.suggestions import suggest_flag
-from decentralized.utils.errors import UsageError
+from decentralized.utils.errors import FLAG, IS_IN_API, UsageError, format_keyword
 from decentralized.utils.process.progress import respell_lines
 from decentralized.utils.registry import INFLUENCE, NETWORKS, PROTOCOLS, is_of_user
 from decentralized.utils.user_code import format_options
@@ -33,7 +32,7 @@ def make_arguments(settings: Mapping[str, Any], config_class: type[Config]) -> l
     words = []
     for name, value in settings.items():
         if name not in names:
-            hint = _without_dashes(suggest_flag(name, names) or "")
+            hint = FLAG.sub(format_keyword, suggest_flag(name, names) or "")
             if any(is_of_user(known, str(settings.get(flag))) for flag, known in TAKE_OPTIONS.items()):
                 hint += f" Options of your own code go into option={{'{name}': ...}}."
             raise UnknownKeyword(f"unknown keyword {name}. {hint.strip()}".strip())
@@ -43,7 +42,7 @@ def make_arguments(settings: Mapping[str, Any], config_class: type[Config]) -> l
             if len(value) > 1 and "tuple" not in types[name]:
                 advice = "their number, with the first as seed=" if name == "seeds" else "each in a call of its own"
                 raise UsageError(f"{name} is a list of {len(value)} values, but takes one: pass {advice}.")
-            words += [f"--{name}", *map(str, value)]
+            words += [f"--{name}", *map(Value, value)]
         elif value is not None:
             words.append(f"--{name}={value}")
     return words
@@ -51,33 +50,59 @@ def make_arguments(settings: Mapping[str, Any], config_class: type[Config]) -> l
 
 @contextlib.contextmanager
 def name_keywords() -> Iterator[None]:
-    """Let errors, warnings and notes name keywords instead of flags, and warnings be lines."""
+    """Let the errors, warnings and notes of the block name keywords instead of flags."""
+    token = IS_IN_API.set(True)
+    try:
+        with respell_warnings(), respell_lines(spell_note):
+            yield
+    except (UsageError, Warning) as error:  # a filter may turn a warning into an exception
+        respell_exception(error)
+        raise
+    finally:
+        IS_IN_API.reset(token)
 
-    def show(message: Warning | str, *_: object) -> None:
-        print(f"warning: {_without_dashes(str(message))}", file=sys.stderr)
 
-    with warnings.catch_warnings(), respell_lines(_spell_note):
-        warnings.showwarning = show  # type: ignore[assignment]
+@contextlib.contextmanager
+def respell_warnings() -> Iterator[None]:
+    """Pass the warnings of the block on, with keywords, to whatever shows or records them. Each is shown as a line."""
+    show_warning = warnings.showwarning
+    format_warning = warnings.formatwarning
+
+    def show_respelled(message: Warning | str, *details: Any, **named_details: Any) -> None:
+        if isinstance(message, Warning):
+            respell_exception(message)
+        show_warning(message, *details, **named_details)
+
+    def format_line(message: Warning | str, *_: Any, **__: Any) -> str:
+        return f"warning: {message}\n"
+
+    with warnings.catch_warnings():  # so that each call warns anew
+        warnings.showwarning = show_respelled
+        warnings.formatwarning = format_line
         try:
             yield
-        except UsageError as error:
-            error.args = (_without_dashes(str(error)),)
-            raise
+        finally:
+            warnings.formatwarning = format_warning
 
 
-def _spell_note(note: str) -> str:
-    """Return a note with keywords for its flags, unless it has a command. Dashes in the cells of data stay."""
-    flags = {field.name for field in dataclasses.fields(PruningConfig)}
-
-    def spell(found: re.Match[str]) -> str:
-        is_last = not note.startswith((" ", "="), found.end()) and "no-" not in found[0]  # no value follows
-        return _without_dashes(found[0]) + "=" * is_last if found[1] in flags else found[0]
-
-    return note if re.search(r"python |\.py ", note) else re.sub(r"(?<![\w-])--(?:no-)?(\w+)", spell, note)
+def respell_exception(exception: Exception) -> None:
+    """Put keywords for our flags into the message of an error or a warning."""
+    if len(exception.args) == 1 and isinstance(exception.args[0], str):
+        exception.args = (spell_message(exception.args[0]),)
 
 
-def _without_dashes(text: str) -> str:
-    """Return a message about flags as one about keywords."""
-    text = re.sub(r" \(--help_all .*?\)", "", text)
-    text = re.sub(r"(--|\b)num_workers\b", "workers", re.sub(r"(--|(?<=unknown ))mode\b", "graph", text))
-    return re.sub(r"--(\w+)", r"\1", re.sub(r"--no-(\w+)", r"\1=False", text))
+def spell_message(message: str) -> str:
+    """Return a message with keywords for our flags. The user's names stay as they are."""
+    return FLAG.sub(lambda flag: format_keyword(flag) if is_own_flag(flag) else flag[0], message)
+
+
+def spell_note(note: str) -> str:
+    """Return a note with keywords for our flags, as in ``lr=`` where no value follows."""
+
+    def spell(flag: re.Match[str]) -> str:
+        if not is_own_flag(flag):
+            return flag[0]
+        has_value = flag["negation"] or note.startswith((" ", "="), flag.end())
+        return format_keyword(flag) if has_value else f"{format_keyword(flag)}="
+
+    return FLAG.sub(spell, note)

@@ -13,10 +13,8 @@ from torch.utils.data import DataLoader, Dataset, TensorDataset
 
 import decentralized as dl
 from decentralized.api import take_data
-from decentralized.api.keywords import name_keywords
 from decentralized.data.dataset_loader import load_dataset
 from decentralized.utils.errors import UsageError
-from decentralized.utils.process.progress import say
 from tests.api.small_data import QUICK, TINY, make_blobs, make_images, make_reviews, make_rows
 
 pytestmark = [pytest.mark.slow, pytest.mark.simple_models, pytest.mark.filterwarnings("ignore")]
@@ -93,15 +91,6 @@ def test_odd_inputs(data, flags, tmp_path):
         assert not (failures := list_failures(calls)), "\n".join(failures)
     with pytest.raises(UsageError, match="the inputs are None, but the model takes"):
         run.predict(None)
-
-
-def test_notes_name_keywords_but_keep_commands_and_cells(capsys):
-    kept = ["a--lr --unknown", "continue with python main.py --resume"]
-    with name_keywords():
-        for line in ("--no-scale (or --num_workers)", *kept):
-            say(line)
-    say("set --lr")
-    assert capsys.readouterr().err.splitlines() == ["scale=False (or workers=)", *kept, "set --lr"]
 
 
 def test_a_list_for_a_keyword_of_one_value_is_named(tmp_path):

@@ -33,7 +33,7 @@ from decentralized.utils.config import Config
 from decentralized.utils.config.data_flags import ReaderFlags, ShardFlags
 from decentralized.utils.config.defaults import choose_table_epochs, models_language
 from decentralized.utils.config.fields import select_group
-from decentralized.utils.errors import UsageError
+from decentralized.utils.errors import UsageError, name_flag, spell_flags
 from decentralized.utils.files import read_lines
 from decentralized.utils.process.command import compute_once
 from decentralized.utils.random import derive_seed
@@ -225,10 +225,12 @@ def read_sample_ids(flag: str, path: str, count: int) -> Tensor:
     words = [word for _, line in read_lines(path, f"--{flag}") for word in line.split()]
     odd = next((w for w in words if not (w.isascii() and w.isdigit() and len(w) < 19)), None)
     if odd is not None:
-        raise UsageError(f"--{flag} {path}: {reprlib.repr(odd)} is not a sample id (a whole number of 0 or more).")
+        raise UsageError(
+            f"{name_flag(flag)} {path}: {reprlib.repr(odd)} is not a sample id (a whole number of 0 or more)."
+        )
     ids = torch.tensor([int(w) for w in words], dtype=torch.int64)
     if len(ids) and int(ids.max()) >= count:
-        raise UsageError(f"--{flag} {path}: sample ids must be from 0 to {count - 1}.")
+        raise UsageError(f"{name_flag(flag)} {path}: sample ids must be from 0 to {count - 1}.")
     return ids
 
 
@@ -236,4 +238,6 @@ def warn_of_other_ids(flag: str, ids: Tensor, train_ids: Tensor) -> None:
     """Warn where some of the ids are not those of training samples of the run."""
     outside = int((~torch.isin(ids, train_ids)).sum())
     if outside:
-        warnings.warn(f"{flag}: {outside} of {len(ids)} ids are not training samples of this run", stacklevel=2)
+        warnings.warn(
+            f"{spell_flags(flag)}: {outside} of {len(ids)} ids are not training samples of this run", stacklevel=2
+        )

@@ -14,7 +14,7 @@ import torch
 from torch import Tensor
 
 from decentralized.data.dataset_loader import Dataset
-from decentralized.utils.errors import UsageError
+from decentralized.utils.errors import UsageError, name_flag
 from decentralized.utils.files import read_lines
 from decentralized.utils.wording import count_noun
 
@@ -80,5 +80,5 @@ def replace_labels(dataset: Dataset, path: str, ids_k: Tensor, labels_k: Tensor)
     targets_n = dataset.targets_n.clone()
     view_labels(targets_n, dataset.task.kind)[ids_k] = labels_k
     if misfit := dataset.task.misfit(targets_n):
-        raise UsageError(f"--new_labels {path}: {misfit}.")
+        raise UsageError(f"{name_flag('new_labels')} {path}: {misfit}.")
     return dataclasses.replace(dataset, targets_n=targets_n)

@@ -21,7 +21,7 @@ from decentralized.utils.config.data_flags import ReaderFlags
 from decentralized.utils.config.fields import marked, read_type_hints
 from decentralized.utils.config.from_record import file_digests
 from decentralized.utils.digest import digest_json, digest_tensors
-from decentralized.utils.errors import UsageError
+from decentralized.utils.errors import UsageError, name_flag
 from decentralized.utils.stored.run_files import read_json
 from decentralized.utils.user_code import is_own, short
 
@@ -79,7 +79,7 @@ def check_replay(config: Config, data: Mapping[str, Any]) -> None:
         return
     text = f"--config {config.config}: the data differ from those of the recorded run ({what})"
     now = file_digests(config)
-    ids = [f"--{k}" for k in BY_IDS if k in now and now[k] == recorded_files.get(k)]
+    ids = [name_flag(k) for k in BY_IDS if k in now and now[k] == recorded_files.get(k)]
     if ids:
         raise UsageError(f"{text}, so {' and '.join(ids)} would select other samples: restore the old files.")
     if not others:

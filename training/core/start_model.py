@@ -27,7 +27,7 @@ from decentralized.networks.model_files import read_metadata
 from decentralized.networks.weight_files import read_state
 from decentralized.training.core.meaning import IN_STATE, Meaning, decode_meaning, read_meaning
 from decentralized.utils.config import Config
-from decentralized.utils.errors import UsageError
+from decentralized.utils.errors import UsageError, spell_flags
 from decentralized.utils.process.command import compute_once
 from decentralized.utils.registry import NETWORKS, get_reader_name
 
@@ -97,7 +97,7 @@ def adapt_data(config: Config, dataset: Dataset, start: Meaning) -> tuple[Datase
     for key, flag in SETTINGS.items():
         then, now = start.reading.get(key), dataset.reading.get(key)
         if then is not None and now is not None and then != now:
-            warn_unmatched(f"it was trained with {flag} {then}, not {now}")
+            warn_unmatched(f"it was trained with {spell_flags(flag)} {then}, not {now}")
     dataset = keep_units(dataset, start)
     if kind is Tokens:
         return keep_length(config, dataset, start), *own

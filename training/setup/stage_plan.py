@@ -14,7 +14,7 @@ from decentralized.training.core.prepared_job import Execution, in_processes
 from decentralized.training.protocols import load_protocol
 from decentralized.utils.config import Config
 from decentralized.utils.config.network_flags import check_schedule
-from decentralized.utils.errors import UsageError
+from decentralized.utils.errors import UsageError, name_flag
 from decentralized.workers.engines.engine import IN_PARTS, cuts_batches
 from decentralized.workers.engines.row_layout import RowLayout
 from decentralized.workers.parallel import distributed
@@ -87,7 +87,8 @@ def check_processes(config: Config, model: nn.Module, execution: Execution, shap
         raise UsageError("--stages over several processes needs --device cpu.")
     for name in ("ledger", "finetune"):
         if getattr(config, name):
-            raise UsageError(f"--{name} needs the whole model in one process: remove --{name} or torchrun.")
+            flag = name_flag(name)
+            raise UsageError(f"{flag} needs the whole model in one process: remove {flag} or torchrun.")
 
 
 def record_of(stages: list[Stage]) -> list[dict[str, Any]]:

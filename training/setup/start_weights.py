@@ -36,6 +36,7 @@ from decentralized.training.core.start_model import (
 )
 from decentralized.training.setup.blueprint import has_longer_texts
 from decentralized.utils.config import Config
+from decentralized.utils.errors import name_flag
 from decentralized.utils.registry import NETWORKS
 
 MANY_CLASSES = 100  # a network that was published with more, such as ImageNet's, is expected to get a new last layer
@@ -60,7 +61,7 @@ def load_weights(config: Config, model: nn.Module, seed: int) -> list[str]:
         weight_KF = state.get(f"{head}.weight".removeprefix("."), torch.zeros(0))
         is_filled = weight_KF.shape[1:] == (model.get_submodule(head).in_features,)
     if not is_filled or any(name.rpartition(".")[0] != head for name, _ in model.named_parameters()):
-        fresh, unused = copy_weights(model, state, f"--weights {path}", steps)
+        fresh, unused = copy_weights(model, state, f"{name_flag('weights')} {path}", steps)
     if f"{head}.weight" not in fresh and hasattr(model, "has_new_head"):
         model.has_new_head = False  # type: ignore[assignment]
     fresh = [name for name in fresh if not is_filled or name.rpartition(".")[0] != head]

@@ -18,9 +18,10 @@ from torch import Tensor
 
 from decentralized.data.core.arrays import Arrays, Copies
 from decentralized.data.display import texts_of
-from decentralized.data.duplicates import IN_TRAINING, find_copies, has_images, name_samples, say_shared_copies
+from decentralized.data.duplicates import find_copies, has_images, name_samples, say_shared_copies
 from decentralized.training.core.prepared_job import Job
 from decentralized.utils.files import protect_cell, replaced
+from decentralized.utils.process.notes import NoteKind, get_kind
 from decentralized.utils.process.progress import say_once
 from decentralized.utils.stored.folder_reader import RunFolder
 
@@ -64,7 +65,7 @@ def list_data_notes(job: Job) -> list[str]:
     """Return the notes on the data. Those on copies are made again, because corrections may have left these out."""
     if job.corrections is None:
         return list(job.dataset.notes)
-    notes = [note for note in job.dataset.notes if IN_TRAINING not in note]
+    notes = [note for note in job.dataset.notes if get_kind(note) != NoteKind.SHARED_COPIES]
     return [*notes, *say_shared_copies(job.dataset, find_kept_copies(job))]
 
 

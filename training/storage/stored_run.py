@@ -21,7 +21,7 @@ from decentralized.training.storage.run_folder import find_run_folder, list_deri
 from decentralized.utils.config import Config, differences
 from decentralized.utils.config.fields import marked, read_type_hints
 from decentralized.utils.config.from_record import file_digests
-from decentralized.utils.errors import UsageError
+from decentralized.utils.errors import UsageError, name_flag
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.legacy import check_length, upgraded
 from decentralized.utils.stored.run_files import read_json, read_record
@@ -83,8 +83,8 @@ def is_continued(config: Config, run_dir: Path) -> bool:
             path = getattr(config, name)
             if path and any(Path(path).resolve().is_relative_to(one) for one in deleted):
                 raise UsageError(
-                    f"--{name} {path} is inside the run that --overwrite would delete: choose another --run_name, or "
-                    "copy the file elsewhere first."
+                    f"{name_flag(name)} {path} is inside the run that --overwrite would delete: choose another "
+                    "--run_name, or copy the file elsewhere first."
                 )
         return False
     if not config.resume:
@@ -115,11 +115,11 @@ def compare_settings(config: Config, run_dir: Path, record: dict[str, Any]) -> N
     """Raises :class:`UsageError` where the recorded run was made with other settings, or other contents of files."""
     if other := list_other_settings(config, record):
         raise UsageError(
-            f"the run {run_dir} has a different {', '.join('--' + name for name in other)}: use the same settings, or "
+            f"the run {run_dir} has a different {', '.join(map(name_flag, other))}: use the same settings, or "
             "another --run_name."
         )
     files_then, files_now = record["files"], file_digests(config)
-    if changed := [f"--{name}" for name, digest in files_now.items() if files_then.get(name, digest) != digest]:
+    if changed := [name_flag(name) for name, digest in files_now.items() if files_then.get(name, digest) != digest]:
         raise UsageError(
             f"the file of {', '.join(changed)} has changed since the run {run_dir} was started: restore it, or choose "
             "another --run_name."
@@ -197,6 +197,6 @@ def check_other_seeds(config: Config) -> None:
             continue
         if other:
             raise UsageError(
-                f"{path.parent} has a different {', '.join('--' + name for name in other)}, but the runs in one folder "
+                f"{path.parent} has a different {', '.join(map(name_flag, other))}, but the runs in one folder "
                 "may differ only in their seeds: choose another --run_name."
             )

@@ -15,7 +15,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
 from decentralized.utils.config.fields import When, declared
-from decentralized.utils.errors import UsageError, nearest
+from decentralized.utils.errors import UsageError, name_flag, nearest, spell_flags
 from decentralized.utils.registry import (
     INFLUENCE,
     NEIGHBOURS,
@@ -124,11 +124,11 @@ def refuse_option(c: Any, name: str, takers: Takers, given: str = "--option") ->
     if similar_option:
         hint = f" Did you mean '{similar_option}'?"
     elif similar_flag:
-        hint = f" Did you mean the flag --{similar_flag}?"
+        hint = f" Did you mean the flag {name_flag(similar_flag)}?"
     listed = "; ".join(f"{taker} takes {', '.join(names) or 'none'}" for taker, names in takers.items())
     return UsageError(
-        f"nothing takes {given} {name}.{hint} Options are keyword arguments of your own algorithm, network or scoring "
-        f"method: {listed or 'all are built in here'}."
+        f"nothing takes {spell_flags(given)} {name}.{hint} Options are keyword arguments of your own algorithm, "
+        f"network or scoring method: {listed or 'all are built in here'}."
     )
 
 
@@ -139,8 +139,9 @@ def check_given(config: Any, given: Mapping[str, Any]) -> None:
     """Warn once for each flag of those ``given`` on the command line (by name, with their values) that does nothing
     here. (Of several processes that train together the first one warns.)"""
     for name, row in without_effect(config, given) if os.environ.get("RANK", "0") == "0" else ():
-        spelt = f"--no-{name}" if given[name] is False else f"--{name}"
-        warnings.warn(f"{spelt} has no effect here: {row.needs.format(**vars(config))}", stacklevel=3)
+        spelt = name_flag(f"no-{name}" if given[name] is False else name)
+        reason = spell_flags(row.needs).format(**vars(config))
+        warnings.warn(f"{spelt} has no effect here: {reason}", stacklevel=3)
 
 
 def without_effect(config: Any, given: Mapping[str, Any]) -> Iterator[tuple[str, When]]:

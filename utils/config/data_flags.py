@@ -18,7 +18,7 @@ from decentralized.utils.config.fields import (
     flag,
     flag_group,
 )
-from decentralized.utils.errors import UsageError
+from decentralized.utils.errors import UsageError, name_flag
 from decentralized.utils.registry import DATASETS, PARTITIONS, get_reader_name, is_table_data
 
 AT_HAND = ("digits", "air")
@@ -282,9 +282,10 @@ class PartitionFlags:
         for name, kind in (("dirichlet", "dirichlet"), ("nonIID", "preference")):
             asked = getattr(self, name)
             if asked and self.partition not in (None, kind):
-                raise UsageError(f"--{name} contradicts --partition {self.partition}: remove one of them.")
+                raise UsageError(f"{name_flag(name)} contradicts --partition {self.partition}: remove one of them.")
             if asked is False and self.partition == kind:
-                raise UsageError(f"--no-{name} contradicts --partition {kind}, which it turns off: remove one of them.")
+                switch = name_flag(f"no-{name}")
+                raise UsageError(f"{switch} contradicts --partition {kind}, which it turns off: remove one of them.")
 
 
 @flag_group("partition")
@@ -334,4 +335,4 @@ def check_one_per_worker(config: Any, name: str) -> None:
     """Raise :class:`UsageError` where a flag that has a number for each worker has more or fewer."""
     given, wanted = len(getattr(config, name)), config.num_workers
     if given and wanted is not None and given != wanted:
-        raise UsageError(f"--{name} has {given} numbers for {wanted} workers: give one per worker.")
+        raise UsageError(f"{name_flag(name)} has {given} numbers for {wanted} workers: give one per worker.")

@@ -19,7 +19,7 @@ from functools import cache
 from pathlib import Path
 from typing import Any, TypeVar, dataclass_transform
 
-from decentralized.utils.errors import UsageError, unknown_name
+from decentralized.utils.errors import UsageError, name_flag, unknown_name
 from decentralized.utils.files import check_text
 from decentralized.utils.registry import also_taken, knows
 from decentralized.utils.stored.formats import FORMAT
@@ -161,16 +161,16 @@ def check_fields(config: Any) -> None:
         value, meta = getattr(config, f.name), f.metadata
         for number in value if isinstance(value, tuple) else (value,):
             if isinstance(number, str):
-                check_text(f"--{f.name}", number)
+                check_text(name_flag(f.name), number)
             if isinstance(number, float) and not math.isfinite(number):
-                raise UsageError(f"--{f.name} {number}: the value must be finite.")
+                raise UsageError(f"{name_flag(f.name)} {number}: the value must be finite.")
             if isinstance(number, int | float) and abs(number) >= LARGEST:
-                raise UsageError(f"--{f.name} {number}: the value must be below {LARGEST:.0e}.")
+                raise UsageError(f"{name_flag(f.name)} {number}: the value must be below {LARGEST:.0e}.")
         for one in value if isinstance(value, tuple) else () if value is None else (value,):
             if meta["choices"] and not knows(meta["choices"], one):
-                raise unknown_name(f"--{f.name}", str(one), [*meta["choices"], *also_taken(meta["choices"])])
+                raise unknown_name(name_flag(f.name), str(one), [*meta["choices"], *also_taken(meta["choices"])])
             if meta["check"] and not meta["check"][0](one):
-                raise UsageError(f"--{f.name} is {one}: it {meta['check'][1]}.")
+                raise UsageError(f"{name_flag(f.name)} is {one}: it {meta['check'][1]}.")
 
 
 def check_run_name(name: str) -> None:

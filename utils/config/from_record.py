@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from decentralized.utils.config.fields import marked, read_type_hints
-from decentralized.utils.errors import UsageError, unknown_name
+from decentralized.utils.errors import UsageError, name_flag, unknown_name
 from decentralized.utils.files import parse_json, read_bytes
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.formats import check_format
@@ -122,7 +122,7 @@ def _typed(source: str, name: str, value: Any, hint: Any) -> Any:
             return value  # 10 stays 10 and 10.0 stays 10.0: digests of runs tell them apart
         elif type(value) is kind:
             return value
-    raise UsageError(f"{source}: {name} is {reprlib.repr(value)}, which is not a valid value of --{name}.")
+    raise UsageError(f"{source}: {name} is {reprlib.repr(value)}, which is not a valid value of {name_flag(name)}.")
 
 
 def locate_copy(stage: Path, flag: str, file: str) -> Path:
@@ -145,7 +145,7 @@ def recorded_files(
             if at_beside == then.get(name) or not Path(file).is_file():
                 moved[name] = str(beside)
     now = file_digests(dataclasses.replace(config, **moved))
-    changed = [f"--{k}" for k, digest in now.items() if k not in given and then.get(k, digest) != digest]
+    changed = [name_flag(k) for k, digest in now.items() if k not in given and then.get(k, digest) != digest]
     if changed:
         raise UsageError(
             f"--config {path}: the file of {', '.join(changed)} has changed since the run was recorded: restore it, or "

@@ -6,7 +6,7 @@ from typing import Any
 
 from decentralized.utils.config.conditions import only
 from decentralized.utils.config.fields import POSITIVE, When, flag, flag_group
-from decentralized.utils.errors import UsageError
+from decentralized.utils.errors import UsageError, name_flag
 from decentralized.utils.registry import NETWORKS
 
 TRAINS = When(
@@ -121,7 +121,7 @@ def check_stages(config: Any) -> None:
         raise UsageError("--stages cannot be combined with --engine measure: use --engine threads or loop.")
     for name, given in (("amp", config.amp), ("dp_noise", config.dp_noise is not None)):
         if given:
-            raise UsageError(f"--stages cannot be combined with --{name}: remove one of them.")
+            raise UsageError(f"--stages cannot be combined with {name_flag(name)}: remove one of them.")
 
 
 def check_schedule(config: Any, microbatches: int) -> None:

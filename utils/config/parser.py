@@ -20,7 +20,7 @@ from decentralized.utils.config.defaults import describe_recipe
 from decentralized.utils.config.fields import GROUPS, OPTION, declared, read_type_hints
 from decentralized.utils.config.from_record import read_recorded, recorded_fields, recorded_files, stage1_at
 from decentralized.utils.config.suggestions import suggest_flag
-from decentralized.utils.errors import UsageError
+from decentralized.utils.errors import IS_IN_API, UsageError, name_flag, spell_flags
 from decentralized.utils.process.progress import say_once
 from decentralized.utils.registry import also_taken, spell_dataset
 from decentralized.utils.stored.folder_reader import RunFolder
@@ -72,6 +72,10 @@ class _ShowHelp(argparse.Action):
         parser.exit()
 
 
+class Value(str):
+    """A word that is the value of a flag even if it looks like a flag, as the name of a column may."""
+
+
 class Parser(argparse.ArgumentParser):
     """One whose errors are a :class:`UsageError`, and which takes dashes in the name of a flag for underscores.
     ``lists_all``: the flag that does."""
@@ -84,7 +88,13 @@ class Parser(argparse.ArgumentParser):
         super().__init__(typed if is_renamed else prog, **options)
 
     def error(self, message: str) -> typing.NoReturn:
+        if IS_IN_API.get():
+            argument, colon, reason = message.partition(":")  # argparse names the flag first, and then the value
+            raise UsageError(spell_flags(argument) + colon + reason)
         raise UsageError(f"{message} ({self.lists_all} lists all flags)")
+
+    def _parse_optional(self, word: str) -> Any:
+        return None if isinstance(word, Value) else super()._parse_optional(word)
 
     def spell_flags(self, words: Sequence[str]) -> list[str]:
         """Return the words of a command line with the names of flags as they are documented: ``--num-workers=8`` as
@@ -92,8 +102,10 @@ class Parser(argparse.ArgumentParser):
         known = {name.replace("-", "_"): name for name in self._option_string_actions}
 
         def spell(word: str) -> str:
+            if isinstance(word, Value) or not word.startswith("--"):
+                return word
             name, equals, value = word.partition("=")
-            return known.get(name.replace("-", "_"), name) + equals + value if word.startswith("--") else word
+            return known.get(name.replace("-", "_"), name) + equals + value
 
         end = words.index("--") if "--" in words else len(words)  # no flags follow
         return [*map(spell, words[:end]), *words[end:]]
@@ -268,7 +280,7 @@ def make_config(config_class: type[C], given: Mapping[str, Any], varied: bool = 
             say_once(recipe)
     else:
         record = read_recorded(source)
-        flag = "--config" if "config" in given else "--stage1_dir"
+        flag = name_flag("config" if "config" in given else "stage1_dir")
         recorded = recorded_fields(f"{flag} {source}", record, config_class)
         if "train_ratio" in given:
             recorded.pop("choose_ratio", None)  # which would choose it

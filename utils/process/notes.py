@@ -12,7 +12,7 @@ class NoteKind(enum.StrEnum):
     SEPARATOR = "separator"  # what separates the columns of a table
     ENCODING = "encoding"  # a table is not in UTF-8
     NO_HEADER = "no header"  # the columns of a table got numbers as their names
-    NOT_READ = "not read"  # lines or sheets of a table did not become rows
+    NOT_READ = "not read"  # lines, sheets or weights of a table's file are not among its rows
     ONE_CLASS = "one class"  # all samples have the same class
     SHARED_COPIES = "shared copies"  # test or validation samples have copies in the training set
     SLIP = "slip"  # an owner seems to use other units or words than the others

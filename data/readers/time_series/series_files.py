@@ -28,7 +28,7 @@ from decentralized.data.tables.cell_values import MARKS, decimal_mark, numbers
 from decentralized.data.tables.plain_numbers import write_numbers_plainly
 from decentralized.data.tables.table_files import SAMPLE, Table, one_line, plain_name, read_table, shortened
 from decentralized.data.tables.time_columns import WRITTEN, Timed, order_of, seconds_by, with_times
-from decentralized.utils.errors import UsageError, unknown_name
+from decentralized.utils.errors import UsageError, name_flag, unknown_name
 from decentralized.utils.process.machine import memory
 
 SITE_NAMES = {
@@ -319,7 +319,7 @@ def _target_first(table: Table, names: list[str], asked: str | None) -> list[str
         return names
     target = next((name for name in names if plain_name(name) == plain_name(asked)), None)
     if target is None:
-        raise unknown_name("--target_column", asked, names)
+        raise unknown_name(name_flag("target_column"), asked, names)
     return [target, *(name for name in names if name != target)]
 
 
@@ -336,7 +336,7 @@ def _layout(
     if options.sites is not None:
         column = next((name for name in cells if plain_name(name) == plain_name(options.sites)), None)
         if column is None:
-            raise unknown_name("--sites", options.sites, ["files", "columns", *cells])
+            raise unknown_name(name_flag("sites"), options.sites, ["files", "columns", *cells])
         return column
     times_R = seconds[0]
     twice = 1 - len(np.unique(times_R)) / len(times_R)

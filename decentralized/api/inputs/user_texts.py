@@ -25,9 +25,9 @@ from decentralized.data.readers.text_dataset import make_samples
 from decentralized.data.readers.text_files import OWNER_COLUMNS, TEXT_COLUMNS, Text, is_in_words, read_rows
 from decentralized.data.tables.table_files import SAMPLE, plain_name, write_cell
 from decentralized.utils.errors import UsageError
+from decentralized.utils.process.notes import get_fact
 
 PIECE = re.compile(r", part \d+ of \d+$")  # of a text that a language model reads in pieces
-FOLDERS = "; use folders train/ and test/ to choose them"
 
 
 class Texts(HeldData):
@@ -74,7 +74,7 @@ class Texts(HeldData):
         used = {plain_name(name) for name in (text, owner, *labels, *PART_COLUMNS) if name}
         if labels and (unused := [name for name in frame if plain_name(name) not in used]):
             notes.append(f"columns beside the texts are left out: {listed(unused, 5)}; dataset_name='table' reads them")
-        found.notes = [*(note.removesuffix(FOLDERS) for note in found.notes), *notes]
+        found.notes = [*map(get_fact, found.notes), *notes]  # advice on folders does not suit objects
         arrays = make_samples(found, options, "the data")
         places = {name: k for k, name in enumerate(names)}
         rows_n, rows_m = (
