@@ -37,7 +37,9 @@ PLANS = 64  # first rounds whose plans count, and as many over the whole run
 SAMPLES, MOST_OUTPUTS = 64, 1 << 22  # for which the network is asked
 NUDGE = 1e-6  # share by which weights are changed to see what rounding does to a training
 # Shares that rounding may change: of numbers that are merely made, of a pass through a network, and of training
-MADE, COMPUTED, TRAINED = 1e-5, 1e-4, 1e-2
+MADE = 1e-5
+COMPUTED = 1e-4
+TRAINED = 1e-2
 COARSE = 3e-2  # at least, of what is computed with fewer digits than float32 has
 
 
@@ -167,7 +169,9 @@ def sketch_rounds(job: Job) -> dict[str, Figure]:
     protocol = load_protocol(job.config)
     if is_built_in(protocol) and not protocol.has_steps:  # its first round is all of its work, on the same inputs
         return {}
-    fleet, figures, left = make_whole_fleet(job), {}, STEPS
+    fleet = make_whole_fleet(job)
+    figures = {}
+    left = STEPS
     start_K = sketch_rows(job, fleet.rows_RD)
     of_weights = 8 * torch.finfo(fleet.rows_RD.dtype).eps * float(np.linalg.norm(start_K))  # averages round them
 

@@ -15,7 +15,10 @@ from torch import Tensor
 
 from decentralized.utils.digest import digest_json
 
-SKETCH, WIDTH, BLOCK = 12, 1021, 2048  # numbers of a sketch; columns, and rows at a time. Stored runs depend on these.
+# Stored runs depend on these three.
+SKETCH = 12  # numbers of a sketch
+WIDTH = 1021  # columns
+BLOCK = 2048  # rows at a time
 
 
 @dataclass(frozen=True)

@@ -137,11 +137,10 @@ def _read_arrays(data: Any, flags: Flags) -> Splits:
         raise UsageError(f"y is None, but only texts for a language model need no labels: {FORMS}.")
     if (label := flags.get("label_column")) is not None:
         is_feature = isinstance(data[0], pd.DataFrame) and str(label) in map(str, data[0].columns)
-        warnings.warn(
-            "label_column has no effect, since y has the labels"
-            + f"; the column {label} of X is an input: remove it, or pass the DataFrame without y" * is_feature,
-            stacklevel=2,
-        )
+        warning = "label_column has no effect, since y has the labels"
+        if is_feature:
+            warning += f"; the column {label} of X is an input: remove it, or pass the DataFrame without y"
+        warnings.warn(warning, stacklevel=2)
     counts = [getattr(one, "shape", None) or (len(one) if isinstance(one, list) else None,) for one in data]
     if len(data) == 4 and counts[0][0] == counts[2][0] != counts[1][0] == counts[3][0]:
         raise UsageError("the data have the order of train_test_split: pass (X_train, y_train, X_test, y_test).")

@@ -174,7 +174,8 @@ def measure_shapes(items: Sequence[Any]) -> set[tuple[Any, ...] | None]:
 
     def measure(one: Any) -> tuple[Any, ...] | None:
         if isinstance(one, Image.Image):
-            return (one.height, one.width, *[len(one.getbands())] * (len(one.getbands()) > 1))
+            channels = len(one.getbands())
+            return (one.height, one.width, channels) if channels > 1 else (one.height, one.width)
         return get_shape(one)
 
     return set(map(measure, items))

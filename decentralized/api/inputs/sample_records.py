@@ -197,7 +197,8 @@ def choose_fields(
     large = large or [name for name, values in fields.items() if not _is_cell(next(iter(values)))]
     is_tuple = list(fields) == list(map(str, range(len(fields))))
     if not is_tuple and (not large or flags.get("text_column")):
-        notes += [f"these items of the samples are left out: {listed(list(large), 5)}"] * bool(large)
+        if large:
+            notes.append(f"these items of the samples are left out: {listed(list(large), 5)}")
         cells = {name: _read_cells(values) for name, values in fields.items() if name not in large}
         return make_part(pd.DataFrame(cells))
     owner = _find_field(fields, flags.get("owner_column"), "owner_column")

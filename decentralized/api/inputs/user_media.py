@@ -58,7 +58,9 @@ class Media(HeldData):
 
     def make_samples(self, options: ReadOptions) -> TableData:
         """Return the samples in the order of class folders, or with owners in that of a manifest."""
-        task, targets_k, label_type, notes = self._task, self._targets_k, self._label_type, []
+        task = self._task
+        targets_k = self._targets_k
+        notes = []
         order_k = np.arange(len(targets_k))
         if isinstance(task, Classification):  # folders are sorted as words
             targets_k = torch.from_numpy(np.argsort(np.argsort(task.names)))[targets_k]
@@ -92,13 +94,14 @@ class Media(HeldData):
                 "at random, the same in every run"
             )
         n = int((split_k[kept_k] != "test").sum())
-        rows_n, rows_m, owner_k = kept_k[:n], kept_k[n:], np.array(self.gathered.list_owners(), object)
+        rows_n, rows_m = kept_k[:n], kept_k[n:]
+        owner_k = np.array(self.gathered.list_owners(), object)
         is_val_n = torch.from_numpy(split_k[rows_n] == "val")
         arrays = Arrays(
             inputs_k[:n], targets_k[rows_n], inputs_k[n:], targets_k[rows_m], task,
             skipped=self.kind.say_damaged(Path.cwd(), files, decoded), notes=(*notes, *decoded.notes),
             sources=tuple(names[k] for k in rows_n), test_sources=tuple(names[k] for k in rows_m),
-            val_n=is_val_n if is_val_n.any() else None, reading={**decoded.reading, "labels": label_type},
+            val_n=is_val_n if is_val_n.any() else None, reading={**decoded.reading, "labels": self._label_type},
             digest_n=None if digest_k is None else torch.from_numpy(digest_k[:n]),
         )  # fmt: skip
         if self.gathered.has_owners:
@@ -154,7 +157,8 @@ def encode_image(item: Any, name: str) -> bytes:
     try:
         image = ImageOps.exif_transpose(image)  # a copy, which has none of the settings of its file
         if image.mode not in MODES or "transparency" in image.info:
-            image = image.convert("RGBA" if image.has_transparency_data else "I" if image.mode[0] == "I" else "RGB")
+            opaque_mode = "I" if image.mode[0] == "I" else "RGB"
+            image = image.convert("RGBA" if image.has_transparency_data else opaque_mode)
         image.info = {}
         image.save(file, "TIFF")
     except (OSError, ValueError, SystemError) as error:
