@@ -22,6 +22,7 @@ from decentralized.benchmarks.harness import POSITIVE, FurtherOptions, Report, b
 from decentralized.benchmarks.pruning.ccs import measure_margins, select_by_ccs
 from decentralized.benchmarks.scores.stages import open_stages, parse_temporary
 from decentralized.benchmarks.tables import Table
+from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import load_protocol
 from decentralized.training.scoring.stage1 import Stage1
 from decentralized.training.stage2.kept_samples import rank_samples, select_best, select_kept_samples
@@ -75,7 +76,11 @@ def list_selections(stage1: Stage1, options: Options) -> Iterator[tuple[str, flo
 def retrain(stage1: Stage1, ids: Tensor) -> float:
     """Return the test metric of the model of a stage 2 on these samples, which is neither evaluated on its way nor
     stored."""
-    job = stage1.job_on(ids)
+    return train_and_test(stage1.job_on(ids))
+
+
+def train_and_test(job: Job) -> float:
+    """Carry out all rounds of a job, and return the test metric of its model."""
     fleet, protocol = job.make_fleet(), load_protocol(job.config)
     protocol.start(fleet, job)
     for _ in protocol.run(fleet, job):
