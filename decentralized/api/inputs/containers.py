@@ -33,7 +33,7 @@ from decentralized.data.columns.row_sources import match_sources, read_sources
 from decentralized.data.core.file_search import listed
 from decentralized.data.labelling.folder_layouts import labelled_files
 from decentralized.data.labelling.manifest_table import MANIFEST
-from decentralized.data.labelling.sample_list import OUTCOMES, PARTS
+from decentralized.data.labelling.sample_list import OUTCOMES, PARTS, Kind
 from decentralized.data.readers.audio import AUDIO
 from decentralized.data.readers.image_folders import IMAGES
 from decentralized.data.readers.text_files import TEXT_COLUMNS
@@ -77,19 +77,10 @@ def _read_splits(data: Any, flags: Flags, notes: list[str]) -> Splits:
         return _read_path(Path(data).expanduser(), flags, notes)
     if isinstance(data, Mapping) and data:
         return _read_dictionary(data, flags, notes)
-    if not is_hub_data(data) and hasattr(data, "to_pandas"):  # a table of Polars or Arrow
-        data = data.to_pandas()
-    elif isinstance(data, np.ndarray):
-        data = make_plain(data)
-    if (
-        isinstance(data, pd.Series)
-        and isinstance(data.index, pd.DatetimeIndex | pd.PeriodIndex)
-        and data.dtype.kind in "iuf"
-    ):
-        data = data.to_frame(data.name or "value")
+    data = _convert_table(data)
     if isinstance(data, pd.DataFrame):
         return {"train": make_part(data)}
-    if isinstance(data, tuple | list) and len(data) in (2, 4) and not any(isinstance(one, str) for one in data):
+    if _has_two_or_four_parts(data):
         if _are_train_and_test(data, flags):
             return _read_parts(dict(zip(("train", "test"), data, strict=True)), flags, notes)
         if not any(map(is_dataset, data[1::2])):
@@ -97,17 +88,41 @@ def _read_splits(data: Any, flags: Flags, notes: list[str]) -> Splits:
     items = list_objects(data)
     if are_words(items):
         return {"train": make_part(data)}
-    has_samples = bool(items) and all(isinstance(one, Mapping | tuple | list) for one in items or ())
-    has_samples = has_samples and not (isinstance(data, tuple) and len(data) <= 6)
-    if has_samples and isinstance(data[0], list) and all(map(is_scalar, data[0])) and not are_words(data[0][:1]):
-        has_samples = False  # rows of numbers
-    if has_samples or is_dataset(data) or isinstance(data, Iterator) or _is_like_dataset(data):
+    if _is_list_of_samples(data, items) or is_dataset(data) or isinstance(data, Iterator) or _is_like_dataset(data):
         return {"train": choose_fields(read_fields(data, notes), flags, notes)}
     if items and all(map(is_dataset, items)):
         raise UsageError(
             f"the data are {describe_object(data)}: name them in a dictionary, by owner or as train, val and test."
         )
     raise UsageError(f"cannot read data that are {describe_object(data)}: {FORMS}.")
+
+
+def _convert_table(data: Any) -> Any:
+    """Return a table of another package, an array of records or a time series as a DataFrame; other data unchanged."""
+    if not is_hub_data(data) and hasattr(data, "to_pandas"):  # a table of Polars or Arrow
+        data = data.to_pandas()
+    elif isinstance(data, np.ndarray):
+        data = make_plain(data)
+    has_times = isinstance(data, pd.Series) and isinstance(data.index, pd.DatetimeIndex | pd.PeriodIndex)
+    if has_times and data.dtype.kind in "iuf":
+        return data.to_frame(data.name or "value")
+    return data
+
+
+def _has_two_or_four_parts(data: Any) -> bool:
+    """Return whether the data may be (X, y), (train, test) or (X, y, X_test, y_test)."""
+    return isinstance(data, tuple | list) and len(data) in (2, 4) and not any(isinstance(one, str) for one in data)
+
+
+def _is_list_of_samples(data: Any, items: list[Any] | None) -> bool:
+    """Return whether each item is a sample with its label, such as a pair or a dictionary."""
+    if not items or not all(isinstance(item, Mapping | tuple | list) for item in items):
+        return False
+    if isinstance(data, tuple) and len(data) <= 6:  # a short tuple holds parts
+        return False
+    first = data[0]
+    is_row_of_numbers = isinstance(first, list) and all(map(is_scalar, first)) and not are_words(first[:1])
+    return not is_row_of_numbers
 
 
 def _is_like_dataset(data: Any) -> bool:
@@ -252,33 +267,47 @@ def _read_path(path: Path, flags: Flags, notes: list[str]) -> Splits:
     if not os.path.exists(path):
         raise UsageError(f"the file or folder {path} does not exist: check the path.")
     rules = max(flags.get("rules") or FORMAT, Rules.before("has_joined_headers"))  # paths came with format 8
-    name = flags.get("dataset_name") or recognize(str(path), flags.get("text_column"), label, rules)
-    splits: dict[str, dict[str, Part]] = {}
-    kind = {IMAGES.dataset: IMAGES, AUDIO.dataset: AUDIO}.get(name)
+    reader = flags.get("dataset_name") or recognize(str(path), flags.get("text_column"), label, rules)
+    kind = {IMAGES.dataset: IMAGES, AUDIO.dataset: AUDIO}.get(reader)
+    splits: Splits = {}
     if kind is not None and path.is_dir() and not (path / MANIFEST).exists():
-        # A stored run finds its data by a name that includes this draw. Newer rules draw again, by content.
-        found = labelled_files(path, kind, Rules.before("has_draw_by_content"), label)
-        notes += [*found.notes, *(f"left out of {path}: {one}" for one in found.skipped)]
-        for split in dict.fromkeys(one.part for one in found.samples):
-            samples = [one for one in found.samples if one.part == split and not one.findings]
-            files = pd.Series([one.file for one in samples], [os.path.relpath(one.file, path) for one in samples])
-            splits[split] = {split: make_part(files, [one.label for one in samples])}
-        if found.is_test_drawn and "test" in splits:
-            drawn_from = frozenset(os.path.abspath(one.file) for one in found.samples)
-            splits["test"] = {"test": replace(splits["test"]["test"], drawn_from=drawn_from)}
-    elif name in ("table", "text", "timeseries") and (name != "text" or not _has_text_files(path)):
-        wanted = label.split(",") if label else OUTCOMES
-        sources, of_files = read_sources(path, wanted, rules)
-        sources, of_columns = match_sources(sources, wanted)
-        notes += of_files + of_columns
-        for source in sources:
-            names = pd.Index(source.name_rows())
-            splits.setdefault(source.part or "train", {})[source.place] = Part(
-                source.table.cells, None, names, file=source.table
-            )
+        splits = _read_class_folders(path, kind, label, notes)
+    elif reader in ("table", "timeseries") or (reader == "text" and not _has_text_files(path)):
+        splits = _read_tables(path, label, rules, notes)
     if "train" not in splits:
         raise UsageError(f"{path} is read only alone, as data=PATH: in a dictionary, give tables or class folders.")
-    return {split: join_parts(parts) for split, parts in splits.items()}
+    return splits
+
+
+def _read_class_folders(path: Path, kind: Kind, label: str | None, notes: list[str]) -> Splits:
+    """Return the paths of the images or clips in class folders, with their labels."""
+    # A stored run finds its data by a name that includes this draw. Newer rules draw again, by content.
+    found = labelled_files(path, kind, Rules.before("has_draw_by_content"), label)
+    notes += found.notes
+    notes += [f"left out of {path}: {reason}" for reason in found.skipped]
+    splits = {}
+    for split in dict.fromkeys(sample.part for sample in found.samples):
+        samples = [sample for sample in found.samples if sample.part == split and not sample.findings]
+        names = [os.path.relpath(sample.file, path) for sample in samples]
+        files = pd.Series([sample.file for sample in samples], names)
+        splits[split] = make_part(files, [sample.label for sample in samples])
+    if found.is_test_drawn and "test" in splits:
+        drawn_from = frozenset(os.path.abspath(sample.file) for sample in found.samples)
+        splits["test"] = replace(splits["test"], drawn_from=drawn_from)
+    return splits
+
+
+def _read_tables(path: Path, label: str | None, rules: int, notes: list[str]) -> Splits:
+    """Return the cells of a table, or of all tables in a folder, joined by their part."""
+    label_names = label.split(",") if label else OUTCOMES
+    sources, file_notes = read_sources(path, label_names, rules)
+    sources, column_notes = match_sources(sources, label_names)
+    notes += file_notes + column_notes
+    tables_by_split: dict[str, dict[str, Part]] = {}
+    for source in sources:
+        part = Part(source.table.cells, None, pd.Index(source.name_rows()), file=source.table)
+        tables_by_split.setdefault(source.part or "train", {})[source.place] = part
+    return {split: join_parts(tables) for split, tables in tables_by_split.items()}
 
 
 def _has_text_files(path: Path) -> bool:

@@ -184,12 +184,11 @@ def measure_shapes(items: Sequence[Any]) -> set[tuple[Any, ...] | None]:
 def make_part(inputs: Any, labels: Any = None) -> Part:
     """Return the part of these inputs and labels. Raises UsageError unless there is a label for each input."""
     inputs, labels = make_plain(inputs), make_plain(labels)
-    for name, values in (("X", inputs), ("y", labels))[: 1 + (labels is not None)]:
-        if isinstance(values, dict) and values and name == "X":
-            raise UsageError(f"X is a dictionary of several inputs ({listed(list(map(str, values)), 4)}): {JOIN}.")
-        if is_scalar(values) or isinstance(values, set | dict) or not hasattr(values, "__len__"):
-            raise UsageError(f"{name} is {describe_object(values)}, but needs an item for each sample: {FORMS}.")
+    if isinstance(inputs, dict) and inputs:
+        raise UsageError(f"X is a dictionary of several inputs ({listed(list(map(str, inputs)), 4)}): {JOIN}.")
+    _check_has_items(inputs, "X")
     if labels is not None:
+        _check_has_items(labels, "y")
         arrays = inputs if isinstance(inputs, tuple | list) and len(inputs) != len(labels) else ()
         if arrays and all(getattr(one, "shape", ())[:1] == (len(labels),) for one in arrays):
             raise UsageError(f"X is {describe_object(inputs)} with several inputs for each sample: {JOIN}.")
@@ -198,6 +197,12 @@ def make_part(inputs: Any, labels: Any = None) -> Part:
         raise UsageError(f"the data have no samples: {FORMS}.")
     is_named = isinstance(inputs, pd.DataFrame) or isinstance(inputs, pd.Series) and inputs.dtype.kind not in "biuf"
     return Part(inputs, labels, inputs.index if is_named else pd.RangeIndex(len(inputs)))
+
+
+def _check_has_items(values: Any, name: str) -> None:
+    """Raise UsageError unless X or y is a sequence, with an item for each sample."""
+    if is_scalar(values) or isinstance(values, set | dict) or not hasattr(values, "__len__"):
+        raise UsageError(f"{name} is {describe_object(values)}, but needs an item for each sample: {FORMS}.")
 
 
 def check_labels_fit(inputs: Any, labels: Any, name: str = "y", each: str = "label") -> None:
@@ -235,38 +240,55 @@ def join_parts(parts: dict[str, Part]) -> Part:
 
 def _join_values(parts: dict[str, Any], what: str) -> Any:
     """Return tables, arrays or lists as one. Raises UsageError where their columns or shapes differ."""
-    (first_name, first), values = next(iter(parts.items())), list(parts.values())
+    values = list(parts.values())
     if all(isinstance(one, pd.DataFrame) for one in values):
-        for name, one in parts.items():
-            if odd := [str(column) for column in one.columns.symmetric_difference(first.columns, sort=False)]:
-                raise UsageError(
-                    f"{first_name} and {name} differ in the columns {listed(odd, 5)}: give all the same columns."
-                )
-            if not one.columns.is_unique and not one.columns.equals(first.columns):
-                raise UsageError(f"{name} has a column twice: rename or delete one.")
+        _check_same_columns(parts)
         return pd.concat(values, ignore_index=True)
     if all(isinstance(one, pd.Series) for one in values):
         return pd.concat(values, ignore_index=True)
-    if what == "X" and any(isinstance(one, pd.DataFrame) for one in values):
+    has_frames = any(isinstance(one, pd.DataFrame) for one in values)
+    if what == "X" and has_frames:
         raise UsageError(f"X is a DataFrame for only some of {listed(list(parts), 4)}: pass all in the same form.")
     lists = [list_objects(one) for one in values]
-    if any(lists) and not any(isinstance(one, pd.DataFrame) for one in values):
+    if any(lists) and not has_frames:
         return [item for one, items in zip(values, lists, strict=True) for item in (items or convert_array(one))]
-    arrays = [convert_array(one) for one in values]
-    for name, one in zip(parts, arrays, strict=True):
-        if one.shape[1:] != arrays[0].shape[1:]:
-            if what == "X" and one.ndim == arrays[0].ndim > 2:  # images or sequences of each owner's own size
-                return [item for array in arrays for item in array]
+    return _join_arrays(parts, what)
+
+
+def _check_same_columns(frames: dict[str, pd.DataFrame]) -> None:
+    """Raise UsageError unless all DataFrames have the columns of the first one."""
+    first_name, first = next(iter(frames.items()))
+    for name, frame in frames.items():
+        unshared = [str(column) for column in frame.columns.symmetric_difference(first.columns, sort=False)]
+        if unshared:
             raise UsageError(
-                f"{what} of {first_name} has samples of shape {arrays[0].shape[1:]}, but that of {name} "
-                f"{one.shape[1:]}: pass equal shapes."
+                f"{first_name} and {name} differ in the columns {listed(unshared, 5)}: give all the same columns."
             )
-    if len({one.dtype == np.uint8 for one in arrays}) > 1 and arrays[0].ndim > 2:
-        raise UsageError(f"{what} has bytes for only some of {listed(list(parts), 4)}: give all images one scale.")
-    if len({one.dtype.kind == "M" for one in arrays}) > 1:
-        raise UsageError(f"{what} has dates for only some of {listed(list(parts), 4)}: pass all in the same form.")
+        if not frame.columns.is_unique and not frame.columns.equals(first.columns):
+            raise UsageError(f"{name} has a column twice: rename or delete one.")
+
+
+def _join_arrays(parts: dict[str, Any], what: str) -> Any:
+    """Return arrays as one array, or as a list of samples where images or sequences differ in size. Raise UsageError
+    where they differ in another way."""
+    names = list(parts)
+    arrays = [convert_array(values) for values in parts.values()]
+    first = arrays[0]
+    for name, array in zip(names, arrays, strict=True):
+        if array.shape[1:] == first.shape[1:]:
+            continue
+        if what == "X" and array.ndim == first.ndim > 2:  # images or sequences of each owner's own size
+            return [sample for samples in arrays for sample in samples]
+        raise UsageError(
+            f"{what} of {names[0]} has samples of shape {first.shape[1:]}, but that of {name} {array.shape[1:]}: pass "
+            "equal shapes."
+        )
+    if len({array.dtype == np.uint8 for array in arrays}) > 1 and first.ndim > 2:
+        raise UsageError(f"{what} has bytes for only some of {listed(names, 4)}: give all images one scale.")
+    if len({array.dtype.kind == "M" for array in arrays}) > 1:
+        raise UsageError(f"{what} has dates for only some of {listed(names, 4)}: pass all in the same form.")
     joined = np.concatenate(arrays)
-    return torch.from_numpy(joined) if all(isinstance(one, Tensor) for one in values) else joined
+    return torch.from_numpy(joined) if all(isinstance(values, Tensor) for values in parts.values()) else joined
 
 
 def convert_array(values: Any, name: str = "y") -> np.ndarray:

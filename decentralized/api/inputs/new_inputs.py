@@ -146,8 +146,7 @@ def name_cells(values: Any, model: TrainedModel) -> Any:
     rows = values if isinstance(values, list) else [values]
     if "columns" not in model.reading or not rows or not all(hasattr(row, "_asdict") for row in rows):
         return values
-    known = [one if isinstance(one, str) else one["name"] for one in model.reading["columns"]]
-    if set(map(plain_name, known)) <= set(map(plain_name, rows[0]._fields)):
+    if set(map(plain_name, _list_model_columns(model))) <= set(map(plain_name, rows[0]._fields)):
         return [row._asdict() for row in rows]
     return [row[1:] for row in rows] if rows[0]._fields[0] == "Index" else values
 
@@ -184,26 +183,40 @@ def find_texts(values: Any, model: TrainedModel) -> list[str] | None:
 
 def hold_media(values: Any, model: TrainedModel) -> list[str] | None:
     """Return images or clips as files; None for arrays that the model takes as they are."""
-    if isinstance(values, pd.DataFrame) and (columns := [one for _, one in values.items() if one.dtype.kind == "O"]):
-        values = columns[0]
-    shape = get_shape(values)
+    if isinstance(values, pd.DataFrame):
+        object_columns = [column for _, column in values.items() if column.dtype.kind == "O"]
+        if object_columns:
+            values = object_columns[0]
     items: list[Any] | None = [values] if isinstance(values, Image.Image) else list_objects(values)
     if model.kind == "audio":
-        if shape and len(shape) < 3 and shape[-1] != model.samples.channels and items is None:
-            items = [values] if len(shape) == 1 or min(shape) == 1 or shape[1] == 2 else list(values)
-        if (
-            not items
-            or is_scalar(items[0])
-            and not are_words(items)
-            or np.shape(items[0])[-1:] == (model.samples.channels,)
-        ):
+        clips = _split_waveforms(values, model) if items is None else items
+        if not clips or not _are_clips(clips, model):
             return None
-    elif not items or not are_words(items) and not _needs_decoding(items, model):
-        return None
-    names = [f"input {k}" for k in range(len(items))]
-    if model.kind == "audio":
-        return hold_files(items, names, AUDIO, model.reading["sample_rate"])
-    return hold_files(items, names, IMAGES)
+        return hold_files(clips, _name_inputs(clips), AUDIO, model.reading["sample_rate"])
+    if items and (are_words(items) or _needs_decoding(items, model)):
+        return hold_files(items, _name_inputs(items), IMAGES)
+    return None
+
+
+def _name_inputs(items: Sequence[Any]) -> list[str]:
+    """Return what messages call each input."""
+    return [f"input {k}" for k in range(len(items))]
+
+
+def _split_waveforms(values: Any, model: TrainedModel) -> list[Any]:
+    """Return the waveforms in an array: one, in mono or stereo, or one in each row. A spectrogram has none."""
+    shape = get_shape(values)
+    if not shape or len(shape) > 2 or shape[-1] == model.samples.channels:
+        return []
+    is_one_clip = len(shape) == 1 or min(shape) == 1 or shape[1] == 2
+    return [values] if is_one_clip else list(values)
+
+
+def _are_clips(items: Sequence[Any], model: TrainedModel) -> bool:
+    """Return whether items are paths or waveforms, and not single numbers or spectrograms."""
+    if is_scalar(items[0]) and not are_words(items):
+        return False
+    return np.shape(items[0])[-1:] != (model.samples.channels,)
 
 
 def _needs_decoding(items: Sequence[Any], model: TrainedModel) -> bool:
@@ -222,40 +235,71 @@ def _needs_decoding(items: Sequence[Any], model: TrainedModel) -> bool:
 
 def frame_rows(values: Any, model: TrainedModel, columns_file: Path) -> Any:
     """Return rows with the names of their columns, where they have or need them; arrays of features as they are."""
-    reading = model.reading
-    known = [one if isinstance(one, str) else one["name"] for one in reading["columns"]]
-    if isinstance(values, pd.Series):
-        has_names = set(map(plain_name, known)) <= {plain_name(str(name)) for name in values.index}
-        if has_names or model.kind == "table" and not isinstance(values.index, pd.RangeIndex):
-            return values.to_frame().T.infer_objects()
+    model_columns = _list_model_columns(model)
+    if isinstance(values, pd.Series) and _is_named_row(values, model):
+        return values.to_frame().T.infer_objects()
     if model.kind != "table" or isinstance(values, pd.DataFrame):
         return values
-    items = list_objects(values) or []
-    if len({len(one) if isinstance(one, list | tuple) else get_shape(one) or None for one in items}) > 1:
-        raise UnfitInputs(f"{describe_object(values)} with rows of different lengths")
-    has_cells = bool(items) and not isinstance(items[0], Tensor) and not isinstance(values, np.ndarray)
-    cells = np.array(items, object) if has_cells else convert_array(values, "the inputs")
-    if cells.ndim not in (1, 2) or not cells.size:
+    cells = _convert_cells(values)
+    if cells is None:
         return values
-    cells, width = np.atleast_2d(cells), cells.shape[-1]
+    width = cells.shape[1]
+    has_numbers = cells.dtype.kind in "biuf" or all(isinstance(cell, int | float | np.number) for cell in cells.flat)
+    feature_widths = len(model.reading.get("given") or ()), model.samples.raw_shape[1]
+    if has_numbers and width in feature_widths:
+        return cells.astype(np.float64) if cells.dtype == object else values
+    names = _guess_column_names(width, model_columns, columns_file)
+    return pd.DataFrame(cells, columns=names).infer_objects()
+
+
+def _list_model_columns(model: TrainedModel) -> list[str]:
+    """List the names of the columns that a model reads."""
+    return [column if isinstance(column, str) else column["name"] for column in model.reading["columns"]]
+
+
+def _is_named_row(row: pd.Series, model: TrainedModel) -> bool:
+    """Return whether the index of a Series has the names of columns."""
+    needed_names = set(map(plain_name, _list_model_columns(model)))
+    if needed_names <= {plain_name(str(name)) for name in row.index}:
+        return True
+    return model.kind == "table" and not isinstance(row.index, pd.RangeIndex)
+
+
+def _convert_cells(values: Any) -> np.ndarray | None:
+    """Return one row or several as a matrix of cells; None for empty values and for those with more dimensions. Raise
+    UnfitInputs where the rows differ in length, or hold something other than cells."""
+    items = list_objects(values) or []
+    lengths = {len(item) if isinstance(item, list | tuple) else get_shape(item) or None for item in items}
+    if len(lengths) > 1:
+        raise UnfitInputs(f"{describe_object(values)} with rows of different lengths")
+    has_objects = bool(items) and not isinstance(items[0], Tensor) and not isinstance(values, np.ndarray)
+    cells = np.array(items, object) if has_objects else convert_array(values, "the inputs")
+    if cells.ndim not in (1, 2) or not cells.size:
+        return None
+    cells = np.atleast_2d(cells)
     if cells.dtype == object and not all(map(is_scalar, cells[0])):
         raise UnfitInputs(describe_object(values))
-    has_numbers = cells.dtype.kind in "biuf" or all(isinstance(one, int | float | np.number) for one in cells.flat)
-    if has_numbers and width in (len(reading.get("given") or ()), model.samples.raw_shape[1]):
-        return cells.astype(np.float64) if cells.dtype == object else values
-    kinds = (
-        {name: one.kind for name, one in read_column_file(str(columns_file)).items()} if columns_file.is_file() else {}
-    )
-    orders = [
-        [name for name, kind in kinds.items() if kind not in LABELS], list(kinds),
-        [name for name, kind in kinds.items() if kind in (*FEATURES, LEFT_OUT)], known,
+    return cells
+
+
+def _guess_column_names(width: int, model_columns: list[str], columns_file: Path) -> list[str]:
+    """Return the names for a row of ``width`` bare values: the columns of the training table, with or without its
+    labels and owners. Raise UsageError where no such choice has this width, or two put the model's columns apart."""
+    kinds = {}
+    if columns_file.is_file():
+        kinds = {name: column.kind for name, column in read_column_file(str(columns_file)).items()}
+    choices = [
+        [name for name, kind in kinds.items() if kind not in LABELS],
+        list(kinds),
+        [name for name, kind in kinds.items() if kind in (*FEATURES, LEFT_OUT)],
+        model_columns,
         [name for name, kind in kinds.items() if kind != "owner"],
-    ]  # fmt: skip
-    fitting = [order for order in orders if len(order) == width]
-    places = {tuple(order.index(name) if name in order else -1 for name in known) for order in fitting}
-    if len(places) != 1:  # none fits, or several that disagree
+    ]
+    fitting = [names for names in choices if len(names) == width]
+    positions = {tuple(names.index(name) if name in names else -1 for name in model_columns) for names in fitting}
+    if len(positions) != 1:
         raise UsageError(
-            f"a row has {width} values, but the model reads the {len(known)} columns {listed(known, 20)}: pass these, "
-            "or name them in a dictionary or DataFrame."
+            f"a row has {width} values, but the model reads the {len(model_columns)} columns "
+            f"{listed(model_columns, 20)}: pass these, or name them in a dictionary or DataFrame."
         )
-    return pd.DataFrame(cells, columns=fitting[0]).infer_objects()
+    return fitting[0]

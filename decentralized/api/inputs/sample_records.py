@@ -189,41 +189,77 @@ def choose_fields(
     """Return the part that has these fields: a DataFrame where all are cells of a table, and else the one field of
     arrays or images with the labels. ``flags``: the keywords that name columns; ``large``: the fields that are no
     cells."""
-    ignored = flags.get("ignore_columns") or ()
-    ignored = [ignored] if isinstance(ignored, str) else list(map(str, ignored))
-    if len({len(values) for values in fields.values()}) != 1 or not len(next(iter(fields.values()))):
-        counts = listed([f"{name}: {len(values):,}" for name, values in fields.items()], 5)
-        raise UsageError(f"the columns of the data are empty or differ in length ({counts}): give each a value a row.")
+    _check_lengths(fields)
     large = large or [name for name, values in fields.items() if not _is_cell(next(iter(values)))]
-    is_tuple = list(fields) == list(map(str, range(len(fields))))
+    is_tuple = _are_positions(fields)
     if not is_tuple and (not large or flags.get("text_column")):
-        if large:
-            notes.append(f"these items of the samples are left out: {listed(list(large), 5)}")
-        cells = {name: _read_cells(values) for name, values in fields.items() if name not in large}
-        return make_part(pd.DataFrame(cells))
+        return _tabulate_cells(fields, large, notes)
+
     owner = _find_field(fields, flags.get("owner_column"), "owner_column")
+    ignored = _list_ignored(flags)
     names = [name for name in fields if name not in ignored and name != owner]
     label = _find_field(fields, flags.get("label_column"), "label_column") or _guess_label(fields, names, is_tuple)
     if label is None and has_labels and not (is_tuple and len(names) == 1):
         raise UsageError(f"the samples are dictionaries of {listed(names, 8)}: name the label with label_column=.")
-    others = [name for name in names if name != label]
-    inputs = others[:1] if is_tuple else [name for name in others if name in large]
-    if is_tuple and label is not None:
-        inputs += [name for name in others[1:] if name in large and int(name) < int(label)]
-    if len(inputs) > 1:
-        other = "leave some out with ignore_columns=" if has_labels else "pass only the one that the model takes"
-        raise UsageError(f"each sample has several inputs (the items {listed(inputs, 5)}): {JOIN}; or {other}.")
-    if not inputs:
-        raise UsageError(f"the samples have the items {listed(list(fields), 8)}, and none is left as their input.")
-    if unused := [name for name in others if name != inputs[0]]:
+    candidates = [name for name in names if name != label]
+    input_field = _choose_input(fields, candidates, label, large, has_labels)
+    if unused := [name for name in candidates if name != input_field]:
         notes.append(
-            f"item {inputs[0]} of a sample is its input and item {label} its label; left out: {listed(unused, 5)} "
+            f"item {input_field} of a sample is its input and item {label} its label; left out: {listed(unused, 5)} "
             "(label_column= chooses another label, owner_column= the owner)"
         )
-    values = stack_inputs(fields[inputs[0]])
-    part = make_part(values, None if label is None or not has_labels else _read_cells(fields[label]))
+
+    inputs = stack_inputs(fields[input_field])
+    labels = _read_cells(fields[label]) if has_labels and label is not None else None
+    part = make_part(inputs, labels)
     owners = None if owner is None else name_owners(_read_cells(fields[owner]))
-    return replace(part, owners=owners, input_field=inputs[0])
+    return replace(part, owners=owners, input_field=input_field)
+
+
+def _check_lengths(fields: Fields) -> None:
+    """Raise UsageError unless all fields have the same number of values, and at least one."""
+    lengths = {len(values) for values in fields.values()}
+    if len(lengths) != 1 or lengths == {0}:
+        counts = listed([f"{name}: {len(values):,}" for name, values in fields.items()], 5)
+        raise UsageError(f"the columns of the data are empty or differ in length ({counts}): give each a value a row.")
+
+
+def _are_positions(fields: Fields) -> bool:
+    """Return whether the fields are called 0, 1, 2 and so on, as the items of tuples are."""
+    return list(fields) == list(map(str, range(len(fields))))
+
+
+def _list_ignored(flags: Mapping[str, Any]) -> list[str]:
+    """List the fields that ``ignore_columns`` names."""
+    ignored = flags.get("ignore_columns") or ()
+    return [ignored] if isinstance(ignored, str) else list(map(str, ignored))
+
+
+def _tabulate_cells(fields: Fields, large: Sequence[str], notes: list[str]) -> Part:
+    """Return the fields as a DataFrame, without the large ones, which a note names."""
+    if large:
+        notes.append(f"these items of the samples are left out: {listed(list(large), 5)}")
+    cells = {name: _read_cells(values) for name, values in fields.items() if name not in large}
+    return make_part(pd.DataFrame(cells))
+
+
+def _choose_input(
+    fields: Fields, candidates: list[str], label: str | None, large: Sequence[str], has_labels: bool
+) -> str:
+    """Return the field that is the input: the first item of tuples, or the large field of dictionaries. Raise
+    UsageError where there is none, or there are several."""
+    if _are_positions(fields):
+        inputs = candidates[:1]
+        if label is not None:  # arrays before the label would be further inputs
+            inputs += [name for name in candidates[1:] if name in large and int(name) < int(label)]
+    else:
+        inputs = [name for name in candidates if name in large]
+    if len(inputs) > 1:
+        advice = "leave some out with ignore_columns=" if has_labels else "pass only the one that the model takes"
+        raise UsageError(f"each sample has several inputs (the items {listed(inputs, 5)}): {JOIN}; or {advice}.")
+    if not inputs:
+        raise UsageError(f"the samples have the items {listed(list(fields), 8)}, and none is left as their input.")
+    return inputs[0]
 
 
 def _is_cell(value: Any) -> bool:

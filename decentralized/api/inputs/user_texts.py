@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -19,7 +19,7 @@ from decentralized.data.columns.row_sources import tabulate_frame
 from decentralized.data.core.arrays import ReadOptions
 from decentralized.data.core.file_search import listed
 from decentralized.data.labelling.label_columns import find_column, find_label_columns
-from decentralized.data.labelling.sample_list import LABEL_COLUMNS, PART_COLUMNS
+from decentralized.data.labelling.sample_list import LABEL_COLUMNS, PART_COLUMNS, Sample
 from decentralized.data.readers.feature_table import TableData
 from decentralized.data.readers.text_dataset import make_samples
 from decentralized.data.readers.text_files import OWNER_COLUMNS, TEXT_COLUMNS, Text, is_in_words, read_rows
@@ -58,34 +58,50 @@ class Texts(HeldData):
 
     def make_samples(self, options: ReadOptions) -> TableData:
         """Return a sample for each text, or for each piece of it."""
-        frame, names = self._frames[0], self.gathered.name_samples()
+        frame = self._frames[0]
+        names = self.gathered.name_samples()
         labels = find_label_columns(frame, self._label or options.label_column, (*LABEL_COLUMNS, *LABELS))
         text = options.text_column or find_text_column(frame, *labels, options.owner_column) or self._text
         options = replace(options, label_column=",".join(labels) or None, text_column=text)
-        if not labels and not options.language and frame.shape[1] == 1 + self.gathered.has_owners:
+        has_only_texts = frame.shape[1] == (2 if self.gathered.has_owners else 1)
+        if not labels and not options.language and has_only_texts:
             raise UsageError("the texts have no labels: pass (texts, labels), or model='gpt' for a language model.")
-        options, notes = keep_whole_classes(frame, options.label_column, options)
+        options, class_notes = keep_whole_classes(frame, options.label_column, options)
+
         found = read_rows(Path("the data"), self._tables, options, names)
-        if any(isinstance(one, Text) and one.owner for one in found.samples) and self.gathered.has_owners:
-            found.samples = [
-                replace(one, owner=one.owner or NOBODY) if isinstance(one, Text) else one for one in found.samples
-            ]
-        owner = find_column(frame, options.owner_column, OWNER_COLUMNS, "owner_column")
-        used = {plain_name(name) for name in (text, owner, *labels, *PART_COLUMNS) if name}
-        if labels and (unused := [name for name in frame if plain_name(name) not in used]):
-            notes.append(f"columns beside the texts are left out: {listed(unused, 5)}; dataset_name='table' reads them")
-        found.notes = [*map(get_fact, found.notes), *notes]  # advice on folders does not suit objects
+        if self.gathered.has_owners:
+            found.samples = fill_missing_owners(found.samples)
+        reader_notes = map(get_fact, found.notes)  # advice on folders does not suit objects
+        found.notes = [*reader_notes, *class_notes, *describe_unused_columns(frame, labels, options)]
         arrays = make_samples(found, options, "the data")
-        places = {name: k for k, name in enumerate(names)}
-        rows_n, rows_m = (
-            np.array([places[name if name in places else PIECE.sub("", name)] for name in sources])
-            for sources in (arrays.sources, arrays.test_sources)
-        )
-        data = TableData(arrays, rows_n, rows_m)
+        data = TableData(arrays, find_rows(arrays.sources, names), find_rows(arrays.test_sources, names))
         if not arrays.task.one_class or len(labels) != 1 or self.gathered.parts[0].file is not None:
             return data
         spelled = spell_classes(data, pd.concat([one[labels[0]].astype(object) for one in self._frames]))
         return replace(data, arrays=replace(arrays, reading={**arrays.reading, "labels": spelled}))
+
+
+def fill_missing_owners(samples: list[Sample]) -> list[Sample]:
+    """Give the texts without an owner a common one, if any other text has an owner."""
+    if not any(isinstance(sample, Text) and sample.owner for sample in samples):
+        return samples
+    return [replace(one, owner=one.owner or NOBODY) if isinstance(one, Text) else one for one in samples]
+
+
+def describe_unused_columns(frame: pd.DataFrame, labels: Sequence[str], options: ReadOptions) -> list[str]:
+    """Return a note on the columns that are neither texts, labels, owners nor parts. Unlabelled texts get none."""
+    owner = find_column(frame, options.owner_column, OWNER_COLUMNS, "owner_column")
+    used = {plain_name(name) for name in (options.text_column, owner, *labels, *PART_COLUMNS) if name}
+    unused = [name for name in frame if plain_name(name) not in used] if labels else []
+    if not unused:
+        return []
+    return [f"columns beside the texts are left out: {listed(unused, 5)}; dataset_name='table' reads them"]
+
+
+def find_rows(sources: Sequence[str], names: Sequence[str]) -> np.ndarray:
+    """Return the position in ``names`` of each source. A piece of a long text gets the position of that text."""
+    positions = {name: k for k, name in enumerate(names)}
+    return np.array([positions[source if source in positions else PIECE.sub("", source)] for source in sources])
 
 
 def frame_texts(values: Any) -> pd.DataFrame:
