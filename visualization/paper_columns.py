@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from decentralized.visualization.reading.run_names import get_given_name
 from decentralized.visualization.reading.run_rows import Row
-from decentralized.visualization.reading.varied_settings import are_distinct, choose_settings
+from decentralized.visualization.reading.varied_settings import choose_settings, find_alike
 
 
 def choose_columns(rows: Sequence[Row]) -> list[str]:
@@ -15,9 +15,7 @@ def choose_columns(rows: Sequence[Row]) -> list[str]:
     Names are there where a user gave them all, or where no setting tells two rows apart.
     """
     columns = choose_settings(rows)
-    if not are_distinct(rows, columns):
-        columns.insert(0, "run")
-    elif all(map(get_given_name, rows)):
+    if all(map(get_given_name, rows)) or any(find_alike(rows, columns)):
         columns.insert(0, "run_name")
     elif not columns:  # a single run
         columns.append("data")

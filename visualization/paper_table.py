@@ -55,7 +55,7 @@ class _Table:
     def find_numbers(self) -> list[bool]:
         """Return for each column whether it stands at the right: results, and what else is numbers only."""
         columns = zip(self.head, *self.rows, strict=True)
-        number = re.compile(r"[-+−]?[\d.]+(e[-+]?\d+)?( ± [\d.]+)?")
+        number = re.compile(r"[-+−]?[\d.]+(e[-+]?\d+)?( ± [\d.]+| %)?")
         return [all(number.fullmatch(text) or text == UNKNOWN for text in texts) for _, *texts in columns]
 
 
@@ -115,14 +115,14 @@ def _spell_results(rows: Sequence[Row]) -> list[str]:
     alike = {id(row): group for group in group_comparable(rows) for row in group}
     texts = [_spell_result(row, alike.get(id(row), ())) for row in rows]
     if len(different := set(filter(None, headings))) == 1:
-        return [different.pop(), *texts]
+        return [f"test {different.pop()}", *texts]
     pairs = zip(headings, texts, strict=True)
-    return ["test result", *(f"{name.removeprefix('test ')}: {text}" if name else text for name, text in pairs)]
+    return ["test result", *(f"{name}: {text}" if name else text for name, text in pairs)]
 
 
 def _name_metric(name: str, unit: str) -> str:
     units = "%" if name == "accuracy" else unit
-    return f"test {spell_metric(name)}" + f" ({units})" * bool(units)
+    return f"{spell_metric(name)} ({units})" if units else spell_metric(name)
 
 
 def _spell_result(row: Row, alike: Sequence[Row]) -> str:

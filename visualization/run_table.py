@@ -3,30 +3,52 @@
 from __future__ import annotations
 
 import difflib
+import itertools
 import math
+import shutil
+import textwrap
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 
 from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import PathLike
-from decentralized.utils.stored.run_result import spell_metric
+from decentralized.utils.stored.run_result import Metric, spell_metric
+from decentralized.utils.stored.sentences import format_value, spell_method
+from decentralized.utils.wording import count_noun
 from decentralized.visualization.drawing.fonts import measure_text
 from decentralized.visualization.drawing.measures import bytes_text, setting_text
-from decentralized.visualization.reading.run_names import get_given_name, name_data
-from decentralized.visualization.reading.run_rows import FIGURES, Row, differing, find_best, group_comparable
+from decentralized.visualization.reading.run_names import (
+    PATHS,
+    get_given_name,
+    list_own_names,
+    name_data,
+    name_rows,
+    phrase_settings,
+    spell_settings,
+)
+from decentralized.visualization.reading.run_rows import FIGURES, Row, find_best, group_comparable
 from decentralized.visualization.reading.stage_groups import add_progress
-from decentralized.visualization.reading.varied_settings import spell_setting
+from decentralized.visualization.reading.varied_settings import (
+    OF_PRUNING,
+    choose_settings,
+    list_left_out,
+    spell_setting,
+)
+from decentralized.visualization.report.html_page import Cell, Picture, Report, Section, Table, Text, address, write
 from decentralized.visualization.spreadsheet import write_table
 
-MOST_DIFFERENT = 8  # settings with a column of their own in a terminal
+USUAL_WIDTH = 100  # letters of a line, where the output is no terminal
+NARROWEST = 14  # letters of a column that is wrapped
+GAP = "  "
+Column = list[str]  # its heading, and then a text for each run
 
 
 def read_columns(rows: Sequence[Row], names: Sequence[str]) -> list[str]:
     """Return the columns that these names mean. Raises UsageError of a name that is none."""
     metrics = [row.metric["name"] for row in rows if row.metric["name"]]
     results = ["metric", *metrics, *(f"test {spell_metric(metric)}" for metric in metrics)]
-    known = {name: name for name in ("run", "data", *FIGURES, *(key for row in rows for key in row.config))}
+    known = {name: name for name in ("run", "run_name", "data", *FIGURES, *(key for row in rows for key in row.config))}
     known |= {"name": "run"} | dict.fromkeys(results, "result")
     columns = {name.lower(): column for name, column in known.items()}
     for name in names:
@@ -51,23 +73,26 @@ def _result(row: Row) -> str:
     """Return the metric with its deviation."""
     if not row.values:
         return row.progress or "no value"
-    spec = ".4f" if row.metric["name"] == "accuracy" else ".4g"
-    spread = "" if math.isnan(row.deviation) else f" ± {row.deviation:{spec}}"
-    return add_progress(f"{row.mean:{spec}}{spread}", row.progress)
+    deviation = None if math.isnan(row.deviation) else row.deviation
+    return add_progress(format_value(Metric(**row.metric), row.mean, deviation), row.progress)
 
 
-def list_columns(rows: Sequence[Row], settings: Sequence[str]) -> list[str]:
-    """Return the columns that a terminal and a page have by default."""
-    seeds = ["seeds"] * any(len(row.values) > 1 for row in rows)
-    return ["run", *settings, "result", *seeds, "rounds", "bytes", "seconds", *["LDS"] * any(row.lds for row in rows)]
+def _list_details(rows: Sequence[Row]) -> list[str]:
+    """Return the columns that follow the result, the most important first."""
+    columns = []
+    if any(len(row.values) > 1 for row in rows):
+        columns.append("seeds")
+    if any(row.lds for row in rows):
+        columns.append("LDS")
+    return [*columns, "rounds", "bytes", "seconds"]
 
 
-def spell_column(rows: Sequence[Row], column: str) -> list[str]:
+def spell_column(rows: Sequence[Row], column: str) -> Column:
     """Return the heading of a column, and then its text for each run."""
     if column == "data":
         return [column, *name_data(rows)]
     if column == "run_name":
-        return ["run", *map(get_given_name, rows)]
+        return ["run", *list_own_names(rows)]
     if column == "result":
         metrics = {row.metric["name"] for row in rows if row.metric["name"]}
         if len(metrics) == 1:
@@ -80,24 +105,85 @@ def spell_column(rows: Sequence[Row], column: str) -> list[str]:
         "rounds": lambda row: _figure(row.rounds, "g"),
         "bytes": lambda row: bytes_text(row.bytes),
         "seconds": lambda row: _figure(row.seconds, ".3g"),
-        "LDS": lambda row: "{} {:.2f}".format(*row.best) if row.best[0] else "",
+        "LDS": lambda row: f"{spell_method(row.best[0])} {row.best[1]:.2f}" if row.best[0] else "",
     }
-    return [column, *map(texts.get(column, lambda row: spell_setting(row.config.get(column))), rows)]
+    if column in texts:
+        return [column, *map(texts[column], rows)]
+    if column in PATHS:
+        return [column, *(spell_setting(row.config.get(column)) for row in rows)]
+    return [column, *spell_settings(rows, column)]
 
 
 def table(rows: Sequence[Row], columns: Sequence[str] | None = None) -> str:
-    """Return the rows in columns, for a terminal. ``columns``: names as for --columns."""
-    settings = [] if columns else differing(rows)
-    left_out = settings[MOST_DIFFERENT:]
-    columns = read_columns(rows, columns) if columns else list_columns(rows, settings[:MOST_DIFFERENT])
-    cells = list(zip(*(spell_column(rows, column) for column in columns), strict=True))
-    widths = [max(measure_text(line[c]) for line in cells) for c in range(len(columns))]
-    padded = ([cell + " " * (width - measure_text(cell)) for cell, width in zip(line, widths, strict=True)]
-              for line in cells)  # fmt: skip
-    lines = ["  ".join(line).rstrip() for line in padded]
+    """Return the rows in columns, for a terminal. ``columns``: names as for --columns. By default they are the settings
+    that were varied, the result, and as many details as fit the terminal."""
+    if columns:
+        return _align([spell_column(rows, column) for column in read_columns(rows, columns)])
+    width = shutil.get_terminal_size((USUAL_WIDTH, 24)).columns
+    settings = choose_settings(rows)
+    shown = _spell_main_columns(rows, settings, width)
+    left_out = []
+    for detail in _list_details(rows):
+        column = spell_column(rows, detail)
+        if _measure_table([*shown, column]) <= width:
+            shown.append(column)
+        else:
+            left_out.append(detail)
+    notes = []
+    if not all(map(get_given_name, rows)):
+        notes.append("--columns run result shows the folders.")
+    left_out += list_left_out(rows, settings)
     if left_out:
-        lines.append(f"They differ in {', '.join(left_out)} as well: --columns chooses, --csv and --html have all.")
+        notes.append(f"Left out: {', '.join(left_out)}. --columns chooses; --csv and --html have all.")
+    lines = [line for note in notes for line in textwrap.wrap(note, width, break_on_hyphens=False)]
+    return "\n".join([_align(shown, width), *lines])
+
+
+def _spell_main_columns(rows: Sequence[Row], settings: Sequence[str], width: int) -> list[Column]:
+    """Return the names, settings and results of the runs. Settings share one column where theirs would be too wide."""
+    own_names = spell_column(rows, "run_name")
+    names = [own_names] if any(own_names[1:]) else []
+    result = spell_column(rows, "result")
+    if not names and not settings:  # a single run
+        return [["run", *name_rows(rows)], result]
+    columns = [*names, *(spell_column(rows, name) for name in settings), result]
+    of_training = [name for name in settings if name not in OF_PRUNING]
+    if _measure_table(columns) <= width or not of_training:
+        return columns
+    of_pruning = [spell_column(rows, name) for name in settings if name in OF_PRUNING]
+    return [*names, ["settings", *phrase_settings(rows, of_training)], *of_pruning, result]
+
+
+def _measure_column(column: Column) -> int:
+    return max(map(measure_text, column))
+
+
+def _measure_table(columns: Sequence[Column]) -> int:
+    return sum(map(_measure_column, columns)) + len(GAP) * (len(columns) - 1)
+
+
+def _align(columns: Sequence[Column], width: float = math.inf) -> str:
+    """Return columns side by side. Where they exceed the width, the texts of the widest ones go on in further lines."""
+    widths = [_measure_column(column) for column in columns]
+    excess = _measure_table(columns) - width
+    while excess > 0 and max(widths) > NARROWEST:
+        widths[widths.index(max(widths))] -= 1
+        excess -= 1
+    lines = []
+    for texts in zip(*columns, strict=True):
+        cells = [_wrap(text, room) for text, room in zip(texts, widths, strict=True)]
+        for parts in itertools.zip_longest(*cells, fillvalue=""):
+            padded = [part + " " * (room - measure_text(part)) for part, room in zip(parts, widths, strict=True)]
+            lines.append(GAP.join(padded).rstrip())
     return "\n".join(lines)
+
+
+def _wrap(text: str, width: int) -> list[str]:
+    """Return a text as lines of this width, of which the later ones are indented."""
+    if measure_text(text) <= width:
+        return [text]
+    letters = width if measure_text(text) <= len(text) else width // 2  # letters of East Asia are twice as wide
+    return textwrap.wrap(text, letters, subsequent_indent=" ", break_on_hyphens=False)
 
 
 def write_csv(path: PathLike, rows: Sequence[Row]) -> None:
@@ -119,12 +205,15 @@ def write_index(
     path: PathLike, rows: Sequence[Row], title: str, picture: Path | None = None, columns: Sequence[str] | None = None
 ) -> Path:
     """Write a page with all runs, which sorts, and links to their reports; ``picture``: a plot of them, a PNG file."""
-    from decentralized.visualization.report.html_page import Cell, Picture, Report, Section, Table, Text, address, write
-
-    columns = read_columns(rows, columns) if columns else list_columns(rows, differing(rows))
-    head, *texts = zip(*(spell_column(rows, column) for column in columns), strict=True)
-    lines, best = [], find_best(rows) if "result" in columns else []
+    names = [_label_row(row, name) for row, name in zip(rows, name_rows(rows), strict=True)]
+    spelled = [] if columns else [["run", *names]]
+    chosen = read_columns(rows, columns) if columns else _list_page_columns(rows)
+    spelled += [spell_column(rows, column) for column in chosen]
+    columns = chosen if columns else ["run", *chosen]
+    head, *texts = zip(*spelled, strict=True)
+    best = find_best(rows) if "result" in columns else []
     linked = "run" if "run" in columns else columns[0]
+    lines = []
     for row, line in zip(rows, texts, strict=True):
         report = RunFolder(row.folder).report_path
         link = address(report, Path(path)) if report.is_file() else ""
@@ -134,16 +223,32 @@ def write_index(
         cells = []
         for column, text in zip(columns, line, strict=True):
             value = numbers.get(column, math.nan)
-            star = " ★" * (column == "result" and any(row is one for one in best))
+            star = " ★" if column == "result" and any(row is one for one in best) else ""
             cells.append(Cell(text + star, None if math.isnan(value) else value, link if column == linked else ""))
         lines.append(cells)
     place = "a name" if linked == "run" else "the first column"
-    said = [Text(f"{len(rows)} runs in {title}; click on a heading to sort, on {place} to open the report.")]
+    count = count_noun(len(rows), "run")
+    said = [Text(f"{count} in {title}; click on a heading to sort, on {place} to open the report.")]
     if best and len(group_comparable(rows)) > 1:
         said.append(Text("★ marks the best among runs with the same data and metric."))
     elif best:
-        said.append(Text(f"★ marks the best: {', '.join(f'{row.name} ({_result(row)})' for row in best[:3])}."))
+        pairs = zip(rows, names, strict=True)
+        winners = [f"{name} ({_result(row)})" for row, name in pairs if any(row is one for one in best)]
+        said.append(Text(f"★ marks the best: {'; '.join(winners[:3])}."))
     sections = [Section("Runs", [Table("All runs", list(head), lines)])]
     if picture is not None:
         sections.append(Section("Plot", [Picture(picture, "Results of the runs by their settings")]))
     return write(Report(title, said, sections), path)
+
+
+def _label_row(row: Row, name: str) -> str:
+    """Return the name that a user gave a run, with its pruning; without one, the ``name`` made of its settings."""
+    if not (given_name := get_given_name(row)):
+        return name
+    return f"{given_name}, {phrase_settings([row], OF_PRUNING)[0]}" if row.config.get("pruning") else given_name
+
+
+def _list_page_columns(rows: Sequence[Row]) -> list[str]:
+    """Return the default columns of a page: the varied settings and the results first, then all else that differs."""
+    settings = choose_settings(rows)
+    return [*settings, "result", *_list_details(rows), *list_left_out(rows, settings)]

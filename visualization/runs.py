@@ -15,8 +15,10 @@ from decentralized.utils.config.parser import Parser
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.command import command, leave
 from decentralized.utils.stored.run_result import spell_metric
+from decentralized.utils.stored.sentences import spell_method, spell_selection
 from decentralized.visualization.drawing.measures import setting_text
 from decentralized.visualization.paper_table import list_notes, write_paper_table
+from decentralized.visualization.reading.run_names import spell_settings
 from decentralized.visualization.reading.run_rows import Row, differing, find_best, find_runs
 from decentralized.visualization.run_table import read_columns, table, unknown_column, write_csv, write_index
 
@@ -24,7 +26,7 @@ __all__ = ["Row", "chosen", "differing", "find_best", "find_runs", "main", "sort
 
 EXAMPLES = """
 examples:
-  python -m visualization.runs results                          every run, by name
+  python -m visualization.runs results                          every run, with the settings that were varied
   python -m visualization.runs results --sort accuracy          the best first
   python -m visualization.runs results --where mode=ring lr=0.1 those with these settings
   python -m visualization.runs results --csv runs.csv           every setting and value, in full precision
@@ -46,10 +48,20 @@ def chosen(rows: Sequence[Row], where: Sequence[str]) -> list[Row]:
         if name not in known:
             raise unknown_column("setting", name, known)
         wanted.append((name, value.strip()))
-    found = [row for row in rows if all(_same(setting_text(row.config.get(name)), value) for name, value in wanted)]
+    found = [row for row in rows if all(_has_setting(row, name, value) for name, value in wanted)]
     if not found:
         raise UsageError(f"none of the {len(rows)} runs has {' and '.join(where)}")
     return found
+
+
+def _has_setting(row: Row, name: str, value: str) -> bool:
+    """Return whether a run has this value of a setting, as it is typed or as tables show it."""
+    typed = setting_text(row.config.get(name))
+    if name == "pruning" and value == spell_method(typed):
+        return True
+    if name == "selection" and value == spell_selection(typed):
+        return True
+    return _same(typed, value) or (name in ("mode", "pruning") and value == spell_settings([row], name)[0])
 
 
 def _same(a: str, b: str) -> bool:
@@ -105,7 +117,7 @@ def parser() -> Parser:
     found.add_argument("--reverse", action="store_true", help="the largest first")
     found.add_argument(
         "--columns", nargs="+", metavar="NAME", help="the columns of the terminal, --html and --table, in this order: "
-        "run, data, settings, result, seeds, rounds, bytes, seconds, LDS [settings that differ, and results]",
+        "run (its folder), data, settings, result, seeds, rounds, bytes, seconds, LDS [varied settings, and results]",
     )  # fmt: skip
     found.add_argument("--csv", metavar="FILE", help="write every setting and value there, in full precision")
     found.add_argument("--html", metavar="FILE", help="write a sortable HTML page with links to the reports")

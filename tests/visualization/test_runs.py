@@ -110,7 +110,8 @@ def test_the_best_run_is_marked(results, tmp_path):
     rows = find_runs(results)
     page = write_index(tmp_path / "index.html", rows, "results", picture).read_text()
     best = max(rows, key=lambda row: row.mean)
-    assert f"{best.mean:.4f} ★" in page.replace(f" ± {best.deviation:.4f}", "") and "data:image/png" in page
+    assert f"{100 * best.mean:.1f} % ★" in page.replace(f" ± {100 * best.deviation:.1f}", "")
+    assert "data:image/png" in page
 
 
 def test_columns_are_chosen_and_ordered(results, tmp_path, capsys):

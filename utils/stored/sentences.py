@@ -323,7 +323,7 @@ def describe_differences(
         lines = [f"{metric.format_change(change)} over {other}" for other, change in changes.items()]
     else:
         lines = [f"{relations[other]} {other} ({metric.format_change(change)})" for other, change in changes.items()]
-    return "\n  ".join([f"{subject} (95 % intervals {scope}):", *lines, *losses])
+    return "\n  ".join([f"{subject}; 95 % intervals {scope}:", *lines, *losses])
 
 
 def describe_losers(losers: Sequence[Loser], first: Metric) -> str:

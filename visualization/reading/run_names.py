@@ -15,8 +15,8 @@ from decentralized.utils.stored.stage_folders import seeds_or_stage
 from decentralized.utils.user_code import is_own, short
 from decentralized.visualization.reading.run_rows import Row, number_data, read_row
 from decentralized.visualization.reading.varied_settings import (
-    are_distinct,
     choose_settings,
+    find_alike,
     get_effective_setting,
     spell_setting,
 )
@@ -70,22 +70,28 @@ def name_runs(folders: Sequence[PathLike]) -> list[str]:
 def name_rows(rows: Sequence[Row]) -> list[str]:
     """Return a different name for each row, as :func:`name_runs` does."""
     settings = choose_settings(rows)
-    columns = [_phrase_setting(rows, name) for name in settings]
-    if not are_distinct(rows, settings):
-        columns.insert(0, _name_folders(rows))
-    if not columns:  # a single run
-        columns = [name_data(rows), _phrase_setting(rows, "model"), _phrase_setting(rows, "mode")]
-    names = [", ".join(filter(None, parts)) or "default" for parts in zip(*columns, strict=True)]
+    if len(rows) == 1 and not settings:
+        settings = ["data", "model", "mode"]
+    parts = zip(_name_alike(rows, settings), phrase_settings(rows, settings), strict=True)
+    names = [", ".join(filter(None, pair)) or "default" for pair in parts]
     return number_alike(names, range(len(rows)))
 
 
-def _name_folders(rows: Sequence[Row]) -> list[str]:
-    """Return the last part of each run's path that is not the same for all; empty where they are one run."""
-    paths = [row.folder.parts[::-1] for row in rows]
-    for parts in zip(*paths, strict=False):
-        if len(set(parts)) > 1:
-            return list(parts)
-    return [""] * len(rows)
+def _name_alike(rows: Sequence[Row], settings: Sequence[str]) -> list[str]:
+    """Return for the runs that these settings do not tell apart the last part of their paths that does; empty for the
+    other runs."""
+    is_alike = find_alike(rows, settings)
+    paths = [row.folder.parts[::-1] for row, alike in zip(rows, is_alike, strict=True) if alike]
+    differences = [depth for depth, parts in enumerate(zip(*paths, strict=False)) if len(set(parts)) > 1]
+    if not differences:
+        return [""] * len(rows)
+    return [row.folder.parts[-1 - differences[0]] if alike else "" for row, alike in zip(rows, is_alike, strict=True)]
+
+
+def phrase_settings(rows: Sequence[Row], settings: Sequence[str]) -> list[str]:
+    """Return for each run its values of these settings in words, such as "ring, 4 workers"."""
+    columns = [_phrase_setting(rows, name) for name in settings]
+    return [", ".join(column[k] for column in columns if column[k]) for k in range(len(rows))]
 
 
 def _phrase_setting(rows: Sequence[Row], name: str) -> list[str]:
@@ -115,6 +121,13 @@ def get_given_name(row: Row) -> str:
     if DEFAULT_FOLDER.fullmatch(row.folder.name) or RunFolder(row.folder).parent.grid_path.is_file():
         return ""
     return re.sub(r" stage2_\S+$", "", row.name)
+
+
+def list_own_names(rows: Sequence[Row]) -> list[str]:
+    """Return what a table shows beside the settings: the name that a user gave, or the folder of a run that no setting
+    tells from another. It is empty for the other runs."""
+    is_alike = find_alike(rows, choose_settings(rows))
+    return [get_given_name(row) or (row.name if alike else "") for row, alike in zip(rows, is_alike, strict=True)]
 
 
 def spell_settings(rows: Sequence[Row], name: str) -> list[str]:

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import dataclasses
+from collections import Counter
 from collections.abc import Sequence
 
 from decentralized.utils.config import Config
 from decentralized.utils.config.conditions import without_effect
 from decentralized.utils.config.defaults import find_defaults
+from decentralized.utils.config.pruning_flags import IMAGE_DEFAULTS
 from decentralized.utils.errors import UsageError
 from decentralized.visualization.drawing.measures import setting_text
 from decentralized.visualization.reading.run_rows import MACHINE, Row, differing, number_data
@@ -19,7 +21,7 @@ OF_MACHINE = {
     if flag.metadata["group"] in MACHINE and not flag.metadata["changes_results"]
 }  # fmt: skip
 OF_DATA = ("dataset_name", "dataset_path")  # the column 'data' stands for both
-LEADING = ("dataset_name", "model", "protocol", "trainable")  # defaults of other settings follow from these
+LEADING = ("dataset_name", "model", "protocol")  # defaults of other settings follow from these
 UNREADABLE = (UsageError, AttributeError, TypeError, ValueError)  # of settings that another version or a hand wrote
 OF_PRUNING = ("pruning", "kept")  # 'pruning' stands for the method and its selection
 OF_STAGE1 = ("patience", "max_rounds")  # a stage 2 gets these from the length of its stage 1
@@ -49,10 +51,12 @@ def choose_settings(rows: Sequence[Row]) -> list[str]:
     return [name for name in (*data, *candidates, "seed", *pruning) if name in taken]
 
 
-def are_distinct(rows: Sequence[Row], settings: Sequence[str]) -> bool:
-    """Return whether these settings tell all runs apart."""
-    keys = set(zip(*(_list_values(rows, name) for name in settings), strict=True))
-    return len(keys) == len(rows) or len(rows) == 1
+def find_alike(rows: Sequence[Row], settings: Sequence[str]) -> list[bool]:
+    """Return for each run whether another run has the same values of these settings."""
+    columns = [_list_values(rows, name) for name in settings]
+    keys = [tuple(column[k] for column in columns) for k in range(len(rows))]
+    counts = Counter(keys)
+    return [counts[key] > 1 for key in keys]
 
 
 def _list_values(rows: Sequence[Row], name: str) -> list[str]:
@@ -110,8 +114,12 @@ def _is_default(row: Row, name: str) -> bool:
     """Return whether a setting has the value that follows from the data, the network and the algorithm of a run."""
     if name not in DEFAULTS or name in LEADING:
         return False
+    has_image_defaults = row.config.get("model") == IMAGE_DEFAULTS["model"]  # of main_pruned.py
+    if has_image_defaults and name in IMAGE_DEFAULTS and row.config[name] == IMAGE_DEFAULTS[name]:
+        return True
+    causes = [key for key in (*LEADING, "trainable", "rules") if key in row.config and key != name]
     try:
-        needed, suitable = find_defaults({key: row.config[key] for key in (*LEADING, "rules") if key in row.config})
+        needed, suitable = find_defaults({key: row.config[key] for key in causes})
     except UNREADABLE:
         return False
     return bool(row.config[name] == (DEFAULTS | suitable | needed)[name])

@@ -52,7 +52,7 @@ def test_the_verdict_follows_the_interval(interval, words):
     change = f"{100 * interval[0]:+.1f} points"
     heading, line = text.splitlines()
     subject = "pruning by DICE" if words else "pruning by DICE made no measurable difference"
-    assert heading == f"{subject} (95 % intervals over the test samples):"
+    assert heading == f"{subject}; 95 % intervals over the test samples:"
     assert line.startswith(f"  {words} random pruning of the same size ({change}" if words else f"  {change}")
     assert "nan" not in text
 
