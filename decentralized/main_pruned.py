@@ -81,9 +81,10 @@ def run(config: PruningConfig) -> dict[str, Any]:
     elif config.smoothness:
         print(sentences.describe_metasmoothness(reliability.measure_smoothness(stage1)))
     reliability.warn_of_unreliable_scores(stage1)
+    has_advice = bool(config.stage1_dir) or not RunFolder(stage1.folder).is_seed  # seeds get it in their summary
     if config.sweep:
         results["sweep"] = prune.sweep(stage1)
-        print(sentences.describe_sweep(results["sweep"]))
+        print(sentences.describe_sweep(results["sweep"], has_advice))
     if config.edges:
         found, _ = edges.load_edges(stage1)
         owners = Result.of(stage1.summary).worker_names
@@ -103,7 +104,7 @@ def run(config: PruningConfig) -> dict[str, Any]:
         run_dir = stage1.folder / record["runs"]["stage2"][0]
         if method != "noprune":
             prune.write_node_view(stage1, method)
-        print(sentences.describe_comparison(record))
+        print(sentences.describe_comparison(record, has_advice))
     results |= audit.print_flipped_labels(stage1)
     if config.plots:
         from decentralized.check_labels import publish_report

@@ -53,7 +53,7 @@ def test_what_has_ended_is_kept_and_more_values_are_added(grid, capsys):
     after = {path: path.stat().st_mtime_ns for path in grid.glob("*/stage1/model.safetensors")}
     assert len(before) == 4 and len(after) == 6 and before.items() <= after.items()
     shown = capsys.readouterr().out.splitlines()
-    assert shown[0].split()[:3] == ["run", "mode", "lr"] and len(shown) == 7
+    assert shown[0].split()[:2] == ["mode", "lr"] and len(shown) == 8  # the last line says how to see the folders
 
 
 def test_a_run_that_cannot_be_trained_does_not_stop_the_others(tmp_path, capsys):
