@@ -18,11 +18,11 @@ if TYPE_CHECKING:
 
 def draw_run(run_dirs: Sequence[PathLike], folder: PathLike) -> Path:
     """The plots of each run (a seed each), one of all seeds, and the report, whose path is returned."""
-    from decentralized.visualization.plots.figures import plot_run
+    from decentralized.visualization.plots.figures import update_plots
     from decentralized.visualization.plots.several_runs import plot_seeds
 
     for run_dir in run_dirs:
-        plot_run(run_dir)
+        update_plots(run_dir)
     if len(run_dirs) > 1:
         plot_seeds(run_dirs, Path(folder, "seeds.png"))
         return write_report(folder)
