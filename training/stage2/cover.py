@@ -78,7 +78,9 @@ def place_in_cover(samples: Candidates, quota_C: np.ndarray, offset_C: np.ndarra
     each has at least ``quota_C`` of its proportional part; ``offset_C``: how it is rounded, from 0 (up) to 1 (down)."""
     k = len(samples.classes_k)
     reach = REACH * float(np.sqrt(samples.points_kF.var(0, dtype=np.float64).sum())) or 1.0
-    gains_k, earliest_k, even_k = np.empty(k), np.empty(k), np.empty(k)
+    gains_k = np.empty(k)
+    earliest_k = np.empty(k)
+    even_k = np.empty(k)
     for c in np.unique(samples.classes_k):
         own = np.flatnonzero(samples.classes_k == c)
         count = -(-len(own) // BLOCK)
@@ -104,9 +106,14 @@ def order_by_gain(
 ) -> tuple[np.ndarray, np.ndarray]:
     """Return the samples [b] in the order of the greedy choice, and the gain of each choice [b]. Gains are updated for
     the samples that got a nearer neighbour alone, which are few after the first steps."""
-    b, weights_b, waiting_b = len(weights_b), np.round(weights_b * WEIGHT_LEVELS), np.argsort(delays_b, kind="stable")
+    b = len(weights_b)
+    weights_b = np.round(weights_b * WEIGHT_LEVELS)
+    waiting_b = np.argsort(delays_b, kind="stable")
     joined_b = np.maximum(np.searchsorted(delays_b[waiting_b] * b, np.arange(b), "right"), np.arange(1, b + 1))
-    nearest_b, gains_b, has_joined_b, is_open_b = np.full(b, float(LEVELS)), np.zeros(b), *np.zeros((2, b), bool)
+    nearest_b = np.full(b, float(LEVELS))
+    gains_b = np.zeros(b)
+    has_joined_b = np.zeros(b, bool)
+    is_open_b = np.zeros(b, bool)
     order, gained = [], []
 
     def sum_gains(rows: np.ndarray) -> np.ndarray:

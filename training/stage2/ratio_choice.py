@@ -44,7 +44,9 @@ def choose_ratio(stage1: Stage1, method: str) -> tuple[float, dict[str, Any]]:
     validation set judges the prunings that the other folds propose, by a retraining without these samples:
     cross-fitting.
     """
-    config, worker_n, ids = stage1.config, stage1.run.worker_of_n.cpu(), stage1.job.train_ids
+    config = stage1.config
+    worker_n = stage1.run.worker_of_n.cpu()
+    ids = stage1.job.train_ids
     F, ratios = count_choosing_folds(config), sorted(set(config.choose_ratio), reverse=True)
     scores_Fn = load_scores_by_fold(stage1, method, F)
     proposals = []  # for each fold, of the others
@@ -80,7 +82,9 @@ def count_choosing_folds(config: PruningConfig) -> int:
 def measure_losses_by_fold(stage1: Stage1, removed: list[Tensor], F: int) -> np.ndarray:
     """Return the validation objective on each fold after a retraining without each of ``removed`` [T, F]. Results are
     stored after every fleet."""
-    config, job, rounds = stage1.config, stage1.job, stage1.run.rounds
+    config = stage1.config
+    job = stage1.job
+    rounds = stage1.run.rounds
     digest = digest_tensors({str(t): ids for t, ids in enumerate(removed)})
     settings = {"rounds": rounds, **describe_objective(config), "folds": F, "removed": digest}
     results = StoredResults(stage1, "shares", settings)
