@@ -54,7 +54,13 @@ from decentralized.utils.process.progress import say
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_json, read_metrics, read_partition, read_result
 from decentralized.utils.stored.run_result import Result
-from decentralized.utils.stored.sentences import describe_length, describe_result
+from decentralized.utils.stored.sentences import (
+    SMALL_SHARE,
+    describe_growing_cost,
+    describe_length,
+    describe_result,
+    suggest_pruning,
+)
 from decentralized.utils.stored.stage_folders import is_stage, seeds_of, stages_of
 from decentralized.workers.engines.row_layout import RowLayout
 
@@ -278,11 +284,16 @@ class Run:
 
     def prune(self, method: Any = "cascade", *, keep: float = 0.85, **flags: Any) -> Run:
         """Train again on the share ``keep`` of the samples, and return that run; ``verdict`` compares it with this one
-        and with random pruning. They cover each worker's data, or with ``selection="top"`` have the highest scores."""
+        and with random pruning. They cover each worker's data; ``selection="grow"`` grows them from a cover, which
+        is better for small shares, and ``selection="top"`` takes the highest scores."""
         method = name_method(method)
         with self._opened({**flags, "pruning_algorithm": method, "train_ratio": keep}) as stage1:
             check_ratios(stage1)
             record = prune(stage1, method, keep, reuse=True)
+            if not stage1.config.quiet:
+                advice = suggest_pruning(record, keep) if keep <= SMALL_SHARE else []
+                for line in filter(None, [describe_growing_cost(record, keep), *advice]):
+                    say(line)
         return Run(stage1.folder / record["runs"]["stage2"][0], self._data, record["verdict"])
 
     def audit(self, **flags: Any) -> pd.DataFrame:

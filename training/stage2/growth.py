@@ -16,7 +16,6 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import math
-import warnings
 from collections.abc import Callable
 from itertools import accumulate, islice
 from pathlib import Path
@@ -30,7 +29,7 @@ from decentralized.training.protocols import load_protocol
 from decentralized.training.scoring.stage1 import Stage1
 from decentralized.training.stage2.additions import choose_additions, measure_gains
 from decentralized.utils.digest import digest_json, digest_tensors
-from decentralized.utils.process.progress import Progress, bar, say
+from decentralized.utils.process.progress import Progress, bar, say, say_once
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.tensor_files import read_tensors, write_tensors
 
@@ -91,6 +90,8 @@ def grow_samples(stage1: Stage1, ranks_n: Tensor, ratio: float, describe_pool: C
         is_kept_n = np.zeros(len(ranks_n), bool)
         for order_k in orders:
             is_kept_n[choose_start(order_k, pool, ratio)] = True
+        if not stage1.config.quiet:
+            say(f"growing the kept samples from {is_kept_n.sum():,} of a cover, in {plan.additions} additions")
     else:
         say(f"the kept samples continue to grow after addition {done} of {plan.additions}")
 
@@ -165,7 +166,7 @@ def find_additions(
         errors_k = measure_errors(stage1, outputs_kC, shard)
         candidates = list_candidates(order_k, pool, is_kept_n, ratio)
         if not (np.isfinite(errors_k).all() and features_kF.isfinite().all()):
-            warnings.warn("a short training diverged, so the cover chose its addition: lower --lr", stacklevel=2)
+            say_once("a short training diverged, so the cover chose its addition: lower --lr")
             additions.append(candidates[:count])
         elif count > 0:
             sorter_k = np.argsort(shard.numpy())

@@ -33,7 +33,7 @@ from decentralized.training.stage2.stage2_run import (
     train_for_equal_steps,
     train_stage2,
 )
-from decentralized.training.stage2.stage_comparison import compare_stages
+from decentralized.training.stage2.stage_comparison import compare_stages, describe_training_change
 from decentralized.training.storage.stored_run import is_continued
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.digest import digest_tensors
@@ -85,6 +85,7 @@ def sweep(stage1: Stage1) -> dict[str, Any]:
         "stage1": {key: stage1.summary[key]},
         "metric": vars(Metric.of(stage1.summary)),
         **({"equal_steps": {key: equal_steps[0][key]}} if equal_steps else {}),
+        **describe_training_change(stage1),
     }
     for method in config.methods:
         record |= describe_selection(stage1, method)
