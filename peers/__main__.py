@@ -2,14 +2,15 @@
 
     python -m peers key bonn --address bonn.example.org:7400    each owner, once; send keys/bonn.card to the others
     python -m peers key graz                                    no address: this owner only dials out
-    python -m peers team bonn.card graz.card --epochs 20        one owner; send team.json to the others
+    python -m peers team keys/bonn.card keys/graz.card          one owner; send team.json to the others
     python -m peers check team.json --dataset_path DATA         optional: what is read, agreed and sent
     python -m peers train team.json --dataset_path DATA         each owner, in any order; again after a crash
     python -m peers score team.json                             each owner: the scores of its own samples
+    python -m peers clean team.json                             each owner, at the end: delete what the others sent
     python -m peers simulate team.json bonn=A graz=B            the same run in one process, if you have all data
     python -m peers demo                                        all of this, with three owners on this machine
 
-docs/manual/peers.md walks through it, and says what messages reveal.
+docs/manual/peers.md walks through it, and says what messages reveal. docs/manual/peers-it.md is for IT departments.
 """
 
 from __future__ import annotations
@@ -23,7 +24,8 @@ from typing import Any
 from decentralized.utils.process.command import command, leave
 
 TEAM = "team.json"
-OF_SIMULATION = ("results_dir", "run_name", "device", "threads", "deterministic", "quiet")  # flags of main.py
+OF_FOLDER = ("results_dir", "run_name")  # flags of main.py
+OF_SIMULATION = (*OF_FOLDER, "device", "threads", "deterministic", "quiet")
 OF_OWNER = ("dataset_path", *OF_SIMULATION, "checkpoint_every", "plots", "compare_alone", "log")
 OF_TEAM = (  # those that --help shows
     "model pretrained weights trainable protocol mode local_steps epochs batch_size lr optimizer class_weights seed "
@@ -98,6 +100,12 @@ def make_parser() -> argparse.ArgumentParser:
             one.add_argument("--without", nargs="+", default=[], metavar="OWNER", help="finish without owners that "
                              "will not return; all others must say the same")  # fmt: skip
         add_main_flags(one, OF_OWNER, OF_OWNER)
+
+    clean = add_command("clean", "delete your journal and mailboxes once the run is over; the results stay")
+    clean.add_argument("team", type=Path, metavar="TEAM", help="the team's file")
+    clean.add_argument("--key", type=Path, metavar="FILE", help="your key, where several owners share a folder")
+    clean.add_argument("--force", action="store_true", help="also if the run is not finished or not scored")
+    add_main_flags(clean, OF_FOLDER, OF_FOLDER)
 
     demo = add_command("demo", "train and score three owners of digits on this machine, and kill one on the way")
     demo.add_argument("--results_dir", type=Path, default=Path("results"), metavar="FOLDER", help="[results]")

@@ -2,18 +2,25 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
+import os
 import shlex
 import sys
 from argparse import Namespace
+from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from decentralized.peers.cleaning import clean_folder
 from decentralized.peers.links.owner_keys import Key, make_key, read_card, read_key
+from decentralized.peers.owner_folder import OTHER_USERS
+from decentralized.peers.owner_state import find_owner_of
 from decentralized.peers.team_file import Team, describe_team, list_files, make_team, read_team
 from decentralized.utils.config import Config
 from decentralized.utils.config.fields import check_run_name
-from decentralized.utils.errors import UsageError
+from decentralized.utils.errors import UsageError, show_text
+from decentralized.utils.files import make_flushed_folder
 from decentralized.utils.hub import stay_offline
 from decentralized.utils.process.command import explain_interrupt
 from decentralized.utils.process.progress import say
@@ -22,11 +29,13 @@ from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.user_code import allow, is_own
 
 if TYPE_CHECKING:
-    from decentralized.peers.owner_run import Choices
+    from decentralized.peers.owner_run import Choices, OwnerRun
+    from decentralized.visualization.reading.sample_scores import Row
 
 KEYS = Path("keys")
 AGAIN = "nothing is lost: the same command continues"
 SHOWN = 5  # samples with the lowest scores
+SHOWN_LETTERS = 80  # of their texts
 
 
 def write_key(asked: Namespace) -> None:
@@ -46,7 +55,7 @@ def write_team(asked: Namespace) -> None:
         allow(value)
     if asked.out.exists():
         raise UsageError(f"{asked.out} exists, and its run cannot continue without it: choose --out, or delete it.")
-    cards = [read_card(path) for path in asked.cards]
+    cards = [read_card(find_card(path)) for path in asked.cards]
     team = make_team(asked.out, cards, given, asked.classes, asked.skip_after, not asked.no_scores)
     files = [
         str(value).rpartition(":")[0] if is_own(value) else value for value in list_files(team.terms.config).values()
@@ -59,7 +68,7 @@ def check_owner(asked: Namespace) -> None:
     """Read, greet and agree."""
     team, choices = open_team(asked)
     from decentralized.peers import disclosure
-    from decentralized.peers.owner_run import join_team, read_owner
+    from decentralized.peers.owner_run import read_owner
 
     if asked.offline:
         with stay_offline():
@@ -67,7 +76,7 @@ def check_owner(asked: Namespace) -> None:
         say("\n".join(disclosure.describe_reading(config, own) + disclosure.describe_leaving(config, own, team)))
         return
     key = find_key(team, asked.key, asked.listen)
-    with explain_interrupt(AGAIN), join_team(team, key, find_folder(team, key.name, asked), choices) as owner:
+    with join_privately(team, key, find_folder(team, key.name, asked), choices) as owner:
         owner.say_agreement()
         print(f"all owners agree, and nothing was trained; next: {spell_command('train', asked)}")
 
@@ -76,10 +85,9 @@ def train_owner(asked: Namespace) -> None:
     """Train with the others, and print the result."""
     team, choices = open_team(asked)
     key = find_key(team, asked.key, asked.listen)
-    from decentralized.peers.owner_run import join_team
     from decentralized.peers.page import describe_result
 
-    with explain_interrupt(AGAIN), join_team(team, key, find_folder(team, key.name, asked), choices) as owner:
+    with join_privately(team, key, find_folder(team, key.name, asked), choices) as owner:
         owner.train()
         lines, absences = describe_result(owner.run)
         if owner.is_scored:
@@ -96,16 +104,31 @@ def score_owner(asked: Namespace) -> None:
         raise UsageError(f"{team.path} was made with --no_scores, so the owners have not kept what scores need.")
     if not run.stage1.is_finished:
         raise UsageError(f"there is no finished run in {run}: first run {spell_command('train', asked)}.")
-    from decentralized.peers.owner_run import join_team
     from decentralized.peers.page import describe_result, describe_scores
     from decentralized.visualization import samples
 
-    with explain_interrupt(AGAIN), join_team(team, key, run.path, choices) as owner:
+    with join_privately(team, key, run.path, choices) as owner:
         owner.score()
         lowest = samples.choose(samples.load_rows(run.path, "cascade"), SHOWN, None)
-        lines = [describe_scores(run), samples.table([dataclasses.replace(row, text="") for row in lowest])]
+        lines = [describe_scores(run), samples.table(shorten_texts(lowest, run))]
         lines.append(f"all scores: python -m decentralized samples {shlex.quote(str(run))} --all --csv scores.csv")
         print("\n".join([*lines, publish_report(run, owner.job.config), *describe_result(run)[1]]), flush=True)
+
+
+def clean_owner(asked: Namespace) -> None:
+    """Delete the journal and the mailboxes of a run that is over. It needs no key, which may be lost."""
+    team = read_team(asked.team)
+    names = [read_key(asked.key).name] if asked.key else team.names
+    folders = {name: find_folder(team, name, asked) for name in names}
+    owners = [name for name in names if find_owner_of(folders[name], team.digest) == name]
+    if not owners:
+        raise UsageError(
+            f"{folders[names[0]].parent} has no owner's run of {team.path}: give the --results_dir and --run_name of "
+            "your training."
+        )
+    if len(owners) > 1:
+        raise UsageError(f"the runs of {', '.join(owners)} are here: say which is yours with --key or --run_name.")
+    print("\n".join(clean_folder(team, owners[0], folders[owners[0]], asked.force)))
 
 
 def simulate_owners(asked: Namespace) -> None:
@@ -158,6 +181,27 @@ def open_team(asked: Namespace) -> tuple[Team, Choices]:
     return team, Choices(path, asked.code, listen, without, flags)
 
 
+@contextlib.contextmanager
+def join_privately(team: Team, key: Key, folder: Path, choices: Choices) -> Iterator[OwnerRun]:
+    """Yield the run of an owner that has agreed. Files that are written meanwhile are for this user alone."""
+    from decentralized.peers.owner_run import join_team
+
+    with contextlib.suppress(OSError):  # joining will tell
+        make_flushed_folder(folder.parent)  # with the usual permissions, since other users may have runs there
+    former_mask = os.umask(OTHER_USERS)
+    try:
+        with explain_interrupt(AGAIN), join_team(team, key, folder, choices) as owner:
+            yield owner
+    finally:
+        os.umask(former_mask)
+
+
+def find_card(path: Path) -> Path:
+    """Return the path of a card. A file name alone may also mean the card that 'key' has written to keys/."""
+    is_name_alone = len(path.parts) == 1
+    return KEYS / path if is_name_alone and not path.exists() and (KEYS / path).exists() else path
+
+
 def find_key(team: Team, path: Path | None, listen: str | None) -> Key:
     """Return the key that a flag names, or else the only one in keys/ that is of this team. Raise UsageError where the
     team's file would open a port that its owner has not named."""
@@ -195,6 +239,12 @@ def spell_command(name: str, asked: Namespace) -> str:
     return f"python -m {program} {shlex.join(words)}"
 
 
+def shorten_texts(rows: list[Row], run: RunFolder) -> list[Row]:
+    """Return samples as a terminal shows them: with the beginning of a text, and without the cells of a table."""
+    has_texts = run.stage1.texts_path.is_file()
+    return [dataclasses.replace(row, text=show_text(row.text, SHOWN_LETTERS) if has_texts else "") for row in rows]
+
+
 def publish_report(run: RunFolder, config: Config) -> str:
     """Write the report unless plots are off, and return where the results are."""
     from decentralized.visualization.report import write_report
@@ -204,5 +254,5 @@ def publish_report(run: RunFolder, config: Config) -> str:
 
 COMMANDS = {
     "key": write_key, "team": write_team, "check": check_owner, "train": train_owner, "score": score_owner,
-    "simulate": simulate_owners, "demo": show_demo,
+    "clean": clean_owner, "simulate": simulate_owners, "demo": show_demo,
 }  # fmt: skip

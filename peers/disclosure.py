@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import json
+import shutil
 from dataclasses import dataclass
+from pathlib import Path
 
 from scipy import sparse
 
@@ -11,21 +14,26 @@ from decentralized.data.core.file_search import listed
 from decentralized.peers.agreement.common_columns import OFTEN, list_headings, list_own_categories
 from decentralized.peers.agreement.common_samples import TASKS
 from decentralized.peers.agreement.own_samples import KINDS, OwnSamples
+from decentralized.peers.exchange.masks import TENSORS
 from decentralized.peers.exchange.peer_fleet import PeerFleet
 from decentralized.peers.learning.own_rounds import count_rounds
 from decentralized.peers.learning.team_job import TeamJob
+from decentralized.peers.links.routes import Routes
 from decentralized.peers.team_file import Team
-from decentralized.training.protocols import load_protocol
+from decentralized.training.protocols import RoundPlan, load_protocol
 from decentralized.training.storage.checkpoint import KEEP, snapshot_interval
 from decentralized.training.storage.kept_models import STATES
 from decentralized.training.trainer import describe_job
 from decentralized.utils.config import Config
-from decentralized.utils.errors import show_text
-from decentralized.utils.wording import format_bytes as format_bytes
+from decentralized.utils.errors import UsageError, show_text
+from decentralized.utils.wording import format_bytes
+from decentralized.workers.engines.row_layout import constants_of
 
 PLANNED = 200  # rounds that are counted; the others are taken to be like them
 SHOWN = 100  # names of classes or columns
 BLOCK = 4096  # bytes that a small file takes
+RECORDS = 500_000  # bytes of the report, its pictures and the small files
+SAMPLE_RECORDS = 500  # bytes for each sample: its source and text, its score, and the check of its label
 
 
 @dataclass(frozen=True)
@@ -58,14 +66,16 @@ def describe_leaving(config: Config, own: OwnSamples, team: Team) -> list[str]:
         lines.append(f"  to your neighbours: your parameters in every round{derivatives}")
     if len(team.cards) == 2:
         lines.append("  two owners hide nothing by masks: the total less one's own part is the other's")
-    lines.append("  messages depend on your samples and can reveal them: this is no privacy (docs/manual/peers.md)")
+    lines.append("  messages depend on your samples and can reveal them: this is not private (docs/manual/peers.md)")
     return lines
 
 
 def list_open_items(own: OwnSamples, team: Team) -> list[str]:
     """Return what all other owners can read."""
     task = own.arrays.task
-    items = ["how many samples you have, their shape, the unit of their labels, and your version"]
+    items = ["how many samples you have, their shape, and your version"]
+    if task.kind == "regression":
+        items.append("the unit in which your labels are written, if any")
     if team.terms.classes is None:
         items.append(f"the names of your {TASKS[task.kind]}: {listed(list(task.names), most=SHOWN)}")
     if own.table is not None:
@@ -112,27 +122,103 @@ def describe_loss(team: Team, without: frozenset[int]) -> str:
     return line
 
 
-def estimate_traffic(job: TeamJob, fleet: PeerFleet, is_scored: bool) -> Traffic:
-    """Return what the training sends and stores, from the plans of its first rounds."""
-    protocol, rounds, N = load_protocol(job.config), count_rounds(job), fleet.num_workers
-    row, state = fleet.rows_RD.nbytes, fleet.rows_RD.nbytes + fleet.state_RS.nbytes
-    if not protocol.has_steps:
-        G, C = job.samples.shape[0] + 1, job.dataset.task.num_outputs
-        sums = 8 * (G * (G + 1) // 2 + G * C + C)
-        return Traffic((N - 1) * (sums + row), 2 * N * (sums + row), [])
+def estimate_traffic(job: TeamJob, fleet: PeerFleet, team: Team, is_scored: bool) -> Traffic:
+    """Return what the training sends, and what the owner's folder holds at most."""
+    N = fleet.num_workers
+    row_bytes = fleet.rows_RD.nbytes
+    if load_protocol(job.config).has_steps:
+        traffic = estimate_rounds(job, fleet, is_scored)
+        largest_message = row_bytes
+    else:
+        largest_message = count_ridge_bytes(job)
+        traffic = Traffic(sent=(N - 1) * largest_message, stored=2 * largest_message, receivers=[])
+    if is_scored:
+        largest_message = max(largest_message, TENSORS.width * fleet.rows_RD.numel())  # the masked gradient
+    final_exchanges = 4 * N * row_bytes  # in the journal: all final models, and the masked gradient for each
+    mailboxes = Routes(team.cards, fleet.post.me, frozenset()).count_kept_directions() * largest_message
+    stored = traffic.stored + final_exchanges + mailboxes + estimate_results(job, fleet)
+    return Traffic(traffic.sent + (N - 1) * row_bytes, stored, traffic.receivers)
+
+
+def estimate_rounds(job: TeamJob, fleet: PeerFleet, is_scored: bool) -> Traffic:
+    """Return what the rounds send, and what they leave in the journal and for replays, from the first plans."""
+    protocol = load_protocol(job.config)
     protocol.start(fleet, job)
-    sent, stored, receivers, planned = 0, 0, set[int](), min(rounds, PLANNED)
-    for r in range(planned):
-        around = protocol.plan(job, r).linear
-        lines = [line for line in (*around.begin, *around.lines) if isinstance(line, Line)]
-        for matrix in (one for line in lines for one in line.sources.values() if isinstance(one, sparse.csr_array)):
+    rounds = count_rounds(job)
+    planned_rounds = min(rounds, PLANNED)
+    row_bytes = fleet.rows_RD.nbytes
+    sent = 0
+    journal = 0
+    receivers: set[int] = set()
+    for r in range(planned_rounds):
+        for matrix in list_matrices(protocol.plan(job, r)):
             sends = fleet.find_route(matrix).sends
-            sent += row * sum(map(len, sends.values()))
-            stored += max(BLOCK, row * len(fleet.block_of(matrix.shape[0])))
+            sent += row_bytes * sum(len(rows) for rows in sends.values())
+            journal += max(BLOCK, row_bytes * len(fleet.block_of(matrix.shape[0])))
             receivers |= sends.keys()
-    states = 2 * KEEP + STATES + (rounds // snapshot_interval(rounds) if is_scored else 0)
-    journal = 2 * stored * rounds / planned if is_scored else stored  # forwards and backwards
-    return Traffic(sent * rounds / planned + (N - 1) * row, journal + states * state + 4 * N * row, sorted(receivers))
+    scale = rounds / planned_rounds
+    if not is_scored:  # the journal reaches back only to the last checkpoints
+        return Traffic(sent * scale, journal, sorted(receivers))
+    snapshots = rounds // snapshot_interval(rounds) * (row_bytes + fleet.state_RS.nbytes)
+    return Traffic(sent * scale, 2 * journal * scale + snapshots, sorted(receivers))  # forwards and backwards
+
+
+def list_matrices(plan: RoundPlan) -> list[sparse.csr_array]:
+    """Return the matrices by which a round mixes the rows of different owners."""
+    lines = [line for line in (*plan.linear.begin, *plan.linear.lines) if isinstance(line, Line)]
+    return [source for line in lines for source in line.sources.values() if isinstance(source, sparse.csr_array)]
+
+
+def count_ridge_bytes(job: TeamJob) -> int:
+    """Return the size of the masked sums of a ridge regression."""
+    G = job.samples.shape[0] + 1
+    C = job.dataset.task.num_outputs
+    return TENSORS.width * (G * (G + 1) // 2 + G * C + C)
+
+
+def estimate_results(job: TeamJob, fleet: PeerFleet) -> float:
+    """Return the bytes of models, checkpoints and records. The baseline borrows the frozen part of the network."""
+    row_bytes = fleet.rows_RD.nbytes
+    checkpoints = KEEP * (row_bytes + fleet.state_RS.nbytes)
+    trainings = 1 if job.config.compare_alone is False else 2
+    kept_models = STATES * row_bytes if load_protocol(job.config).has_steps else 0
+    frozen_tensors = list(constants_of(job.model, duplicates=False).values())
+    if job.frozen is not None:
+        frozen_tensors += job.frozen.body.state_dict().values()
+    frozen_bytes = sum(tensor.nbytes for tensor in frozen_tensors)
+    reading_bytes = len(json.dumps(dict(job.dataset.reading)))  # which holds the tokenizer
+    records = RECORDS + SAMPLE_RECORDS * len(job.dataset.targets_n)
+    return trainings * (checkpoints + row_bytes + reading_bytes) + kept_models + frozen_bytes + records
+
+
+def check_room(job: TeamJob, traffic: Traffic, folder: Path) -> None:
+    """Raise UsageError where the disk is too small for the run."""
+    free_bytes = shutil.disk_usage(folder).free
+    if traffic.stored <= free_bytes:
+        return
+    advice = "free some space and repeat the command"
+    if load_protocol(job.config).has_steps:
+        advice += ", or make a team file with more --local_steps or with --no_scores"
+    raise UsageError(
+        f"the run needs about {format_bytes(traffic.stored)} in {folder}, but {format_bytes(free_bytes)} are free: "
+        f"{advice}."
+    )
+
+
+def describe_membership_risk(job: TeamJob) -> list[str]:
+    """Return a line if the sums of a ridge regression show another owner who is in this owner's data."""
+    if load_protocol(job.config).has_steps:
+        return []
+    features = job.samples.shape[0]
+    sizes = {k: outline.train for k, outline in job.outlines.items()}
+    largest_other = max(size for k, size in sizes.items() if k != job.shares[0].owner)
+    hidden_samples = sum(sizes.values()) - largest_other  # that owner can subtract its own part
+    if hidden_samples > features:
+        return []
+    return [
+        f"privacy   another owner can test whether a given sample is in the data of the rest: these are "
+        f"{hidden_samples:,} samples, for {features:,} features"
+    ]
 
 
 def describe_agreement(job: TeamJob, team: Team, traffic: Traffic) -> list[str]:
@@ -154,4 +240,5 @@ def describe_agreement(job: TeamJob, team: Team, traffic: Traffic) -> list[str]:
         training_line,
         model_line,
         traffic_line,
+        *describe_membership_risk(job),
     ]

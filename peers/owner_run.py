@@ -8,13 +8,13 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-import shutil
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Any, cast
 
+import decentralized
 from decentralized.peers import disclosure
 from decentralized.peers.agreement.own_samples import OwnSamples, read_own_samples
 from decentralized.peers.exchange.journal import Journal
@@ -28,7 +28,10 @@ from decentralized.peers.learning.team_result import Ending, finish_run
 from decentralized.peers.learning.team_scores import score_own_samples
 from decentralized.peers.links.network_links import NetworkLinks, describe_routes
 from decentralized.peers.links.owner_keys import Key
-from decentralized.peers.owner_state import OwnerState, read_state
+from decentralized.peers.links.presence import Versions
+from decentralized.peers.links.wire import Version
+from decentralized.peers.owner_folder import JOURNAL, MAILBOXES, open_owner_folder
+from decentralized.peers.owner_state import OwnerState
 from decentralized.peers.team_file import Team, check_gossip, configure_owner, describe_team
 from decentralized.training.measuring.observers import check_logs
 from decentralized.training.measuring.run_end import FinalModels
@@ -38,9 +41,10 @@ from decentralized.training.trainer import Trainer
 from decentralized.utils.config import Config
 from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError, show_text
-from decentralized.utils.process.lock import locked
 from decentralized.utils.process.progress import say
 from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.formats import Rules
+from decentralized.utils.stored.provenance import provenance
 from decentralized.utils.stored.run_files import read_result, write_json
 from decentralized.utils.stored.tensor_files import Unfinished
 
@@ -64,6 +68,13 @@ class Greeting:
     nonce: str
 
 
+@dataclass(frozen=True)
+class RunName:
+    """Say what name an owner has made of the greetings."""
+
+    name: str
+
+
 def read_owner(team: Team, choices: Choices) -> tuple[Config, OwnSamples]:
     """Return the configuration and the samples of an owner."""
     if choices.dataset_path is None:
@@ -79,8 +90,8 @@ def join_team(
 ) -> Iterator[OwnerRun]:
     """Yield the run of an owner that has agreed with the others. Afterwards serve those that still need messages."""
     me = team.names.index(key.name)
-    with locked(folder):
-        state, journal = read_state(folder, team.digest, key.name), Journal(folder / "journal")
+    with open_owner_folder(folder, team.digest, key.name) as state:
+        journal = Journal(folder / JOURNAL)
         is_new = not RunFolder(folder).stage1.has_run
         choices = dataclasses.replace(choices, dataset_path=choices.dataset_path or state.dataset_path or None)
         config, own = read_owner(team, choices)
@@ -95,8 +106,9 @@ def join_team(
         say("\n".join([*(lines if is_new else lines[:1]), f"links     {routes}"]))
         state.save(folder)
         links = open_links(
-            team.cards, key, team.digest, folder / "mailboxes", journal.position, listen=choices.listen,
+            team.cards, key, team.digest, folder / MAILBOXES, journal.position, listen=choices.listen,
             skip_after=team.terms.skip_after, without=without, largest=2 * LARGEST_RECORD, tell=say,
+            versions=make_versions(team),
         )  # fmt: skip
         is_served = False
         try:
@@ -114,6 +126,14 @@ def join_team(
             with contextlib.suppress(UsageError):  # of a full disk, which has been said
                 state.save(folder)
             links.close(linger=is_served)
+
+
+def make_versions(team: Team) -> Versions:
+    """Return what compares the code that this owner runs now with that of the others."""
+    revision = str(provenance()["git_revision"] or "")
+    has_changes = revision.endswith("+")
+    own = Version(decentralized.__version__, f"{revision[:12]}+" if has_changes else revision[:12])
+    return Versions(own, is_binding=Rules(team.terms.format).has_one_version, tell=say)
 
 
 def check_same_data(state: OwnerState, own: OwnSamples, choices: Choices, folder: Path) -> None:
@@ -179,6 +199,11 @@ class OwnerRun:
         if not self.state.data:
             self.state.data = own.digest
             self.state.save(self.run.path)
+        if Rules(self.team.terms.format).has_seals_of_run:
+            # Messages under different names would look forged, so the names are compared first.
+            names = {k: record.name[:16] for k, record in pool.share([RunName(pool.run)]).items()}
+            pool.require_equal(names, "the run, since one has begun in a new folder", "let all repeat their command")
+            self.links.run = pool.run
         return build_team_job(config, [own], pool, self.team.terms.classes)
 
     def say_agreement(self) -> None:
@@ -186,19 +211,15 @@ class OwnerRun:
         if self._is_said:
             return
         own, self._is_said = self._own, True
-        job, traffic = self.job, disclosure.estimate_traffic(self.job, self.fleet, self.is_scored)
+        job, traffic = self.job, disclosure.estimate_traffic(self.job, self.fleet, self.team, self.is_scored)
         lines = disclosure.describe_agreement(job, self.team, traffic)
         notes = [note for note in job.dataset.notes if note not in own.arrays.notes]
         say("\n".join(lines))
         say_columns(job)
         for note in notes:
             say(show_text(note, 1000))
-        if not self.run.stage1.has_run and traffic.stored > (free := shutil.disk_usage(self.run).free):
-            needed, there = map(disclosure.format_bytes, (traffic.stored, free))
-            raise UsageError(
-                f"the run needs about {needed} in {self.run}, but {there} are free: free some space, or make a team "
-                "file with more --local_steps or with --no_scores."
-            )
+        if not self.run.stage1.has_run:
+            disclosure.check_room(job, traffic, self.run.path)
         write_columns(job, self.run.stage1.path)
         leaving = disclosure.describe_leaving(job.config, own, self.team)
         write_json(self.run.agreed_path, {

@@ -10,6 +10,7 @@ from pathlib import Path
 from decentralized.peers.exchange.journal import NEW_RUN
 from decentralized.peers.links.messages import Place
 from decentralized.utils.errors import UsageError
+from decentralized.utils.files import flush_folder
 from decentralized.utils.stored.checked_json import Count, Ids, Record, read_json
 from decentralized.utils.stored.formats import FORMAT
 from decentralized.utils.stored.run_files import write_json
@@ -22,7 +23,7 @@ class OwnerState:
     """Hold the digest of the ``team`` and the name of the ``owner``; the ``attempt`` to agree, with its ``nonce`` and,
     once all have greeted, the digest of the own ``data``; the owners that the run goes on ``without``, the position
     ``since`` which it does, and those ``before`` it; the bytes of earlier commands; and without whom it has
-    scored, once it has."""
+    scored, once it has. ``is_cleaned``: its journal is deleted."""
 
     team: str
     owner: str
@@ -36,10 +37,12 @@ class OwnerState:
     sent_bytes: Count
     received_bytes: Count
     scored_without: Ids | None = None
+    is_cleaned: bool = False
 
     def save(self, folder: Path) -> None:
-        """Write the file."""
+        """Write the file, so that it survives a power failure: the others may already know the nonce."""
         write_json(folder / FILE, {"format": FORMAT, **dataclasses.asdict(self)})
+        flush_folder(folder)
 
     def begin_attempt(self) -> None:
         """Let the owners greet and agree anew, with data that may have changed."""
@@ -67,3 +70,11 @@ def read_state(folder: Path, team: str, owner: str) -> OwnerState:
     if (state.team, state.owner) != (team, owner):
         raise UsageError(f"{folder} is the run of another team file or owner: choose another --run_name.")
     return state
+
+
+def find_owner_of(folder: Path, team: str) -> str | None:
+    """Return the owner whose run of this team a folder holds, or None if it holds none."""
+    if not (folder / FILE).is_file():
+        return None
+    state = Record(folder / FILE, read_json(folder / FILE)).convert(OwnerState)
+    return state.owner if state.team == team else None

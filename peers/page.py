@@ -9,7 +9,6 @@ from typing import Any
 import numpy as np
 
 from decentralized.peers.agreement.slips import WARNING
-from decentralized.peers.disclosure import format_bytes
 from decentralized.peers.learning.own_results import digest_model
 from decentralized.utils.errors import UsageError, show_text
 from decentralized.utils.stored.checked_json import Count, Estimate, Number, Record, read_json
@@ -17,7 +16,8 @@ from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_metrics
 from decentralized.utils.stored.run_result import Result, spell_metric
 from decentralized.utils.stored.score_files import read_scores
-from decentralized.visualization.reading.sample_scores import load_rows
+from decentralized.utils.wording import count_noun, format_bytes
+from decentralized.visualization.reading.sample_scores import Row, load_rows
 from decentralized.visualization.report.checked_labels import list_check_parts, make_sentence, summarize_check
 from decentralized.visualization.report.copied_samples import list_copy_parts
 from decentralized.visualization.report.curves import Line, Panel
@@ -63,10 +63,13 @@ def compare_with_alone(own: Result, team: TeamResult) -> Text:
     if team.lead is None:
         return Text(f"{line}; these samples are too few to compare", "unknown")
     mean, low, high = team.lead
-    is_clear, is_better = low > 0 or high < 0, (mean > 0) == metric.higher_is_better
-    verdict = ("better" if is_better else "worse") + " together" if is_clear else "no clear difference"
-    kind = ("good" if is_better else "bad") if is_clear else "unknown"
-    return Text(f"{line}: {verdict}, {metric.format_change((mean, low, high))}", kind)
+    change = metric.format_change((mean, low, high))
+    is_clear = low > 0 or high < 0
+    if not is_clear:
+        return Text(f"{line}: no clear difference, {change}", "unknown")
+    if (mean > 0) == metric.higher_is_better:
+        return Text(f"{line}: better together, {change}", "good")
+    return Text(f"{line}: worse together, {change}", "bad")
 
 
 def compare_further(own: Result, team: TeamResult) -> list[str]:
@@ -76,7 +79,9 @@ def compare_further(own: Result, team: TeamResult) -> list[str]:
     simple = ", ".join(f"{name} {own.metric.format(value)}" for name, value in own.forecasts.items())
     if own.compared_by:
         simple += f" ({spell_metric(own.compared_by)}, with the same class weights)"
-    return lines + [f"simple models of your own samples: {simple}"] * bool(simple)
+    if simple:
+        lines.append(f"simple models of your own samples: {simple}")
+    return lines
 
 
 def describe_scope(own: Result, team: TeamResult) -> str:
@@ -112,7 +117,7 @@ def list_slips(run: RunFolder) -> list[str]:
 def describe_traffic(own: Result, team: TeamResult) -> str:
     """Return the rounds and the bytes of the training."""
     sent, received = map(format_bytes, (team.sent_bytes, team.received_bytes))
-    return f"{own.rounds:,.0f} round{'s' * (own.rounds != 1)}; {sent} sent and {received} received"
+    return f"{count_noun(round(own.rounds), 'round')}; {sent} sent and {received} received"
 
 
 def describe_scores(run: RunFolder) -> str:
@@ -123,7 +128,9 @@ def describe_scores(run: RunFolder) -> str:
         f"cascade scores of your {len(record['scores']):,} training samples; a negative one has raised the "
         f"{settings['options']['objective']} on the owners' validation samples"
     )
-    return line + f"; they are approximate, without {', '.join(settings['without'])}" * bool(settings["without"])
+    if settings["without"]:
+        line += f"; they are approximate, without {', '.join(settings['without'])}"
+    return line
 
 
 def make_report(folder: Path) -> Report:
@@ -185,10 +192,19 @@ def draw_curves(run: RunFolder, own: Result) -> list[Panel]:
 def tabulate_scores(run: RunFolder) -> list[Any]:
     """Return the samples with the lowest and the highest scores."""
     rows = sorted(load_rows(run.path, "cascade"), key=lambda row: row.score)
-    harmed, helped = [row for row in rows if row.score < 0], [row for row in reversed(rows) if row.score > 0]
+    harmful_rows = [row for row in rows if row.score < 0]
+    helpful_rows = [row for row in reversed(rows) if row.score > 0]
     has_text = any(row.text for row in rows)
-    return [
-        Table(f"The samples that {verb} most", ["score", "label", "source", *["sample"] * has_text],
-              [[number(row.score, "+.3g"), row.label, row.source, *[row.text] * has_text] for row in some])
-        for verb, some in (("harmed", harmed[:SHOWN]), ("helped", helped[:SHOWN])) if some
-    ]  # fmt: skip
+    tables = []
+    if harmful_rows:
+        tables.append(tabulate_samples("The samples that harmed most", harmful_rows[:SHOWN], has_text))
+    if helpful_rows:
+        tables.append(tabulate_samples("The samples that helped most", helpful_rows[:SHOWN], has_text))
+    return tables
+
+
+def tabulate_samples(title: str, rows: list[Row], has_text: bool) -> Table:
+    """Return a table of some scored samples."""
+    headings = ["score", "label", "source", "sample"] if has_text else ["score", "label", "source"]
+    cells = [[number(row.score, "+.3g"), row.label, row.source, row.text] for row in rows]
+    return Table(title, headings, [line[: len(headings)] for line in cells])

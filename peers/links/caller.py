@@ -13,14 +13,24 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
-from decentralized.peers.links.addresses import is_loopback
+from decentralized.peers.links.addresses import Proxy, UnusableProxy, find_proxy, is_loopback
 from decentralized.peers.links.mailboxes import Outcome
 from decentralized.peers.links.messages import Place
 from decentralized.peers.links.owner_keys import TLS_HOST, Card, Key
 from decentralized.peers.links.presence import Presence
-from decentralized.peers.links.proxies import Proxy, UnusableProxy, find_proxy
 from decentralized.peers.links.seals import Label
-from decentralized.peers.links.wire import OPTIONS, SERVICE, Head, Traffic, grpc, read_frame, write_frames
+from decentralized.peers.links.transfers import Transfer
+from decentralized.peers.links.wire import (
+    OPTIONS,
+    SERVICE,
+    Head,
+    Traffic,
+    grpc,
+    read_frame,
+    read_news,
+    write_frames,
+    write_news,
+)
 from decentralized.utils.errors import UsageError
 
 DIALLING = [
@@ -137,7 +147,6 @@ class Caller:
         self._is_closed = False
         self._is_connected = False
         self._proxy = choose_proxy(card, tell)
-        self._last_report = b""
         self._longest_stall = self.STALL
         self._dialling = threading.Lock()
         self._channels = Channels(card, key, self._proxy)
@@ -197,16 +206,7 @@ class Caller:
             pause = min(self.RETRY * failures, self._beat / 2)
             try:
                 with self._survive_failure(None) as channels:
-                    [frame] = write_frames(self._presence.make_head(self._listener))
-                    answer = channels.status(frame, timeout=self.STATUS_TIMEOUT)
-                    self._traffic.count_bytes(sent=len(frame), both=Traffic.CALL)
-                    if not self._is_connected:
-                        self._traffic.count_bytes(both=2 * Traffic.HANDSHAKE)
-                    self._is_connected = True
-                    head, report = self._read_answer(answer)
-                    self._watch_transfers(report)
-                    if head.outcome is Outcome.DONE:
-                        self._is_up.set()
+                    self._exchange_status(channels)
                     self.has_told_behind = is_behind
                     pause = self._beat
                     failures = 0
@@ -216,11 +216,25 @@ class Caller:
             if not self._is_closed:
                 self._is_due.wait(pause)
 
-    def _watch_transfers(self, report: bytes) -> None:
+    def _exchange_status(self, channels: Channels) -> None:
+        presence = self._presence
+        [frame] = write_frames(presence.make_head(self._listener), [write_news(presence.make_news())])
+        answer = channels.status(frame, timeout=self.STATUS_TIMEOUT)
+        self._traffic.count_bytes(sent=len(frame), both=Traffic.CALL)
+        if not self._is_connected:
+            self._traffic.count_bytes(both=2 * Traffic.HANDSHAKE)
+        self._is_connected = True
+        head, piece = self._parse_answer(answer)
+        news = read_news(piece, len(presence.routes.cards))
+        if not presence.accept_versions(self._listener, news):
+            self._is_up.clear()
+        elif self._accept_head(head) and head.outcome is Outcome.DONE:
+            self._is_up.set()
+            self._watch_transfers(news.transfers)
+
+    def _watch_transfers(self, transfers: list[Transfer]) -> None:
         """Note what the listener is receiving. Dial again if it answers while no message moves."""
-        self._presence.transfers.read_report(self._listener, report)
-        if report != self._last_report:
-            self._last_report = report
+        if self._presence.transfers.note_reported(self._listener, transfers):
             self._channels.note_movement()
         if self._channels.measure_stall() > self._longest_stall:
             self._longest_stall *= 2  # the line may be so slow that a single piece takes longer
@@ -246,16 +260,22 @@ class Caller:
             yield frame
 
     def _read_answer(self, frame: bytes) -> tuple[Head, bytes]:
+        head, piece = self._parse_answer(frame)
+        return (head, piece) if self._accept_head(head) else (head._replace(outcome=Outcome.LATER), b"")
+
+    def _parse_answer(self, frame: bytes) -> tuple[Head, bytes]:
         self._traffic.count_bytes(received=len(frame))
         try:
-            head, piece = read_frame(frame, self._presence.team, len(self._presence.routes.cards))
+            return read_frame(frame, self._presence.team, len(self._presence.routes.cards))
         except ValueError as error:
             raise UsageError(f"the answer of {self._card.name} cannot be read: use the same version.") from error
+
+    def _accept_head(self, head: Head) -> bool:
         if not self._presence.accept_head(self._listener, head):
             self._is_up.clear()
-            return head._replace(outcome=Outcome.LATER), b""
+            return False
         self.confirmed = head.seen
-        return head, piece
+        return True
 
     @contextlib.contextmanager
     def _survive_failure(self, errand: Errand | None) -> Iterator[Channels]:
@@ -292,7 +312,7 @@ class Caller:
         if self._proxy:
             trouble += f" (calls go through the proxy {self._proxy.address})"
         self._presence.troubles[self._listener] = trouble
-        self._presence.transfers.read_report(self._listener, b"")
+        self._presence.transfers.note_reported(self._listener, [])
 
 
 def choose_proxy(card: Card, tell: Callable[[str], None]) -> Proxy | None:

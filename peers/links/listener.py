@@ -10,7 +10,18 @@ from decentralized.peers.links.mailboxes import Outcome
 from decentralized.peers.links.owner_keys import Key
 from decentralized.peers.links.presence import Presence
 from decentralized.peers.links.seals import Label
-from decentralized.peers.links.wire import LONGEST_WAIT, OPTIONS, SERVICE, Head, Traffic, grpc, read_frame, write_frames
+from decentralized.peers.links.wire import (
+    LONGEST_WAIT,
+    OPTIONS,
+    SERVICE,
+    Head,
+    Traffic,
+    grpc,
+    read_frame,
+    read_news,
+    write_frames,
+    write_news,
+)
 from decentralized.utils.errors import UsageError
 
 
@@ -57,11 +68,13 @@ class Listener:
         self._threads.shutdown()
 
     def _answer_status(self, frame: bytes, context: grpc.ServicerContext) -> bytes:
-        caller, _, _, is_accepted = self._admit_call(frame, context)
-        if not is_accepted:
-            return next(self._write_answer(caller, Outcome.LATER))
-        report = self._presence.transfers.write_report(caller)
-        return next(self._write_answer(caller, Outcome.DONE, [report], guests=self._presence.describe_guests(caller)))
+        caller, head, piece = self._read_call(frame, context)
+        presence = self._presence
+        is_same_version = presence.accept_versions(caller, read_news(piece, len(self._routes.cards)))
+        news = [write_news(presence.make_news(caller))]
+        if is_same_version and presence.accept_head(caller, head):
+            return next(self._write_answer(caller, Outcome.DONE, news, guests=presence.describe_guests(caller)))
+        return next(self._write_answer(caller, Outcome.LATER, news))
 
     def _answer_room(self, frame: bytes, context: grpc.ServicerContext) -> bytes:
         caller, head, _, is_accepted = self._admit_call(frame, context)
@@ -96,6 +109,11 @@ class Listener:
 
     def _admit_call(self, frame: bytes, context: grpc.ServicerContext) -> tuple[int, Head, bytes, bool]:
         """Return who calls, its head, the first piece, and whether it may use mailboxes."""
+        caller, head, piece = self._read_call(frame, context)
+        return caller, head, piece, self._presence.accept_head(caller, head)
+
+    def _read_call(self, frame: bytes, context: grpc.ServicerContext) -> tuple[int, Head, bytes]:
+        """Return who calls, its head, and the first piece."""
         certificate = next(iter(context.auth_context().get("x509_pem_cert", ())), b"")
         if certificate not in self._owners:
             context.abort(grpc.StatusCode.PERMISSION_DENIED, "not an owner of this team")
@@ -108,7 +126,7 @@ class Listener:
             head, piece = read_frame(frame, self._presence.team, len(self._routes.cards))
         except ValueError:
             context.abort(grpc.StatusCode.INVALID_ARGUMENT, "the head cannot be read")
-        return caller, head, piece, self._presence.accept_head(caller, head)
+        return caller, head, piece
 
     def _make_label(self, head: Head, sender: int, receiver: int, context: grpc.ServicerContext) -> Label:
         """Name the message that a call means, of which the caller is one end, if its mailbox lies here."""

@@ -149,6 +149,11 @@ class Mailboxes:
         with self._lock:
             return self._sizes[label[1:]].get(label.place, 0)
 
+    def list_receivers(self) -> list[int]:
+        """Return the owners for whom a message is stored."""
+        with self._lock:
+            return sorted({receiver for (_, receiver), sizes in self._sizes.items() if sizes})
+
     def close(self) -> None:
         """End all waiting, and store nothing more."""
         with self._lock:

@@ -19,7 +19,7 @@ from decentralized.peers.links.listener import Listener
 from decentralized.peers.links.mailboxes import Mailboxes, Outcome
 from decentralized.peers.links.messages import Place
 from decentralized.peers.links.owner_keys import Card, Key
-from decentralized.peers.links.presence import NEW_RUN, Presence
+from decentralized.peers.links.presence import NEW_RUN, Presence, Versions
 from decentralized.peers.links.routes import Routes, describe_routes
 from decentralized.peers.links.seals import PIECE, Label, count_sealed_bytes, open_message, seal_message
 from decentralized.peers.links.waiting import Waiting
@@ -35,6 +35,7 @@ class NetworkLinks:
     ``team``: the digest of the team's file. ``folder``: for the mailboxes. ``position``: the first exchange that the
     journal lacks; it is never before one that :meth:`advance` was given. ``listen``: the address to listen at, if not
     that of the card. ``largest``: the most bytes of a message that is stored for others. ``tell`` prints a line.
+    ``versions``: compares the code of the owners whenever they connect.
 
     ``run`` may be set to a name that all owners give this run, by each of them before the same exchange. Later messages
     are sealed for that run alone, so none of them opens in another run of the same team file.
@@ -49,7 +50,7 @@ class NetworkLinks:
     def __init__(
         self, cards: Sequence[Card], key: Key, team: str, folder: Path, position: Place, *, listen: str | None = None,
         skip_after: float | None = None, without: frozenset[int] = frozenset(), largest: int,
-        tell: Callable[[str], None],
+        tell: Callable[[str], None], versions: Versions | None = None,
     ) -> None:  # fmt: skip
         own = key.card.certificate, key.card.exchange_key
         me = next((k for k, card in enumerate(cards) if (card.certificate, card.exchange_key) == own), None)
@@ -71,7 +72,7 @@ class NetworkLinks:
             if self._mailboxes.has_passed(me, position):
                 raise UsageError(f"the journal lacks steps that {key.name} has confirmed to the others: {NEW_RUN}.")
             self._mailboxes.note_position(me, position)
-            self._presence = Presence(routes, team, self._mailboxes, skip_after)
+            self._presence = Presence(routes, team, self._mailboxes, skip_after, versions)
             self._waiting = Waiting(self._presence, tell)
             self._threads = futures.ThreadPoolExecutor(4 * len(cards), "errand")
             parts.callback(self._threads.shutdown)

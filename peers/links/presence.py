@@ -8,21 +8,57 @@ from __future__ import annotations
 
 import math
 import time
+from collections.abc import Callable
 from typing import Any
 
 from decentralized.peers.links.mailboxes import Mailboxes
 from decentralized.peers.links.routes import Routes
 from decentralized.peers.links.transfers import Transfers
-from decentralized.peers.links.wire import Guest, Head
+from decentralized.peers.links.wire import Guest, Head, News, Version
 from decentralized.utils.errors import UsageError
 
 NEW_RUN = "continue with the run's original folder, or let all owners start a new run"
 
 
+class Versions:
+    """Compare the code that the other owners run now with this owner's. ``is_binding``: an owner with another version
+    number is refused; otherwise that gives a warning, as another revision does."""
+
+    def __init__(self, own: Version, is_binding: bool, tell: Callable[[str], None]) -> None:
+        self.own = own
+        self.is_binding = is_binding
+        self._tell = tell
+        self._warnings: set[str] = set()
+
+    def compare(self, name: str, theirs: Version) -> str | None:
+        """Return why an owner with this version is refused, if it is. Warn once of a lesser difference."""
+        own = self.own
+        if theirs.number != own.number:
+            difference = f"{name} runs version {theirs.number} of the project, and this owner {own.number}"
+            if self.is_binding:
+                return f"{difference}: install the same version, and repeat the command"
+            self._warn(f"{difference}; the run goes on by the rules that it began with")
+        elif theirs.revision and own.revision and theirs.revision != own.revision:
+            self._warn(f"{name} runs revision {theirs.revision} of the project, and this owner {own.revision}")
+        return None
+
+    def _warn(self, line: str) -> None:
+        if line not in self._warnings:
+            self._warnings.add(line)
+            self._tell(f"warning: {line}")
+
+
 class Presence:
     """Collect what the threads of an owner hear. Times are those of ``time.monotonic``."""
 
-    def __init__(self, routes: Routes, team: str, mailboxes: Mailboxes, skip_after: float | None) -> None:
+    def __init__(
+        self,
+        routes: Routes,
+        team: str,
+        mailboxes: Mailboxes,
+        skip_after: float | None,
+        versions: Versions | None = None,
+    ) -> None:
         self.routes = routes
         self.team = team
         self.mailboxes = mailboxes
@@ -33,6 +69,8 @@ class Presence:
         self.transfers = Transfers()
         self.failure: str | None = None  # what ends the command
         self.is_behind = False
+        self._versions = versions
+        self._their_versions: dict[int, Version] = {}  # as each owner last named it
         self._hearing_since = math.inf  # since when somebody has been heard, without a long break
 
     def make_head(self, owner: int, **parts: Any) -> Head:
@@ -40,6 +78,36 @@ class Presence:
         positions = self.mailboxes.positions
         own = positions[self.routes.me]
         return Head(self.team, self.routes.without, own, positions[owner], self.is_behind, **parts)
+
+    def make_news(self, caller: int | None = None) -> News:
+        """Return what follows the head of a status: in a call, or in the answer to this caller."""
+        versions = {self.routes.me: self._versions.own} if self._versions else {}
+        if caller is None:
+            return News(versions, [])
+        for guest in self.routes.list_guests(caller):
+            if guest in self._their_versions:
+                versions[guest] = self._their_versions[guest]
+        return News(versions, self.transfers.list_arriving(caller))
+
+    def accept_versions(self, owner: int, news: News) -> bool:
+        """Compare the versions in an owner's news with the own one, and return whether that owner may take part.
+
+        Of two owners that differ, one that was already working with the other waits for its return.
+        """
+        if self._versions is None or owner in self.routes.without:
+            return True
+        for other, version in news.versions.items():
+            if self.routes.keepers.get(other) == owner != other:  # a guest; its listener refuses it, if need be
+                self._versions.compare(self.routes.cards[other].name, version)
+        if owner not in news.versions:
+            return True
+        if refusal := self._versions.compare(self.routes.cards[owner].name, news.versions[owner]):
+            self.troubles[owner] = refusal
+            if owner not in self._their_versions:
+                self.failure = f"{refusal}."
+            return False
+        self._their_versions[owner] = news.versions[owner]
+        return True
 
     def accept_head(self, owner: int, head: Head) -> bool:
         """Note what an owner says of itself, and return whether messages may be exchanged with it."""

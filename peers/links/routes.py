@@ -37,6 +37,10 @@ class Routes:
         """Return the third owners whose mailboxes with a caller this owner keeps."""
         return [k for k in self.others if k != caller and self.find_keeper(caller, k) == self.me]
 
+    def count_kept_directions(self) -> int:
+        """Return for how many pairs of a sender and a receiver this owner stores messages."""
+        return sum(2 + len(self.list_guests(caller)) for caller in self.callers)
+
     def join_names(self, owners: Iterable[int]) -> str:
         """Return the names of some owners as a sentence lists them."""
         return _join([self.cards[k].name for k in sorted(owners)])

@@ -1,21 +1,18 @@
 """How far long messages have come.
 
 Only the end that receives can know that: what a sender has handed to gRPC may lie in buffers for minutes. So a listener
-reports to each caller what is arriving, in the bytes after the head of a status. Older versions ignore these bytes.
+reports to each caller what is arriving, with every status.
 """
 
 from __future__ import annotations
 
 import contextlib
 import math
-import struct
 import time
 from collections.abc import Iterable, Iterator
-from dataclasses import astuple, dataclass
+from dataclasses import dataclass
 
 from decentralized.peers.links.seals import PIECE, Label
-
-REPORTED = struct.Struct("<4Q")  # the fields of a transfer
 
 
 @dataclass
@@ -25,7 +22,7 @@ class Transfer:
     sender: int
     receiver: int
     size: int
-    arrived: int = 0
+    arrived: int
 
 
 class Transfers:
@@ -40,7 +37,7 @@ class Transfers:
     def track(self, label: Label, size: int, pieces: Iterable[bytes]) -> Iterator[Iterable[bytes]]:
         """Yield the pieces of a message that arrives here, and count them while the block reads them."""
         pair = label.sender, label.receiver
-        transfer = Transfer(*pair, size)
+        transfer = Transfer(*pair, size, arrived=0)
         if size > PIECE:
             self._arriving[pair] = transfer
         try:
@@ -55,16 +52,15 @@ class Transfers:
             self.last_served = time.monotonic()
             yield piece
 
-    def write_report(self, caller: int) -> bytes:
+    def list_arriving(self, caller: int) -> list[Transfer]:
         """Return the transfers from and to a caller that are arriving here."""
-        transfers = [transfer for pair, transfer in self._arriving.copy().items() if caller in pair]
-        return b"".join(REPORTED.pack(*astuple(transfer)) for transfer in transfers)
+        return [transfer for pair, transfer in self._arriving.copy().items() if caller in pair]
 
-    def read_report(self, listener: int, report: bytes) -> None:
-        """Note what a listener reports. A report that cannot be read counts as empty."""
-        if len(report) % REPORTED.size:
-            report = b""
-        self._reported[listener] = [Transfer(*numbers) for numbers in REPORTED.iter_unpack(report)]
+    def note_reported(self, listener: int, transfers: list[Transfer]) -> bool:
+        """Note what a listener reports, and return whether that has changed."""
+        has_changed = transfers != self._reported.get(listener, [])
+        self._reported[listener] = transfers
+        return has_changed
 
     def find(self, sender: int, receiver: int) -> Transfer | None:
         """Return the transfer from one owner to another, if one is under way."""

@@ -1,25 +1,29 @@
 """Encode the gRPC calls between callers and listeners, and count their bytes.
 
-    Status   once a second: the heads, and how far long messages have come
+    Status   once a second: the heads, each followed by news
     Room     wait until a message may be put; asked before a long message, and after a refusal
     Put      send a message, and return when it is on the disk
     Get      wait for a message, and return it
 
 Every call and every answer begins with a head, a line of JSON. The first piece of a message follows in the same frame,
 and each further piece is a frame. A head holds numbers and fixed words, so no text of another owner is ever shown.
+News are JSON too. Versions that send none also ignore them, so they can still finish a run with later ones.
 """
 
 from __future__ import annotations
 
 import json
 import os
+import re
 import threading
 from collections.abc import Iterable, Iterator
+from dataclasses import astuple
 from typing import Any, NamedTuple
 
 from decentralized.peers.links.mailboxes import Outcome
 from decentralized.peers.links.messages import Place
 from decentralized.peers.links.seals import PIECE
+from decentralized.peers.links.transfers import Transfer
 from decentralized.utils.files import parse_json
 
 os.environ.setdefault("GRPC_VERBOSITY", "NONE")  # gRPC reads this once, and would print every refused handshake
@@ -29,6 +33,7 @@ import grpc as grpc  # noqa: E402
 SERVICE = "decentralized.peers.1"  # the number changes with the calls
 LONGEST_HEAD = 2**16  # bytes
 LONGEST_WAIT = 10  # seconds for which Room and Get wait
+VERSION_WORD = re.compile(r"[A-Za-z0-9.+!-]{0,48}")
 OPTIONS = [
     ("grpc.keepalive_time_ms", 10_000),
     ("grpc.keepalive_timeout_ms", 20_000),
@@ -63,6 +68,40 @@ class Head(NamedTuple):
     may_wait: bool = False
     outcome: Outcome = Outcome.LATER  # in an answer
     guests: tuple[Guest, ...] = ()
+
+
+class Version(NamedTuple):
+    """Name the code that an owner runs now. ``revision``: its commit, or '' where that is not known."""
+
+    number: str
+    revision: str
+
+
+class News(NamedTuple):
+    """Follow the head of a status: the version of its sender and of that one's guests, and a listener's transfers."""
+
+    versions: dict[int, Version]
+    transfers: list[Transfer]
+
+
+def write_news(news: News) -> bytes:
+    """Return news as they travel."""
+    versions = [[owner, *version] for owner, version in news.versions.items()]
+    transfers = [astuple(transfer) for transfer in news.transfers]
+    return json.dumps({"versions": versions, "transfers": transfers}, separators=(",", ":")).encode()
+
+
+def read_news(piece: bytes, count: int) -> News:
+    """Return the news of a team of so many owners. Those that cannot be read count as none."""
+    try:
+        record = parse_json(piece)
+        versions = {
+            _read_number(owner, 0, count): Version(_read_word(number), _read_word(revision))
+            for owner, number, revision in record["versions"]
+        }
+        return News(versions, [Transfer(*map(_read_number, numbers)) for numbers in record["transfers"]])
+    except (KeyError, TypeError, ValueError):
+        return News({}, [])
 
 
 def write_frames(head: Head, pieces: Iterable[bytes] = ()) -> Iterator[bytes]:
@@ -101,6 +140,12 @@ def _read_number(value: Any, least: int = 0, end: int = 2**63) -> int:
     if type(value) is not int or not least <= value < end:
         raise ValueError("a number is out of range")
     return value
+
+
+def _read_word(value: Any) -> str:
+    if not VERSION_WORD.fullmatch(value):
+        raise ValueError("a version has other letters")
+    return str(value)
 
 
 def _read_place(value: Any) -> Place | None:

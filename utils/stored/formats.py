@@ -171,6 +171,10 @@ class Rules(int):
     has_misfiled_labels = Since(9)
     # a run with named owners ends with a personal model for each, unasked
     has_personal_models = Since(9)
+    # the messages of a team are sealed for one run; before, for all runs of the team's file
+    has_seals_of_run = Since(9)
+    # owners refuse each other whenever they connect with different versions; before, only when they first agreed
+    has_one_version = Since(9)
 
 
 def record_rules(rules: int) -> dict[str, int]:

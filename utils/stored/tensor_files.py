@@ -3,6 +3,8 @@ saved state of a long computation, by which the same command continues it."""
 
 from __future__ import annotations
 
+import os
+import re
 import time
 import warnings
 from collections.abc import Callable, Mapping
@@ -17,6 +19,7 @@ from decentralized.utils.files import PathLike, replaced
 
 PRIVATE, SHARED = 0o600, 0o666  # modes: of what holds data, and of what is made to be handed on
 PAUSE = 60.0  # seconds between two states
+SYSTEM_ERROR = re.compile(r"\(os error (\d+)\)")
 SHARE = 0.02  # of the time that saving may take
 
 
@@ -33,6 +36,8 @@ def write_tensor_file(
             if mode:
                 temporary.chmod(allowed)
     except SafetensorError as error:
+        if code := SYSTEM_ERROR.search(str(error)):  # safetensors has the number only in its text
+            raise OSError(int(code[1]), os.strerror(int(code[1]))) from error
         raise OSError(str(error)) from error
 
 

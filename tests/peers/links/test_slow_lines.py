@@ -9,10 +9,9 @@ from dataclasses import replace
 
 import pytest
 
+from decentralized.peers.links.addresses import Proxy, UnusableProxy, find_proxy
 from decentralized.peers.links.caller import Caller
 from decentralized.peers.links.network_links import NetworkLinks
-from decentralized.peers.links.proxies import Proxy, UnusableProxy, find_proxy
-from decentralized.peers.links.transfers import Transfer, Transfers
 from decentralized.peers.links.waiting import Waiting
 from tests.peers.links.conftest import PATIENCE, at, begin, wait_until
 from tests.peers.links.relays import Relay
@@ -125,14 +124,6 @@ def test_a_listener_that_is_done_stays_while_it_serves_a_message(make_team, monk
         listener._linger()
     assert clock == [300]
     assert "graz did not confirm the end" in team.lines[0][-1]
-
-
-def test_a_report_that_cannot_be_read_counts_as_empty():
-    transfers = Transfers()
-    transfers.read_report(0, (1).to_bytes(8, "little") + bytes(24))
-    assert transfers.find(1, 0) == Transfer(sender=1, receiver=0, size=0, arrived=0)
-    transfers.read_report(0, b"odd")
-    assert transfers.find(1, 0) is None
 
 
 # ---- proxies
