@@ -31,9 +31,13 @@ ROUNDS = 20  # of expectation maximization
 # the mistakes of people in CIFAR-10N gain 0.6 to 1.6: with 1, chance decides whether half of them count.
 PAIR_EVIDENCE = 0.5
 FOLDS = 5
-MOST_FITTED, MOST_OUTPUTS = 20_000, 2_000_000  # samples that the calibration is fitted to, and their outputs
+MOST_FITTED = 20_000  # samples that the calibration is fitted to
+MOST_OUTPUTS = 2_000_000  # of these samples
 RARE = 0.75  # of the mean size of a class
-LEARNED, KNOWN, KNOWN_IF_RARE = 0.05, 0.2, 0.5  # shares of the samples with a label that the model recognizes
+# Shares of the samples with a label that the model must recognize:
+LEARNED = 0.05  # for its seeming errors with this label to count in full
+KNOWN = 0.2  # to judge these labels
+KNOWN_IF_RARE = 0.5  # to judge the labels of a rare class
 SURE = 0.9  # probability from which a label of a class that the model does not know is called wrong
 WEAK = 0.8  # mean probability of the likeliest class, below which a model is unsure
 TINY = 1e-300
@@ -170,7 +174,9 @@ def fit_noise(
     stride = -(-m // min(MOST_FITTED, MOST_OUTPUTS // C))
     fold_m = np.argsort(by_label_m) // stride % FOLDS
     fitted = by_label_m[::stride]
-    some, labels, groups = calibration.select(fitted), labels_m[fitted], group_m[fitted]
+    some = calibration.select(fitted)
+    labels = labels_m[fitted]
+    groups = group_m[fitted]
     noise = Noise.guess(int(group_m.max()) + 1, C, is_even)
     parameters_P = start_P = some.guess_parameters(labels)
     for r in range(ROUNDS):
@@ -250,8 +256,12 @@ def judge_findings(
 ) -> Judgement:
     """Judge each finding as two classes, on the samples of which it is known. A sample is wrong where any is."""
     m, C = labels_mC.shape
-    odds_m, right_m, probability_m = np.full(m, -np.inf), np.ones(m), np.ones(m)
-    suggested_mC, unknown, unsure = labels_mC.copy(), [], 0
+    odds_m = np.full(m, -np.inf)
+    right_m = np.ones(m)
+    probability_m = np.ones(m)
+    suggested_mC = labels_mC.copy()
+    unknown = []
+    num_unsure = 0
     is_contradicted_m = np.zeros(m, bool)
     for c in range(C):
         known = np.flatnonzero(labels_mC[:, c] != UNKNOWN)
@@ -267,10 +277,11 @@ def judge_findings(
         probability_m[known] *= one.probability_m
         suggested_mC[known, c] = one.suggested_m
         is_contradicted_m[known] |= one.probability_m < 0.5
-        unknown += [c] * bool(one.unknown)
-        unsure += one.is_unsure
+        if one.unknown:
+            unknown.append(c)
+        num_unsure += one.is_unsure
     is_wrong_m = (suggested_mC != labels_mC).any(1)
-    is_unsure = 2 * unsure >= C
+    is_unsure = 2 * num_unsure >= C
     return Judgement(
         odds_m, is_wrong_m, suggested_mC, probability_m, 1 - right_m, is_unsure, tuple(unknown), is_contradicted_m
     )
