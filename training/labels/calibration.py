@@ -6,6 +6,9 @@ Equal weights alone give the margin averaged over training (Pleiss et al. 2020, 
 classes that are rare or that few workers hold. The terms are the mean outputs, by which classes correct each other
 (matrix scaling), and the row of a table. All parts have priors that keep them near the plain average.
 
+An owner in a team has few samples, often of few classes. Fitted to these alone, so many parameters would explain
+its wrong labels as doubts of the model. So where the team's model is good, its outputs are taken nearly as they are.
+
 Legend: S states, m samples, C classes, F features of a table, K terms, P parameters.
 """
 
@@ -20,6 +23,7 @@ from scipy.special import log_softmax, softmax
 # Standard deviations of the priors, for outputs of deviation 1.
 OF_STATE = 0.3  # the logarithm of the weight of one state
 OF_TEMPERATURE = 1.0  # the logarithm of the sum of all weights, around that of SHARPNESS
+OF_TRUSTED_TEMPERATURE = 0.2  # the same, where the outputs are taken nearly as they are
 OF_BIAS = 1.0
 OF_OUTPUTS = 0.7  # what all mean outputs add to a logit through the matrix
 OF_ROW = 1.5  # what all features of a row add to it
@@ -34,6 +38,7 @@ class Calibration:
 
     outputs_SmC: np.ndarray
     terms_mK: np.ndarray
+    is_trusted: bool = False
 
     @classmethod
     def of_outputs(cls, outputs_SmC: np.ndarray, rows_mF: np.ndarray | None = None) -> Calibration:
@@ -49,13 +54,28 @@ class Calibration:
             terms.append(scale_terms(rows_mF, OF_ROW))
         return cls(outputs_SmC, np.concatenate(terms, 1))
 
+    @classmethod
+    def of_trusted_outputs(cls, outputs_SmC: np.ndarray) -> Calibration:
+        """Scale the outputs of a model that has learned mostly from other samples. They are not centred over these
+        samples, which would favour the classes that are missing here, and there are no terms."""
+        S, m, _ = outputs_SmC.shape
+        outputs_SmC = outputs_SmC - outputs_SmC.mean(2, keepdims=True)
+        outputs_SmC /= S * (outputs_SmC.mean(0).std() or 1.0)
+        return cls(outputs_SmC, np.zeros((m, 0), outputs_SmC.dtype), is_trusted=True)
+
+    @property
+    def _of_temperature(self) -> float:
+        return OF_TRUSTED_TEMPERATURE if self.is_trusted else OF_TEMPERATURE
+
     def select(self, places: np.ndarray) -> Calibration:
         """Return some of the samples, in float64."""
-        return Calibration(self.outputs_SmC[:, places].astype(float), self.terms_mK[places].astype(float))
+        return Calibration(self.outputs_SmC[:, places].astype(float), self.terms_mK[places].astype(float), self.is_trusted)
 
     def guess_parameters(self, labels_m: np.ndarray) -> np.ndarray:
-        """Return the parameters [P] of the plain average, with the frequency of each label as its bias."""
+        """Return the parameters [P] of the plain average. Centred outputs get the frequency of each label as a bias."""
         S, m, C = self.outputs_SmC.shape
+        if self.is_trusted:
+            return np.zeros(1 + S + C)
         bias_C = np.log((np.bincount(labels_m, minlength=C) + 1) * C / (m + C))
         return np.concatenate([np.zeros(1 + S), bias_C / OF_BIAS, np.zeros(self.terms_mK.shape[1] * C)])
 
@@ -79,7 +99,7 @@ class Calibration:
             slopes_mC = probabilities_mC - joint_mC / of_label_m[:, None]
             of_states_S = np.tensordot(self.outputs_SmC, slopes_mC, 2) * self._unpack(parameters_P)[0]
             of_rest = OF_BIAS * slopes_mC.sum(0), (self.terms_mK.T @ slopes_mC).ravel()
-            gradient_P = np.concatenate([[OF_TEMPERATURE * of_states_S.sum()], OF_STATE * of_states_S, *of_rest])
+            gradient_P = np.concatenate([[self._of_temperature * of_states_S.sum()], OF_STATE * of_states_S, *of_rest])
             return parameters_P @ parameters_P / 2 - np.log(of_label_m).sum(), parameters_P + gradient_P
 
         return minimize(measure_loss, start_P, jac=True, method="L-BFGS-B", options={"maxiter": steps}).x
@@ -88,7 +108,7 @@ class Calibration:
         """Return weights, bias and matrix. Parameters are in deviations of their priors."""
         S, _, C = self.outputs_SmC.shape
         temperature_1, states_S, bias_C, matrix = np.split(parameters_P, [1, 1 + S, 1 + S + C])
-        weights_S = SHARPNESS * np.exp(np.minimum(OF_TEMPERATURE * temperature_1 + OF_STATE * states_S, 20.0))
+        weights_S = SHARPNESS * np.exp(np.minimum(self._of_temperature * temperature_1 + OF_STATE * states_S, 20.0))
         return weights_S, OF_BIAS * bias_C, matrix.reshape(-1, C)
 
 

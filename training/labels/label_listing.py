@@ -114,12 +114,20 @@ def is_dominated(check: LabelCheck) -> bool:
     return bool(pd.DataFrame(check.labels_m).var().gt(DOMINANT * pd.DataFrame(usual_kC).var()).any())
 
 
+def round_to_total(counts_k: np.ndarray) -> np.ndarray:
+    """Return whole numbers that add up to the rounded sum of the counts. The largest fractions are rounded up."""
+    whole_k = np.floor(counts_k)
+    num_missing = round(counts_k.sum()) - int(whole_k.sum())
+    whole_k[np.argsort(whole_k - counts_k, kind="stable")[:num_missing]] += 1
+    return whole_k
+
+
 def describe_verdict(check: LabelCheck) -> str:
     """Return the result in one sentence, which the report shows at its top."""
     found, m = check.judgement, len(check.ids_m)
     estimate = found.expected_m.sum()
     if has_wrong_labels(check):
-        of_parts = np.bincount(check.part_m, found.expected_m)
+        of_parts = round_to_total(np.bincount(check.part_m, found.expected_m))
         shares = ", ".join(f"{count:,.0f} in {part}" for part, count in zip(PARTS, of_parts, strict=True))
         verdict = f"about {estimate:,.0f} of {m:,} labels are wrong ({100 * estimate / m:.1f} %): {shares}"
         if not check.conflicts:

@@ -11,6 +11,7 @@ Legend: S states, m samples, C classes, G groups, F features of a table.
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
+from functools import partial
 
 import numpy as np
 from scipy.special import expit, gammaln, softmax
@@ -40,6 +41,7 @@ KNOWN = 0.2  # to judge these labels
 KNOWN_IF_RARE = 0.5  # to judge the labels of a rare class
 SURE = 0.9  # probability from which a label of a class that the model does not know is called wrong
 WEAK = 0.8  # mean probability of the likeliest class, below which a model is unsure
+TRUSTED = 0.4  # lead over chance in balanced accuracy at the other owners, from which an owner trusts the team's model
 TINY = 1e-300
 
 
@@ -64,18 +66,43 @@ class Judgement:
 
 
 @dataclass(frozen=True)
+class OtherOwners:
+    """Count the held-out samples with each label that the other owners of a team have, and those of them that the
+    team's model recognizes."""
+
+    samples_C: np.ndarray
+    recognized_C: np.ndarray
+
+    @property
+    def recognition_C(self) -> np.ndarray:
+        """Return the recognized share of each class. One more miss is assumed, since small counts are partly luck."""
+        return self.recognized_C / (self.samples_C + 1)
+
+    def vouch_for(self, outputs_mC: np.ndarray, labels_m: np.ndarray) -> bool:
+        """Return whether an owner may trust these outputs: the model is good at the others, and agrees with most of
+        these labels. If it does not, these samples are unlike the others', and their results say nothing here."""
+        is_tested_C = self.samples_C > 0
+        if is_tested_C.sum() < 2 or np.mean(outputs_mC.argmax(1) != labels_m) > HIGHEST_RATE:
+            return False
+        accuracy = np.mean(self.recognized_C[is_tested_C] / self.samples_C[is_tested_C])
+        chance = 1 / len(self.samples_C)
+        return bool(accuracy - chance >= TRUSTED)
+
+
+@dataclass(frozen=True)
 class Noise:
     """A sample of group g and class k gets the label j != k with the probability ``rate_G[g] * pairs_CC[k, j]``.
-    ``is_even``: all pairs stay alike."""
+    ``is_even``: all pairs stay alike. ``elsewhere_C``: the recognized share of each class at other owners."""
 
     rate_G: np.ndarray
     pairs_CC: np.ndarray
     is_even: bool = False
+    elsewhere_C: np.ndarray | None = None
 
     @classmethod
-    def guess(cls, G: int, C: int, is_even: bool) -> Noise:
+    def guess(cls, G: int, C: int, is_even: bool, elsewhere_C: np.ndarray | None = None) -> Noise:
         """Return noise that treats all groups and pairs alike."""
-        return cls(np.full(G, FIRST_RATE), (1 - np.eye(C)) / (C - 1), is_even)
+        return cls(np.full(G, FIRST_RATE), (1 - np.eye(C)) / (C - 1), is_even, elsewhere_C)
 
     @classmethod
     def estimate(cls, before: Noise, probabilities_mC: np.ndarray, labels_m: np.ndarray, group_m: np.ndarray) -> Noise:
@@ -84,7 +111,8 @@ class Noise:
         joint_mC = probabilities_mC * before.compute_likelihood(labels_m, group_m)
         posterior_mC = joint_mC / joint_mC.sum(1, keepdims=True)
         counts_CC = np.stack([np.bincount(labels_m, of_class_m, C) for of_class_m in posterior_mC.T])
-        counted_C = limit_unlearned_labels(counts_CC, measure_recognition(probabilities_mC, labels_m) >= LEARNED)
+        is_learned_C = measure_recognition(probabilities_mC, labels_m, before.elsewhere_C) >= LEARNED
+        counted_C = limit_unlearned_labels(counts_CC, is_learned_C)
         wrong_m = (1 - posterior_mC[np.arange(m), labels_m]) * counted_C[labels_m]
         rate = wrong_m.mean() + LOWEST_RATE
         # Some labels are wrong more often than others, and a worker that holds mostly those is not more careless.
@@ -92,8 +120,9 @@ class Noise:
         found_G, usual_G = (np.bincount(group_m, of_m, G) + PRIOR_SAMPLES * rate for of_m in (wrong_m, usual_m))
         rate_G = rate * found_G / usual_G
         if before.is_even:
-            return cls(rate_G, before.pairs_CC, is_even=True)
-        return cls(rate_G, estimate_pairs(counts_CC, rate, find_known_classes(probabilities_mC, labels_m)))
+            return replace(before, rate_G=rate_G)
+        is_known_C = find_known_classes(probabilities_mC, labels_m, before.elsewhere_C)
+        return replace(before, rate_G=rate_G, pairs_CC=estimate_pairs(counts_CC, rate, is_known_C))
 
     def compute_likelihood(self, labels_m: np.ndarray, group_m: np.ndarray, added_rate: float = 0.0) -> np.ndarray:
         """Return the probability [m, C] of each sample's label, for each class that the sample may truly have."""
@@ -135,26 +164,36 @@ def estimate_pairs(counts_CC: np.ndarray, rate: float, is_known_C: np.ndarray) -
     return pairs_CC * sizes_C.sum() / (pairs_CC.sum(1) @ sizes_C)
 
 
-def measure_recognition(probabilities_mC: np.ndarray, labels_m: np.ndarray) -> np.ndarray:
-    """Return the share [C] of the samples with each label to which the model gives this class."""
+def measure_recognition(
+    probabilities_mC: np.ndarray, labels_m: np.ndarray, elsewhere_C: np.ndarray | None = None
+) -> np.ndarray:
+    """Return the share [C] of the samples with each label to which the model gives this class: here, or at other
+    owners if it is higher there."""
     C = probabilities_mC.shape[1]
     agreed_C = np.bincount(labels_m, probabilities_mC.argmax(1) == labels_m, C)
-    return agreed_C / np.bincount(labels_m, minlength=C).clip(min=1)
+    here_C = agreed_C / np.bincount(labels_m, minlength=C).clip(min=1)
+    return here_C if elsewhere_C is None else np.maximum(here_C, elsewhere_C)
 
 
-def find_known_classes(probabilities_mC: np.ndarray, labels_m: np.ndarray) -> np.ndarray:
+def find_known_classes(
+    probabilities_mC: np.ndarray, labels_m: np.ndarray, elsewhere_C: np.ndarray | None = None
+) -> np.ndarray:
     """Return which classes [C] the model recognizes often enough to judge their labels."""
     sizes_C = np.bincount(labels_m, minlength=probabilities_mC.shape[1])
     least_C = np.where(sizes_C < RARE * sizes_C.mean(), KNOWN_IF_RARE, KNOWN)
-    return measure_recognition(probabilities_mC, labels_m) >= least_C
+    return measure_recognition(probabilities_mC, labels_m, elsewhere_C) >= least_C
 
 
 def choose_noise(
-    calibration: Calibration, labels_m: np.ndarray, group_m: np.ndarray, pair_evidence: float = 1.0
+    calibration: Calibration,
+    labels_m: np.ndarray,
+    group_m: np.ndarray,
+    pair_evidence: float = 1.0,
+    elsewhere_C: np.ndarray | None = None,
 ) -> tuple[np.ndarray, Noise]:
     """Return as :func:`fit_noise` does. A model that confuses two classes looks much like labels that do, so all
     pairs have the same rate unless the labels clearly say otherwise."""
-    even, uneven = (fit_noise(calibration, labels_m, group_m, is_even) for is_even in (True, False))
+    even, uneven = (fit_noise(calibration, labels_m, group_m, is_even, elsewhere_C) for is_even in (True, False))
     of_even, of_uneven = (
         np.log((probabilities_mC * noise.compute_likelihood(labels_m, group_m)).sum(1)).sum()
         for probabilities_mC, noise in (even, uneven)
@@ -165,7 +204,11 @@ def choose_noise(
 
 
 def fit_noise(
-    calibration: Calibration, labels_m: np.ndarray, group_m: np.ndarray, is_even: bool
+    calibration: Calibration,
+    labels_m: np.ndarray,
+    group_m: np.ndarray,
+    is_even: bool,
+    elsewhere_C: np.ndarray | None = None,
 ) -> tuple[np.ndarray, Noise]:
     """Return the probabilities [m, C] of the true classes, each by a calibration that has not seen the label of its
     sample, and the noise."""
@@ -177,7 +220,7 @@ def fit_noise(
     some = calibration.select(fitted)
     labels = labels_m[fitted]
     groups = group_m[fitted]
-    noise = Noise.guess(int(group_m.max()) + 1, C, is_even)
+    noise = Noise.guess(int(group_m.max()) + 1, C, is_even, elsewhere_C)
     parameters_P = start_P = some.guess_parameters(labels)
     for r in range(ROUNDS):
         if r > 1:  # a calibration that came first would take confusions of similar classes for doubts of the model
@@ -200,15 +243,26 @@ def judge_classes(
     group_m: np.ndarray,
     rows_mF: np.ndarray | None = None,
     has_batches: bool = True,
+    others: OtherOwners | None = None,
 ) -> Judgement:
     """Judge labels by the logits of S states of a training. ``rows_mF``: the inputs, where they are rows of a table.
-    ``has_batches``: misfiled batches are looked for, and pairs of classes get their own rates more readily."""
+    ``has_batches``: misfiled batches are looked for, and pairs of classes get their own rates more readily.
+    ``others``: where these are the samples of one owner in a team."""
     _, m, C = outputs_SmC.shape
     is_label_mC = labels_m[:, None] == np.arange(C)
     centred_SmC = outputs_SmC - outputs_SmC.mean(2, keepdims=True)
-    centred_SmC = remove_memorization(centred_SmC, is_label_mC, is_trained_m, lambda logits: softmax(logits, 1))
-    calibration = Calibration.of_outputs(centred_SmC, rows_mF)
-    probabilities_mC, noise = choose_noise(calibration, labels_m, group_m, PAIR_EVIDENCE if has_batches else 1.0)
+    predict = partial(softmax, axis=1)
+    if others is not None and others.vouch_for(centred_SmC.mean(0), labels_m):
+        elsewhere_C = others.recognition_C
+        # An owner has too few held-out samples to prove memorization, so all that they suggest is removed.
+        centred_SmC = remove_memorization(centred_SmC, is_label_mC, is_trained_m, predict, significant=0.0)
+        calibration = Calibration.of_trusted_outputs(centred_SmC)
+    else:
+        elsewhere_C = None
+        centred_SmC = remove_memorization(centred_SmC, is_label_mC, is_trained_m, predict)
+        calibration = Calibration.of_outputs(centred_SmC, rows_mF)
+    pair_evidence = PAIR_EVIDENCE if has_batches else 1.0
+    probabilities_mC, noise = choose_noise(calibration, labels_m, group_m, pair_evidence, elsewhere_C)
 
     def weigh_others(added_rate: float) -> tuple[np.ndarray, np.ndarray]:
         """Return the log odds [m] that the label is wrong, and the likeliest other class [m]."""
@@ -217,7 +271,7 @@ def judge_classes(
         return np.log(others_mC.sum(1)) - np.log(joint_mC[is_label_mC]), others_mC.argmax(1)
 
     wrong_m, (odds_m, other_m) = expit(weigh_others(0.0)[0]), weigh_others(RANKING_RATE)
-    is_known_C = find_known_classes(probabilities_mC, labels_m)
+    is_known_C = find_known_classes(probabilities_mC, labels_m, elsewhere_C)
     is_wrong_m = wrong_m > np.where(is_known_C[labels_m], 0.5, SURE)
     unknown = tuple(np.flatnonzero(~is_known_C & is_label_mC.any(0)).tolist())
     suggested_m = np.where(is_wrong_m, other_m, labels_m)
