@@ -129,35 +129,23 @@ def keep_pixels(dataset: Dataset, start: Meaning) -> tuple[Dataset, Tensor, Tens
 
 def keep_columns(dataset: Dataset, start: Meaning) -> tuple[Dataset, Tensor, Tensor]:
     """Return the data with the feature that each input of the network gets, and the scaling of the model."""
-    F, known = dataset.channels, start.reading.get("inputs") or name_features(start.reading, len(start.mean_C))
+    F = dataset.channels
+    known = start.reading.get("inputs") or name_features(start.reading, len(start.mean_C))
     names = name_features(dataset.reading, F)
     places = match_names(known, names) if known and names else []
     has_names = any(place >= 0 and not name.startswith("#") for name, place in zip(known, places, strict=False))
     if has_names:
-        if missing := [name for name, place in zip(known, places, strict=True) if place < 0]:
-            warn_unmatched(f"these data lack {listed(missing, most=5)}, which it takes for missing values")
-        if unknown := [name for place, name in enumerate(names) if place not in set(places)]:
-            warn_unmatched(f"it has no input for {listed(unknown, most=5)}, so this is left out")
+        warn_of_features(known, names, places)
     elif F == Sequences(start.input_shape, start.reading).raw_shape[1]:
         places = start.reading.get("places") or list(range(F))
     else:
         warn_unmatched(f"it takes {len(start.mean_C)} features and these data have {F} others, which are scaled anew")
         return dataset, dataset.mean_C, dataset.std_C
-    there_C, reading = torch.tensor(places) >= 0, dict(dataset.reading)
-    mean_C = dataset.mean_C[places].where(there_C, start.mean_C)
-    std_C = dataset.std_C[places].where(there_C, start.std_C)
-    scales = [value_C[there_C] for value_C in (start.mean_C, start.std_C, mean_C, std_C)]
-    is_renamed, is_far = bool(known and names and not has_names), are_far(*scales)
+    is_renamed = bool(known and names and not has_names)
     if is_renamed:
         warn_unmatched("it knows none of these columns by name, so they are taken in their order")
-    if have_other_units(*scales[1::2]) or (is_far and is_renamed):
-        warn_unmatched("these inputs seem to have other units, so they are scaled anew")
-    else:
-        mean_C, std_C = start.mean_C, start.std_C
-        if "is_robust" in reading or start.reading.get("is_robust"):  # its inputs are clipped as they were
-            reading["is_robust"] = bool(start.reading.get("is_robust"))
-        if is_far:
-            warn_unmatched("some inputs are far from those that it knows, and keep its scaling: check their units")
+
+    reading, mean_C, std_C = choose_scaling(dataset, start, places, is_renamed)
     if known and known != names and not is_renamed:
         reading["inputs"] = known
         if start.reading.get("kind") == reading.get("kind") == "table":  # a later table may have all of them again
@@ -165,6 +153,35 @@ def keep_columns(dataset: Dataset, start: Meaning) -> tuple[Dataset, Tensor, Ten
     if places != list(range(F)):
         reading |= {"places": places, "width": F}
     return dataclasses.replace(dataset, reading=reading), mean_C, std_C
+
+
+def warn_of_features(known: Sequence[str], names: Sequence[str], places: Sequence[int]) -> None:
+    """Name the features that only the model knows, and those that only the data have."""
+    if missing := [name for name, place in zip(known, places, strict=True) if place < 0]:
+        warn_unmatched(f"these data lack {listed(missing, most=5)}, which it takes for missing values")
+    used_places = set(places)
+    if unknown := [name for place, name in enumerate(names) if place not in used_places]:
+        warn_unmatched(f"it has no input for {listed(unknown, most=5)}, so this is left out")
+
+
+def choose_scaling(
+    dataset: Dataset, start: Meaning, places: list[int], is_renamed: bool
+) -> tuple[dict[str, Any], Tensor, Tensor]:
+    """Return the reading of the data, and the means and deviations [C] for the inputs of a model: its own, unless the
+    features at ``places`` seem to have other units."""
+    reading = dict(dataset.reading)
+    is_there_C = torch.tensor(places) >= 0
+    mean_C = dataset.mean_C[places].where(is_there_C, start.mean_C)
+    std_C = dataset.std_C[places].where(is_there_C, start.std_C)
+    is_far = are_far(start.mean_C[is_there_C], start.std_C[is_there_C], mean_C[is_there_C], std_C[is_there_C])
+    if have_other_units(start.std_C[is_there_C], std_C[is_there_C]) or (is_far and is_renamed):
+        warn_unmatched("these inputs seem to have other units, so they are scaled anew")
+        return reading, mean_C, std_C
+    if "is_robust" in reading or start.reading.get("is_robust"):  # its inputs are clipped as they were
+        reading["is_robust"] = bool(start.reading.get("is_robust"))
+    if is_far:
+        warn_unmatched("some inputs are far from those that it knows, and keep its scaling: check their units")
+    return reading, start.mean_C, start.std_C
 
 
 def keep_units(dataset: Dataset, start: Meaning) -> Dataset:

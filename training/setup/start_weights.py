@@ -25,7 +25,7 @@ from decentralized.networks.weight_files import (
     merge_lora,
     read_state,
 )
-from decentralized.training.core.meaning import IN_STATE
+from decentralized.training.core.meaning import IN_STATE, Meaning
 from decentralized.training.core.start_model import (
     find_meaning_of_weights,
     find_start,
@@ -45,7 +45,8 @@ MANY_CLASSES = 100  # a network that was published with more, such as ImageNet's
 def load_weights(config: Config, model: nn.Module, seed: int) -> list[str]:
     """Give a network ``--weights``, and return the parameters that the file lacks. LoRA matrices in the file are
     trained further under ``--trainable lora`` of their rank, and else added to their layers. ``seed``: of new ones."""
-    path, start = Path(str(config.weights)), find_meaning_of_weights(config)
+    path = Path(str(config.weights))
+    start = find_meaning_of_weights(config)
     state = read_weights(path, model, has_meaning=start is not None)
     if rank := find_lora_rank(state):
         if start is None:
@@ -54,13 +55,14 @@ def load_weights(config: Config, model: nn.Module, seed: int) -> list[str]:
             add_lora(model, rank, seed)
         else:
             state = merge_lora(state, model)
-    steps = start.input_shape[0] if start is not None and start.samples.name == "texts" else None
-    head, fresh, unused = find_plain_head(model), list[str](), list[str]()
-    is_filled = False  # by keep_outputs, for any number of classes
-    if start is not None and head is not None and start.task.kind != "language":
-        weight_KF = state.get(f"{head}.weight".removeprefix("."), torch.zeros(0))
-        is_filled = weight_KF.shape[1:] == (model.get_submodule(head).in_features,)
-    if not is_filled or any(name.rpartition(".")[0] != head for name, _ in model.named_parameters()):
+
+    head = find_plain_head(model)
+    is_filled = is_head_filled_later(model, head, state, start)
+    has_body = any(name.rpartition(".")[0] != head for name, _ in model.named_parameters())
+    fresh: list[str] = []
+    unused: list[str] = []
+    if has_body or not is_filled:
+        steps = start.input_shape[0] if start is not None and start.samples.name == "texts" else None
         fresh, unused = copy_weights(model, state, f"{name_flag('weights')} {path}", steps)
     if f"{head}.weight" not in fresh and hasattr(model, "has_new_head"):
         model.has_new_head = False  # type: ignore[assignment]
@@ -68,6 +70,16 @@ def load_weights(config: Config, model: nn.Module, seed: int) -> list[str]:
     if unused:
         warnings.warn(f"--weights: the network has no place for {listed(unused, most=3)}", stacklevel=2)
     return fresh
+
+
+def is_head_filled_later(
+    model: nn.Module, head: str | None, state: Mapping[str, Tensor], start: Meaning | None
+) -> bool:
+    """Return whether :func:`keep_outputs` will fill the last layer from these weights, for any number of classes."""
+    if start is None or head is None or start.task.kind == "language":
+        return False
+    weight_KF = state.get(f"{head}.weight".removeprefix("."), torch.zeros(0))
+    return weight_KF.shape[1:] == (model.get_submodule(head).in_features,)
 
 
 def lengthen_texts(blueprint: Mapping[str, Any], model: nn.Module, outputs: int, shape: tuple[int, ...]) -> nn.Module:
@@ -92,18 +104,36 @@ def keep_outputs(config: Config, models: Sequence[nn.Module], task: Task) -> Non
     gone."""
     published = [vars(model).pop("published_head", None) for model in models][0]
     start = find_start(config)
-    if task.kind == "language" or (start is None and (config.weights or published is None)):
-        return
-    if config.weights and find_meaning_of_weights(config) is None:
-        return
-    old = published["names"] if start is None else start.task.names
-    places = [-1] * task.num_outputs
-    if start is None or (start.task.kind == "regression") == (task.kind == "regression"):
-        places = match_outputs(old, task.names, is_any_order=task.kind == "regression")
-    if start is None and len(old) > MANY_CLASSES and sum(one >= 0 for one in places) < 2:
+    has_unnamed_weights = bool(config.weights) and find_meaning_of_weights(config) is None
+    if task.kind == "language" or has_unnamed_weights:
         return
     place = find_plain_head(models[0])
-    head = published if start is None or place is None else read_start_head(config, models[0], place)
+    is_regression = task.kind == "regression"
+    if start is not None:
+        old = start.task.names
+        places = [-1] * task.num_outputs
+        if (start.task.kind == "regression") == is_regression:
+            places = match_outputs(old, task.names, is_any_order=is_regression)
+        head = None if place is None else read_start_head(config, models[0], place)
+        copy_outputs(models, place, head, old, places, task)
+    elif published is not None:
+        old = published["names"]
+        places = match_outputs(old, task.names, is_any_order=is_regression)
+        num_matched = sum(one >= 0 for one in places)
+        if len(old) <= MANY_CLASSES or num_matched >= 2:
+            copy_outputs(models, place, published, old, places, task)
+
+
+def copy_outputs(
+    models: Sequence[nn.Module],
+    place: str | None,
+    head: Mapping[str, Any] | None,
+    old: Sequence[str],
+    places: list[int],
+    task: Task,
+) -> None:
+    """Copy the rows of a trained ``head`` into the last layers at ``place``, or warn where it does not fit them.
+    ``old``: the names of its rows. ``places``: the row for each output of the task, or -1."""
     if place is None or head is None or head["weight"].shape != (len(old), models[0].get_submodule(place).in_features):
         if places != list(range(len(old))):
             warn_unmatched(
