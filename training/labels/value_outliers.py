@@ -23,7 +23,9 @@ SMALLEST_DEVIATION = 0.01  # in that of the values: where most are predicted exa
 def judge_values(outputs_SmC: np.ndarray, values_mC: np.ndarray, is_trained_m: np.ndarray) -> Judgement:
     """Judge standardized values, NaN where unknown, by the outputs of S states of a training. The probability of a
     label is that of an error at least as large, if errors were normal."""
-    distance_mC, suggested_mC, unexplained = np.zeros(values_mC.shape), values_mC.astype(float), []
+    distance_mC = np.zeros(values_mC.shape)
+    suggested_mC = values_mC.astype(float)
+    unexplained = []
     for c in range(values_mC.shape[1]):
         if not len(known := np.flatnonzero(np.isfinite(values_mC[:, c]))):
             continue
