@@ -107,6 +107,8 @@ def keep_outputs(config: Config, models: Sequence[nn.Module], task: Task) -> Non
     has_unnamed_weights = bool(config.weights) and find_meaning_of_weights(config) is None
     if task.kind == "language" or has_unnamed_weights:
         return
+    if start is not None and config.protocol == "ridge":
+        warn_of_discarded_head()
     place = find_plain_head(models[0])
     is_regression = task.kind == "regression"
     if start is not None:
@@ -122,6 +124,16 @@ def keep_outputs(config: Config, models: Sequence[nn.Module], task: Task) -> Non
         num_matched = sum(one >= 0 for one in places)
         if len(old) <= MANY_CLASSES or num_matched >= 2:
             copy_outputs(models, place, published, old, places, task)
+
+
+def warn_of_discarded_head() -> None:
+    """Say that a ridge regression does not build on the last layer of the model that it starts from."""
+    warnings.warn(
+        "--protocol ridge discards the last layer of the earlier run's model, and solves a new one from these data "
+        "alone: give the old and the new data together, or train that layer further with --protocol gossip and "
+        "--trainable head",
+        stacklevel=3,
+    )
 
 
 def copy_outputs(
