@@ -21,12 +21,19 @@ from decentralized.data.columns.row_sources import Source, join_cells
 from decentralized.data.columns.targets import encode_targets, read_labels
 from decentralized.data.core.arrays import Owners
 from decentralized.data.core.file_search import displayable, listed, say_skipped
-from decentralized.data.core.holdout import draw_by_content, draw_groups_by_name, split_groups, split_validation
+from decentralized.data.core.holdout import (
+    choose_strata,
+    draw_groups_by_name,
+    draw_test_set,
+    split_groups,
+    split_validation,
+)
 from decentralized.data.labelling.sample_list import PART_COLUMNS, PARTS
 from decentralized.data.tables.notation import name_alike, write_cells
 from decentralized.data.tables.table_files import Table, plain_name, shortened
 from decentralized.data.tasks.task import Task
 from decentralized.utils.errors import UsageError
+from decentralized.utils.process.notes import Note, NoteKind
 from decentralized.utils.stored.formats import FORMAT, Rules
 
 TEST_SHARE = 0.2  # of the rows, where nothing says which are for testing
@@ -52,6 +59,7 @@ class LabelledRows:
     skipped: tuple[str, ...]
     notes: list[str]
     digest_R: np.ndarray | None = None
+    group_name_R: np.ndarray | None = None  # '' where a row names no group
 
     def get_training_digests(self) -> Tensor | None:
         """Return the digests of the training and validation rows, for ``Arrays.digest_n``."""
@@ -83,6 +91,7 @@ def label_rows(
     # 2. Find the rows that must stay together, and the digests by which rows are drawn.
     digest_R = digest_rows(tables, columns, values or {})[kept_R] if Rules(rules).has_draw_by_content else None
     group_column = _find_group_column(columns, group)
+    group_name_R = None
     group_R = None
     if group_column is not None:
         group_name_R = read_as_categories(tables, group_column)[kept_R]
@@ -97,7 +106,8 @@ def label_rows(
         raise UsageError(f"table: no row of {where} with a label is for training: add such rows")
     if "test" not in part_R:
         targets_R, task, _ = encode_targets(labels_R, label_columns, part_R != "test", is_in_text_order)
-        part_R, draw_note = draw_test_rows(part_R, task.strata(targets_R), group_R, digest_R)
+        strata_R = task.strata(targets_R) if digest_R is None else choose_strata(task, targets_R)
+        part_R, draw_note = draw_test_rows(part_R, strata_R, group_R, digest_R)
         notes.append(draw_note)
     is_test_R = part_R == "test"
     notes += _describe_shared_groups(group_column, group_R, is_test_R)
@@ -114,6 +124,7 @@ def label_rows(
         task=task,
         part_R=part_R,
         group_R=group_R,
+        group_name_R=group_name_R,
         owners=owners,
         test_owners=test_owners,
         skipped=skipped,
@@ -186,14 +197,14 @@ def draw_test_rows(
         drawn = train[split_groups(strata_n, torch.as_tensor(group_R)[train], TEST_SHARE, seed=0)[1].numpy()]
     elif group_R is None:
         copy_group_n = None if copy_group_R is None else copy_group_R[train]
-        drawn = train[draw_by_content(strata_n.numpy(), digest_R[train], TEST_SHARE, 0, copy_group_n)]
+        drawn = train[draw_test_set(strata_n.numpy(), digest_R[train], TEST_SHARE, copy_group_n)]
     else:
         drawn = train[draw_groups_by_name(strata_n.numpy(), digest_R[train], TEST_SHARE, 0)]
     part_R = part_R.copy()
     part_R[drawn] = "test"
     how = "at random" if group_R is None else "in whole groups"
     share = f"{len(drawn):,} of {len(part_R):,} rows"
-    return part_R, f"there is no test set: {share} are drawn {how}, the same in every run"
+    return part_R, Note(f"there is no test set: {share} are drawn {how}, the same in every run", NoteKind.DRAWN_TEST)
 
 
 def read_owners(column: Column, cells_R: pd.Series, is_test_R: np.ndarray) -> tuple[Owners, tuple[str, ...], list[str]]:

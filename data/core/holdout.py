@@ -15,10 +15,16 @@ from torch import Tensor
 
 from decentralized.data.core.arrays import Arrays
 from decentralized.data.core.digests import separate_equal
+from decentralized.data.tasks.task import Task
 from decentralized.utils.errors import UsageError
 from decentralized.utils.random import hash64
 
 TOO_FEW = "cannot hold out validation samples: no class has two samples. Add training samples"
+FEWEST_IN_BINS = 50  # samples of a regression, below which one of each bin of values would be too many to hold out
+
+
+class TooFewSamples(UsageError):
+    """No sample can be held out without taking its class out of the training."""
 
 
 def validation_split(dataset: Arrays, fraction: float, seed: int) -> tuple[Tensor, Tensor]:
@@ -47,7 +53,7 @@ def validation_split(dataset: Arrays, fraction: float, seed: int) -> tuple[Tenso
 
 def _draw_validation(dataset: Arrays, digest_n: np.ndarray, fraction: float, seed: int) -> np.ndarray:
     """Return which training samples are for validation, by their digests: bool [n]."""
-    strata_n = dataset.task.strata(dataset.targets_n).numpy()
+    strata_n = choose_strata(dataset.task, dataset.targets_n).numpy()
     if dataset.group_n is not None:
         return draw_groups_by_name(strata_n, digest_n, fraction, seed)
     if not dataset.pictures or dataset.copies is None:
@@ -55,6 +61,24 @@ def _draw_validation(dataset: Arrays, digest_n: np.ndarray, fraction: float, see
     group_n = dataset.copies.group_n.numpy()
     alone_n = -1 - np.arange(len(group_n))
     return draw_by_content(strata_n, digest_n, fraction, seed, np.where(group_n < 0, alone_n, group_n))
+
+
+def choose_strata(task: Task, targets_k: Tensor) -> Tensor:
+    """Return the classes that a draw by content keeps in proportion: int64 [k]. A small regression has only one."""
+    if task.kind == "regression" and len(targets_k) < FEWEST_IN_BINS:
+        return torch.zeros(len(targets_k), dtype=torch.int64)
+    return task.strata(targets_k)
+
+
+def draw_test_set(
+    strata_k: np.ndarray, digest_k: np.ndarray, fraction: float, group_k: np.ndarray | None = None
+) -> np.ndarray:
+    """Return which samples are for testing: bool [k]. Where no class has two samples, as at a small owner of a team,
+    classes do not count."""
+    try:
+        return draw_by_content(strata_k, digest_k, fraction, 0, group_k)
+    except TooFewSamples:
+        return draw_by_content(np.zeros_like(strata_k), digest_k, fraction, 0, group_k)
 
 
 def draw_by_content(
@@ -93,7 +117,7 @@ def draw_by_content(
     is_untrained_k = ~np.isin(strata_k, strata_k[~is_held_U[unit_k]])  # a class that only has copies of other classes
     is_held_U[unit_k[is_untrained_k]] = False
     if not is_held_U.any():
-        raise UsageError(TOO_FEW)
+        raise TooFewSamples(TOO_FEW)
     return is_held_U[unit_k]
 
 
@@ -145,7 +169,7 @@ def split_validation(labels_n: Tensor, fraction: float, seed: int) -> tuple[Tens
     place_n, size_n = _places_in_class(labels_n, _ranks(labels_n, seed))
     in_val_n = place_n < _stratified(size_n, fraction)
     if not in_val_n.any():
-        raise UsageError(TOO_FEW)
+        raise TooFewSamples(TOO_FEW)
     return (~in_val_n).nonzero().squeeze(1), in_val_n.nonzero().squeeze(1)
 
 

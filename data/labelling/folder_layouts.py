@@ -23,7 +23,7 @@ from decentralized.data.core.file_search import displayable, find_files, listed,
 from decentralized.data.labelling.legacy import draw_by_place
 from decentralized.utils.errors import UsageError
 from decentralized.utils.files import read_bytes
-from decentralized.utils.process.notes import Note
+from decentralized.utils.process.notes import Note, NoteKind, get_fact
 from decentralized.utils.stored.formats import FORMAT, Rules
 
 if TYPE_CHECKING:
@@ -236,14 +236,15 @@ def _end(file: str) -> str:
 
 def draw_test_samples(found: Found, kind: Kind, digest_k: np.ndarray, group_k: np.ndarray | None = None) -> None:
     """Keep a fifth of each class for testing, by the digest of each sample. A group of copies stays on one side."""
-    from decentralized.data.core.holdout import draw_by_content  # loads PyTorch
+    from decentralized.data.core.holdout import draw_test_set  # loads PyTorch
 
     number = {label: i for i, label in enumerate(sorted({sample.label for sample in found.samples}))}
     strata_k = np.array([number[sample.label] for sample in found.samples])
-    is_test_k = draw_by_content(strata_k, digest_k, TEST_SHARE, 0, group_k)
+    is_test_k = draw_test_set(strata_k, digest_k, TEST_SHARE, group_k)
     pairs = zip(found.samples, is_test_k, strict=True)
     found.samples = [replace(sample, part="test") if is_test else sample for sample, is_test in pairs]
-    found.notes += [_say_drawn(found, kind), *_say_untested(found, kind)]
+    notes = _say_drawn(found, kind), *_say_untested(found, kind)
+    found.notes += [Note(note, NoteKind.DRAWN_TEST, get_fact(note)) for note in notes]
 
 
 def _say_drawn(found: Found, kind: Kind) -> str:

@@ -20,19 +20,21 @@ from decentralized.data.tasks.classification import Classification
 from decentralized.data.tasks.multilabel import UNKNOWN, Multilabel
 from decentralized.data.tasks.task import Task
 from decentralized.utils.errors import UsageError
+from decentralized.utils.process.notes import Note, NoteKind
 
 FLAGS = {"1": 1, "true": 1, "yes": 1, "0": 0, "false": 0, "no": 0, "-1": -1, "": UNKNOWN, "nan": UNKNOWN}
 NONE = "none"  # what samples without any label are called
 
 
-def read_flags(cells: pd.DataFrame) -> pd.DataFrame:
+def read_flags(cells: pd.DataFrame, may_be_constant: bool = False) -> pd.DataFrame:
     """Return the columns that hold nothing but 1 and 0, and both of them, as 1, 0 and UNKNOWN. True and yes are 1, and
-    so on; -1 is unknown beside 0, and else means 0."""
+    so on; -1 is unknown beside 0, and else means 0. ``may_be_constant``: a column need not have both."""
     flags: dict[str, np.ndarray] = {}
     for name, column in cells.items():
         distinct = {cell: FLAGS.get(cell.lower().removesuffix(".0")) for cell in pd.unique(column)}
         values = set(distinct.values())
-        if None not in values and 1 in values and values & {0, -1}:
+        has_both = 1 in values and bool(values & {0, -1})
+        if None not in values and (has_both or may_be_constant):
             flags[str(name)] = column.map(distinct).to_numpy(int)
     has_zeros = any((flags_R == 0).any() for flags_R in flags.values())
     of_minus = UNKNOWN if has_zeros else 0
@@ -49,17 +51,18 @@ def has_one_each(flags: pd.DataFrame) -> bool:
 def list_findings(flags: pd.DataFrame) -> list[Findings | None]:
     """Return the labels of each row; None where nothing is known."""
     names = np.array(flags.columns, dtype=object)
+    unused = frozenset(names[~(flags.to_numpy() == 1).any(0)])
     found: list[Findings | None] = []
     for flags_C in flags.to_numpy():
         unknown = frozenset(names[flags_C == UNKNOWN])
-        found.append(None if len(unknown) == len(names) else Findings(frozenset(names[flags_C == 1]), unknown))
+        found.append(None if len(unknown) == len(names) else Findings(frozenset(names[flags_C == 1]), unknown, unused))
     return found
 
 
 def read_findings(cells: pd.DataFrame) -> list[Findings | None]:
     """Return the labels of each row, where the user says that each column is one. Raises UsageError of a column that
     has not only 1 and 0."""
-    flags = read_flags(cells)
+    flags = read_flags(cells, may_be_constant=True)
     if odd := [str(name) for name in cells if name not in flags]:
         distinct = shortened(", ".join(cells[odd[0]].unique()[:4]))
         raise UsageError(
@@ -76,19 +79,26 @@ def name_rarest(findings: Iterable[Findings]) -> list[str]:
 
 
 def encode_findings(
-    findings: Sequence[Findings], is_train: Sequence[bool]
+    findings: Sequence[Findings], is_train: Sequence[bool], keeps_all: bool = False
 ) -> tuple[Multilabel, Tensor, tuple[str, ...]]:
     """Return the task, the targets, uint8 [R, C], and a note on labels that no training sample has: nothing is learned
-    of them."""
+    of them, so they are left out. ``keeps_all``: they stay, since other owners may have them."""
+    named = set[str]().union(*(one.labels | one.unknown | one.unused for one in findings))
     learned = {label for one, train in zip(findings, is_train, strict=True) if train for label in one.labels}
-    left_out = sorted(set().union(*(one.labels | one.unknown for one in findings)) - learned)
+    notes = []
+    if not learned:
+        notes.append(Note("no training sample has any of the labels, so there is nothing to learn", NoteKind.ONE_CLASS))
+    if keeps_all or not learned:
+        learned = named
+    if left_out := sorted(named - learned):
+        names = listed(left_out, most=3)
+        notes.append(Note(f"labels that no training sample has are left out: {names}", NoteKind.UNUSED_LABELS))
     column = {name: c for c, name in enumerate(sorted(learned))}
     targets_RC = torch.zeros(len(findings), len(column), dtype=torch.uint8)
     for targets_C, one in zip(targets_RC, findings, strict=True):
         targets_C[[column[name] for name in one.labels & learned]] = 1
         targets_C[[column[name] for name in one.unknown & learned]] = UNKNOWN
-    notes = (f"labels that no training sample has are left out: {listed(left_out, most=3)}",) if left_out else ()
-    return Multilabel(list(map(displayable, column))), targets_RC, notes
+    return Multilabel(list(map(displayable, column))), targets_RC, tuple(notes)
 
 
 def encode_labels(samples: Sequence[Sample], names: Mapping[str, str]) -> tuple[Task, Tensor, tuple[str, ...]]:

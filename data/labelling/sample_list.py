@@ -69,10 +69,12 @@ class Kind:
 
 @dataclass(frozen=True)
 class Findings:
-    """Hold the labels of a sample, and the labels of which it is unknown whether it has them."""
+    """Hold the labels of a sample, the labels of which it is unknown whether it has them, and the labels that no row of
+    its table has."""
 
     labels: frozenset[str]
     unknown: frozenset[str]
+    unused: frozenset[str] = frozenset()
 
 
 @dataclass(frozen=True)

@@ -14,6 +14,8 @@ class NoteKind(enum.StrEnum):
     NO_HEADER = "no header"  # the columns of a table got numbers as their names
     NOT_READ = "not read"  # lines, sheets or weights of a table's file are not among its rows
     ONE_CLASS = "one class"  # all samples have the same class
+    UNUSED_LABELS = "unused labels"  # no training sample has some labels of a multi-label target
+    DRAWN_TEST = "drawn test"  # nothing says which samples are for testing, so they are drawn
     SHARED_COPIES = "shared copies"  # test or validation samples have copies in the training set
     SLIP = "slip"  # an owner seems to use other units or words than the others
 
