@@ -9,13 +9,14 @@ from __future__ import annotations
 import dataclasses
 import hashlib
 import json
+import re
 import reprlib
 import secrets
 import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import Any, get_type_hints
 
 from decentralized.peers.links.owner_keys import Card
 from decentralized.utils.config import Config
@@ -24,13 +25,16 @@ from decentralized.utils.config.fields import marked
 from decentralized.utils.config.from_record import WORDS, recorded_fields
 from decentralized.utils.config.parser import make_config
 from decentralized.utils.digest import digest_json
-from decentralized.utils.errors import UsageError, show_text
+from decentralized.utils.errors import DamagedFile, UsageError, nearest, show_text
 from decentralized.utils.files import parse_json, read_bytes, replaced
 from decentralized.utils.stored.checked_json import Positive, Record
 from decentralized.utils.stored.formats import FORMAT, check_format
 from decentralized.utils.user_code import allow, file_of, is_own, short
 
-MOST_OWNERS, LARGEST_FILE, FIRST_FORMAT = 64, 10**6, 8
+MOST_OWNERS = 64
+LARGEST_FILE = 10**6  # bytes
+FIRST_FORMAT = 8
+MISSPELT = 0.7  # how alike an unknown key is to a known one, from 0 to 1, if it is a typing error
 TOGETHER = "it needs a common decision in every round"
 REFUSED = {  # flags of main.py, and why a team cannot have them
     **dict.fromkeys(("dp_noise", "dp_clip", "dp_delta"), "all owners could compute its noise from the seed"),
@@ -42,7 +46,7 @@ REFUSED = {  # flags of main.py, and why a team cannot have them
         "max_train drop_samples keep_samples new_labels flip_labels worker_flips bad_data".split(),
         "each owner is one worker, with its data as they are",
     ),
-    "corrections": "each owner corrects the labels in its own files",
+    "corrections": "each owner adds its own to 'train'",
     "scale": "owners agree on one scaling",
     "init": "all owners start from the same model",
 }
@@ -52,6 +56,14 @@ REFUSED_VALUES = {
     ("chain_order", "policy"): TOGETHER,
 }
 OF_EXECUTION = ("recipe", "channels_last", "batch_parts")  # the team's, though records do not count them as settings
+
+
+@dataclass(frozen=True)
+class PreviousTeam:
+    """Name the team file whose run this one follows, by its digest, and the owners that it had."""
+
+    digest: str
+    owners: list[str]
 
 
 @dataclass(frozen=True)
@@ -67,6 +79,14 @@ class Terms:
     classes: list[str] | None
     skip_after: float | None
     has_scores: bool
+    previous: PreviousTeam | None = None
+
+    def record(self) -> dict[str, Any]:
+        """Return the terms as the file has them. A first run has no ``previous``, so older digests stay."""
+        record = dataclasses.asdict(self)
+        if self.previous is None:
+            del record["previous"]
+        return record
 
 
 @dataclass(frozen=True)
@@ -86,7 +106,7 @@ class Team:
     def digest(self) -> str:
         """Return the SHA-256 of all but the text of addresses, so that an owner may move during a run."""
         owners = [card.record() | {"address": card.address is not None} for card in self.cards]
-        return digest_json([owners, dataclasses.asdict(self.terms)])
+        return digest_json([owners, self.terms.record()])
 
     @property
     def fingerprint(self) -> str:
@@ -105,13 +125,57 @@ def make_team(
     skip_after: float | None = None, has_scores: bool = True,
 ) -> Team:  # fmt: skip
     """Write a team file with the ``given`` flags of main.py. Files are named without their folders."""
+    flags, files = record_flags(given)
+    fixed = None if classes is None else list(classes)
+    terms = Terms(FORMAT, secrets.token_hex(8), flags, files, fixed, skip_after, has_scores)
+    return write_team_file(path, cards, terms, given)
+
+
+def make_next_team(
+    path: Path, old: Team, cards: Sequence[Card], without: Sequence[str], given: Mapping[str, Any]
+) -> Team:
+    """Write the team file of the run that follows ``old``. It has the same owners and flags, but for the changes.
+
+    ``cards``: of new owners, or new cards of old ones. ``without``: owners that leave. ``given``: flags of main.py."""
+    cards_by_name = {card.name: card for card in old.cards}
+    for name in without:
+        old.find_owner(name, "--without")
+        cards_by_name.pop(name, None)
+    new_names = [card.name for card in cards]
+    if twice := [name for name in new_names if new_names.count(name) > 1]:
+        raise UsageError(f"two of the cards are of {twice[0]}: give one.")
+    cards_by_name |= {card.name: card for card in cards}
+
+    flags, files = record_flags(given)
+    kept_files = {name: digest for name, digest in old.terms.files.items() if name not in given}
+    terms = dataclasses.replace(
+        old.terms,
+        format=FORMAT,
+        id=secrets.token_hex(8),
+        config=old.terms.config | flags,
+        files=kept_files | files,
+        previous=PreviousTeam(old.digest, old.names),
+    )
+    old_flags = recorded_fields(str(old.path), {"config": old.terms.config, "execution": {}}, Config)
+    for name, value in list_files(old_flags).items():
+        if is_own(value):
+            del old_flags[name]  # code is not run here, and was checked when the old file was made
+        else:
+            old_flags[name] = str(old.path.parent / value)
+    return write_team_file(path, list(cards_by_name.values()), terms, {**old_flags, **given})
+
+
+def record_flags(given: Mapping[str, Any]) -> tuple[dict[str, Any], dict[str, str]]:
+    """Return flags of main.py as a team file has them, and the digests of the files that they name."""
     check_flags(given)
     paths = {name: file_of(value) if is_own(value) else Path(value) for name, value in list_files(given).items()}
     flags = {**given, **{name: short(given[name]) for name in paths}}
-    files = {name: digest_file(file, name) for name, file in paths.items()}
-    fixed = None if classes is None else list(classes)
-    terms = Terms(FORMAT, secrets.token_hex(8), flags, files, fixed, skip_after, has_scores)
-    record = {**dataclasses.asdict(terms), "owners": [card.record() for card in cards]}
+    return flags, {name: digest_file(file, name) for name, file in paths.items()}
+
+
+def write_team_file(path: Path, cards: Sequence[Card], terms: Terms, given: Mapping[str, Any]) -> Team:
+    """Check a team and write its file. ``given``: its flags, with the paths that their files have on this machine."""
+    record = {**terms.record(), "owners": [card.record() for card in cards]}
     text = f"{json.dumps(record, indent=2)}\n".encode()
     team = parse_team(path, text)
     make_config(Config, {**given, "num_workers": len(cards)}, varied=True)  # refuses bad values
@@ -127,16 +191,7 @@ def read_team(path: Path) -> Team:
 
 def parse_team(path: Path, text: bytes) -> Team:
     """Return the team of the bytes of its file. Raise UsageError of anything that a team file may not say."""
-    try:
-        record = Record(path, parse_json(text))
-        check_format(path, {"format": record.get("format", Positive)})
-        terms, owners = record.convert(Terms), record.get("owners", list[Any])
-    except (ValueError, UsageError) as error:
-        if "is damaged (" not in str(error) and isinstance(error, UsageError):
-            raise
-        raise UsageError(
-            f"{path} is not a team file, or is damaged: get it again from the owner who made it."
-        ) from error
+    terms, owners = parse_terms(path, text)
     if terms.format < FIRST_FORMAT:
         raise UsageError(f"{path} has the format {terms.format}, which had no teams: make it again.")
     if not 2 <= len(owners) <= MOST_OWNERS:
@@ -155,20 +210,89 @@ def parse_team(path: Path, text: bytes) -> Team:
     return Team(path, cards, terms)
 
 
+def parse_terms(path: Path, text: bytes) -> tuple[Terms, list[Any]]:
+    """Return the terms in the bytes of a team file, and the records of its owners."""
+    damaged = f"{path} is not a team file, or is damaged"
+    get_again = "get it again from the owner who made it"
+    try:
+        values = parse_json(text)
+    except json.JSONDecodeError as error:
+        line = "".join(error.doc.split("\n")[error.lineno - 1 : error.lineno]).strip()
+        raise UsageError(
+            f"{damaged}: line {error.lineno} ({show_text(line) or 'empty'}) cannot be read at column {error.colno}. "
+            f"Check the commas and quotation marks there and at the end of the line before, or {get_again}."
+        ) from error
+    except ValueError as error:
+        raise UsageError(f"{damaged} ({show_text(str(error), 200)}): {get_again}.") from error
+    try:
+        record = Record(path, values)
+        check_format(path, {"format": record.get("format", Positive)})
+        check_keys(path, values, text)
+        return record.convert(Terms), record.get("owners", list[Any])
+    except DamagedFile as error:
+        place = locate_misfit(path, values, text)
+        raise UsageError(f"{damaged}{place}: {get_again}.") from error
+
+
+def check_keys(path: Path, values: Mapping[str, Any], text: bytes) -> None:
+    """Raise UsageError, with the line, where a key of the file, of its flags or of a card is misspelt."""
+    objects = [(values, [*(field.name for field in dataclasses.fields(Terms)), "owners"])]
+    if isinstance(values.get("config"), dict):
+        objects.append((values["config"], [field.name for field in dataclasses.fields(Config)]))
+    if isinstance(values.get("owners"), list):
+        card_keys = [field.name for field in dataclasses.fields(Card)]
+        objects += [(card, card_keys) for card in values["owners"] if isinstance(card, dict)]
+    for found, known in objects:
+        missing = [key for key in known if key not in found]
+        for key in found:
+            if key not in known and (meant := nearest(key, missing, alike=MISSPELT)):
+                raise UsageError(
+                    f"{path}{locate_key(key, text)} has the unknown key {reprlib.repr(key)}: write {meant!r}, or "
+                    "install the version that made the file."
+                )
+
+
+def locate_misfit(path: Path, values: Any, text: bytes) -> str:
+    """Return which entry of a team file has a value of the wrong type, for a message; '' where none is to blame."""
+    kinds = get_type_hints(Terms, include_extras=True) | {"owners": list[Any]}
+    for key, kind in kinds.items():
+        if isinstance(values, dict) and key in values:
+            try:
+                Record(path, values).get(key, kind)
+            except DamagedFile:
+                return f" (see {key!r}{locate_key(key, text)})"
+    return ""
+
+
+def locate_key(key: str, text: bytes) -> str:
+    """Return ', line N' of the first line of a JSON text that has this key; '' where none has it as it is written."""
+    pattern = re.compile(re.escape(json.dumps(key).encode()) + rb"\s*:")
+    lines = enumerate(text.split(b"\n"), start=1)
+    return next((f", line {number}" for number, line in lines if pattern.search(line)), "")
+
+
 def describe_team(team: Team) -> list[str]:
     """Return the fingerprint, the owners and the flags of a team."""
-    terms, owners = team.terms, [card.name + f" ({card.address})" * bool(card.address) for card in team.cards]
-    words = [
-        word for name, value in terms.config.items()
-        for word in (f"--{name}", *map(str, value if isinstance(value, list | tuple) else [value]))
-    ]  # fmt: skip
-    words += ["--skip_after", f"{terms.skip_after:g}"] if terms.skip_after else []
-    words += ["--no_scores"] * (not terms.has_scores) + (["--classes", *terms.classes] if terms.classes else [])
-    return [
+    terms = team.terms
+    owners = [f"{card.name} ({card.address})" if card.address else card.name for card in team.cards]
+    words = []
+    for name, value in terms.config.items():
+        values = value if isinstance(value, list | tuple) else [value]
+        words += [f"--{name}", *map(str, values)]
+    if terms.skip_after:
+        words += ["--skip_after", f"{terms.skip_after:g}"]
+    if not terms.has_scores:
+        words.append("--no_scores")
+    if terms.classes:
+        words += ["--classes", *terms.classes]
+    lines = [
         f"team      {team.fingerprint} (compare this fingerprint once, by another channel)",
         f"owners    {', '.join(owners)}",
         f"flags     {show_text(shlex.join(words), 2000) or 'none'}",
     ]
+    if terms.previous:
+        lines.append(f"follows   team-{terms.previous.digest[:8]}, whose owners keep their test samples")
+    return lines
 
 
 def check_flags(flags: Mapping[str, Any]) -> None:
@@ -193,6 +317,8 @@ def check_terms(terms: Terms) -> None:
         check_gossip(terms, "--skip_after")
     if terms.classes is not None and len(set(terms.classes)) != max(2, len(terms.classes)):
         raise UsageError("--classes needs two names or more, all different.")
+    if terms.previous and not re.fullmatch("[0-9a-f]{64}", terms.previous.digest):
+        raise UsageError("the digest of the previous team in the team file is damaged: make the file again.")
     for name, value in list_files(terms.config).items():
         if name not in terms.files or value != short(value) or value in (".", ".."):
             raise UsageError(f"the team file names a file for --{name} by a path, or without a digest: make it again.")

@@ -38,7 +38,7 @@ from decentralized.peers.agreement.slips import compare_medians, compare_words
 from decentralized.peers.exchange.pools import Disagreement, Pool
 from decentralized.utils.errors import show_text
 
-OFTEN = 5  # times that an owner has a category before it names it to the others
+OFTEN = 5  # rows, or groups of --group_column, in which an owner has a category before it names it to the others
 NAMING = (guesses.IDENTIFIER, guesses.ROW_NUMBER)
 NEW_TEAM = "make a new team file with"
 
@@ -76,34 +76,52 @@ def agree_on_columns(parts: Sequence[OwnSamples], pool: Pool) -> list[Arrays]:
     headings = pool.share([list_headings(table) for table in tables])
     labels = {k: plain_name(one.label) for k, one in headings.items()}
     pool.require_equal(labels, "the column to predict", f"rename it, or {NEW_TEAM} --label_column")
-    by_name: dict[str, dict[int, Heading]] = {}
-    for k, one in headings.items():
-        for heading in one.columns:
-            by_name.setdefault(plain_name(heading.name), {})[k] = heading
-    columns = [agree_on_kind(of_owners, pool) for of_owners in by_name.values()]
+    headings_by_column = group_headings(headings)
+    columns = [agree_on_kind(of_owners, pool) for of_owners in headings_by_column]
+    common_notes = [note for of_owners in headings_by_column for note in say_lost_column(of_owners, pool)]
+
     features = [column for column in columns if column.kind in FEATURES]
     values, notes = zip(*(read_own_values(table, features) for table in tables), strict=True)
-    trained = [
-        {name: values_R[table.rows.part_R != "test"] for name, values_R in own.items()}
-        for table, own in zip(tables, values, strict=True)
-    ]
-    often = pool.share([list_categories(own, features) for own in trained])
-    fitted = {}
-    for column in features:
-        own_values, histograms = [own[column.name] for own in trained], list[np.ndarray]()
-        fitted[column.name] = fit_together(column, own_values, often, pool, histograms)
-        words = {k: one.values.get(column.name, []) for k, one in often.items()}
-        for own_notes, values_R in zip(notes, own_values, strict=True):
-            own_notes += compare_words(show_text(column.name), words, pool)
-            own_notes += compare_medians(column.name, values_R, histograms[0]) if column.kind == "number" else []
+    fitted, slips = fit_features(features, tables, values, pool)
     columns = [fitted.get(column.name, column) for column in columns]
     if not any(column.kind in FEATURES for column in columns):
-        raise Disagreement(f"the owners' tables have no column to learn from: {'; '.join(say_left_out(columns))}.")
+        reasons = "; ".join([*say_left_out(columns), *common_notes])
+        raise Disagreement(f"the owners' tables have no column to learn from: {reasons}.")
+
     label = next(iter(headings.values())).label
     return [
-        encode_own_table(part.arrays, table, own, columns, label, own_notes)
-        for part, table, own, own_notes in zip(parts, tables, values, notes, strict=True)
+        encode_own_table(part.arrays, tables[h], values[h], columns, label, [*notes[h], *slips[h], *common_notes])
+        for h, part in enumerate(parts)
     ]
+
+
+def group_headings(headings: Mapping[int, Headings]) -> list[dict[int, Heading]]:
+    """Return, for each column that any owner has, what each of these owners says of it."""
+    by_name: dict[str, dict[int, Heading]] = {}
+    for k, of_owner in headings.items():
+        for heading in of_owner.columns:
+            by_name.setdefault(plain_name(heading.name), {})[k] = heading
+    return list(by_name.values())
+
+
+def fit_features(
+    features: Sequence[Column], tables: Sequence[OwnTable], values: Sequence[Values], pool: Pool
+) -> tuple[dict[str, Column], list[list[str]]]:
+    """Return the features with their categories or scales, by name, and the slips of each owner here."""
+    owners_here = list(zip(tables, values, strict=True))
+    categories = pool.share([list_categories(table, own_values, features) for table, own_values in owners_here])
+    fitted = {}
+    slips: list[list[str]] = [[] for _ in tables]
+    for column in features:
+        parts = [own_values[column.name][table.fitted_rows] for table, own_values in owners_here]
+        histograms: list[np.ndarray] = []
+        fitted[column.name] = fit_together(column, parts, categories, pool, histograms)
+        words = {k: one.values.get(column.name, []) for k, one in categories.items()}
+        for own_slips, part in zip(slips, parts, strict=True):
+            own_slips += compare_words(show_text(column.name), words, pool)
+            if column.kind == "number":
+                own_slips += compare_medians(column.name, part, histograms[0])
+    return fitted, slips
 
 
 def list_headings(table: OwnTable) -> Headings:
@@ -137,6 +155,19 @@ def agree_on_kind(headings: Mapping[int, Heading], pool: Pool) -> Column:
     return Column(first.name, kind, mark, unit, order, None if first.absent is None else tuple(first.absent))
 
 
+def say_lost_column(headings: Mapping[int, Heading], pool: Pool) -> list[str]:
+    """Say at which owners a column seems to name rows, if others would have learned from it, and how to keep it."""
+    naming_owners = [k for k, one in headings.items() if one.kind in NAMING]
+    features = [one for one in headings.values() if one.kind in FEATURES]
+    if not naming_owners or not features:
+        return []
+    flag = "--category_columns" if features[0].kind == "category" else "--columns"
+    return [
+        f"{show_text(features[0].name)} is left out by all, since it looks like an identifier at "
+        f"{pool.name_owners(naming_owners)}: to keep it, {NEW_TEAM} {flag}"
+    ]
+
+
 def read_own_values(table: OwnTable, features: Sequence[Column]) -> tuple[Values, list[str]]:
     """Return the values [R] of the features by the team's names, and notes on cells that cannot be read."""
     own = {plain_name(column.name): column for column in table.columns}
@@ -149,18 +180,25 @@ def read_own_values(table: OwnTable, features: Sequence[Column]) -> tuple[Values
     return values, list(dict.fromkeys(note for _, notes in found for note in notes))
 
 
-def list_categories(values: Values, features: Sequence[Column]) -> Categories:
-    """Return the categories that an owner names to the others."""
-    counts = {one.name: pd.Series(values[one.name]).value_counts() for one in features if one.kind == "category"}
-    often = {name: count[(count >= OFTEN) & (count.index != "")] for name, count in counts.items()}
-    return Categories({name: sorted(count.index[:MOST_CATEGORIES]) for name, count in often.items()})
+def list_categories(table: OwnTable, values: Values, features: Sequence[Column]) -> Categories:
+    """Return the categories that an owner names to the others: those that enough of its training rows have, or enough
+    persons where groups say who they are."""
+    categories = {}
+    for column in features:
+        if column.kind != "category":
+            continue
+        cells = pd.DataFrame({"category": values[column.name], "person": table.person_R}).iloc[table.fitted_rows]
+        counts = cells.drop_duplicates()["category"].value_counts()
+        frequent = counts[(counts >= OFTEN) & (counts.index != "")]
+        categories[column.name] = sorted(frequent.index[:MOST_CATEGORIES])
+    return Categories(categories)
 
 
 def list_own_categories(table: OwnTable) -> Categories:
     """Return the categories that an owner will name, before it has met the others."""
     columns = [one for one in table.columns if one.kind == "category"]
-    values = read_own_values(table, columns)[0]
-    return list_categories({name: one_R[table.rows.part_R != "test"] for name, one_R in values.items()}, columns)
+    values, _ = read_own_values(table, columns)
+    return list_categories(table, values, columns)
 
 
 def fit_together(
@@ -179,7 +217,7 @@ def fit_together(
         counted = [[len(part), *pd.Series(part).value_counts().reindex(named, fill_value=0)] for part in parts]
         rows, *counts = pool.count(counted).tolist()
         if not named or max(counts) == rows:
-            return constant if named else replace(constant, remark=f"no owner has a value {OFTEN} times")
+            return constant if named else replace(constant, remark="no owner has a value often enough to name it")
         most = max(FEWEST_CATEGORIES, min(MOST_CATEGORIES, CATEGORY_CELLS // rows))
         ranked = sorted(zip(named, counts, strict=True), key=lambda pair: -pair[1])[:most]
         return replace(column, values=tuple(sorted(value for value, _ in ranked)))
@@ -197,24 +235,35 @@ def encode_own_table(
     arrays: Arrays, table: OwnTable, values: Values, columns: Sequence[Column], label: str, notes: Sequence[str]
 ) -> Arrays:
     """Return an owner's samples with the features of these columns, their description, and notes."""
-    features, is_test_R = [one for one in columns if one.kind in FEATURES], table.rows.part_R == "test"
+    features = [one for one in columns if one.kind in FEATURES]
     values = {one.name: values[one.name] for one in features}
     inputs_R1F = torch.from_numpy(encode_values(values, features))[:, None]
-    agreed, described = {plain_name(one.name): one for one in columns}, []
+    agreed = {plain_name(one.name): one for one in columns}
+    described = []
     for own in table.columns:
         common = own if own.kind in LABELS else agreed.get(plain_name(own.name), own)
         described.append(replace(own, kind=common.kind, values=common.values, remark=common.remark))
-    notes = [*notes, *say_left_out(columns), *say_rare(values, features)]
+    notes = [*notes, *say_left_out(columns), *say_rare(values, features, table.has_persons)]
     notes += say_leaks(table.tables, described, values, table.rows)
     reading = {"kind": "table", "columns": [one.record() for one in features], "label": label}
     return replace(
-        arrays, inputs_n=inputs_R1F[~is_test_R], test_inputs_m=inputs_R1F[is_test_R], notes=(*arrays.notes, *notes),
+        arrays,
+        inputs_n=inputs_R1F[table.row_n],
+        test_inputs_m=inputs_R1F[table.row_m],
+        notes=(*arrays.notes, *notes),
         reading=reading | {"is_described": True, "is_robust": True, **arrays.reading},
         description=tuple(tabulate_column(one, join_cells(table.tables, one), None) for one in described),
-    )  # fmt: skip
+    )
 
 
-def say_rare(values: Values, features: Sequence[Column]) -> list[str]:
+def say_rare(values: Values, features: Sequence[Column], has_persons: bool) -> list[str]:
     """Say in which columns some own categories have no feature."""
     rare = [one.name for one in features if one.kind == "category" and not set(values[one.name]) <= {*one.values, ""}]
-    return [f"values that no owner has {OFTEN} times have no feature, in {listed(rare, most=5)}"] * bool(rare)
+    if not rare:
+        return []
+    return [f"values that no owner has {describe_often(has_persons)} have no feature, in {listed(rare, most=5)}"]
+
+
+def describe_often(has_persons: bool) -> str:
+    """Return how often an owner must have a category to name it."""
+    return f"in {OFTEN} groups" if has_persons else f"{OFTEN} times"

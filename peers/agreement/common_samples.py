@@ -16,18 +16,22 @@ from decentralized.data.columns.encoding import find_scaling
 from decentralized.data.columns.quantiles import count_on_grid
 from decentralized.data.columns.targets import rank_class
 from decentralized.data.core.arrays import Arrays
+from decentralized.data.core.file_search import listed
 from decentralized.data.core.kinds import Images, Tokens
+from decentralized.data.corrections.matching import Corrections
 from decentralized.data.labelling.folder_layouts import say_alike
 from decentralized.data.tasks.classification import Classification
 from decentralized.data.tasks.multilabel import UNKNOWN, Multilabel
 from decentralized.data.tasks.regression import Regression
+from decentralized.data.tasks.task import Task
 from decentralized.networks.input_size import read_input_size
 from decentralized.peers.agreement.common_columns import NEW_TEAM, agree_on_columns
 from decentralized.peers.agreement.own_samples import OwnSamples
-from decentralized.peers.agreement.slips import WARNING, check_truth_words, compare_medians, compare_words
+from decentralized.peers.agreement.slips import check_truth_words, compare_medians, compare_words, make_slip
 from decentralized.peers.exchange.pools import Disagreement, Pool
 from decentralized.training.core.image_size import resize_arrays
 from decentralized.utils.digest import digest_json
+from decentralized.utils.errors import show_text
 from decentralized.utils.stored.checked_json import Count, Positive
 
 MOST_SAMPLES = 10**7  # of an owner: every other one keeps the order of so many
@@ -37,7 +41,7 @@ TASKS = {"classification": "classes", "regression": "values", "multilabel": "fin
 @dataclass(frozen=True)
 class Outline:
     """Say what an owner's samples are like. ``names``: of its classes, findings or values, unless the team file lists
-    them; ``reading``: how its files became samples."""
+    them; ``reading``: how its files became samples; ``new_names``: classes that only its corrections name."""
 
     train: Positive
     val: Positive
@@ -47,13 +51,16 @@ class Outline:
     names: list[str]
     unit: str
     reading: str
+    new_names: list[str] | None = None
 
 
 @dataclass(frozen=True)
 class Agreement:
-    """Hold the samples of each owner here in the team's terms, their scaling, and the outlines of all owners."""
+    """Hold the samples and the corrections of each owner here in the team's terms, their scaling, and the outlines of
+    all owners."""
 
     parts: list[Arrays]
+    corrections: list[Corrections | None]
     mean_C: Tensor
     std_C: Tensor
     outlines: dict[int, Outline]
@@ -67,27 +74,49 @@ def agree_on_samples(own: Sequence[OwnSamples], pool: Pool, classes: Sequence[st
             raise Disagreement(f"{pool.names[k]} has samples of another form, or over {MOST_SAMPLES:,}: use fewer.")
     kinds = {k: TASKS.get(one.task, one.task) for k, one in outlines.items()}
     pool.require_equal(kinds, "the kind of the labels", f"correct them, or {NEW_TEAM} --label_kind")
-    parts, is_table = [part.arrays for part in own], own[0].table is not None
-    if is_table:
-        parts = agree_on_columns(own, pool)
-        mean_C, std_C = find_scaling(parts[0].reading)
-    elif parts[0].pictures:
-        parts, mean_C, std_C = agree_on_images(parts, outlines, pool, own[0].sizing_network)
-    else:
-        parts = agree_on_texts(parts, outlines, pool)
-        mean_C, std_C = Tokens.measure_scaling(parts[0].inputs_n)
+    parts, mean_C, std_C = agree_on_inputs(own, outlines, pool)
+
+    is_table = own[0].table is not None
+    corrections = [part.corrections for part in own]
     if isinstance(parts[0].task, Regression):
-        parts = agree_on_values(parts, outlines, pool, is_table)
-    else:
-        found = {name for one in outlines.values() for name in one.names}
-        names = list(classes or sorted(found, key=rank_class if is_table else None))
-        if parts[0].task.one_class and len(names) < 2:
-            raise Disagreement("all owners have the same single class, so there is nothing to learn: add others.")
-        words = {k: one.names for k, one in outlines.items()}
-        check_truth_words(words, pool)
-        notes = [*(WARNING + note for note in say_alike(names)), *compare_words("the label", words, pool)]
-        parts = [rename_labels(replace(part, notes=(*part.notes, *notes)), names) for part in parts]
-    return Agreement(parts, mean_C, std_C, outlines)
+        parts = agree_on_values(parts, [part.used_ids for part in own], outlines, pool, is_bounded=is_table)
+        return Agreement(parts, corrections, mean_C, std_C, outlines)
+
+    all_names = {name for one in outlines.values() for name in one.names}
+    names = list(classes or sorted(all_names, key=rank_class if is_table else None))
+    slips = check_classes(names, parts[0].task, outlines, pool)
+    corrections = [rename_corrections(part.corrections, part.arrays.task, names) for part in own]
+    parts = [rename_labels(replace(part, notes=(*part.notes, *slips)), names) for part in parts]
+    return Agreement(parts, corrections, mean_C, std_C, outlines)
+
+
+def agree_on_inputs(
+    own: Sequence[OwnSamples], outlines: Mapping[int, Outline], pool: Pool
+) -> tuple[list[Arrays], Tensor, Tensor]:
+    """Return samples whose inputs have one form at all owners, and the mean [C] and deviation [C] that scale them."""
+    if own[0].table is not None:
+        parts = agree_on_columns(own, pool)
+        return parts, *find_scaling(parts[0].reading)
+    parts = [part.arrays for part in own]
+    if parts[0].pictures:
+        return agree_on_images(parts, outlines, pool, own[0].sizing_network)
+    parts = agree_on_texts(parts, outlines, pool)
+    return parts, *Tokens.measure_scaling(parts[0].inputs_n)
+
+
+def check_classes(names: Sequence[str], task: Task, outlines: Mapping[int, Outline], pool: Pool) -> list[str]:
+    """Raise Disagreement where the team cannot learn these classes or findings. Return the slips in their names."""
+    if task.one_class and len(names) < 2:
+        raise Disagreement("all owners have the same single class, so there is nothing to learn: add others.")
+    for k, outline in outlines.items():
+        if unknown := [show_text(name) for name in outline.new_names or () if name not in names]:
+            raise Disagreement(
+                f"the --corrections of {pool.names[k]} suggest {listed(unknown, most=5)}, which no owner has in its "
+                "data: correct that file, and let all repeat their command."
+            )
+    words = {k: one.names for k, one in outlines.items()}
+    check_truth_words(words, pool)
+    return [*map(make_slip, say_alike(names)), *compare_words("the label", words, pool)]
 
 
 def outline_samples(own: OwnSamples, has_names: bool) -> Outline:
@@ -96,11 +125,21 @@ def outline_samples(own: OwnSamples, has_names: bool) -> Outline:
     reading = digest_json(dict(data.reading))[:8]
     if data.pictures:
         depth = "pixels from {:g} to {:g}".format(*data.reading["levels"]) if data.reading.get("levels") else "8 bits"
-        reading = f"{depth}, {data.reading.get('fit')}" + ", on black" * (data.reading.get("ground") == 0)
+        reading = f"{depth}, {data.reading.get('fit')}"
+        if data.reading.get("ground") == 0:
+            reading += ", on black"
+    names = [name for name in data.task.names if name not in own.new_names]
     return Outline(
-        len(own.train_ids), len(own.val_ids), len(data.test_targets_m), list(data.inputs_n.shape[1:]), data.task.kind,
-        list(data.task.names) if has_names else [], getattr(data.task, "unit", ""), reading,
-    )  # fmt: skip
+        train=len(own.train_ids),
+        val=len(own.val_ids),
+        test=len(data.test_targets_m),
+        shape=list(data.inputs_n.shape[1:]),
+        task=data.task.kind,
+        names=names if has_names else [],
+        unit=getattr(data.task, "unit", ""),
+        reading=reading,
+        new_names=list(own.new_names) if has_names else [],
+    )
 
 
 def agree_on_images(
@@ -139,12 +178,13 @@ def agree_on_texts(parts: Sequence[Arrays], outlines: Mapping[int, Outline], poo
 
 
 def agree_on_values(
-    parts: Sequence[Arrays], outlines: Mapping[int, Outline], pool: Pool, is_bounded: bool
+    parts: Sequence[Arrays], used_ids: Sequence[Tensor], outlines: Mapping[int, Outline], pool: Pool, is_bounded: bool
 ) -> list[Arrays]:
     """Return samples whose values are standardized by those of all owners, and have their mean as the forecast to beat.
-    ``is_bounded``: predictions stay at 0 or above where all values do."""
+    ``used_ids``: the samples of each part that count. ``is_bounded``: predictions stay at 0 or above where
+    all values do."""
     unit = pool.require_equal({k: one.unit for k, one in outlines.items()}, "the unit of the labels", "convert them")
-    values = [part.targets_n[:, 0].double() for part in parts]
+    values = [part.targets_n[ids, 0].double() for part, ids in zip(parts, used_ids, strict=True)]
     mean_K, std_K = measure_moments(values, pool)
     names = next(iter(outlines.values())).names
     task = Regression(names, mean_K.tolist(), std_K.where(std_K > 0, 1.0).tolist(), unit, names[0])
@@ -177,13 +217,29 @@ def measure_moments(parts: Sequence[Tensor], pool: Pool) -> tuple[Tensor, Tensor
 
 def rename_labels(data: Arrays, names: Sequence[str]) -> Arrays:
     """Return samples with the team's classes or findings. A finding that the owner does not have is unknown."""
-    number = {name: k for k, name in enumerate(names)}
-    places = torch.tensor([number[name] for name in data.task.names])
-    if data.task.one_class:
-        task = Classification(names)
-        return replace(data, task=task, targets_n=places[data.targets_n], test_targets_m=places[data.test_targets_m])
-    targets_n, test_targets_m = (
-        part.new_full((len(part), len(names)), UNKNOWN).index_copy(1, places, part)
-        for part in (data.targets_n, data.test_targets_m)
+    return replace(
+        data,
+        task=Classification(names) if data.task.one_class else Multilabel(names),
+        targets_n=renumber_labels(data.targets_n, data.task, names),
+        test_targets_m=renumber_labels(data.test_targets_m, data.task, names),
     )
-    return replace(data, task=Multilabel(names), targets_n=targets_n, test_targets_m=test_targets_m)
+
+
+def rename_corrections(corrections: Corrections | None, task: Task, names: Sequence[str]) -> Corrections | None:
+    """Return the corrections of an owner with the team's classes or findings."""
+    if corrections is None:
+        return None
+    return replace(
+        corrections,
+        old_labels_s=renumber_labels(torch.from_numpy(corrections.old_labels_s), task, names).numpy(),
+        new_labels_s=renumber_labels(torch.from_numpy(corrections.new_labels_s), task, names).numpy(),
+    )
+
+
+def renumber_labels(targets_n: Tensor, task: Task, names: Sequence[str]) -> Tensor:
+    """Return the targets of an owner's task by the places of their names among the team's."""
+    number = {name: k for k, name in enumerate(names)}
+    places = torch.tensor([number[name] for name in task.names])
+    if task.one_class:
+        return places[targets_n]
+    return targets_n.new_full((len(targets_n), len(names)), UNKNOWN).index_copy(1, places, targets_n)

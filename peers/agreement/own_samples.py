@@ -1,17 +1,17 @@
 """Read the data of one owner, and hold out its validation and test samples. Nothing here needs the others.
 
-Legend: R rows with a label.
+Legend: R rows with a label, n training and validation samples, m test samples, s = n + m.
 """
 
 from __future__ import annotations
 
-import dataclasses
 import hashlib
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 
+import numpy as np
 import pandas as pd
 import torch
 from torch import Tensor
@@ -22,18 +22,24 @@ from decentralized.data.columns.row_parts import LabelledRows, label_rows
 from decentralized.data.columns.row_sources import match_sources, read_sources
 from decentralized.data.core.arrays import Arrays, ReadOptions
 from decentralized.data.core.file_search import listed
-from decentralized.data.core.holdout import validation_split
+from decentralized.data.core.holdout import TooFewSamples, validation_split
+from decentralized.data.corrections.corrected_data import remove_left_out
+from decentralized.data.corrections.matching import Corrections
+from decentralized.data.labelling.label_targets import encode_findings
 from decentralized.data.labelling.sample_list import OUTCOMES
 from decentralized.data.readers.feature_table import choose_columns, describe_tables, find_label
 from decentralized.data.tables.table_files import Table, plain_name
+from decentralized.peers.agreement.own_corrections import correct_own_labels
+from decentralized.peers.agreement.own_parts import OldParts, divide_samples, draw_validation_set
 from decentralized.training.core.data_split import load_data
 from decentralized.training.core.image_size import choose_image_size, may_choose_size
 from decentralized.utils.config import Config
 from decentralized.utils.config.data_flags import ReaderFlags
 from decentralized.utils.config.defaults import models_language
 from decentralized.utils.config.fields import select_group
-from decentralized.utils.digest import digest_json
+from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError
+from decentralized.utils.process.notes import NoteKind, get_kind
 from decentralized.utils.random import derive_seed
 from decentralized.utils.stored.formats import record_rules
 
@@ -42,29 +48,86 @@ KINDS = {"imagefolder": "images", "table": "a table", "text": "texts"}
 
 @dataclass(frozen=True)
 class OwnTable:
-    """Hold the cells of an owner, the kinds and notations that its own counts suggest, and its labelled rows."""
+    """Hold the cells of an owner, the kinds and notations that its own counts suggest, and its labelled rows.
+
+    ``row_n`` and ``row_m``: the row of each sample. ``fitted_rows``: those that categories and scales are taken from.
+    ``has_persons``: categories are counted by the groups of the rows."""
 
     tables: Sequence[Table]
     columns: Sequence[Column]
     rows: LabelledRows
+    row_n: np.ndarray
+    row_m: np.ndarray
+    fitted_rows: np.ndarray
+    has_persons: bool
+
+    @property
+    def person_R(self) -> np.ndarray:
+        """Return who each row is about. Rows that name no group may all be of one person."""
+        if self.has_persons and self.rows.group_name_R is not None:
+            return self.rows.group_name_R
+        return np.arange(len(self.rows.kept_R))
 
 
 @dataclass(frozen=True)
-class OwnSamples:
-    """Hold the samples of an owner, with the classes that it has itself. Those of a ``table`` have no features yet.
-    ``sizing_network``: the pretrained network whose input size images take, if those of the owners differ."""
+class OwnData:
+    """Hold an owner's data as they were read, with the classes that it has itself. The samples of a ``table`` have no
+    features yet."""
 
+    config: Config
     arrays: Arrays
-    train_ids: Tensor
-    val_ids: Tensor
     digest: str
     table: OwnTable | None = None
-    sizing_network: str | None = None
 
 
-def read_own_samples(config: Config, classes: Sequence[str] | None = None) -> OwnSamples:
-    """Return the samples at ``--dataset_path``. ``classes``: all that the team allows. Raise UsageError of other ones,
-    and of data that owners cannot agree on."""
+@dataclass(frozen=True, kw_only=True)
+class OwnSamples(OwnData):
+    """Hold the samples of an owner, divided and corrected.
+
+    ``old_parts``: what the team's previous run did with them. ``new_names``: classes that only the ``corrections``
+    name."""
+
+    train_ids: Tensor
+    val_ids: Tensor
+    read_digest: str  # of the data before they were divided and corrected
+    old_parts: OldParts | None = None
+    corrections: Corrections | None = None
+    new_names: tuple[str, ...] = ()
+
+    @property
+    def used_ids(self) -> Tensor:
+        """Return the training and validation samples that the corrections do not leave out, in order."""
+        return torch.cat([self.train_ids, self.val_ids]).sort().values
+
+    @property
+    def sizing_network(self) -> str | None:
+        """Return the pretrained network whose input size images take, if those of the owners differ."""
+        return self.config.model if may_choose_size(self.config) else None
+
+
+def read_own_samples(
+    config: Config,
+    classes: Sequence[str] | None = None,
+    find_old_parts: Callable[[OwnData], OldParts | None] | None = None,
+    column_kinds: Mapping[str, str] | None = None,
+) -> OwnSamples:
+    """Return the samples at ``--dataset_path``. Raise UsageError of data that owners cannot agree on.
+
+    ``classes``: all that the team allows. ``column_kinds``: what replaces the guesses of some columns."""
+    try:
+        data = read_own_data(config, column_kinds)
+        check_listed_classes(data.arrays, classes)
+        own = hold_out_samples(data, find_old_parts(data) if find_old_parts else None)
+    except TooFewSamples as error:
+        raise UsageError(
+            f"{config.dataset_path} has too few different samples: an owner needs three at least, one each for "
+            "training, validation and testing. Add some, or hand them to another owner."
+        ) from error
+    return correct_samples(own, classes) if config.corrections else own
+
+
+def read_own_data(config: Config, column_kinds: Mapping[str, str] | None = None) -> OwnData:
+    """Return the data at ``--dataset_path``."""
     if config.dataset_name not in KINDS:
         raise UsageError(
             f"{config.dataset_path} is read as {config.dataset_name}, but teams train on folders of images, tables and "
@@ -74,22 +137,87 @@ def read_own_samples(config: Config, classes: Sequence[str] | None = None) -> Ow
         raise UsageError("teams train on texts with labels, but --model is a language model: choose a classifier.")
     table = None
     if config.dataset_name == "table":
-        arrays, table, digest = read_own_table(config)
+        arrays, table, digest = read_own_table(config, column_kinds)
     else:
         load = partial(load_data, may_have_one_class=True)
         arrays = dataset = load(choose_image_size(config, load))
         digest = digest_json([dataset.fingerprint, dict(dataset.reading)])
-    if classes is not None and arrays.task.kind == "regression":
+    notes = tuple(note for note in arrays.notes if get_kind(note) != NoteKind.ONE_CLASS)
+    return OwnData(config, replace(arrays, notes=notes), digest, table)
+
+
+def check_listed_classes(arrays: Arrays, classes: Sequence[str] | None) -> None:
+    """Raise UsageError where the team file lists classes, and these samples have other labels."""
+    if classes is None:
+        return
+    if arrays.task.kind == "regression":
         raise UsageError("the team file lists classes, but these labels are values: see --label_kind.")
-    if classes is not None and (unknown := [name for name in arrays.task.names if name not in classes]):
+    if unknown := [name for name in arrays.task.names if name not in classes]:
         raise UsageError(f"the team file does not list the class {listed(unknown, most=5)}: rename or remove it.")
-    notes = tuple(note for note in arrays.notes if not note.startswith("all samples have the same class"))
-    ids = validation_split(arrays, config.val_fraction, derive_seed(config.seed, "split"))
-    sizing_network = config.model if may_choose_size(config) else None
-    return OwnSamples(dataclasses.replace(arrays, notes=notes), *ids, digest, table, sizing_network)
 
 
-def read_own_table(config: Config) -> tuple[Arrays, OwnTable, str]:
+def hold_out_samples(data: OwnData, old_parts: OldParts | None) -> OwnSamples:
+    """Return the data with their final test and validation sets."""
+    config = data.config
+    seed = derive_seed(config.seed, "split")
+    if not config.rules_in_force.has_small_owners:
+        train_ids, val_ids = validation_split(data.arrays, config.val_fraction, seed)
+        return OwnSamples(**vars(data), train_ids=train_ids, val_ids=val_ids, read_digest=data.digest)
+
+    table = data.table
+    if table is None:
+        arrays, _ = divide_samples(data.arrays, old_parts)
+    else:
+        row_s = np.concatenate([table.row_n, table.row_m])
+        digest_R, group_R = table.rows.digest_R, table.rows.group_R
+        assert digest_R is not None
+        group_s = None if group_R is None else group_R[row_s]
+        arrays, order_s = divide_samples(data.arrays, old_parts, digest_R[row_s], group_s)
+        row_n, row_m = np.split(row_s[order_s], [len(arrays.targets_n)])
+        part_R = np.where(table.rows.part_R == "val", "val", "train")
+        part_R[row_m] = "test"
+        table = replace(table, rows=replace(table.rows, part_R=part_R), row_n=row_n, row_m=row_m, fitted_rows=row_n)
+    train_ids, val_ids = draw_validation_set(arrays, config.val_fraction, seed)
+    digest = data.digest if old_parts is None else digest_json([data.digest, arrays.test_sources])
+    return OwnSamples(
+        config,
+        arrays,
+        digest,
+        table,
+        train_ids=train_ids,
+        val_ids=val_ids,
+        read_digest=data.digest,
+        old_parts=old_parts,
+    )
+
+
+def correct_samples(own: OwnSamples, classes: Sequence[str] | None) -> OwnSamples:
+    """Return the samples as ``--corrections`` says. This follows the draws, so all stay in their parts."""
+    arrays, corrections = correct_own_labels(own.arrays, str(own.config.corrections), classes)
+    train_ids = remove_left_out(own.train_ids, corrections)
+    val_ids = remove_left_out(own.val_ids, corrections)
+    if len(train_ids) == 0 or len(val_ids) == 0:
+        part = "validation" if len(train_ids) else "training"
+        raise UsageError(f"--corrections leaves out all {part} samples: keep some of them.")
+    table = own.table
+    if table is not None:
+        is_kept_n = ~corrections.is_left_out_s[: corrections.first_test]
+        table = replace(table, row_m=table.row_m[corrections.kept_tests], fitted_rows=table.row_n[is_kept_n])
+    changes = {"labels": corrections.new_labels_s, "left out": corrections.is_left_out_s}
+    digest_of_changes = digest_tensors({name: torch.from_numpy(array) for name, array in changes.items()})
+    return replace(
+        own,
+        arrays=arrays,
+        digest=digest_json([own.digest, arrays.task.names, digest_of_changes]),
+        table=table,
+        train_ids=train_ids,
+        val_ids=val_ids,
+        corrections=corrections,
+        new_names=tuple(arrays.task.names[len(own.arrays.task.names) :]),
+    )
+
+
+def read_own_table(config: Config, column_kinds: Mapping[str, str] | None = None) -> tuple[Arrays, OwnTable, str]:
     """Return the samples of a table without their features, its cells, and their digest."""
     path = Path(str(config.dataset_path)).expanduser()
     options = ReadOptions(**select_group(config, ReaderFlags), rules=config.rules_in_force)
@@ -97,27 +225,59 @@ def read_own_table(config: Config) -> tuple[Arrays, OwnTable, str]:
     sources, notes = read_sources(path, list_named_labels(options, described) or OUTCOMES, options.rules)
     sources, of_files = match_sources(sources, list_named_labels(options, described) or find_label(sources, OUTCOMES))
     tables = [source.table for source in sources]
-    names = set(map(plain_name, tables[0].cells))
-    words = (
-        part for word in options.ignore_columns for part in ([word] if plain_name(word) in names else word.split(","))
-    )
-    options = dataclasses.replace(options, ignore_columns=tuple(word for word in words if plain_name(word) in names))
+    options = replace(options, ignore_columns=select_present(options.ignore_columns, tables[0]))
+
     choices = choose_columns(sources, options, described, OUTCOMES, str(path))
+    for name, kind in (column_kinds or {}).items():
+        choices[name] = replace(choices[name], kind=kind)
     columns, of_guesses = describe_tables(tables, options, choices, {})
     rows = label_rows(sources, columns, options.group_column, str(path), options.rules)
+    if rows.task.kind == "multilabel" and options.rules.has_small_owners:
+        rows = keep_all_findings(rows)
 
-    is_test_R, no_inputs_R = torch.from_numpy(rows.part_R == "test"), torch.zeros(len(rows.kept_R), 1, 0)
-    is_val_n = torch.from_numpy(rows.part_R == "val")[~is_test_R]
+    row_n = np.flatnonzero(rows.part_R != "test")
+    row_m = np.flatnonzero(rows.part_R == "test")
+    is_val_n = torch.from_numpy(rows.part_R[row_n] == "val")
     arrays = Arrays(
-        no_inputs_R[~is_test_R], rows.targets_R[~is_test_R], no_inputs_R[is_test_R], rows.targets_R[is_test_R],
-        rows.task, skipped=rows.skipped, notes=(*notes, *of_files, *of_guesses, *rows.notes),
-        sources=tuple(rows.source_R[rows.part_R != "test"]), test_sources=tuple(rows.source_R[rows.part_R == "test"]),
-        val_n=is_val_n if is_val_n.any() else None, reading=record_rules(options.rules),
+        inputs_n=torch.zeros(len(row_n), 1, 0),
+        targets_n=rows.targets_R[row_n],
+        test_inputs_m=torch.zeros(len(row_m), 1, 0),
+        test_targets_m=rows.targets_R[row_m],
+        task=rows.task,
+        skipped=rows.skipped,
+        notes=(*notes, *of_files, *of_guesses, *rows.notes),
+        sources=tuple(rows.source_R[row_n]),
+        test_sources=tuple(rows.source_R[row_m]),
+        val_n=is_val_n if is_val_n.any() else None,
+        reading=record_rules(options.rules),
         digest_n=rows.get_training_digests(),
-        group_n=None if rows.group_R is None else torch.from_numpy(rows.group_R)[~is_test_R],
-    )  # fmt: skip
+        group_n=None if rows.group_R is None else torch.from_numpy(rows.group_R[row_n]),
+    )
+    has_persons = rows.group_R is not None and options.rules.has_categories_of_groups
+    table = OwnTable(tables, columns, rows, row_n, row_m, fitted_rows=row_n, has_persons=has_persons)
+    return arrays, table, digest_tables(tables)
+
+
+def select_present(ignored: Sequence[str], table: Table) -> tuple[str, ...]:
+    """Return the columns of ``--ignore_columns`` that this owner has. A word may list several, with commas."""
+    present = set(map(plain_name, table.cells))
+    names = []
+    for word in ignored:
+        names += [word] if plain_name(word) in present else word.split(",")
+    return tuple(name for name in names if plain_name(name) in present)
+
+
+def keep_all_findings(rows: LabelledRows) -> LabelledRows:
+    """Return the rows with a target for every column of labels: that nobody here has a finding is worth learning."""
+    task, targets_R, _ = encode_findings(rows.labels_R.tolist(), (rows.part_R != "test").tolist(), keeps_all=True)
+    notes = [note for note in rows.notes if get_kind(note) != NoteKind.UNUSED_LABELS]
+    return replace(rows, task=task, targets_R=targets_R, notes=notes)
+
+
+def digest_tables(tables: Sequence[Table]) -> str:
+    """Return the SHA-256 of the names and cells of tables."""
     digest = hashlib.sha256()
     for table in tables:
         digest.update(repr(list(table.cells)).encode())
         digest.update(pd.util.hash_pandas_object(table.cells, index=False).to_numpy().astype("<u8").tobytes())
-    return arrays, OwnTable(tables, columns, rows), digest.hexdigest()
+    return digest.hexdigest()

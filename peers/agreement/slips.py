@@ -14,27 +14,40 @@ from decentralized.data.columns.encoding import YES_OR_NO
 from decentralized.data.columns.quantiles import count_on_grid, find_quantiles
 from decentralized.peers.exchange.pools import Disagreement, Pool
 from decentralized.utils.errors import show_text
+from decentralized.utils.process.notes import Note, NoteKind
 
 WARNING = "warning: "  # how these notes begin
-FAR, FACTOR = 2.0, 1.3  # interquartile ranges between two medians, and their ratio
+FAR = 2.0  # interquartile ranges between two medians
+FACTOR = 1.3  # the ratio of two medians
+
+
+def make_slip(fact: str) -> Note:
+    """Return the warning that an owner seems to write something in another way."""
+    return Note(WARNING + fact, NoteKind.SLIP, fact)
 
 
 def compare_medians(name: str, values_R: np.ndarray, total_G: np.ndarray) -> list[str]:
     """Warn where an owner's values are far from all others'. ``total_G``: the histogram of both."""
     own_G = count_on_grid(values_R.astype(np.float32).astype(np.float64))
-    (low, own, high), (first, usual, third) = (
-        find_quantiles(one, (0.25, 0.5, 0.75)) for one in (own_G, total_G - own_G)
-    )
-    spread, sizes = max(high - low, third - first), sorted((abs(own), abs(usual)))
-    is_far = abs(own - usual) > FAR * spread > 0 and (sizes[1] > FACTOR * sizes[0] or own * usual < 0)
-    line = f"{WARNING}the median of {name} is about {own:.3g} here and {usual:.3g} at the other owners: check its unit"
-    return [line] * bool(is_far and own_G.any() and (total_G - own_G).any())
+    others_G = total_G - own_G
+    if not own_G.any() or not others_G.any():
+        return []
+    own_low, own, own_high = find_quantiles(own_G, (0.25, 0.5, 0.75))
+    usual_low, usual, usual_high = find_quantiles(others_G, (0.25, 0.5, 0.75))
+    spread = max(own_high - own_low, usual_high - usual_low)
+    smaller, larger = sorted((abs(own), abs(usual)))
+    is_far = abs(own - usual) > FAR * spread > 0
+    has_other_scale = larger > FACTOR * smaller or own * usual < 0
+    if not (is_far and has_other_scale):
+        return []
+    fact = f"the median of {name} is about {own:.3g} here and {usual:.3g} at the other owners: check its unit"
+    return [make_slip(fact)]
 
 
 def compare_words(what: str, words: Mapping[int, Sequence[str]], pool: Pool) -> list[str]:
     """Warn where an owner has several classes or categories, and shares none with the others."""
     return [
-        f"{WARNING}{what} is {own} at {pool.names[k]}, but {usual} at the others: if these mean the same, rename them"
+        make_slip(f"{what} is {own} at {pool.names[k]}, but {usual} at the others: if these mean the same, rename them")
         for k, own, usual in find_strangers(words)
     ]
 

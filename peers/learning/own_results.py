@@ -18,8 +18,9 @@ from decentralized.peers.learning.own_rounds import count_rounds
 from decentralized.peers.learning.team_job import TeamJob, make_baseline_job
 from decentralized.peers.learning.team_ridge import add_sums, sum_shard
 from decentralized.training.labels.checked_run import CheckedRun
+from decentralized.training.labels.earlier_corrections import tabulate_for_review
 from decentralized.training.labels.label_check import judge_labels
-from decentralized.training.labels.label_listing import tabulate_labels
+from decentralized.training.labels.label_noise import OtherOwners
 from decentralized.training.labels.label_results import write_results
 from decentralized.training.measuring.final_result import FEWEST_TO_COMPARE, measure_lead
 from decentralized.training.scoring.stage1 import write_sample_scores
@@ -68,6 +69,9 @@ def check_own_labels(trainer: Trainer, model_1D: Tensor, pool: Pool) -> None:
     assert isinstance(job, TeamJob)
     kept_models = [read_model(job, trainer.run_dir, done) for done in choose_rounds(trainer.done)[:-1]]
     models = [kept_1D for kept_1D in kept_models if kept_1D is not None] + [model_1D]
+    others = None
+    if job.dataset.task.one_class and job.execution.rules.has_small_owners:
+        others = count_recognized_elsewhere(job, model_1D, pool)
     other_sums_S = None if trainer.protocol.has_steps else add_sums(job, pool) - sum_shard(job, job.train_ids)
     run = CheckedRun(
         job=job,
@@ -77,13 +81,27 @@ def check_own_labels(trainer: Trainer, model_1D: Tensor, pool: Pool) -> None:
         read_models=lambda: models,
         other_sums_S=other_sums_S,
         owner=pool.name_owners(pool.here),
+        others=others,
     )
     try:
         check = judge_labels(run)
     except UsageError as error:
         say(f"the labels are not checked: {error}")
         return
-    write_results(check, tabulate_labels(check), job.config.plots)
+    write_results(check, tabulate_for_review(check), job.config.plots, has_review=True)
+
+
+def count_recognized_elsewhere(job: TeamJob, model_1D: Tensor, pool: Pool) -> OtherOwners:
+    """Return how well the model recognizes each class in the other owners' held-out samples, by one masked sum."""
+    data = job.dataset
+    test_ids = torch.arange(len(data.test_targets_m))
+    parts = (job.samples, job.val_ids), (job.test_samples, test_ids)
+    predicted_k = torch.cat([predictions(job.engine, model_1D, samples, ids)[0].cpu() for samples, ids in parts])
+    labels_k = torch.cat([data.targets_n[job.val_ids], data.test_targets_m])
+    counted = labels_k, labels_k[predicted_k == labels_k]
+    own_2C = torch.stack([labels.bincount(minlength=data.task.num_outputs) for labels in counted]).numpy()
+    others_2C = pool.count([own_2C.ravel()]).reshape(own_2C.shape) - own_2C
+    return OtherOwners(samples_C=others_2C[0], recognized_C=others_2C[1])
 
 
 def write_own_scores(job: TeamJob, run: RunFolder, scores_n: Tensor, without: Sequence[str]) -> None:

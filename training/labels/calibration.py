@@ -69,7 +69,8 @@ class Calibration:
 
     def select(self, places: np.ndarray) -> Calibration:
         """Return some of the samples, in float64."""
-        return Calibration(self.outputs_SmC[:, places].astype(float), self.terms_mK[places].astype(float), self.is_trusted)
+        outputs_SmC = self.outputs_SmC[:, places].astype(float)
+        return Calibration(outputs_SmC, self.terms_mK[places].astype(float), self.is_trusted)
 
     def guess_parameters(self, labels_m: np.ndarray) -> np.ndarray:
         """Return the parameters [P] of the plain average. Centred outputs get the frequency of each label as a bias."""

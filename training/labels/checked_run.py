@@ -13,6 +13,7 @@ from pathlib import Path
 from torch import Tensor
 
 from decentralized.training.core.prepared_job import Job
+from decentralized.training.labels.label_noise import OtherOwners
 from decentralized.training.measuring.evaluation_plan import evenly_spread
 from decentralized.training.protocols import load_protocol
 from decentralized.training.scoring.stage1 import FinishedRun
@@ -35,6 +36,7 @@ class CheckedRun:
     read_models: gives the models [R, D] of each moment, in the order of the training; the last are the run's result
     other_sums_S: in a ridge regression, the sums of the samples that are not here
     owner: the name of the real owner who has all of these samples
+    others: how well the model recognizes the classes at the other owners of its team
     """
 
     job: Job
@@ -44,6 +46,7 @@ class CheckedRun:
     read_models: Callable[[], Iterable[Tensor]]
     other_sums_S: Tensor | None = None
     owner: str | None = None
+    others: OtherOwners | None = None
 
 
 def prepare_check(run: FinishedRun) -> CheckedRun:

@@ -32,6 +32,7 @@ from decentralized.utils.errors import UsageError
 PARTS = ("train", "val", "test")
 TRAIN, VAL, TEST = range(3)
 FEWEST_SAMPLES = 20
+FEWEST_IN_TEAM = 10  # of an owner, where the other owners tell how good the model is
 
 
 @dataclass(frozen=True)
@@ -91,8 +92,9 @@ def judge_labels(run: CheckedRun, has_test: bool = True) -> LabelCheck:
     check_task(data.task)
     ids = [ids.numpy() for _, ids in list_parts(job, has_test)]
     ids_m, part_m = np.concatenate(ids), np.repeat(range(len(ids)), list(map(len, ids)))
-    if len(ids_m) < FEWEST_SAMPLES:
-        raise UsageError(f"the run has {len(ids_m)} samples, but checking labels needs {FEWEST_SAMPLES}: add more.")
+    fewest = FEWEST_SAMPLES if run.others is None else FEWEST_IN_TEAM
+    if len(ids_m) < fewest:
+        raise UsageError(f"the run has {len(ids_m)} samples, but checking labels needs {fewest}: add more.")
     worker_n = np.full(len(data.targets_n), -1)
     for k, shard in enumerate(run.shards):
         worker_n[shard.numpy()] = k
@@ -108,7 +110,8 @@ def judge_labels(run: CheckedRun, has_test: bool = True) -> LabelCheck:
         judgement = restore_unit(judgement, data.task, targets_m)
     else:
         group_m = np.where(part_m == TRAIN, worker_m, len(run.shards) + part_m - VAL)
-        judge = partial(judge_classes, has_batches=has_misfiled_labels) if data.task.one_class else judge_findings
+        judge_one_class = partial(judge_classes, has_batches=has_misfiled_labels, others=run.others)
+        judge = judge_one_class if data.task.one_class else judge_findings
         judgement = judge(outputs_SmC, labels_m, is_trained_m, group_m, read_rows(job, has_test))
         if is_solved(job) and judgement.is_wrong_m.any():  # wrong labels also spoil the outputs for other samples
             trust_m = 1 - judgement.expected_m * judgement.is_wrong_m

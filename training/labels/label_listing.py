@@ -91,6 +91,8 @@ def record_check(check: LabelCheck, table: pd.DataFrame) -> dict[str, Any]:
         counts.groupby(by, sort=is_sorted).sum().rename(str).rename_axis("name").reset_index().to_dict("records")
         for by, is_sorted in ((np.array(PARTS)[check.part_m], False), (name_owners(check), True))
     )
+    for part, estimate in zip(parts, round_to_total(np.bincount(check.part_m, found.expected_m)), strict=True):
+        part["estimate"] = float(estimate)  # as in the verdict
     lines = describe_check(check)
     record = {"format": FORMAT, "lines": lines, "has_wrong_labels": has_wrong_labels(check)}
     record["is_unsure"] = cannot_tell(check)

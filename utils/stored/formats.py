@@ -175,6 +175,10 @@ class Rules(int):
     has_seals_of_run = Since(9)
     # owners refuse each other whenever they connect with different versions; before, only when they first agreed
     has_one_version = Since(9)
+    # a small owner follows the larger ones' guesses, holds out no more than its share, and trusts a good team's model
+    has_small_owners = Since(9)
+    # with --group_column an owner names a category that five groups have; before, five rows sufficed
+    has_categories_of_groups = Since(9)
 
 
 def record_rules(rules: int) -> dict[str, int]:

@@ -11,7 +11,7 @@ GOOD_MODEL = OtherOwners(samples_C=np.full(C, 10), recognized_C=np.full(C, 9))
 
 
 def draw_owner(classes, count, wrong, lead=4.5):
-    """Return the outputs [1, m, C] of the team's model, the labels, and the true classes. The first labels are wrong."""
+    """Return the outputs [1, m, C] of the team's model, the labels (the first are wrong), and the true classes."""
     generator = np.random.default_rng(0)
     true_m = generator.choice(classes, count)
     outputs = generator.normal(size=(count, C)) + lead * np.eye(C)[true_m]
