@@ -5,8 +5,8 @@ main directions of its inputs. Each change has a normal prior around the common 
 samples, of which an owner has too few: the layer is fitted under several fixed priors, and the fits are averaged by
 their evidence. The result is again one linear layer.
 
-Legend: n samples, H inputs of the layer, d main directions, C outputs, O classes with an offset, W classes with
-weights, K coefficients that are fitted, P priors.
+Legend: n samples, H inputs of the layer, d main directions, C outputs, W classes that get weights, K coefficients that
+are fitted, P priors.
 """
 
 from __future__ import annotations
@@ -22,8 +22,8 @@ DIRECTIONS = 24
 DIRECTIONS_OF_MANY_CLASSES = 12
 MANY_CLASSES = 5
 EXTRA_DIRECTIONS = 16  # make the randomized decomposition accurate
-# A Newton step costs n K^2, so only the owner's commonest classes get coefficients.
-MOST_OFFSETS = 100
+# A Newton step costs n K^2, so only the owner's commonest classes get an offset of their own, and fewer get weights.
+MOST_CLASSES = 100
 MOST_WEIGHTED_CLASSES = 16
 MOST_STEPS = 30
 MOST_HALVINGS = 30
@@ -143,8 +143,7 @@ def factorize_posterior(curvature_KK: Tensor, scale_K: Tensor) -> Tensor:
 class ClassLikelihood:
     """Compute the log loss of changed logits and its derivatives.
 
-    The coefficients [K] are the factor, O offsets, and d weights for each of W classes. Classes are sorted by their
-    number of samples, so these are the first ones.
+    The coefficients [K] are the factor, C offsets, and d weights for each of the first W classes.
     """
 
     def __init__(self, logits_nC: Tensor, main_nd: Tensor, classes_n: Tensor, weights_n: Tensor):
@@ -153,27 +152,26 @@ class ClassLikelihood:
         self.main_nd = main_nd
         self.classes_n = classes_n
         self.weights_n = weights_n
-        self.num_offsets = min(logits_nC.shape[1], MOST_OFFSETS)
+        self.num_classes = logits_nC.shape[1]
         self.num_weighted = min(logits_nC.shape[1], MOST_WEIGHTED_CLASSES)
 
     def list_deviations(self, prior: Prior) -> Tensor:
         """Return the prior deviation of each coefficient [K]. Of two classes it is that of their log-odds."""
-        share = 0.5**0.5 if self.logits_nC.shape[1] == 2 else 1.0
-        offsets = [share * prior.offset] * self.num_offsets
+        share = 0.5**0.5 if self.num_classes == 2 else 1.0
+        offsets = [share * prior.offset] * self.num_classes
         weights = [share * prior.weight] * (self.num_weighted * self.main_nd.shape[1])
         return self.logits_nC.new_tensor([prior.factor, *offsets, *weights])
 
     def split(self, coefficients_K: Tensor) -> tuple[Tensor, Tensor, Tensor]:
-        """Return the factor, the offsets [O] and the weights [W, d]."""
-        first_weight = 1 + self.num_offsets
+        """Return the factor, the offsets [C] and the weights [W, d]."""
+        first_weight = 1 + self.num_classes
         weight_Wd = coefficients_K[first_weight:].view(self.num_weighted, -1)
         return coefficients_K[0], coefficients_K[1:first_weight], weight_Wd
 
     def predict(self, coefficients_K: Tensor) -> Tensor:
         """Return the logarithms of the probabilities [n, C]."""
-        factor, offset_O, weight_Wd = self.split(coefficients_K)
-        logits_nC = self.logits_nC + factor * self.centred_nC
-        logits_nC[:, : self.num_offsets] += offset_O
+        factor, offset_C, weight_Wd = self.split(coefficients_K)
+        logits_nC = self.logits_nC + factor * self.centred_nC + offset_C
         logits_nC[:, : self.num_weighted] += self.main_nd @ weight_Wd.T
         return logits_nC.log_softmax(1)
 
@@ -185,13 +183,13 @@ class ClassLikelihood:
         """Return each sample's vector times the derivative of its logits by the coefficients [n, K]."""
         of_factor_n = (vectors_nC * self.centred_nC).sum(1)
         of_weights_nWd = vectors_nC[:, : self.num_weighted, None] * self.main_nd[:, None, :]
-        return torch.column_stack([of_factor_n, vectors_nC[:, : self.num_offsets], of_weights_nWd.flatten(1)])
+        return torch.column_stack([of_factor_n, vectors_nC, of_weights_nWd.flatten(1)])
 
     def sum_pulled_back(self, vectors_nC: Tensor) -> Tensor:
         """Return the sum [K] of :meth:`pull_back` over the samples, without forming its matrix."""
         of_factor = (vectors_nC * self.centred_nC).sum()
         of_weights_Wd = vectors_nC[:, : self.num_weighted].T @ self.main_nd
-        return torch.cat([of_factor[None], vectors_nC[:, : self.num_offsets].sum(0), of_weights_Wd.flatten()])
+        return torch.cat([of_factor[None], vectors_nC.sum(0), of_weights_Wd.flatten()])
 
     def compute_gradient(self, p_nC: Tensor) -> Tensor:
         """Return the gradient [K] of the loss."""
@@ -207,10 +205,10 @@ class ClassLikelihood:
 
         # diag(p) couples the factor with every coefficient, and the others only within their class.
         hessian_KK = pulled_nK.new_zeros(K, K)
-        hessian_KK.diagonal()[1 : 1 + self.num_offsets] = weighted_nC[:, : self.num_offsets].sum(0)
+        hessian_KK.diagonal()[1 : 1 + self.num_classes] = weighted_nC.sum(0)
         hessian_KK[0] = hessian_KK[:, 0] = self.sum_pulled_back(weighted_nC * self.centred_nC)
         for c in range(self.num_weighted):
-            first = 1 + self.num_offsets + c * d
+            first = 1 + self.num_classes + c * d
             block = slice(first, first + d)
             weighted_nd = weighted_nC[:, c, None] * self.main_nd
             hessian_KK[block, block] = weighted_nd.T @ self.main_nd
@@ -222,19 +220,25 @@ def fit_classes(logits_nC: Tensor, main_nd: Tensor, classes_n: Tensor, weights_n
     """Return the change of a classifier's logits."""
     C = logits_nC.shape[1]
     order_C = classes_n.bincount(minlength=C).argsort(descending=True, stable=True)
-    likelihood = ClassLikelihood(logits_nC[:, order_C], main_nd, order_C.argsort()[classes_n], weights_n)
+    rank_C = order_C.argsort().clamp(max=MOST_CLASSES)  # 0 for the owner's commonest class
+    logits_nC = logits_nC[:, order_C]
+    priors = PRIORS
+    if C > MOST_CLASSES + 1:
+        # The rarest classes are fitted as one. That is exact for a shared offset, but not for a factor.
+        logits_nC = torch.column_stack([logits_nC[:, :MOST_CLASSES], logits_nC[:, MOST_CLASSES:].logsumexp(1)])
+        priors = [prior._replace(factor=0.0) for prior in PRIORS]
+
+    likelihood = ClassLikelihood(logits_nC, main_nd, rank_C[classes_n], weights_n)
     fits = []
-    coefficients_K = torch.zeros_like(likelihood.list_deviations(PRIORS[0]))
-    for prior in PRIORS:  # each begins at the fit before it
+    coefficients_K = torch.zeros_like(likelihood.list_deviations(priors[0]))
+    for prior in priors:  # each begins at the fit before it
         coefficients_K, evidence = find_mode(likelihood, likelihood.list_deviations(prior), coefficients_K)
         fits.append((coefficients_K, evidence))
 
-    factor, offset_O, weight_Wd = likelihood.split(average_by_evidence(fits))
-    offset_C = logits_nC.new_zeros(C)
-    offset_C[order_C[: len(offset_O)]] = offset_O
-    weight_Cd = logits_nC.new_zeros(C, main_nd.shape[1])
+    factor, offset_by_rank, weight_Wd = likelihood.split(average_by_evidence(fits))
+    weight_Cd = main_nd.new_zeros(C, main_nd.shape[1])
     weight_Cd[order_C[: len(weight_Wd)]] = weight_Wd
-    return Change(offset_C, factor.expand(C), weight_Cd)
+    return Change(offset_by_rank[rank_C], factor.expand(C), weight_Cd)
 
 
 def find_mode(likelihood: ClassLikelihood, scale_K: Tensor, start_K: Tensor) -> tuple[Tensor, Tensor]:

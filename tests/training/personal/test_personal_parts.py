@@ -19,7 +19,6 @@ def draw(*shape, seed=0):
 
 @pytest.mark.parametrize("classes", [2, 7])
 def test_derivatives_of_the_log_loss_are_those_of_autograd(classes, monkeypatch):
-    monkeypatch.setattr(adapted_layer, "MOST_OFFSETS", 5)
     monkeypatch.setattr(adapted_layer, "MOST_WEIGHTED_CLASSES", 3)
     weights_n = draw(20, seed=2).exp()
     likelihood = ClassLikelihood(draw(20, classes), draw(20, 2, seed=1), torch.arange(20) % classes, weights_n)
@@ -52,6 +51,16 @@ def test_class_layer_learns_the_owners_mix_unless_weights_balance_it():
     assert adapted.apply(hidden_nH).softmax(1).mean(0).tolist() == pytest.approx([0.2, 0.1, 0.7], abs=0.01)
     balanced = adapt_layer(common, hidden_nH, classes_n, 200 / (3 * classes_n.bincount()[classes_n]))
     assert balanced.apply(hidden_nH).softmax(1).mean(0).tolist() == pytest.approx([1 / 3] * 3, abs=0.03)
+
+
+def test_the_rarest_of_many_classes_share_an_offset(monkeypatch):
+    monkeypatch.setattr(adapted_layer, "MOST_CLASSES", 2)
+    monkeypatch.setattr(adapted_layer, "MOST_WEIGHTED_CLASSES", 2)
+    hidden_nH = draw(200, 4)
+    classes_n = torch.tensor([4] * 120 + [1] * 50 + [0] * 30)
+    adapted = adapt_layer(Layer(torch.zeros(5, 4), torch.zeros(5)), hidden_nH, classes_n, torch.ones(200))
+    mix_C = adapted.apply(hidden_nH).softmax(1).mean(0)
+    assert mix_C.tolist() == pytest.approx([0.05, 0.25, 0.05, 0.05, 0.6], abs=0.01)
 
 
 def test_layer_stays_near_the_common_one_where_that_is_right():
