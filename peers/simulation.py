@@ -13,6 +13,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+import torch
 from torch import Tensor
 
 from decentralized.peers.agreement.own_samples import KINDS
@@ -26,7 +27,9 @@ from decentralized.peers.owner_run import Choices, read_owner
 from decentralized.peers.team_file import Team
 from decentralized.training.measuring.final_result import write_model
 from decentralized.training.measuring.round_losses import list_mean_loss
-from decentralized.training.protocols import find_derivative_obstacle
+from decentralized.training.personal.all_owners import make_personal_models, wants_personal_models
+from decentralized.training.personal.owners import Owner
+from decentralized.training.protocols import find_derivative_obstacle, load_protocol
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import bar, say
 from decentralized.utils.stored.folder_reader import RunFolder
@@ -76,8 +79,14 @@ def simulate_team(team: Team, paths: Sequence[str], choices: Choices) -> Simulat
 
 
 def write_simulation(team: Team, found: Simulation, folder: Path) -> None:
-    """Write the model, and the scores by each owner's own ids."""
+    """Write the model, the personal models, and the scores by each owner's own ids."""
     write_model(found.job, found.fleet, found.ending.model_1D, RunFolder(folder).model_path)
+    job = found.job
+    owners = []
+    if wants_personal_models(job, has_named_owners=True) and load_protocol(job.config).has_consensus(job):
+        for share in job.shares:
+            owners.append(Owner(team.names[share.owner], share.owner, torch.cat([share.train_ids, share.val_ids])))
+    make_personal_models(job, found.ending.model_1D, owners, RunFolder(folder))
     if found.scores_n is not None:
         rows = [
             (team.names[share.owner], i - share.ids.start, found.scores_n[i].item(), found.job.dataset.sources[i])

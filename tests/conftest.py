@@ -90,6 +90,8 @@ def pytest_runtest_protocol(item):
     with pytest.MonkeyPatch.context() as patch:
         if not item.get_closest_marker("simple_models"):
             patch.setattr("decentralized.training.measuring.final_result.predict_by_simple_models", lambda *_: {})
+        if not item.get_closest_marker("personal_models"):
+            patch.setattr("decentralized.training.personal.all_owners.is_made_unasked", lambda _: False)
         return (yield)
 
 

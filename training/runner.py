@@ -72,6 +72,8 @@ def prepare_run(config: Config, run_dir: Path, execution: Execution | None = Non
     distributed.run_on_rank_0(lambda: check_same_run(run_dir, job))
     if stored.config.epochs < config.epochs:
         return lengthen_run(job, run_dir, config.epochs)
+    if config.personal and not distributed.run_on_rank_0(RunFolder(run_dir).personal_path.is_dir):
+        return dataclasses.replace(job, config=dataclasses.replace(job.config, personal=True))  # which adds them
     return None if stored.is_finished else job
 
 

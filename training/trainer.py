@@ -32,6 +32,8 @@ from decentralized.training.measuring.observers import Observer, observers_of
 from decentralized.training.measuring.round_losses import LateLosses, WorkerFailed, advise_after_failure
 from decentralized.training.measuring.run_end import FinalModels, FinalTest, RunEnd, Totals
 from decentralized.training.participants import Participants, find_participants
+from decentralized.training.personal.all_owners import make_personal_models, report_obstacle, wants_personal_models
+from decentralized.training.personal.owners import Owner, list_owners
 from decentralized.training.protocols import Round
 from decentralized.training.protocols.links import BEST_ROUND
 from decentralized.training.run_start import (
@@ -425,17 +427,43 @@ class Trainer:
             summary = self.participants.run_on_lead(lambda: read_result(self.run_dir))
             for observer in self.observers:
                 observer.end(summary)
+            if self.config.personal:
+                self._add_personal_models()
             return summary
         end = self._end_run(models, notes or {})
         for observer in self.observers:
             observer.end(end.summarize(self.job))  # before there is a summary.json: a run that has one is not continued
-        summary = save_result(self.job, self.fleet, end, self.run_dir, self.lead)
+        summary = save_result(self.job, self.fleet, end, self.run_dir, self.lead, self._list_personal_owners())
         if self.lead:  # a run with a summary.json never goes back to an earlier state
             for folder in (checkpoint.FOLDER, checkpoint.TRAJECTORY):
                 checkpoint.delete_after(self.run_dir / folder, self.done)
             checkpoint.delete_before(self.run_dir / checkpoint.FOLDER, self.done)
             kept_models.delete_unused_models(self.run_dir, self.done)
         return summary
+
+    def _list_personal_owners(self) -> list[Owner]:
+        """Return the owners in this process who get a personal model."""
+        job, team = self.job, self.notes.get("team")
+        if not wants_personal_models(job, has_named_owners=team is not None or job.owners is not None):
+            return []
+        if not self.has_consensus:
+            if self.config.personal and self.lead and RunFolder(self.run_dir).is_stage1:
+                report_obstacle(job, "the workers have no common model")
+            return []
+        if team is None:
+            return list_owners(job)
+        name = team["owner"]
+        return [Owner(name, self.notes["owners"].index(name), torch.cat([job.train_ids, job.val_ids]))]
+
+    def _add_personal_models(self) -> None:
+        """Give a finished run the personal models that it has ended without."""
+        stage = RunFolder(self.run_dir)
+        if self.participants.run_on_lead(stage.personal_path.is_dir) or not self.resumed:
+            return
+        if owners := self._list_personal_owners():
+            model_1D = self.model()  # all processes take part
+            if self.lead:
+                make_personal_models(self.job, model_1D, owners, stage)
 
     def _end_run(self, models: FinalModels | None, notes: Mapping[str, Any]) -> RunEnd:
         """Go to the state that the run ends with, and test its models."""

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import itertools
 import warnings
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
@@ -27,6 +28,8 @@ from decentralized.training.measuring.simple_models import (
     predict_by_simple_models,
     score_balanced_accuracy,
 )
+from decentralized.training.personal.all_owners import make_personal_models
+from decentralized.training.personal.owners import Owner
 from decentralized.training.setup.privacy import spent, steps_made
 from decentralized.utils.errors import ConstantAnswerWarning
 from decentralized.utils.statistics import paired_interval
@@ -160,10 +163,12 @@ def mean_of(found: list[dict[str, Any]]) -> dict[str, Any]:
     }  # fmt: skip
 
 
-def save_result(job: Job, fleet: Fleet, end: RunEnd, run_dir: Path, is_lead: bool = True) -> dict[str, Any]:
+def save_result(
+    job: Job, fleet: Fleet, end: RunEnd, run_dir: Path, is_lead: bool = True, personal_owners: Sequence[Owner] = ()
+) -> dict[str, Any]:
     """Return the summary of a run's end. The leading process writes it, with model.safetensors, predictions.npz and,
     where there are classes, confusion.npz. Where results are means over the workers' own models, no predictions are
-    written."""
+    written. ``personal_owners``: those who get a personal model."""
     summary = end.summarize(job)
     model_1D = end.models.model_1D
     is_one_model = not end.models.is_mean_of_workers
@@ -199,6 +204,7 @@ def save_result(job: Job, fleet: Fleet, end: RunEnd, run_dir: Path, is_lead: boo
     write_model(job, fleet, model_1D, RunFolder(run_dir).model_path)
     if (difference := check_model_file(job, model_1D, RunFolder(run_dir).model_path)) is not None:
         summary["model_difference"] = difference
+    make_personal_models(job, model_1D, personal_owners, RunFolder(run_dir))
     write_json(RunFolder(run_dir).summary_path, summary)
     if answer is not None:
         warnings.warn(describe_constant_answer(summary, job.config.to_json()), ConstantAnswerWarning, stacklevel=2)

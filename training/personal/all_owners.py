@@ -16,15 +16,21 @@ from decentralized.training.personal.owner_fit import NoPersonalModel, PersonalF
 from decentralized.training.personal.owners import Owner
 from decentralized.training.personal.personal_files import locate_personal_file, write_personal_file
 from decentralized.utils.errors import in_short, show_text
-from decentralized.utils.process.progress import bar, say_once
+from decentralized.utils.process.progress import bar, say, say_once
 from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.wording import count_noun
 
 
 def wants_personal_models(job: Job, has_named_owners: bool) -> bool:
     """Return whether ``--personal``, or its default, asks for personal models."""
     if job.config.personal is not None:
         return job.config.personal
-    return has_named_owners and job.execution.rules.has_personal_models
+    return has_named_owners and is_made_unasked(job)
+
+
+def is_made_unasked(job: Job) -> bool:
+    """Return whether named owners get personal models without ``--personal``."""
+    return job.execution.rules.has_personal_models
 
 
 def make_personal_models(
@@ -49,6 +55,9 @@ def make_personal_models(
             except Exception as error:  # a user's network, a full disk and the libraries can raise anything
                 warnings.warn(f"{show_text(owner.name)} has no personal model: {in_short(error)}", stacklevel=2)
             ticks.update()
+    if fits and not job.config.quiet and not stage.is_stage2:
+        models = count_noun(len(fits), "personal model")
+        say(f"{models} in {stage.personal_path}: to use one, add --owner NAME to predict or export")
     return fits
 
 
