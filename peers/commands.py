@@ -233,7 +233,7 @@ def find_folder(team: Team, owner: str, asked: Namespace) -> Path:
 def spell_command(name: str, asked: Namespace) -> str:
     """Return another command of the same owner, with the flags that it has to repeat."""
     words = [name, str(asked.team), *(["--code", *asked.code] if asked.code else [])]
-    for flag in ("key", "listen", "results_dir", "run_name"):
+    for flag in ("key", "listen", "results_dir", "run_name", "device"):
         words += [f"--{flag}", str(value)] if (value := getattr(asked, flag, None)) else []
     program = "peers" if sys.orig_argv[1:3] == ["-m", "peers"] else "decentralized peers"
     return f"python -m {program} {shlex.join(words)}"

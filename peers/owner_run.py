@@ -24,7 +24,7 @@ from decentralized.peers.exchange.post import AGREE, FINISH, Post
 from decentralized.peers.learning import own_results
 from decentralized.peers.learning.own_rounds import Owner
 from decentralized.peers.learning.team_job import TeamJob, build_team_job, check_undirected
-from decentralized.peers.learning.team_result import Ending, finish_run
+from decentralized.peers.learning.team_result import Ending, compare_model_files, finish_run
 from decentralized.peers.learning.team_scores import score_own_samples
 from decentralized.peers.links.network_links import NetworkLinks, describe_routes
 from decentralized.peers.links.owner_keys import Key
@@ -33,6 +33,7 @@ from decentralized.peers.links.wire import Version
 from decentralized.peers.owner_folder import JOURNAL, MAILBOXES, open_owner_folder
 from decentralized.peers.owner_state import OwnerState
 from decentralized.peers.team_file import Team, check_gossip, configure_owner, describe_team
+from decentralized.training.measuring.final_result import write_model
 from decentralized.training.measuring.observers import check_logs
 from decentralized.training.measuring.run_end import FinalModels
 from decentralized.training.protocols import check_differentiable, find_derivative_obstacle, load_protocol
@@ -174,10 +175,10 @@ class OwnerRun:
         def derive_secret(k: int, name: str) -> bytes:
             return key.derive_secret(team.cards[k], f"masks {name}".encode())
 
-        all_owners = LinkedPool(Post(names, me, links, journal), derive_secret)
+        all_owners = LinkedPool(Post(names, me, links, journal), derive_secret, team.terms.format)
         self.job = self._agree(all_owners, config, own)
         self.post = Post(names, me, links, journal, without)
-        self.pool = LinkedPool(self.post, derive_secret)
+        self.pool = LinkedPool(self.post, derive_secret, team.terms.format)
         self.pool.run = all_owners.run
         may_skip = bool(without or team.terms.skip_after)
         if may_skip:
@@ -235,8 +236,11 @@ class OwnerRun:
         with trainer.open():
             trainer.run()
             ending = finish_run(self.job, self.fleet, self.pool)
-            own_results.check_own_labels(trainer, ending.model_1D, self.pool)
             team_result = self._describe_team_result(ending, trainer.has_consensus)
+            if trainer.has_consensus:
+                write_model(self.job, self.fleet, ending.model_1D, self.run.stage1.model_path)
+                team_result["other_files"] = compare_model_files(own_results.digest_model(self.run.stage1), self.pool)
+            own_results.check_own_labels(trainer, ending.model_1D, self.pool)
             if self.job.config.compare_alone is not False:
                 team_result |= own_results.train_alone(self.job, self.run, ending.model_1D)
             models = FinalModels(ending.model_1D, worker=None if trainer.has_consensus else self.post.me)

@@ -43,6 +43,7 @@ class TeamResult:
     alone: Number | None
     alone_auroc: Number | None
     lead: Estimate | None
+    other_files: list[str] | None  # the owners whose model file differs; None where files were not compared
 
 
 def read_results(run: RunFolder) -> tuple[Result, TeamResult]:
@@ -90,12 +91,22 @@ def describe_scope(own: Result, team: TeamResult) -> str:
     return f"on the {team.test_samples:,} test samples of all owners" if is_sum else "as a weighted mean over owners"
 
 
+def describe_holders(team: TeamResult) -> str:
+    """Return which owners have the same model file, as far as they have compared it."""
+    if not team.is_common:
+        return "yours alone: the owners have not all communicated"
+    if team.other_files is None:
+        return "compare this digest with the other owners"
+    if team.other_files:
+        return f"not the same file at {', '.join(team.other_files)}: compare your versions of PyTorch and its libraries"
+    return "all owners that finished have this file" if team.without else "all owners have this file"
+
+
 def describe_model(run: RunFolder, own: Result, team: TeamResult) -> list[str]:
     """Return the result of the whole team, and the digest of the model."""
-    whose = "all owners have this file" if team.is_common else "yours alone: the owners have not all communicated"
     return [
         f"{own.metric.words} {describe_scope(own, team)}: {own.metric.format(team.value)}",
-        f"model {digest_model(run.stage1)} ({whose}): {run.stage1.model_path}",
+        f"model {digest_model(run.stage1)} ({describe_holders(team)}): {run.stage1.model_path}",
     ]
 
 

@@ -51,7 +51,7 @@ class Simulation:
 
 def simulate_team(team: Team, paths: Sequence[str], choices: Choices) -> Simulation:
     """Agree, train and score. ``paths``: the data of each owner."""
-    pool = LocalPool(team.names)
+    pool = LocalPool(team.names, team.terms.format)
     configs, own = [], []
     for name, path in zip(team.names, paths, strict=True):
         try:

@@ -1,7 +1,7 @@
 """Numbers as whole words that add up exactly, and masks that cancel in the sum of all owners' words.
 
 Each pair of owners draws the same stream from its secret: the one with the lower number adds it, and the other one
-subtracts it (Bonawitz et al. 2017, without recovery after a dropout). Words have 64 bits, or 256 for the few statistics
+subtracts it (Bonawitz et al. 2017, without recovery after a dropout). Words have 64 bits, or 640 for the few statistics
 whose size is not known in advance.
 """
 
@@ -33,7 +33,9 @@ class FixedPoint:
                 "for extreme values in the data, or lower --lr."
             )
         scaled = np.rint(np.ldexp(values.astype(np.float64), self.fraction))
-        return scaled.astype("<i8") if self.width == 8 else np.array([int(one) for one in scaled], dtype=object)
+        if self.width == 8:
+            return scaled.astype("<i8")
+        return np.array([int(value) for value in scaled], dtype=object)
 
     def decode(self, words: np.ndarray) -> np.ndarray:
         """Return the numbers of words, in float64."""
@@ -52,6 +54,15 @@ class FixedPoint:
         pieces = (data[start : start + self.width] for start in range(0, len(data), self.width))
         return np.array([int.from_bytes(piece, "little", signed=True) for piece in pieces], dtype=object)
 
+    def append_check_word(self, words: np.ndarray) -> np.ndarray:
+        """Return the words, followed by their sum plus one. The sum of N such vectors ends in its own sum plus N,
+        unless a word was damaged or the masks did not cancel."""
+        return np.concatenate([words, words.sum(keepdims=True) + 1])
+
+    def is_intact(self, words: np.ndarray, owners: int) -> bool:
+        """Return whether the last word fits the others, in the sum of the vectors of so many owners."""
+        return self.pack(words[:-1].sum(keepdims=True) + owners) == self.pack(words[-1:])
+
     def draw_mask(self, secret: bytes, name: str, count: int) -> np.ndarray:
         """Return the words that the two owners with this secret draw for the sum of this name."""
         key = hmac.digest(secret, name.encode(), "sha256")
@@ -60,4 +71,7 @@ class FixedPoint:
         )
 
 
-COUNTS, TENSORS, STATISTICS = FixedPoint(8, 0), FixedPoint(8, 32), FixedPoint(32, 96)
+COUNTS = FixedPoint(width=8, fraction=0)
+TENSORS = FixedPoint(width=8, fraction=32)
+STATISTICS = FixedPoint(width=32, fraction=96)  # of format 8
+FINE_STATISTICS = FixedPoint(width=80, fraction=320)  # holds the square of every float32

@@ -64,7 +64,9 @@ class PeerFleet(ShardedFleet):
     def mix_into(self, matrix: sparse.csr_array, source: Tensor, target: Tensor) -> None:
         """Put this owner's rows of ``matrix`` times all owners' ``source`` into ``target``. It gives itself the weights
         of those that are left out."""
-        route, block, r = self.find_route(matrix), self.block_of(matrix.shape[0]), self.post.place.step // 2
+        route = self.find_route(matrix)
+        block = self.block_of(matrix.shape[0])
+        r = self.post.place.step // 2
 
         def multiply(rows: dict[int, Tensor]) -> Tensor:
             applied = keep_weights(matrix, self.post.me, route.takes.keys() - rows.keys())
@@ -95,7 +97,8 @@ class PeerFleet(ShardedFleet):
         if not isinstance(coefficient, sparse.csr_array):
             return multiply_transposed(coefficient, adjoint)
         transposed = self.engine.kept(("transposed", id(coefficient)), coefficient, lambda: coefficient.T.tocsr())
-        route, (A, B) = self.find_route(transposed), coefficient.shape
+        route = self.find_route(transposed)
+        A, B = coefficient.shape
         unused = {k for k, rounds in self.left_out.items() if r in rounds} | self.post.without
         block = self.block_of(B)
 
@@ -107,16 +110,23 @@ class PeerFleet(ShardedFleet):
 
     def all_rows(self) -> Tensor:
         """Return the rows [N, D] of all owners, with zeros for those that are gone."""
-        N, me = self.num_workers, self.post.me
-        route = Route(dict.fromkeys(self.post.others, np.array([me])), {k: np.array([k]) for k in range(N)})
-        return self._exchange_rows(route, N, self.rows_RD, lambda rows: place_rows(rows, route, N))[0].view(N, -1)
+        N = self.num_workers
+        route = Route(
+            sends=dict.fromkeys(self.post.others, np.array([self.post.me])),
+            takes={k: np.array([k]) for k in range(N)},
+        )
+        rows, _ = self._exchange_rows(route, N, self.rows_RD, lambda rows: place_rows(rows, route, N))
+        return rows.view(N, -1)
 
     def consensus(self) -> Tensor:
-        """Return the mean [1, D] of the owners' rows, which all of them add in the same order."""
-        total_D, counted_N = torch.zeros_like(self.rows_RD[0]), self.counted()
-        for row_D in self.all_rows()[counted_N.to(self.device)]:
+        """Return the mean [1, D] of the owners' rows. All owners get the same bits: they add in the same order, and on
+        the CPU, because a GPU divides differently."""
+        counted_N = self.counted()
+        rows_ND = self.all_rows().cpu()
+        total_D = torch.zeros_like(rows_ND[0])
+        for row_D in rows_ND[counted_N]:
             total_D.add_(row_D)
-        return total_D[None] / counted_N.sum()
+        return (total_D[None] / counted_N.sum()).to(self.device)
 
     # ---- messages -------------------------------------------------------------------------------
 
@@ -124,10 +134,12 @@ class PeerFleet(ShardedFleet):
         """Return which rows a product with this matrix sends and takes."""
 
         def find() -> Route:
-            to, of, me = self._divided[matrix.shape[0]], self._divided[matrix.shape[1]], self.post.me
-            wanted = [np.unique(matrix[block.start : block.stop].indices) for block in to]
-            sends = {k: np.intersect1d(rows, of[me]).astype(int) for k, rows in enumerate(wanted) if k != me}
-            takes = {k: np.intersect1d(wanted[me], block).astype(int) for k, block in enumerate(of)}
+            me = self.post.me
+            result_blocks = self._divided[matrix.shape[0]]
+            source_blocks = self._divided[matrix.shape[1]]
+            needed = [np.unique(matrix[block.start : block.stop].indices) for block in result_blocks]  # by each owner
+            sends = {k: np.intersect1d(rows, source_blocks[me]).astype(int) for k, rows in enumerate(needed) if k != me}
+            takes = {k: np.intersect1d(needed[me], block).astype(int) for k, block in enumerate(source_blocks)}
             return Route(
                 {k: rows for k, rows in sends.items() if len(rows)},
                 {k: rows for k, rows in takes.items() if len(rows) or k == me},
@@ -141,7 +153,9 @@ class PeerFleet(ShardedFleet):
     ) -> tuple[Tensor, tuple[int, ...]]:  # fmt: skip
         """Return what ``multiply`` makes of the rows of each owner, as a vector, and who was left out. ``unused``:
         receivers that get an empty message; where it is given, such messages may also arrive."""
-        post, first, X = self.post, self.block_of(B).start, source.shape[1]
+        post = self.post
+        first = self.block_of(B).start
+        X = source.shape[1]
         sizes = {k: len(rows) * X * source.element_size() for k, rows in route.takes.items() if k != post.me}
 
         def compose() -> dict[int, bytes]:
@@ -152,13 +166,15 @@ class PeerFleet(ShardedFleet):
         def check_rows(k: int, data: bytes) -> Tensor:
             if len(data) != sizes[k]:
                 raise post.refuse_message(k, f"has {len(data):,} bytes instead of {sizes[k]:,}")
-            if not bool((rows_rX := unpack(data, source).view(-1, X)).isfinite().all()):
+            rows_rX = unpack(data, source).view(-1, X)
+            if not bool(rows_rX.isfinite().all()):
                 raise post.refuse_message(k, "has numbers that are not finite")
             return rows_rX
 
         def combine(received: dict[int, bytes]) -> bytes:
             rows = {k: check_rows(k, data) for k, data in received.items() if data or unused is None}
-            return pack(multiply(dict(sorted({**rows, post.me: source[route.takes[post.me] - first]}.items()))))
+            rows[post.me] = source[route.takes[post.me] - first]
+            return pack(multiply(dict(sorted(rows.items()))))
 
         entry = post.exchange(compose, list(sizes), max(sizes.values(), default=0), combine, may_skip)
         return unpack(entry.result, source), entry.left_out

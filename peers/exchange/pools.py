@@ -17,11 +17,13 @@ from typing import Any, TypeVar
 
 import numpy as np
 
-from decentralized.peers.exchange.masks import COUNTS, STATISTICS, FixedPoint
+from decentralized.peers.exchange.journal import NEW_RUN
+from decentralized.peers.exchange.masks import COUNTS, FINE_STATISTICS, STATISTICS, FixedPoint
 from decentralized.peers.exchange.post import Post
 from decentralized.utils.errors import UsageError, show_text
 from decentralized.utils.files import parse_json
 from decentralized.utils.stored.checked_json import Record
+from decentralized.utils.stored.formats import FORMAT, Rules
 
 R = TypeVar("R")
 LARGEST_RECORD = 1 << 23  # bytes
@@ -33,12 +35,18 @@ class Disagreement(UsageError):
 
 class Pool(ABC):
     """Bring together what the owners have. ``names``: of all; ``present``: those that take part; ``run``: names
-    the run, and so its masks, once the owners have greeted each other."""
+    the run, and so its masks, once the owners have greeted each other; ``rules``: of the team file's format."""
 
     names: tuple[str, ...]
     here: tuple[int, ...]
     present: tuple[int, ...]
+    rules: Rules
     run = ""
+
+    @property
+    def statistics(self) -> FixedPoint:
+        """Return the words for sums whose size is not known in advance."""
+        return FINE_STATISTICS if self.rules.has_fine_sums else STATISTICS
 
     @abstractmethod
     def enter(self, phase: int, step: int = 0) -> None:
@@ -49,8 +57,8 @@ class Pool(ABC):
         """Return the record of each owner, a dataclass that all may read."""
 
     @abstractmethod
-    def add(self, parts: Sequence[np.ndarray], form: FixedPoint = STATISTICS) -> np.ndarray:
-        """Return the sum [X] of the owners' vectors, in float64."""
+    def add(self, parts: Sequence[np.ndarray], form: FixedPoint | None = None) -> np.ndarray:
+        """Return the sum [X] of the owners' vectors, in float64. ``form``: of the words (default: statistics)."""
 
     @abstractmethod
     def add_for_each(self, parts: Sequence[np.ndarray], form: FixedPoint) -> np.ndarray:
@@ -79,7 +87,8 @@ class Pool(ABC):
 class LocalPool(Pool):
     """Pool what owners have that are all in this process."""
 
-    def __init__(self, names: Sequence[str]):
+    def __init__(self, names: Sequence[str], rules: int = FORMAT):
+        self.rules = Rules(rules)
         self.names = tuple(names)
         self.here = self.present = tuple(range(len(names)))
 
@@ -90,8 +99,9 @@ class LocalPool(Pool):
         """Return the records as they are."""
         return dict(enumerate(records))
 
-    def add(self, parts: Sequence[np.ndarray], form: FixedPoint = STATISTICS) -> np.ndarray:
+    def add(self, parts: Sequence[np.ndarray], form: FixedPoint | None = None) -> np.ndarray:
         """Add the vectors, rounded as for masks."""
+        form = form or self.statistics
         return form.decode(np.sum([form.encode(part, len(self.names)) for part in parts], axis=0))
 
     def add_for_each(self, parts: Sequence[np.ndarray], form: FixedPoint) -> np.ndarray:
@@ -103,9 +113,13 @@ class LinkedPool(Pool):
     """Pool what one owner has with the others, over its post. ``derive_secret(k, run)``: what it has in common with
     owner k alone."""
 
-    def __init__(self, post: Post, derive_secret: Callable[[int, str], bytes]):
-        self.post, self.derive_secret = post, derive_secret
-        self.names, self.here, self.present = post.names, (post.me,), tuple(sorted([post.me, *post.others]))
+    def __init__(self, post: Post, derive_secret: Callable[[int, str], bytes], rules: int = FORMAT):
+        self.post = post
+        self.derive_secret = derive_secret
+        self.rules = Rules(rules)
+        self.names = post.names
+        self.here = (post.me,)
+        self.present = tuple(sorted([post.me, *post.others]))
 
     def enter(self, phase: int, step: int = 0) -> None:
         """Name the next exchanges."""
@@ -132,9 +146,9 @@ class LinkedPool(Pool):
         entry = post.exchange(lambda: dict.fromkeys(post.others, own), post.others, LARGEST_RECORD, combine)
         return {int(k): read_record(int(k), text.encode()) for k, text in json.loads(entry.result).items()}
 
-    def add(self, parts: Sequence[np.ndarray], form: FixedPoint = STATISTICS) -> np.ndarray:
+    def add(self, parts: Sequence[np.ndarray], form: FixedPoint | None = None) -> np.ndarray:
         """Send the own vector to all, under one mask."""
-        return self._add_masked(parts[0][None], form, dict.fromkeys(self.present, 0))
+        return self._add_masked(parts[0][None], form or self.statistics, dict.fromkeys(self.present, 0))
 
     def add_for_each(self, parts: Sequence[np.ndarray], form: FixedPoint) -> np.ndarray:
         """Send each owner its row of the own matrix, under a mask for that row."""
@@ -142,30 +156,59 @@ class LinkedPool(Pool):
 
     def _add_masked(self, values_RX: np.ndarray, form: FixedPoint, row_of: Mapping[int, int]) -> np.ndarray:
         """Return the sum of the row that is for this owner. ``row_of``: the row for each owner."""
-        post, place, X = self.post, self.post.place, values_RX.shape[1]
-        masked: dict[int, bytes] = {}
-
-        def encode_values() -> bytes:
-            return form.pack(form.encode(values_RX.ravel(), len(self.names)))
+        post = self.post
+        has_check_word = self.rules.has_checked_teams
+        X = values_RX.shape[1]
+        message_bytes = form.width * (X + 1 if has_check_word else X)
+        masked_rows: dict[int, bytes] = {}
 
         def compose() -> dict[int, bytes]:
-            words_RX = form.unpack(post.journal.fix_contribution(place, encode_values)).reshape(values_RX.shape)
-            secrets = {k: self.derive_secret(k, self.run) for k in post.others}
+            words_RX = self._fix_words(values_RX, form)
             for row in set(row_of.values()):
-                words_X = words_RX[row]
-                for k, secret in secrets.items():
-                    mask_X = form.draw_mask(secret, f"{tuple(place)} {row}", X)
-                    words_X = words_X + mask_X if post.me < k else words_X - mask_X
-                masked[row] = form.pack(words_X)
-            return {k: masked[row_of[k]] for k in post.others}
+                masked_rows[row] = form.pack(self._mask_words(words_RX[row], form, row))
+            return {k: masked_rows[row_of[k]] for k in post.others}
 
         def combine(received: dict[int, bytes]) -> bytes:
-            total_X = form.unpack(masked[row_of[post.me]])
+            total_X = form.unpack(masked_rows[row_of[post.me]])
             for k, data in received.items():
-                if len(data) != X * form.width:
-                    raise post.refuse_message(k, f"has {len(data):,} bytes instead of {X * form.width:,}")
+                if len(data) != message_bytes:
+                    raise post.refuse_message(k, f"has {len(data):,} bytes instead of {message_bytes:,}")
                 total_X = total_X + form.unpack(data)
-            return zlib.compress(form.pack(total_X), int(form is COUNTS))  # histograms are nearly empty
+            if has_check_word and not form.is_intact(total_X, len(self.present)):
+                raise UsageError(
+                    "the masks of a sum do not cancel, so an owner's folder or key is damaged, or belongs to another "
+                    "run: start a new run with a new team file."
+                )
+            level = 1 if form is COUNTS else 0  # histograms are nearly empty
+            return zlib.compress(form.pack(total_X[:X]), level)
 
-        entry = post.exchange(compose, post.others, X * form.width, combine)
+        entry = post.exchange(compose, post.others, message_bytes, combine)
         return form.decode(form.unpack(zlib.decompress(entry.result)))
+
+    def _fix_words(self, values_RX: np.ndarray, form: FixedPoint) -> np.ndarray:
+        """Return this owner's words for the present sum, a row for each row of values. They are stored before they are
+        sent, and the stored words count after a restart."""
+        has_check_word = self.rules.has_checked_teams
+
+        def encode_values() -> bytes:
+            rows = [form.encode(values_X, len(self.names)) for values_X in values_RX]
+            if has_check_word:
+                rows = [form.append_check_word(words_X) for words_X in rows]
+            return b"".join(map(form.pack, rows))
+
+        data = self.post.journal.fix_contribution(self.post.place, encode_values)
+        R, X = values_RX.shape
+        words_a_row = X + 1 if has_check_word else X
+        if len(data) == R * words_a_row * form.width:
+            words_RX = form.unpack(data).reshape(R, words_a_row)
+            if not has_check_word or all(form.is_intact(words_X, owners=1) for words_X in words_RX):
+                return words_RX
+        raise UsageError(f"your stored part of a masked sum in {self.post.journal.folder} is damaged: {NEW_RUN}.")
+
+    def _mask_words(self, words_X: np.ndarray, form: FixedPoint, row: int) -> np.ndarray:
+        """Return words plus the masks that this owner shares with higher owners, minus those with lower owners."""
+        name = f"{tuple(self.post.place)} {row}"
+        for k in self.post.others:
+            mask_X = form.draw_mask(self.derive_secret(k, self.run), name, len(words_X))
+            words_X = words_X + mask_X if self.post.me < k else words_X - mask_X
+        return words_X

@@ -17,13 +17,19 @@ class Post:
     def __init__(
         self, names: Sequence[str], me: int, links: Links, journal: Journal, without: frozenset[int] = frozenset()
     ):
-        self.names, self.me, self.links, self.journal, self.without = tuple(names), me, links, journal, without
+        self.names = tuple(names)
+        self.me = me
+        self.links = links
+        self.journal = journal
+        self.without = without
         self.others = [k for k in range(len(names)) if k != me and k not in without]
         self.place = Place(AGREE, 0, 0)
 
     def enter(self, phase: int, step: int = 0) -> None:
         """Name the next exchanges. With fewer owners the end of a run is made anew, so it has later places."""
-        self.place = Place(phase + 2 * len(self.without) * (phase >= FINISH), step, 0)
+        if phase >= FINISH:
+            phase += 2 * len(self.without)
+        self.place = Place(phase, step, 0)
 
     def exchange(
         self,

@@ -14,46 +14,25 @@ from dataclasses import dataclass, field
 import torch
 from torch import Tensor
 
-import decentralized
 from decentralized.communication.graph_files import ROW_SUM_TOLERANCE
 from decentralized.data.core.batches import Batches
 from decentralized.data.dataset_loader import Dataset, take_fingerprint
 from decentralized.peers.agreement.common_samples import Agreement, Outline, agree_on_samples, measure_moments
-from decentralized.peers.agreement.own_samples import KINDS, OwnSamples
+from decentralized.peers.agreement.own_samples import OwnSamples
 from decentralized.peers.exchange.pools import Pool
+from decentralized.peers.learning import legacy
+from decentralized.peers.learning.team_checks import compare_networks, compare_settings
 from decentralized.training.core.data_split import DataSplit
 from decentralized.training.core.frozen_features import CONSTANT
 from decentralized.training.core.prepared_job import Job
-from decentralized.training.core.run_identity import list_changed_settings
 from decentralized.training.protocols import check_algorithm
 from decentralized.training.setup.build import build_on_split, make_topology
 from decentralized.training.setup.execution import make_optimizer
 from decentralized.utils.config import Config
 from decentralized.utils.config.conditions import drop_unused_options
 from decentralized.utils.config.defaults import choose_table_epochs
-from decentralized.utils.digest import digest_json
-from decentralized.utils.errors import UsageError, show_text
+from decentralized.utils.errors import UsageError
 from decentralized.workers.fleet import Fleet
-
-SAME_VERSION = "install the same version of the project"
-
-
-@dataclass(frozen=True)
-class Settings:
-    """Say what an owner takes the run for: its name, the kind of its data, and the flags with their defaults."""
-
-    run: str
-    version: str
-    kind: str
-    flags: dict[str, str]
-
-
-@dataclass(frozen=True)
-class Digests:
-    """Say what an owner has built: the meaning of the model, and the published weights that it starts from."""
-
-    meaning: str
-    published: str
 
 
 @dataclass(frozen=True)
@@ -88,33 +67,17 @@ def build_team_job(config: Config, own: Sequence[OwnSamples], pool: Pool, classe
         rows = sum(one.train for one in agreement.outlines.values())
         config = dataclasses.replace(config, epochs=choose_table_epochs(rows, len(pool.names), config.batch_size))
     shares = locate_shares(own, pool)
-    job = build_on_split(config, split_samples(config, agreement, shares, pool))
+    split = split_samples(config, agreement, shares, pool)
+    job = build_on_split(config, split, may_pad_rows=not pool.rules.has_portable_rows)
     job.train_ids = torch.cat([share.train_ids for share in shares])
     job.objective = "error" if job.dataset.task.one_class else "loss"
     check_algorithm(job)
-    data, published = job.dataset, (job.published or {}).get("digest", "")
-    meaning = digest_json([data.task.record(), dict(data.reading), job.blueprint, job.engine.layout.D])
-    found = pool.share([Digests(meaning[:12], published[:12])] * len(own))
-    if found[pool.here[0]].published != published[:12]:  # the record comes from the journal
-        raise UsageError(f"the weights of {config.model} have changed since the owners agreed: restore that revision.")
-    pool.require_equal({k: one.published for k, one in found.items()}, "the published weights", "download them again")
-    pool.require_equal({k: one.meaning for k, one in found.items()}, "the network", SAME_VERSION)
+    if pool.rules.has_checked_teams:
+        compare_networks(job, pool)
+    else:
+        legacy.compare_digests(job, pool)
     fields = {one.name: getattr(job, one.name) for one in dataclasses.fields(job)}
     return TeamJob(**fields, shares=shares, outlines=agreement.outlines)
-
-
-def compare_settings(config: Config, pool: Pool) -> None:
-    """Raise Disagreement unless all owners have the same version, kind of data and flags."""
-    flags = {name: str(value) for name, value in list_changed_settings(config).items()}
-    own = Settings(pool.run, decentralized.__version__, KINDS[config.dataset_name], flags)
-    found = pool.share([own] * len(pool.here))
-    runs = {k: one.run[:8] for k, one in found.items()}  # with other names masks would not cancel
-    pool.require_equal(runs, "the run, since one has begun in a new folder", "let all repeat their command")
-    pool.require_equal({k: one.version for k, one in found.items()}, "the version", SAME_VERSION)
-    pool.require_equal({k: one.kind for k, one in found.items()}, "the kind of data", "check --dataset_path")
-    for name in sorted({name for one in found.values() for name in one.flags}):
-        values = {k: one.flags.get(name, "the default") for k, one in found.items()}
-        pool.require_equal(values, f"--{show_text(name)}", SAME_VERSION)
 
 
 def locate_shares(own: Sequence[OwnSamples], pool: Pool) -> list[Share]:

@@ -1,23 +1,25 @@
 """The end of a team's run: the common model, its figures, and who was left out on the way.
 
-Legend: D floats of a row, k test samples of an owner.
+Legend: D floats of a row, H owners here, m test samples here, k test samples of an owner.
 """
 
 from __future__ import annotations
 
 import warnings
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 import numpy as np
 from torch import Tensor
 
+from decentralized.peers.exchange.peer_fleet import PeerFleet
 from decentralized.peers.exchange.pools import Pool
 from decentralized.peers.exchange.post import FINISH
-from decentralized.peers.learning.team_job import TeamJob
+from decentralized.peers.learning.team_job import Share, TeamJob
 from decentralized.training.measuring.owner_figures import compute_answers
 from decentralized.training.protocols import load_protocol
 from decentralized.utils.stored.checked_json import Ids
+from decentralized.utils.wording import count_noun
 from decentralized.workers.fleet import Fleet
 
 SHOWN_RANGES = 6
@@ -29,6 +31,13 @@ class Absences:
     stretch, counted from 1."""
 
     stretches: dict[str, Ids]
+
+
+@dataclass(frozen=True)
+class ModelFile:
+    """Give the digest of an owner's model file."""
+
+    digest: str
 
 
 @dataclass(frozen=True)
@@ -45,20 +54,44 @@ class Ending:
 def finish_run(job: TeamJob, fleet: Fleet, pool: Pool) -> Ending:
     """Average the final rows, and measure that model. Owners that never communicate keep their own."""
     pool.enter(FINISH)
-    protocol, task = load_protocol(job.config), job.dataset.task
-    models_HD = protocol.model(fleet) if protocol.has_consensus(job) else fleet.rows_RD
-    answers = [compute_answers(job, fleet, model_1D)[0] for model_1D in models_HD.split(1)]
-    own_values, terms, power = [], [], 2 if task.metric.name == "rmse" else 1
-    for h, share in enumerate(job.shares):
-        ids_k = np.array(share.test_ids)
-        with warnings.catch_warnings(action="ignore"):  # of means over no known values
-            value = task.score(answers[h % len(answers)].predicted_m[ids_k], job.dataset.test_targets_m[ids_k].numpy())
-        own_values.append(value)
-        terms.append(len(ids_k) * np.array([value**power, 1.0]) if np.isfinite(value) else np.zeros(2))
+    protocol = load_protocol(job.config)
+    has_consensus = protocol.has_consensus(job)
+    models_HD = protocol.model(fleet) if has_consensus else fleet.rows_RD
+    predictions = [compute_answers(job, fleet, model_1D)[0].predicted_m for model_1D in models_HD.split(1)]
+    if has_consensus:
+        predictions = predictions * len(job.shares)
+    own_values = [score_share(job, *pair) for pair in zip(job.shares, predictions, strict=True)]
+    team_value = average_values(job, own_values, pool)
+
+    left_out = fleet.left_out if isinstance(fleet, PeerFleet) else {}
+    own_absences = Absences({pool.names[k]: find_stretches(rounds) for k, rounds in left_out.items()})
+    absences = describe_absences(pool.share([own_absences] * len(job.shares)), pool)
+    return Ending(models_HD[:1], own_values, team_value, absences)
+
+
+def score_share(job: TeamJob, share: Share, predicted_m: np.ndarray) -> float:
+    """Return the first metric on the test samples of one owner."""
+    ids_k = np.array(share.test_ids, dtype=np.int64)
+    with warnings.catch_warnings(action="ignore"):  # of means over no known values
+        return job.dataset.task.score(predicted_m[ids_k], job.dataset.test_targets_m[ids_k].numpy())
+
+
+def average_values(job: TeamJob, own_values: list[float], pool: Pool) -> float:
+    """Return the mean of all owners' first metric, weighted by their test samples. An RMSE is averaged as a square."""
+    power = 2 if job.dataset.task.metric.name == "rmse" else 1
+    terms = []
+    for share, value in zip(job.shares, own_values, strict=True):
+        terms.append(len(share.test_ids) * np.array([value**power, 1.0]) if np.isfinite(value) else np.zeros(2))
     total, count = pool.add(terms)
-    left_out = {pool.names[k]: find_stretches(rounds) for k, rounds in getattr(fleet, "left_out", {}).items()}
-    absences = describe_absences(pool.share([Absences(left_out)] * len(job.shares)), pool)
-    return Ending(models_HD[:1], own_values, float(total / count) ** (1 / power) if count else np.nan, absences)
+    return float(total / count) ** (1 / power) if count else np.nan
+
+
+def compare_model_files(digest: str, pool: Pool) -> list[str] | None:
+    """Return the owners whose model file has another digest than this owner's; None in a team that does not compare."""
+    if not pool.rules.has_checked_teams:
+        return None
+    files = pool.share([ModelFile(digest)])
+    return [pool.names[k] for k, file in files.items() if file.digest != digest and k not in pool.here]
 
 
 def find_stretches(rounds: Iterable[int]) -> list[int]:
@@ -72,14 +105,24 @@ def find_stretches(rounds: Iterable[int]) -> list[int]:
     return ends
 
 
-def describe_absences(found: dict[int, Absences], pool: Pool) -> list[str]:
+def describe_absences(absences: dict[int, Absences], pool: Pool) -> list[str]:
     """Return who has finished without whom, and who has left out whom in which rounds."""
+    lines = []
     gone = [k for k in range(len(pool.names)) if k not in pool.present]
-    lines = [f"the run was finished without {pool.name_owners(gone)}"] * bool(gone)
-    for k, own in found.items():
-        for name in (name for name in pool.names if own.stretches.get(name)):
-            pairs = list(zip(own.stretches[name][::2], own.stretches[name][1::2], strict=False))
-            shown = ", ".join(f"{first:,}" + f" to {last:,}" * (last > first) for first, last in pairs[:SHOWN_RANGES])
-            count, more = sum(last - first + 1 for first, last in pairs), ", ..." * (len(pairs) > SHOWN_RANGES)
-            lines.append(f"{pool.names[k]} left out {name} in {count:,} round{'s' * (count > 1)} ({shown}{more})")
+    if gone:
+        lines.append(f"the run was finished without {pool.name_owners(gone)}")
+    for k, record in absences.items():
+        for name in pool.names:
+            if ends := record.stretches.get(name):
+                lines.append(f"{pool.names[k]} left out {name} in {describe_stretches(ends)}")
     return lines
+
+
+def describe_stretches(ends: Sequence[int]) -> str:
+    """Return the number of rounds and the first stretches, as in '4 rounds (1 to 3, 6)'."""
+    stretches = list(zip(ends[::2], ends[1::2], strict=False))
+    shown = [f"{first:,} to {last:,}" if last > first else f"{first:,}" for first, last in stretches[:SHOWN_RANGES]]
+    if len(stretches) > SHOWN_RANGES:
+        shown.append("...")
+    count = sum(last - first + 1 for first, last in stretches)
+    return f"{count_noun(count, 'round')} ({', '.join(shown)})"

@@ -10,6 +10,7 @@ Legend: N owners, H owners here, n samples here, D floats of a row, T local step
 from __future__ import annotations
 
 import dataclasses
+import math
 from bisect import bisect_right
 from collections.abc import Iterator
 from functools import partial
@@ -36,6 +37,8 @@ from decentralized.utils.process.progress import Progress, bar, ignored
 from decentralized.utils.stored.tensor_files import Unfinished
 from decentralized.workers.derivatives import Derivatives
 from decentralized.workers.fleet import Fleet
+
+WHOLE_BITS = 24  # of a scaled gradient: the words have 31 before the point, and 64 owners take 6 of them
 
 
 class JournalRun(RecordedRun):
@@ -69,10 +72,15 @@ class OwnTrajectory:
         """Return the plan of local step t, in which the owner is worker 0."""
         step = self.run.step(t)
         return dataclasses.replace(
-            step, active=None if step.active is None else (0,) * (self.me in step.active),
-            reset=(0,) * (self.me in step.reset),
+            step,
+            active=None if step.active is None else self._select_own(step.active),
+            reset=self._select_own(step.reset),
             multiply_back=partial(self.run.fleet.multiply_back, self.run.find_round(t)),
-        )  # fmt: skip
+        )
+
+    def _select_own(self, workers: tuple[int, ...]) -> tuple[int, ...]:
+        """Return worker 0 if this owner is among the workers, and else no worker."""
+        return (0,) if self.me in workers else ()
 
     def backwards(
         self, first: int = 0, progress: Progress = ignored, stop: int | None = None
@@ -119,15 +127,27 @@ def score_own_samples(
 
 def differentiate_objective(job: TeamJob, fleet: Fleet, pool: Pool) -> tuple[float, Tensor]:
     """Return F, and its gradient [H, D] with respect to the final rows of the owners here."""
-    rows_ND, derivatives, present = fleet.all_rows(), Derivatives(fleet), list(pool.present)
-    values, gradients = [], []
+    rows_ND = fleet.all_rows()
+    derivatives = Derivatives(fleet)
+    present = list(pool.present)
+    values = []
+    gradients = []
     for share in job.shares:
         value_N, gradient_ND = derivatives.validation_gradient(rows_ND, job.judges, share.val_ids)
         values.append(np.array([len(share.val_ids) * value_N[present].double().sum().item()]))
         gradients.append(len(share.val_ids) * gradient_ND.double().cpu().numpy())
     terms = len(present) * sum(job.outlines[k].val for k in present)
-    gradient_HD = torch.from_numpy(pool.add_for_each(gradients, TENSORS) / terms)
-    return float(pool.add(values)[0]) / terms, gradient_HD.to(rows_ND)
+    scale = choose_scale(gradients, pool) if pool.rules.has_fine_sums else 1.0
+    total_HD = pool.add_for_each([scale * gradient for gradient in gradients], TENSORS) / scale
+    return float(pool.add(values)[0]) / terms, torch.from_numpy(total_HD / terms).to(rows_ND)
+
+
+def choose_scale(gradients: list[np.ndarray], pool: Pool) -> float:
+    """Return a power of two by which the owners' gradients fill the words of a masked sum. Where a model is sure of all
+    validation samples, its gradient would otherwise be rounded to zero."""
+    squared_norm = float(pool.add([np.array([np.square(gradient).sum()]) for gradient in gradients])[0])
+    _, exponent = math.frexp(math.sqrt(squared_norm))  # no number of any owner reaches 2 ** exponent
+    return math.ldexp(1.0, WHOLE_BITS - exponent)
 
 
 def open_trajectory(job: TeamJob, fleet: Fleet, stage: Path | None) -> Trajectory:

@@ -79,9 +79,14 @@ def build(config: Config, execution: Execution | None = None, kept_ids: Tensor |
 
 
 def build_on_split(
-    config: Config, split: DataSplit, execution: Execution | None = None, kept_ids: Tensor | None = None
+    config: Config,
+    split: DataSplit,
+    execution: Execution | None = None,
+    kept_ids: Tensor | None = None,
+    may_pad_rows: bool = True,
 ) -> Job:
-    """Build a run as :func:`build` does, of data that are read and split already."""
+    """Build a run as :func:`build` does, of data that are read and split already. Without ``may_pad_rows`` the rows are
+    the same on every device, so that they can be sent as they lie in memory."""
     rules, scaling = config.rules_in_force, None
     if (start := find_start(config)) is not None:
         adapted, *scaling = adapt_data(config, split.dataset, start)
@@ -149,7 +154,7 @@ def build_on_split(
     check_batch_norm(config, models[0], samples.shape, batches)
 
     execution = execution or choose_new_execution(config, models[0], samples, batches)
-    engine, device = make_engine(config, models[0], execution), find_device(execution.device)
+    engine, device = make_engine(config, models[0], execution, may_pad_rows), find_device(execution.device)
     samples, test_samples = (
         dataclasses.replace(part, channels_last=execution.channels_last).to(device) for part in (samples, test_samples)
     )

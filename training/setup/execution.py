@@ -112,11 +112,11 @@ def choose_batch_parts(
     return config.batch_parts
 
 
-def make_engine(config: Config, model: nn.Module, execution: Execution) -> Engine:
+def make_engine(config: Config, model: nn.Module, execution: Execution, may_pad_rows: bool = True) -> Engine:
     """Return what executes the steps of a run."""
     engine = Engine.on(
         find_device(execution.device), model, execution.engine, execution.threads, execution.channels_last,
-        autocast_of(config), execution.batch_parts,
+        autocast_of(config), execution.batch_parts, may_pad_rows,
     )  # fmt: skip
     if engine.batched or config.dp_noise is not None:  # fused attention cannot be batched
         undo_at_end(partial(torch.backends.cuda.enable_flash_sdp, torch.backends.cuda.flash_sdp_enabled()))

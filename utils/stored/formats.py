@@ -179,6 +179,12 @@ class Rules(int):
     has_small_owners = Since(9)
     # with --group_column an owner names a category that five groups have; before, five rows sufficed
     has_categories_of_groups = Since(9)
+    # the rows of real owners are the same on every device; before, a GPU padded them
+    has_portable_rows = Since(9)
+    # owners compare defaults, the answers of their networks, their model files and a check word in every masked sum
+    has_checked_teams = Since(9)
+    # masked sums keep tiny statistics and gradients; before, these were rounded to zero
+    has_fine_sums = Since(9)
 
 
 def record_rules(rules: int) -> dict[str, int]:

@@ -105,10 +105,11 @@ class Engine:
         channels_last: bool,
         autocast: torch.dtype | None = None,
         parts: int = 1,
+        may_pad_rows: bool = True,
     ) -> Engine:
         """The engine of that name as it suits a device."""
         on_gpu = devices.is_accelerator(device)
-        layout = RowLayout(model, channels_last, GPU_ALIGNMENT) if on_gpu else RowLayout(model, channels_last)
+        layout = RowLayout(model, channels_last, GPU_ALIGNMENT if on_gpu and may_pad_rows else 1)
         return cls(model, layout, name, threads, autocast, GPU_VMAP_CHUNK if on_gpu else VMAP_CHUNK, parts)
 
     @property
