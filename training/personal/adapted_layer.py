@@ -39,7 +39,10 @@ class Prior(NamedTuple):
     weight: float
 
 
-PRIORS = [Prior(*sizes) for sizes in itertools.product([0.3, 3.0], [0.3], [0.0, 0.25, 0.5, 1.0, 2.0, 4.0])]
+WEIGHT_DEVIATIONS = (0.0, 0.25, 0.5, 1.0, 2.0, 4.0)
+CLASS_PRIORS = [Prior(*sizes) for sizes in itertools.product([0.3, 3.0], [0.3], WEIGHT_DEVIATIONS)]
+# With the wide factor an owner can cancel common outputs that vary much more than its own targets.
+REGRESSION_PRIORS = [Prior(*sizes) for sizes in itertools.product([0.3, 3.0], [0.3, 3.0], WEIGHT_DEVIATIONS)]
 
 
 @dataclass(frozen=True)
@@ -122,7 +125,7 @@ def fit_residuals(design_nK: Tensor, residuals_n: Tensor) -> Tensor:
     gram_KK = design_nK.T @ design_nK
     products_K = design_nK.T @ residuals_n
     fits = []
-    for prior in PRIORS:
+    for prior in REGRESSION_PRIORS:
         scale_K = design_nK.new_tensor([prior.offset, prior.factor] + [prior.weight] * (K - 2))
         root_KK = factorize_posterior(gram_KK, scale_K)
         coefficients_K = scale_K * torch.cholesky_solve((scale_K * products_K)[:, None], root_KK)[:, 0]
@@ -222,11 +225,11 @@ def fit_classes(logits_nC: Tensor, main_nd: Tensor, classes_n: Tensor, weights_n
     order_C = classes_n.bincount(minlength=C).argsort(descending=True, stable=True)
     rank_C = order_C.argsort().clamp(max=MOST_CLASSES)  # 0 for the owner's commonest class
     logits_nC = logits_nC[:, order_C]
-    priors = PRIORS
+    priors = CLASS_PRIORS
     if C > MOST_CLASSES + 1:
         # The rarest classes are fitted as one. That is exact for a shared offset, but not for a factor.
         logits_nC = torch.column_stack([logits_nC[:, :MOST_CLASSES], logits_nC[:, MOST_CLASSES:].logsumexp(1)])
-        priors = [prior._replace(factor=0.0) for prior in PRIORS]
+        priors = [prior._replace(factor=0.0) for prior in priors]
 
     likelihood = ClassLikelihood(logits_nC, main_nd, rank_C[classes_n], weights_n)
     fits = []

@@ -43,6 +43,13 @@ def test_regression_layer_finds_the_owners_weights_and_skips_unknown_targets():
     assert (adapted.apply(hidden_nH) - true.apply(hidden_nH)).square().mean() < 0.02
 
 
+def test_regression_layer_cancels_common_outputs_that_say_nothing_of_the_owner():
+    hidden_nH = draw(120, 60)
+    common = Layer(draw(1, 60, seed=1) / 8, torch.zeros(1))
+    adapted = adapt_layer(common, hidden_nH, 2 + 0.05 * draw(120, 1, seed=2), torch.ones(120))
+    assert (adapted.apply(draw(200, 60, seed=3)) - 2).square().mean() < 0.03**2
+
+
 def test_class_layer_learns_the_owners_mix_unless_weights_balance_it():
     common = Layer(torch.zeros(3, 4), torch.zeros(3))
     hidden_nH = draw(200, 4)
