@@ -111,15 +111,20 @@ def score_by_cascade(trajectory: Trajectory, options: Options, progress: Progres
     return scores_n
 
 
-def warn_of_chaos(norm: float, loss: float) -> None:
-    """Warn where scores of this norm predict changes that the loss cannot have."""
+def warn_of_chaos(norm: float, loss: float, has_steps: bool = True) -> None:
+    """Warn where scores of this norm predict changes that the loss cannot have. ``has_steps``: the model was trained in
+    steps, and not solved for."""
+    advice = (
+        "Use a smaller --lr, fewer --epochs, or a smooth network: --model resnet9_smooth, cnn_smooth_stem, mlp_smooth "
+        "or gpt_smooth"
+    )
+    if not has_steps:
+        advice = "The regression depends strongly on single samples: use more training and validation samples"
     change = (REMOVED * (1 - REMOVED)) ** 0.5 * norm  # the standard deviation
     if loss > 0 and not change <= loss:
         warnings.warn(
             f"cascade scores are unreliable for this run: they predict a loss change of {change:.2g} for removing "
-            f"{100 * REMOVED:.0f} % of the samples, at a loss of {loss:.2g}. Use a smaller --lr, fewer --epochs, or a "
-            "smooth network: --model resnet9_smooth, cnn_smooth_stem, mlp_smooth or gpt_smooth "
-            "(docs/manual/influence.md)",
+            f"{100 * REMOVED:.0f} % of the samples, at a loss of {loss:.2g}. {advice} (docs/manual/influence.md)",
             stacklevel=2,
         )
 

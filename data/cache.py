@@ -21,7 +21,7 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.process.notes import Note, NoteKind, get_fact, get_kind
 from decentralized.utils.stored.tensor_files import PRIVATE, read_tensor_file, write_tensor_file
 
-CACHE_VERSION = "14"  # raise it when a reader gives other samples or another order, or the cache holds something else
+CACHE_VERSION = "15"  # raise it when a reader gives other samples or another order, or the cache holds something else
 TENSORS = ("inputs_n", "targets_n", "test_inputs_m", "test_targets_m")
 
 
@@ -84,6 +84,7 @@ def read_cache(file: Path, files: str) -> tuple[Arrays, dict[str, Any]] | None:
             description=tuple(map(tuple, notes["description"])),
             digest_n=tensors.get("digest_n"),
             copies=copies,
+            wordings=json.loads(tensors["wordings"].numpy().tobytes()) if "wordings" in tensors else {},
         )
         return arrays, notes["fingerprint"]
     except (OSError, ValueError, KeyError, TypeError) as error:
@@ -118,6 +119,8 @@ def write_cache(file: Path, arrays: Arrays, fingerprint: dict[str, Any], files: 
     tensors = {key: getattr(arrays, key) for key in TENSORS}
     further = {"order_n": arrays.order_n, "val_n": arrays.val_n, "group_n": arrays.group_n}
     further["digest_n"] = arrays.digest_n
+    if arrays.wordings:  # too long for the metadata
+        further["wordings"] = torch.frombuffer(bytearray(json.dumps(arrays.wordings).encode()), dtype=torch.uint8)
     if arrays.copies is not None:
         further |= {f"copies.{name}": groups.clone() for name, groups in vars(arrays.copies).items()}
     if owners is not None:

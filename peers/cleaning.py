@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import shutil
+from dataclasses import dataclass
 from pathlib import Path
 
 from decentralized.peers.links.mailboxes import Mailboxes
@@ -14,6 +15,13 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.checked_json import Record, read_json
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.wording import format_bytes
+
+
+@dataclass(frozen=True)
+class Scoring:
+    """Hold the part of a team's summary that says whether scores can be computed."""
+
+    is_scored: bool
 
 
 def clean_folder(team: Team, owner: str, folder: Path, is_forced: bool) -> list[str]:
@@ -62,7 +70,7 @@ def list_waiting_owners(team: Team, state: OwnerState, folder: Path) -> list[str
 def can_be_scored(run: RunFolder) -> bool:
     """Return whether the team file and the algorithm of a finished training allow scores."""
     path = run.stage1.summary_path
-    return bool(Record(path, read_json(path)).get("team", dict[str, object]).get("is_scored"))
+    return Record(path, read_json(path)).get("team", Scoring).is_scored
 
 
 def delete_folder(folder: Path) -> int:

@@ -104,6 +104,8 @@ class Arrays:
     # int64: what validation samples are drawn by, a digest of each train sample or of its group. None: by their place.
     digest_n: Tensor | None = None
     copies: Copies | None = None  # kept by load_dataset; ask data.duplicates.find_copies
+    # Texts as they were written, by data.readers.tokens.identify_tokens, where a tokenizer may have changed them.
+    wordings: Mapping[str, str] = field(default_factory=dict)
 
     @property
     def pictures(self) -> bool:

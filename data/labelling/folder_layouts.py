@@ -253,7 +253,7 @@ def _say_drawn(found: Found, kind: Kind) -> str:
         f"there is no test set: {count:,} of {len(found.samples):,} {kind.many} are drawn at random, the same in "
         "every run"
     )
-    return Note(f"{fact}; use folders train/ and test/ to choose them", fact=fact)
+    return Note(f"{fact}; {kind.test_advice}", fact=fact)
 
 
 def _say_untested(found: Found, kind: Kind) -> list[str]:

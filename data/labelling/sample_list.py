@@ -42,6 +42,7 @@ class Kind:
     advice: str
     convert: str
     digest: Callable[[list[str]], np.ndarray] | None = None  # of the content of files, to draw them by
+    test_advice: str = "use folders train/ and test/ to choose them"
 
     def read(self, files: list[str], options: ReadOptions) -> Decoded:
         """Decode files, of which some may be damaged. Raises UsageError where that is half of them or more: then

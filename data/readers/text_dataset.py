@@ -21,8 +21,8 @@ from decentralized.data.labelling.label_targets import encode_labels
 from decentralized.data.labelling.sample_list import Found
 from decentralized.data.readers.file_digests import digest_wording
 from decentralized.data.readers.text_files import TABLES, Text, read_texts, rows_of_text
-from decentralized.data.readers.tokens import BYTES, LEARNED, Tokenizer
-from decentralized.data.tables.table_files import suffix_of, text_of
+from decentralized.data.readers.tokens import BYTES, LEARNED, Tokenizer, identify_tokens
+from decentralized.data.tables.table_files import one_line, suffix_of, text_of
 from decentralized.data.tasks.language import NOTHING, Language
 from decentralized.data.tasks.regression import Regression
 from decentralized.data.tasks.task import Task
@@ -30,6 +30,7 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.process.machine import memory
 from decentralized.utils.stored.formats import Rules, recall_rules, record_rules
 
+KEPT_LETTERS = 1000  # of a text's wording; more than any report shows
 TEST_SHARE = 0.2  # of each owner's text, where nothing says what is for testing
 
 
@@ -64,6 +65,8 @@ def make_samples(found: Found, options: ReadOptions, where: str) -> Arrays:
         arrays = _language(texts, tokenizer, options)
     else:
         arrays = _classes(texts, tokenizer, options, found.target)
+    if not options.language and rules not in (BYTES, LEARNED):
+        arrays = replace(arrays, wordings=_list_wordings(arrays, texts, tokenizer))
     if options.rules.has_draw_by_content:
         arrays = replace(arrays, digest_n=torch.from_numpy(_digest_training_texts(arrays, texts, tokenizer)))
     reading: dict[str, str | int] = {"kind": "text", "tokenizer": tokenizer.rules}
@@ -73,6 +76,20 @@ def make_samples(found: Found, options: ReadOptions, where: str) -> Arrays:
         arrays, skipped=tuple(skipped), notes=(*found.notes, *notes, *arrays.notes), vocabulary=tokenizer.size,
         reading=reading,
     )  # fmt: skip
+
+
+def _list_wordings(arrays: Arrays, texts: Sequence[Text], tokenizer: Tokenizer) -> dict[str, str]:
+    """Return the beginning of each text as it was written. Tokens that stand for several wordings get none."""
+    in_order = sorted(texts, key=lambda one: one.part == "test")
+    tokens = [*arrays.inputs_n.numpy(), *arrays.test_inputs_m.numpy()]
+    wordings: dict[str, str] = {}
+    ambiguous = set()
+    for sample, tokens_T in zip(in_order, tokens, strict=True):
+        name = identify_tokens(tokens_T, tokenizer.size - 1)
+        wording = one_line(sample.text[:KEPT_LETTERS])
+        if wordings.setdefault(name, wording) != wording:
+            ambiguous.add(name)
+    return {name: wording for name, wording in wordings.items() if name not in ambiguous}
 
 
 def _digest_training_texts(arrays: Arrays, texts: Sequence[Text], tokenizer: Tokenizer) -> np.ndarray:

@@ -73,7 +73,7 @@ FILES = Kind(
     "put them into train/<class>/ and test/<class>/, or into a table with the columns text and label",
     "save them as text",
 )  # fmt: skip
-ROWS = replace(FILES, one="text", many="texts")
+ROWS = replace(FILES, one="text", many="texts", test_advice="to choose them, add a column split with train or test")
 
 
 @dataclass(frozen=True)

@@ -5,6 +5,7 @@ Legend: T tokens of a text.
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from functools import cached_property
@@ -114,3 +115,8 @@ def _library() -> Any:
     except ImportError as error:
         raise UsageError(f"--tokenizer: all choices except bytes need a package: {advise_extra('text')}.") from error
     return tokenizers
+
+
+def identify_tokens(tokens_T: np.ndarray, filler: int) -> str:
+    """Return a short name for the tokens of a text, which is the same however far they are filled up."""
+    return hashlib.blake2b(tokens_T[tokens_T != filler].astype("<i4").tobytes(), digest_size=8).hexdigest()

@@ -121,7 +121,7 @@ def score_own_samples(
     if not bool(scores_n.isfinite().all()):
         raise UsageError("the scores are not finite: make a team file with a lower --lr.")
     squares = [scores_n[share.train_ids].square().sum()[None].clamp(max=1e40).numpy() for share in job.shares]
-    warn_of_chaos(float(pool.add(squares)[0]) ** 0.5, value)
+    warn_of_chaos(float(pool.add(squares)[0]) ** 0.5, value, has_steps)
     return scores_n
 
 

@@ -12,7 +12,7 @@ import numpy as np
 
 from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.utils.registry import INFLUENCE
-from decentralized.utils.stored.checked_json import damaged
+from decentralized.utils.stored.checked_json import damaged, read_json
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import PathLike, read_labels, read_partition, read_sources
 from decentralized.utils.stored.score_files import is_outdated, read_scores, strip_digest
@@ -131,6 +131,8 @@ def owners_of(stage: Path, workers: int) -> list[str]:
         return [str(k) for k in range(workers)]
     if len(names) < workers:
         raise damaged(RunFolder(stage).config_path, f"it names {len(names)} owners of {workers} workers")
+    if "team" in read_json(RunFolder(stage).config_path):  # real owners know each other by their names alone
+        return list(names)
     return [f"{k} {name}" for k, name in enumerate(names)]
 
 
