@@ -112,7 +112,10 @@ def same_tensors(a: Path, b: Path) -> bool:
 
 @contextlib.contextmanager
 def says(*patterns: str):
-    """Check that commands and ``dl.train`` print a warning for each of these patterns within the block."""
-    with contextlib.redirect_stderr(io.StringIO()) as said, warnings.catch_warnings(action="always"):
+    """Check that the block warns with each of these patterns: a command prints its warnings, and ``dl.train`` passes
+    them on."""
+    said = io.StringIO()
+    with contextlib.redirect_stderr(said), warnings.catch_warnings(action="always", record=True) as seen:
         yield
+    said.writelines(f"warning: {warning.message}\n" for warning in seen)
     assert all(re.search(f"warning: .*{pattern}", said.getvalue()) for pattern in patterns), said.getvalue()
