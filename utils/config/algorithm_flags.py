@@ -104,7 +104,8 @@ class ProtocolFlags:
         "(default: reset)", when=(KEEPS, MOMENTUM),
     )
     finetune: int = flag(
-        0, help="epochs of fine-tuning of the final model by each worker on its own samples", check=NOT_NEGATIVE,
+        0, help="epochs of fine-tuning of the final model by each worker on its own samples, only as a measurement "
+        "(--personal gives each worker a model)", check=NOT_NEGATIVE,
     )
     finetune_head: bool = flag(False, help="--finetune: train only the last layer", when=FINETUNED)
 
