@@ -40,7 +40,7 @@ REFUSED = {  # flags of main.py, and why a team cannot have them
     **dict.fromkeys(("dp_noise", "dp_clip", "dp_delta"), "all owners could compute its noise from the seed"),
     **dict.fromkeys(("patience", "min_delta", "on_bad_worker", "policy"), TOGETHER),
     **dict.fromkeys(("aggregation", "byzantine"), "owners are trusted to follow the protocol"),
-    **dict.fromkeys(("finetune", "finetune_head"), "each owner can train the common model on by itself (--weights)"),
+    **dict.fromkeys(("finetune", "finetune_head"), "each owner gets a personal model instead, without a flag"),
     **dict.fromkeys(
         "num_workers partition dirichlet nonIID node_datasize alpha min_shard self_balancing sizes shards_per_worker "
         "max_train drop_samples keep_samples new_labels flip_labels worker_flips bad_data".split(),
