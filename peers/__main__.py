@@ -7,6 +7,7 @@
     python -m peers train team.json --dataset_path DATA         each owner, in any order; again after a crash
     python -m peers score team.json                             each owner: the scores of its own samples
     python -m peers clean team.json                             each owner, at the end: delete what the others sent
+    python -m peers next team.json oslo.card                    one owner: the next run, with more data or owners
     python -m peers simulate team.json bonn=A graz=B            the same run in one process, if you have all data
     python -m peers demo                                        all of this, with three owners on this machine
 
@@ -26,7 +27,7 @@ from decentralized.utils.process.command import command, leave
 TEAM = "team.json"
 OF_FOLDER = ("results_dir", "run_name")  # flags of main.py
 OF_SIMULATION = (*OF_FOLDER, "device", "threads", "deterministic", "quiet")
-OF_OWNER = ("dataset_path", *OF_SIMULATION, "checkpoint_every", "plots", "compare_alone", "log")
+OF_OWNER = ("dataset_path", "corrections", *OF_SIMULATION, "checkpoint_every", "plots", "compare_alone", "log")
 OF_TEAM = (  # those that --help shows
     "model pretrained weights trainable protocol mode local_steps epochs batch_size lr optimizer class_weights seed "
     "val_fraction image_size label_column label_kind ignore_columns category_columns missing_values text_column "
@@ -78,6 +79,13 @@ def make_parser() -> argparse.ArgumentParser:
     )  # fmt: skip
     team.add_argument("--no_scores", action="store_true", help="keep little on the disk; samples cannot be scored")
     add_main_flags(team, None, OF_TEAM)
+
+    again = add_command("next", "write the team's file for another run", "; flags of main.py replace the old ones")
+    again.add_argument("team", type=Path, metavar="TEAM", help="the file of the previous run")
+    again.add_argument("cards", nargs="*", type=Path, metavar="CARD", help="of new owners, or new cards of old ones")
+    again.add_argument("--without", nargs="+", default=[], metavar="OWNER", help="owners that leave")
+    again.add_argument("--out", type=Path, metavar="FILE", help="the file to write (default: team-2.json, and so on)")
+    add_main_flags(again, None, OF_TEAM)
 
     for name, what in (
         ("check", "say what is read and what will be sent, and agree with the others; train nothing"),

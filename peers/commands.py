@@ -16,7 +16,7 @@ from decentralized.peers.cleaning import clean_folder
 from decentralized.peers.links.owner_keys import Key, make_key, read_card, read_key
 from decentralized.peers.owner_folder import OTHER_USERS
 from decentralized.peers.owner_state import find_owner_of
-from decentralized.peers.team_file import Team, describe_team, list_files, make_team, read_team
+from decentralized.peers.team_file import Team, describe_team, list_files, make_next_team, make_team, read_team
 from decentralized.utils.config import Config
 from decentralized.utils.config.fields import check_run_name
 from decentralized.utils.errors import UsageError, show_text
@@ -48,20 +48,51 @@ def write_key(asked: Namespace) -> None:
 
 def write_team(asked: Namespace) -> None:
     """Make the team's file."""
+    given = select_team_flags(asked)
+    check_new_file(asked.out)
+    cards = [read_card(find_card(path)) for path in asked.cards]
+    say_new_team(make_team(asked.out, cards, given, asked.classes, asked.skip_after, not asked.no_scores))
+
+
+def write_next_team(asked: Namespace) -> None:
+    """Make the team's file for the run that follows an earlier one."""
+    old = read_team(asked.team)
+    path = asked.out or name_next_file(asked.team)
+    check_new_file(path)
+    cards = [read_card(find_card(card_path)) for card_path in asked.cards]
+    say_new_team(make_next_team(path, old, cards, asked.without, select_team_flags(asked)))
+    print("each owner then trains with it, on its old and new data together, in the folder where it trained before")
+
+
+def name_next_file(path: Path) -> Path:
+    """Return team-2.json for team.json, and team-3.json for team-2.json."""
+    stem, _, number = path.stem.rpartition("-")
+    return path.with_stem(f"{stem}-{int(number) + 1}" if stem and number.isdecimal() else f"{path.stem}-2")
+
+
+def select_team_flags(asked: Namespace) -> dict[str, Any]:
+    """Return the flags of main.py for a team's file, and allow the code that they name."""
     given = select_main_flags(asked)
     if "dataset_name" in given:
         given["dataset_name"] = spell_dataset(given["dataset_name"])
     for value in filter(is_own, given.values()):
         allow(value)
-    if asked.out.exists():
-        raise UsageError(f"{asked.out} exists, and its run cannot continue without it: choose --out, or delete it.")
-    cards = [read_card(find_card(path)) for path in asked.cards]
-    team = make_team(asked.out, cards, given, asked.classes, asked.skip_after, not asked.no_scores)
+    return given
+
+
+def check_new_file(path: Path) -> None:
+    """Raise UsageError where a team's file would replace another."""
+    if path.exists():
+        raise UsageError(f"{path} exists, and its run cannot continue without it: choose --out, or delete it.")
+
+
+def say_new_team(team: Team) -> None:
+    """Print a new team, and what its maker sends to the owners."""
     files = [
         str(value).rpartition(":")[0] if is_own(value) else value for value in list_files(team.terms.config).values()
     ]
     print("\n".join(describe_team(team)))
-    print(f"send {', '.join([str(asked.out), *dict.fromkeys(files)])} to all owners")
+    print(f"send {', '.join([str(team.path), *dict.fromkeys(files)])} to all owners")
 
 
 def check_owner(asked: Namespace) -> None:
@@ -140,17 +171,25 @@ def simulate_owners(asked: Namespace) -> None:
         paths[team.find_owner(name, "the data of")] = path
     if len(asked.data) != len(team.names) or not all(paths.get(k) for k in range(len(team.names))):
         raise UsageError(f"give the data of each owner once: {' '.join(f'{name}=PATH' for name in team.names)}")
+    from decentralized.peers.agreement.previous_run import name_digest_file
     from decentralized.peers.learning.own_results import digest_model
-    from decentralized.peers.simulation import SCORES, simulate_team, write_simulation
+    from decentralized.peers.simulation import SCORES, simulate_team, write_all_digests, write_simulation
 
-    found, folder = simulate_team(team, [paths[k] for k in sorted(paths)], choices), find_folder(team, "", asked)
-    if any(path.name not in (SCORES, RunFolder.model_path.name) for path in folder.glob("*")):
+    folder = find_folder(team, "", asked)
+    found = simulate_team(team, [paths[k] for k in sorted(paths)], choices, folder)
+    old_digests = set(folder.glob(name_digest_file("*", "*")))
+    if any(path.name not in (SCORES, RunFolder.model_path.name) for path in set(folder.glob("*")) - old_digests):
         raise UsageError(f"{folder} holds something else than a simulation: choose another --run_name.")
+    for digest_path in old_digests:
+        digest_path.unlink()
     write_simulation(team, found, folder)
+    write_all_digests(team, found.job, folder)
     metric, ending = found.job.dataset.task.metric, found.ending
     values = ", ".join(f"{name} {metric.format(one)}" for name, one in zip(team.names, ending.own_values, strict=True))
     print(f"test {metric.words}: {metric.format(ending.team_value)} ({values})")
     print(f"model {digest_model(RunFolder(folder))}: {RunFolder(folder).model_path}")
+    for line in found.old_model:
+        print(line)
     if found.scores_n is not None:
         print(f"scores: {folder / SCORES}")
 
@@ -254,5 +293,5 @@ def publish_report(run: RunFolder, config: Config) -> str:
 
 COMMANDS = {
     "key": write_key, "team": write_team, "check": check_owner, "train": train_owner, "score": score_owner,
-    "clean": clean_owner, "simulate": simulate_owners, "demo": show_demo,
+    "clean": clean_owner, "next": write_next_team, "simulate": simulate_owners, "demo": show_demo,
 }  # fmt: skip

@@ -11,7 +11,7 @@ from scipy import sparse
 
 from decentralized.communication.linear_round import Line
 from decentralized.data.core.file_search import listed
-from decentralized.peers.agreement.common_columns import OFTEN, list_headings, list_own_categories
+from decentralized.peers.agreement.common_columns import describe_often, list_headings, list_own_categories
 from decentralized.peers.agreement.common_samples import TASKS
 from decentralized.peers.agreement.own_samples import KINDS, OwnSamples
 from decentralized.peers.exchange.masks import TENSORS
@@ -82,9 +82,10 @@ def list_open_items(own: OwnSamples, team: Team) -> list[str]:
         columns = [f"{column.name} ({column.kind})" for column in list_headings(own.table).columns]
         items.append(f"the names, kinds and notations of your columns: {listed(columns, most=SHOWN)}")
         items.append(f"the name of your label, {own.table.rows.label}")
+        often = describe_often(own.table.has_persons)
         for name, categories in list_own_categories(own.table).values.items():
             if categories:
-                items.append(f"values of {name} that you have {OFTEN} times: {listed(categories, most=SHOWN)}")
+                items.append(f"values of {name} that you have {often}: {listed(categories, most=SHOWN)}")
     items.append("your final model, and whom you left out")
     return items
 
@@ -97,6 +98,8 @@ def list_masked_items(config: Config, own: OwnSamples, team: Team) -> list[str]:
     elif own.arrays.pictures:
         items.append("histograms of pixels")
     items.append("the result on your test samples")
+    if own.arrays.task.one_class and config.rules_in_force.has_small_owners:
+        items.append("how many held-out samples of each class you have, and how many of them the model recognizes")
     if config.class_weights:
         items.append("counts of classes")
     if own.arrays.task.kind == "regression":

@@ -17,11 +17,13 @@ from typing import Any, cast
 import decentralized
 from decentralized.peers import disclosure
 from decentralized.peers.agreement.own_samples import OwnSamples, read_own_samples
+from decentralized.peers.agreement.previous_run import find_old_parts, name_digest_file, store_old_parts, write_digests
 from decentralized.peers.exchange.journal import Journal
 from decentralized.peers.exchange.peer_fleet import PeerFleet
 from decentralized.peers.exchange.pools import LARGEST_RECORD, Disagreement, LinkedPool
 from decentralized.peers.exchange.post import AGREE, FINISH, Post
 from decentralized.peers.learning import own_results
+from decentralized.peers.learning.old_model import compare_with_old_model
 from decentralized.peers.learning.own_rounds import Owner
 from decentralized.peers.learning.team_job import TeamJob, build_team_job, check_undirected
 from decentralized.peers.learning.team_result import Ending, compare_model_files, finish_run
@@ -42,12 +44,16 @@ from decentralized.training.trainer import Trainer
 from decentralized.utils.config import Config
 from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError, show_text
+from decentralized.utils.files import read_bytes, replaced
+from decentralized.utils.process.notes import NoteKind, get_fact, get_kind
 from decentralized.utils.process.progress import say
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.formats import Rules
 from decentralized.utils.stored.provenance import provenance
 from decentralized.utils.stored.run_files import read_result, write_json
 from decentralized.utils.stored.tensor_files import Unfinished
+
+KEPT_CORRECTIONS = "applied_corrections"  # the name of an owner's copy of its --corrections, without the ending
 
 
 @dataclass(frozen=True)
@@ -76,13 +82,19 @@ class RunName:
     name: str
 
 
-def read_owner(team: Team, choices: Choices) -> tuple[Config, OwnSamples]:
-    """Return the configuration and the samples of an owner."""
+def read_owner(
+    team: Team, choices: Choices, owner: str = "", folder: Path | None = None
+) -> tuple[Config, OwnSamples]:
+    """Return the configuration and the samples of an owner. They keep the parts that they had in the team's previous
+    run, which is looked for beside the ``folder`` of this one."""
     if choices.dataset_path is None:
         raise UsageError("give your own data with --dataset_path: a folder of images, a table, or texts.")
     config = configure_owner(team, choices.code, dataset_path=choices.dataset_path, **choices.flags)
     check_logs(config)
-    return config, read_own_samples(config, team.terms.classes)
+    previous = team.terms.previous
+    if previous is None or folder is None or owner not in previous.owners:
+        return config, read_own_samples(config, team.terms.classes)
+    return config, read_own_samples(config, team.terms.classes, partial(find_old_parts, previous.digest, owner, folder))
 
 
 @contextlib.contextmanager
@@ -95,7 +107,10 @@ def join_team(
         journal = Journal(folder / JOURNAL)
         is_new = not RunFolder(folder).stage1.has_run
         choices = dataclasses.replace(choices, dataset_path=choices.dataset_path or state.dataset_path or None)
-        config, own = read_owner(team, choices)
+        kept_corrections = sorted(folder.glob(f"{KEPT_CORRECTIONS}*"))
+        if state.data and kept_corrections and not choices.flags.get("corrections"):
+            choices = dataclasses.replace(choices, flags=choices.flags | {"corrections": str(kept_corrections[0])})
+        config, own = read_owner(team, choices, key.name, folder)
         check_same_data(state, own, choices, folder)
         state.dataset_path = str(Path(str(choices.dataset_path)).expanduser().resolve())
         state.leave_out(find_absent(team, me, choices.without, folder), journal.position)
@@ -106,6 +121,8 @@ def join_team(
         routes = " ".join(describe_routes(team.cards, me, without))
         say("\n".join([*(lines if is_new else lines[:1]), f"links     {routes}"]))
         state.save(folder)
+        if not state.data:
+            keep_choices(own, folder)
         links = open_links(
             team.cards, key, team.digest, folder / MAILBOXES, journal.position, listen=choices.listen,
             skip_after=team.terms.skip_after, without=without, largest=2 * LARGEST_RECORD, tell=say,
@@ -137,10 +154,28 @@ def make_versions(team: Team) -> Versions:
     return Versions(own, is_binding=Rules(team.terms.format).has_one_version, tell=say)
 
 
+def keep_choices(own: OwnSamples, folder: Path) -> None:
+    """Keep what decides an owner's samples beside its data, so that later commands need neither the file of its
+    corrections nor the previous run."""
+    if own.old_parts is not None and own.old_parts.folder:
+        store_old_parts(folder, own.old_parts, own.read_digest)
+    content = read_bytes(own.config.corrections, "--corrections") if own.config.corrections else None
+    for path in folder.glob(f"{KEPT_CORRECTIONS}*"):
+        path.unlink()
+    if content is not None:
+        with replaced(folder / f"{KEPT_CORRECTIONS}{Path(str(own.config.corrections)).suffix}") as draft:
+            draft.write_bytes(content)
+
+
 def check_same_data(state: OwnerState, own: OwnSamples, choices: Choices, folder: Path) -> None:
     """Raise UsageError where the data are not those that the others know of."""
     if state.data not in ("", own.digest):
         has_agreed = RunFolder(folder).agreed_path.is_file()
+        if has_agreed and own.corrections is not None:
+            raise UsageError(
+                "the owners have agreed on other data or --corrections, so these need a new run: one owner makes its "
+                "team file with the command 'next', and all train with that."
+            )
         raise UsageError(
             f"the data in {choices.dataset_path} have changed since the owners {'agreed' if has_agreed else 'met'}: "
             f"restore them{'' if has_agreed else ' until this command has ended'}, or start anew with a new team file."
@@ -222,10 +257,15 @@ class OwnerRun:
         if not self.run.stage1.has_run:
             disclosure.check_room(job, traffic, self.run.path)
         write_columns(job, self.run.stage1.path)
+        [share] = job.shares
+        digest_path = self.run.path / name_digest_file(self.team.digest, self.state.owner)
+        write_digests(digest_path, job.dataset, share.ids, share.test_ids)
+        slips = [get_fact(note) for note in (*own.arrays.notes, *notes) if get_kind(note) == NoteKind.SLIP]
         leaving = disclosure.describe_leaving(job.config, own, self.team)
         write_json(self.run.agreed_path, {
             "team": describe_team(self.team), "agreed": lines, "notes": [*own.arrays.notes, *notes],
-            "leaving": leaving, "task": job.dataset.task.record(), "columns": job.dataset.reading.get("columns"),
+            "slips": slips, "leaving": leaving,
+            "task": job.dataset.task.record(), "columns": job.dataset.reading.get("columns"),
         })  # fmt: skip
 
     def train(self) -> None:
@@ -241,6 +281,8 @@ class OwnerRun:
                 write_model(self.job, self.fleet, ending.model_1D, self.run.stage1.model_path)
                 team_result["other_files"] = compare_model_files(own_results.digest_model(self.run.stage1), self.pool)
             own_results.check_own_labels(trainer, ending.model_1D, self.pool)
+            test_ids = self.job.shares[0].test_ids
+            team_result["old_model"] = compare_with_old_model(self.job, ending.model_1D, self._own, test_ids)
             if self.job.config.compare_alone is not False:
                 team_result |= own_results.train_alone(self.job, self.run, ending.model_1D)
             models = FinalModels(ending.model_1D, worker=None if trainer.has_consensus else self.post.me)

@@ -9,6 +9,7 @@ from typing import Any
 import numpy as np
 
 from decentralized.peers.agreement.slips import WARNING
+from decentralized.peers.learning.legacy import find_slips
 from decentralized.peers.learning.own_results import digest_model
 from decentralized.utils.errors import UsageError, show_text
 from decentralized.utils.stored.checked_json import Count, Estimate, Number, Record, read_json
@@ -24,6 +25,14 @@ from decentralized.visualization.report.curves import Line, Panel
 from decentralized.visualization.report.html_page import Headline, Report, Section, Table, Text, number
 
 SHOWN = 20  # samples at each end of the scores
+NEXT_STEP = (
+    "to correct them, choose in the report or edit that file; then one owner makes a new team file with the command "
+    "'next', all train with it, and you add --corrections FILE"
+)
+NEXT_STEP_IN_REPORT = (
+    "Then one owner makes a new team file (python -m peers next team.json), and all train with it. Add this to your "
+    "own command:"
+)
 
 
 @dataclass(frozen=True)
@@ -44,6 +53,7 @@ class TeamResult:
     alone_auroc: Number | None
     lead: Estimate | None
     other_files: list[str] | None  # the owners whose model file differs; None where files were not compared
+    old_model: list[str] | None = None  # the comparison with the model of the team's previous run
 
 
 def read_results(run: RunFolder) -> tuple[Result, TeamResult]:
@@ -114,15 +124,19 @@ def describe_result(run: RunFolder) -> tuple[list[str], list[str]]:
     """Return the lines that end a training, and those on owners that were left out."""
     own, team = read_results(run)
     lines = [compare_with_alone(own, team).text, *compare_further(own, team), *describe_model(run, own, team)]
+    lines += team.old_model or []
     if check := run.read_label_check():
         lines.append(f"{check['lines'][0]}; {run.label_table_path}")
-    return [*lines, describe_traffic(own, team), *list_slips(run)], team.absences
+        if check["has_wrong_labels"]:
+            lines.append(NEXT_STEP)
+    return [*lines, describe_traffic(own, team), *(WARNING + slip for slip in list_slips(run))], team.absences
 
 
 def list_slips(run: RunFolder) -> list[str]:
     """Return the warnings of the agreement, which every result repeats."""
-    notes = Record(run.agreed_path, read_json(run.agreed_path)).get("notes", list[str])
-    return [show_text(note, 1000) for note in notes if note.startswith(WARNING)]
+    agreed = Record(run.agreed_path, read_json(run.agreed_path))
+    slips = agreed.get("slips", list[str]) if agreed.has("slips") else find_slips(agreed.get("notes", list[str]))
+    return [show_text(slip, 1000) for slip in slips]
 
 
 def describe_traffic(own: Result, team: TeamResult) -> str:
@@ -159,7 +173,8 @@ def make_report(folder: Path) -> Report:
         Text(make_sentence(compared.text), compared.kind),
         *(Text(make_sentence(line)) for line in compare_further(own, team)),
         *([Text(f"{line}.", "bad") for line in team.absences] or [Text("No owner was left out of any round.", "good")]),
-        *(Text(make_sentence(line.removeprefix(WARNING)), "bad") for line in list_slips(run)),
+        *(Text(make_sentence(line), "bad") for line in list_slips(run)),
+        *(Text(make_sentence(line)) for line in team.old_model or []),
         *summarize_check(check),
         *(Text(make_sentence(line)) for line in (describe_model(run, own, team)[1], describe_traffic(own, team))),
     ]
@@ -170,7 +185,7 @@ def make_report(folder: Path) -> Report:
     sections = [
         Section("Training", draw_curves(run, own)),
         Section("Scores", tabulate_scores(run) if has_scores else []),
-        Section("Wrong labels", list_check_parts(check, [])),
+        Section("Wrong labels", list_check_parts(check, [], NEXT_STEP_IN_REPORT)),
         Section("Copies", list_copy_parts(run, run.stage1)),
         Section("What was agreed", [
             Table("The team and its run", ["", ""], facts),

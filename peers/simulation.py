@@ -17,7 +17,9 @@ import torch
 from torch import Tensor
 
 from decentralized.peers.agreement.own_samples import KINDS
+from decentralized.peers.agreement.previous_run import name_digest_file, write_digests
 from decentralized.peers.exchange.pools import LocalPool
+from decentralized.peers.learning.old_model import compare_with_old_model
 from decentralized.peers.learning.own_rounds import count_rounds
 from decentralized.peers.learning.team_job import TeamJob, build_team_job
 from decentralized.peers.learning.team_result import Ending, finish_run
@@ -47,15 +49,16 @@ class Simulation:
     fleet: Fleet
     ending: Ending
     scores_n: Tensor | None
+    old_model: list[str]  # the comparison with the model of the team's previous run
 
 
-def simulate_team(team: Team, paths: Sequence[str], choices: Choices) -> Simulation:
-    """Agree, train and score. ``paths``: the data of each owner."""
+def simulate_team(team: Team, paths: Sequence[str], choices: Choices, folder: Path | None = None) -> Simulation:
+    """Agree, train and score. ``paths``: the data of each owner. The previous run is looked for beside ``folder``."""
     pool = LocalPool(team.names, team.terms.format)
     configs, own = [], []
     for name, path in zip(team.names, paths, strict=True):
         try:
-            config, samples = read_owner(team, dataclasses.replace(choices, dataset_path=path))
+            config, samples = read_owner(team, dataclasses.replace(choices, dataset_path=path), name, folder)
         except UsageError as error:
             raise UsageError(f"{name}: {error}") from error
         configs.append(config)
@@ -75,7 +78,17 @@ def simulate_team(team: Team, paths: Sequence[str], choices: Choices) -> Simulat
             ticks.update()
     ending = finish_run(job, fleet, pool)
     is_scored = team.terms.has_scores and find_derivative_obstacle(job.config) is None
-    return Simulation(job, fleet, ending, score_own_samples(job, fleet, pool) if is_scored else None)
+    old_model = []
+    for name, samples, share in zip(team.names, own, job.shares, strict=True):
+        lines = compare_with_old_model(job, ending.model_1D, samples, share.test_ids)
+        old_model += [f"{name}: {line}" for line in lines]
+    return Simulation(job, fleet, ending, score_own_samples(job, fleet, pool) if is_scored else None, old_model)
+
+
+def write_all_digests(team: Team, job: TeamJob, folder: Path) -> None:
+    """Write the digests of each owner's samples, for the team's next run."""
+    for name, share in zip(team.names, job.shares, strict=True):
+        write_digests(folder / name_digest_file(team.digest, name), job.dataset, share.ids, share.test_ids)
 
 
 def write_simulation(team: Team, found: Simulation, folder: Path) -> None:

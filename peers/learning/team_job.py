@@ -18,6 +18,7 @@ from decentralized.communication.graph_files import ROW_SUM_TOLERANCE
 from decentralized.data.core.batches import Batches
 from decentralized.data.dataset_loader import Dataset, take_fingerprint
 from decentralized.peers.agreement.common_samples import Agreement, Outline, agree_on_samples, measure_moments
+from decentralized.peers.agreement.larger_owners import follow_larger_owners
 from decentralized.peers.agreement.own_samples import OwnSamples
 from decentralized.peers.exchange.pools import Pool
 from decentralized.peers.learning import legacy
@@ -62,6 +63,8 @@ class TeamJob(Job):
 def build_team_job(config: Config, own: Sequence[OwnSamples], pool: Pool, classes: Sequence[str] | None) -> TeamJob:
     """Agree with the other owners, and return the job. Raise Disagreement where that fails."""
     compare_settings(config, pool)
+    if config.rules_in_force.has_small_owners:
+        own = follow_larger_owners(own, pool, classes)
     agreement = agree_on_samples(own, pool, classes)
     if config.epochs is None:
         rows = sum(one.train for one in agreement.outlines.values())
@@ -112,13 +115,15 @@ def split_samples(config: Config, agreement: Agreement, shares: Sequence[Share],
         all_labels = torch.repeat_interleave(torch.from_numpy(counts))
 
     def measure_features(features_nF: Tensor) -> tuple[Tensor, Tensor]:
-        mean_F, std_F = measure_moments([features_nF[share.ids.start : share.ids.stop] for share in shares], pool)
+        used_ids = [torch.cat([share.train_ids, share.val_ids]).sort().values for share in shares]
+        mean_F, std_F = measure_moments([features_nF[ids] for ids in used_ids], pool)
         is_constant_F = std_F.float() < CONSTANT  # what is left of these would be rounded to noise in masked sums
         features_nF[:, is_constant_F] = mean_F.float()[is_constant_F]
         return mean_F.float(), std_F.float()
 
     train_ids = torch.cat(list(own_ids.values()))
-    return DataSplit(dataset, train_ids, val_ids, shards, None, {}, all_labels, measure_features)
+    corrections = agreement.corrections[0] if len(parts) == 1 else None  # a simulation takes none
+    return DataSplit(dataset, train_ids, val_ids, shards, None, {}, all_labels, measure_features, corrections)
 
 
 def check_undirected(job: Job, why: str) -> None:

@@ -87,6 +87,8 @@ class Killed(BaseException):
 class SmallTeam:
     """Make keys and a team file in a folder, for owners with these tables or folders."""
 
+    own_flags = {}  # of single owners, by their number
+
     def __init__(self, folder, data, flags="", **terms):
         self.folder, self.names = Path(folder), NAMES[: len(data)]
         self.keys = [
@@ -116,6 +118,7 @@ class SmallTeam:
                 return Turns(self.links[k], lock, lambda *seen: watch and watch(k, *seen))
 
             own = dataclasses.replace(chosen, dataset_path=str(self.paths[k]))
+            own = dataclasses.replace(own, flags=own.flags | self.own_flags.get(k, {}))
             while True:
                 with lock, contextlib.suppress(Killed):
                     try:

@@ -30,7 +30,7 @@ def test_no_message_holds_a_marked_sample_and_sums_are_masked(tmp_path):
     marks = [b"Marked P", b"markedly", b"61.234567", b"bonn.csv", np.float64(61.234567).tobytes()]
     marks.append(np.float32([61.234567, 0]).tobytes())  # as the first two features of its row
     assert not [mark for mark in marks for message in sent if mark in message]
-    histograms = [np.frombuffer(message, "<i8") for message in sent if len(message) == 8 * 10369]
+    histograms = [np.frombuffer(message, "<i8") for message in sent if len(message) == 8 * 10370]
     assert histograms and min(np.median(np.abs(counts.astype(float))) for counts in histograms) > 1e18
 
 
@@ -40,9 +40,9 @@ def test_no_message_holds_a_marked_sample_and_sums_are_masked(tmp_path):
     (TRAIN, 0, lambda data: b"", "has 0 bytes instead of"),
     (TRAIN, 0, lambda data: np.float32("nan").tobytes() + data[4:], "numbers that are not finite"),
     (TRAIN, 0, lambda data: data + b"1234", "too large"),
-    (AGREE, 2, lambda data: data.replace(b'"train": ', b'"train": -'), "not the expected record"),
-    (AGREE, 2, lambda data: b"\x80\x04K\x01.", "not the expected record"),
-    (AGREE, 5, lambda data: data[:-1], "bytes instead of"),
+    (AGREE, 5, lambda data: data.replace(b'"train": ', b'"train": -'), "not the expected record"),
+    (AGREE, 5, lambda data: b"\x80\x04K\x01.", "not the expected record"),
+    (AGREE, 8, lambda data: data[:-1], "bytes instead of"),
 ])  # fmt: skip
 def test_a_bad_message_ends_the_command_with_its_senders_name(tmp_path, phase, index, damage, line):
     def spoil(k, moment, place, messages, senders):
@@ -76,7 +76,7 @@ def cards(tmp_path, monkeypatch):
 @pytest.mark.parametrize("flags, line", [
     ("--protocol fedasync", "simulated clock"), ("--dp_noise 1", "from the seed"), ("--tokenizer bpe", "learned"),
     ("--patience 3", "common decision"), ("--flip_labels 0.1", "as they are"), ("--stages 2", "not a flag of a team"),
-    ("--corrections c.csv", "corrects the labels in its own files"),
+    ("--corrections c.csv", "each owner adds its own"),
     ("--log wandb", "not a flag of a team"), ("--dataset_path here", "not a flag of a team"), ("--lr -1", "--lr"),
     ("--protocol d2 --skip_after 5", "plain --protocol gossip"), ("--classes a", "two names"),
     ("--epoch 3", "--epochs"),

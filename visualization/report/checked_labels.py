@@ -9,6 +9,8 @@ from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.schema import LabelCheck, LabelReview, Tally
 from decentralized.visualization.report.html_page import Cell, Commands, Picture, Review, Table, Text, number
 
+NEXT_STEP = "Then add this to the command that trained the run (with another run name, if it has one):"
+
 
 def summarize_check(check: LabelCheck | None) -> list[Text]:
     """Return the verdict for the top of the page."""
@@ -18,20 +20,20 @@ def summarize_check(check: LabelCheck | None) -> list[Text]:
     return [Text(make_sentence(check["lines"][0]), kind)]
 
 
-def list_check_parts(check: LabelCheck | None, drawn: Sequence[Picture]) -> list[Any]:
+def list_check_parts(check: LabelCheck | None, drawn: Sequence[Picture], next_step: str = NEXT_STEP) -> list[Any]:
     """Return the sentences, the most suspicious samples, and the numbers by part and owner."""
     if check is None:
         return [*drawn]
     review = check["review"]
     return [
         Text(" ".join(map(make_sentence, check["lines"]))),
-        *([*drawn, tabulate_suspects(check)] if review is None else list_review_parts(check, review)),
+        *([*drawn, tabulate_suspects(check)] if review is None else list_review_parts(check, review, next_step)),
         tabulate_counts("Wrong labels by part of the data", "part", check["parts"]),
         tabulate_counts("Wrong labels by owner", "owner", check["owners"]),
     ]
 
 
-def list_review_parts(check: LabelCheck, review: LabelReview) -> list[Text | Commands | Review]:
+def list_review_parts(check: LabelCheck, review: LabelReview, next_step: str) -> list[Text | Commands | Review]:
     """Return the samples with their choices, and how to use them."""
     shown, called = len(review["samples"]), sum(part["called"] for part in check["parts"])
     sentences = [
@@ -42,7 +44,6 @@ def list_review_parts(check: LabelCheck, review: LabelReview) -> list[Text | Com
         sentences.append("The file includes the corrections of this run, so it replaces the earlier file.")
     if called > shown:
         sentences.append(f"{called - shown:,} more are probably wrong: {RunFolder.label_table_path} has all samples.")
-    next_step = "Then add this to the command that trained the run (with another run name, if it has one):"
     return [
         Text(" ".join(sentences)),
         Commands([("--corrections corrections.csv", next_step)]),
@@ -51,7 +52,7 @@ def list_review_parts(check: LabelCheck, review: LabelReview) -> list[Text | Com
 
 
 def tabulate_suspects(check: LabelCheck) -> Table:
-    """Return the most suspicious samples of a check without a review: that of a real owner, or of an older version."""
+    """Return the most suspicious samples of a check without a review: that of an older version."""
     has_content = any(one["content"] for one in check["suspects"])
     head = ["rank", "label", "suggested", "probability", *["sample"] * has_content, "source", "part", "owner"]
     rows: list[list[str | Cell]] = [
