@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import copy
 import warnings
+from typing import cast
 
 import torch
 from torch import Tensor, nn
@@ -137,8 +138,9 @@ def _ending(outputs_BC: Tensor) -> str:
 
 def find_head(model: nn.Module) -> tuple[str, nn.Linear]:
     """Return the name of the last linear layer, and the layer. Raises UsageError without one."""
-    if hasattr(model, "head_name"):  # as the trial pass has found it
-        return model.head_name, model.get_submodule(model.head_name)
+    head_name = getattr(model, "head_name", None)  # as the trial pass has found it
+    if head_name is not None:
+        return head_name, cast(nn.Linear, model.get_submodule(head_name))
     linear = [(name, module) for name, module in model.named_modules() if isinstance(module, nn.Linear)]
     if not linear:
         own = model.network if hasattr(model, "remove_padding") else model  # within a wrapper for its inputs

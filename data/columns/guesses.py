@@ -190,7 +190,7 @@ def choose_label_kind(column: Column, counts: CellCounts) -> Column:
         may_be_classes = counts.rows >= 10 * counts.distinct and not _has_fractions(counts)
         return replace(column, kind="value", remark="classes? see --label_kind" if may_be_classes else "")
     are_classes_numbered = _are_plain_numbers(counts) and counts.distinct > 1 and counts.types["text"] < counts.rows
-    if column.absent is None and are_classes_numbered:  # then None and - are no classes
+    if column.absent is None and are_classes_numbered:  # beside numbers, words such as "None" mean a missing label
         column = replace(column, absent=tuple(sorted({*UNKNOWN, *counts.words})))
     return replace(column, kind="classes")
 

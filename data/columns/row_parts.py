@@ -100,7 +100,9 @@ def label_rows(
             digest_R = digest_groups(group_name_R, digest_R)
 
     # 3. Split the rows as the tables say. Draw test rows if they name none.
-    is_in_text_order = sources[0].names is not None and tables[0].types.get(label) == "text"  # as programs sort
+    is_from_data_frame = sources[0].names is not None
+    # Classes that a program passes as strings are sorted as Python sorts strings, with "10" before "9".
+    is_in_text_order = is_from_data_frame and tables[0].types.get(label) == "text"
     part_R = read_parts(sources, split=[column for column in columns if column.kind == "split"])[kept_R]
     if "train" not in part_R:
         raise UsageError(f"table: no row of {where} with a label is for training: add such rows")

@@ -275,7 +275,8 @@ def _find_footnotes(cells: pd.DataFrame, numeric: Sequence[str]) -> list[int]:
 def find_totals(cells: pd.DataFrame, numeric: Sequence[str], is_new: bool = False) -> list[int]:
     """Return the index of the rows that sum up other rows. ``numeric`` names the columns of numbers.
 
-    At the end of a table, either a word such as Total or the sums themselves show it. Elsewhere it takes both."""
+    At the end of a table, either a word such as Total or the sums themselves show it. Elsewhere it takes both.
+    ``is_new`` says that the rows are to be predicted, so that a doubtful row stays."""
     if not numeric or len(cells) < 3:
         return []
     summed_names = list(dict.fromkeys(numeric[:20]))
@@ -286,6 +287,7 @@ def find_totals(cells: pd.DataFrame, numeric: Sequence[str], is_new: bool = Fals
     text_names = [name for name in cells if name not in numeric]
 
     totals: list[int] = []
+    # A real total has nothing to put into further columns of text, so there the word needs an empty cell beside it.
     trusts_word = len(text_names) <= 1 and not is_new
     for row in sorted(named_rows):
         if _is_closing_total(cells, row, named_rows, trusts_word) or _sums_other_rows(cells, values_RK, row, totals):

@@ -155,7 +155,9 @@ class LinkedPool(Pool):
         return self._add_masked(parts[0], form, {k: k for k in self.present})[None]
 
     def _add_masked(self, values_RX: np.ndarray, form: FixedPoint, row_of: Mapping[int, int]) -> np.ndarray:
-        """Return the sum of the row that is for this owner. ``row_of``: the row for each owner."""
+        """Return the sum of the row that is for this owner. ``row_of``: the row for each owner.
+
+        The post calls ``compose`` and then ``combine``, and keeps the compressed sum in its journal."""
         post = self.post
         has_check_word = self.rules.has_checked_teams
         X = values_RX.shape[1]

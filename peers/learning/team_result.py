@@ -52,14 +52,15 @@ class Ending:
 
 
 def finish_run(job: TeamJob, fleet: Fleet, pool: Pool) -> Ending:
-    """Average the final rows, and measure that model. Owners that never communicate keep their own."""
+    """Average the owners' final models, and test the result. Owners that never communicate keep their own models; of
+    these the result holds that of the first owner here."""
     pool.enter(FINISH)
     protocol = load_protocol(job.config)
     has_consensus = protocol.has_consensus(job)
     models_HD = protocol.model(fleet) if has_consensus else fleet.rows_RD
     predictions = [compute_answers(job, fleet, model_1D)[0].predicted_m for model_1D in models_HD.split(1)]
     if has_consensus:
-        predictions = predictions * len(job.shares)
+        predictions = [predictions[0] for _ in job.shares]  # one model answers for all owners here
     own_values = [score_share(job, *pair) for pair in zip(job.shares, predictions, strict=True)]
     team_value = average_values(job, own_values, pool)
 

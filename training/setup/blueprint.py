@@ -28,7 +28,7 @@ def plan_network(config: Config, sizes: Mapping[str, int]) -> dict[str, Any]:
     earlier = start.blueprint
     _warn_of_other_smoothness(config, earlier)
 
-    if find_meaning_of_weights(config) is None:  # run.model is its own network
+    if find_meaning_of_weights(config) is None:  # the start is no file but an earlier run.model, which is built already
         if config.trainable == "lora" and earlier.get("lora_rank", config.lora_rank) != config.lora_rank:
             warn_unmatched(f"its LoRA matrices keep their rank {earlier['lora_rank']}")
         return plan

@@ -245,8 +245,8 @@ def frame_rows(values: Any, model: TrainedModel, columns_file: Path) -> Any:
         return values
     width = cells.shape[1]
     has_numbers = cells.dtype.kind in "biuf" or all(isinstance(cell, int | float | np.number) for cell in cells.flat)
-    feature_widths = len(model.reading.get("given") or ()), model.samples.raw_shape[1]
-    if has_numbers and width in feature_widths:
+    input_columns = len(model.reading.get("given") or ())  # of the DataFrame that the model was trained on
+    if has_numbers and width in (input_columns, model.samples.raw_shape[1]):
         return cells.astype(np.float64) if cells.dtype == object else values
     names = _guess_column_names(width, model_columns, columns_file)
     return pd.DataFrame(cells, columns=names).infer_objects()
