@@ -117,10 +117,12 @@ def fit_linear_regression(rows: Rows) -> SimpleFit:
     scaled, mean_F, divisor_F = rescale_features(rows)
     n, C = rows.targets_n.shape
     if n == 1:
-        weight_CF, bias_C, loss = np.zeros((C, len(mean_F))), rows.targets_n[0], math.inf
+        weight_CF, bias_C = np.zeros((C, len(mean_F))), rows.targets_n[0]
+        loss = math.inf
     else:
         ridge = RidgeCV(PENALTIES).fit(scaled.features_nF, scaled.targets_n, scaled.weights_n)
-        weight_CF, bias_C, loss = ridge.coef_.reshape(C, -1), ridge.intercept_, -float(ridge.best_score_)
+        weight_CF, bias_C = ridge.coef_.reshape(C, -1), ridge.intercept_
+        loss = -float(ridge.best_score_)
     return SimpleFit(SimpleModel(convert_linear(weight_CF, bias_C, mean_F, divisor_F), count_classes(rows, 0)), loss)
 
 

@@ -2,6 +2,8 @@
 
 import io
 import shutil
+import tempfile
+from pathlib import Path
 
 import numpy as np
 import pandas as pd
@@ -22,6 +24,8 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.process.command import restore_settings
 from decentralized.utils.stored.folder_reader import RunFolder
 from tests.api.small_data import QUICK, TINY, make_reviews
+from tests.gpu import stand_in
+from tests.own_process import in_own_process
 from tests.peers.teams import SmallTeam, make_patients
 
 pytestmark = [
@@ -169,6 +173,16 @@ def test_a_real_owner_has_the_personal_model_of_the_simulation(tmp_path, flags):
         [file] = folder.stage1.personal_path.iterdir()
         assert file.name == f"{k}-{name}.safetensors"
         assert file.read_bytes() == (simulated.personal_path / file.name).read_bytes()
+
+
+@in_own_process
+def test_a_gpu_gives_the_personal_models_of_a_cpu():
+    X, _ = read_new_rows("south")
+    with tempfile.TemporaryDirectory() as folder:
+        on_cpu = train(Path(folder, "cpu"), personal=True, device="cpu")
+        with stand_in.stand_in():
+            on_gpu = train(Path(folder, "gpu"), personal=True, device="cuda")
+        assert np.allclose(on_gpu.predict_proba(X, owner="south"), on_cpu.predict_proba(X, owner="south"), atol=0.01)
 
 
 def test_the_benchmarks_run(tmp_path, capsys):
