@@ -27,7 +27,9 @@ from decentralized.utils.process.command import command, leave
 TEAM = "team.json"
 OF_FOLDER = ("results_dir", "run_name")  # flags of main.py
 OF_SIMULATION = (*OF_FOLDER, "device", "threads", "deterministic", "quiet")
-OF_OWNER = ("dataset_path", "corrections", *OF_SIMULATION, "checkpoint_every", "plots", "compare_alone", "log")
+OF_OWNER = (
+    "dataset_path", "corrections", *OF_SIMULATION, "checkpoint_every", "plots", "compare_alone", "log", "personal",
+)
 OF_TEAM = (  # those that --help shows
     "model pretrained weights trainable protocol mode local_steps epochs batch_size lr optimizer class_weights seed "
     "val_fraction image_size label_column label_kind ignore_columns category_columns missing_values text_column "
@@ -37,6 +39,7 @@ HELP = {
     "dataset_path": "your own folder of images, table, or texts (default: as in your last command)",
     "run_name": "the run's folder in --results_dir (default: from the team file and your name)",
     "compare_alone": "also train on your own samples alone, for the report [True]",
+    "personal": "end with a personal model, fitted to your own samples [True]",
 }
 
 

@@ -175,6 +175,12 @@ def test_a_real_owner_has_the_personal_model_of_the_simulation(tmp_path, flags):
         assert file.read_bytes() == (simulated.personal_path / file.name).read_bytes()
 
 
+def test_a_real_owner_may_do_without(tmp_path):
+    team = SmallTeam(tmp_path, [make_patients(k) for k in range(2)], "--epochs 1", has_scores=False)
+    team.finish("train", flags={"personal": False})
+    assert all(run.stage1.is_finished and not run.stage1.personal_path.exists() for run in team.runs)
+
+
 @in_own_process
 def test_a_gpu_gives_the_personal_models_of_a_cpu():
     X, _ = read_new_rows("south")
