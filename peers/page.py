@@ -232,5 +232,5 @@ def tabulate_scores(run: RunFolder) -> list[Any]:
 def tabulate_samples(title: str, rows: list[Row], has_text: bool) -> Table:
     """Return a table of some scored samples."""
     headings = ["score", "label", "source", "sample"] if has_text else ["score", "label", "source"]
-    cells = [[number(row.score, "+.3g"), row.label, row.source, row.text] for row in rows]
+    cells: list[list[Any]] = [[number(row.score, "+.3g"), row.label, row.source, row.text] for row in rows]
     return Table(title, headings, [line[: len(headings)] for line in cells])
