@@ -180,7 +180,7 @@ def count_ridge_bytes(job: TeamJob) -> int:
 
 
 def estimate_results(job: TeamJob, fleet: PeerFleet) -> float:
-    """Return the bytes of models, checkpoints and records. The owner's training alone has a model file too."""
+    """Return the bytes of models, checkpoints and records. The baseline borrows the frozen part of the network."""
     row_bytes = fleet.rows_RD.nbytes
     checkpoints = KEEP * (row_bytes + fleet.state_RS.nbytes)
     trainings = 1 if job.config.compare_alone is False else 2
@@ -191,8 +191,7 @@ def estimate_results(job: TeamJob, fleet: PeerFleet) -> float:
     frozen_bytes = sum(tensor.nbytes for tensor in frozen_tensors)
     reading_bytes = len(json.dumps(dict(job.dataset.reading)))  # which holds the tokenizer
     records = RECORDS + SAMPLE_RECORDS * len(job.dataset.targets_n)
-    model_file = row_bytes + frozen_bytes + reading_bytes
-    return trainings * (checkpoints + model_file) + kept_models + records
+    return trainings * (checkpoints + row_bytes + reading_bytes) + kept_models + frozen_bytes + records
 
 
 def check_room(job: TeamJob, traffic: Traffic, folder: Path) -> None:
