@@ -1,6 +1,6 @@
 """Name what makes a test result too good: one person's rows on both sides, and a column that gives the label away.
 
-Legend: R rows, D distinct values, K other columns.
+Legend: R rows, D distinct values, G groups, K other columns.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from decentralized.data.core.file_search import listed
 MOST_ROWS, MOST_COLUMNS = 20_000, 50  # that are looked at
 FEWEST_ROWS, FEWEST_GROUPS = 30, 10
 GIVEN_AWAY = 0.02  # of the error without the column
+LEAST_CHANCE_ERROR = 10  # with a smaller error without the column, the labels vary too little to judge
 ALIKE = 0.25  # of its variance in all rows has a column that stays the same within a group
 AMOUNT_WORDS = frozenset(
     "amount balance budget calls charge charges cost costs count counts fee fees gross income minutes payment "
@@ -26,28 +27,45 @@ AMOUNT_WORDS = frozenset(
 
 
 def say_given_away(values: Values, label: str, labels_R: np.ndarray, is_value: bool) -> list[str]:
-    """Say which columns alone predict the label almost without error: a row has the label of its neighbour, once rows
-    are sorted by that column."""
+    """Return a note on the columns that alone predict the label almost without error. ``is_value``: of a regression."""
     rows = np.random.default_rng(0).permutation(len(labels_R))[:MOST_ROWS]  # the order of the file breaks no ties
     if len(rows) < FEWEST_ROWS:
         return []
     target_R = pd.Series(labels_R[rows]).rank().to_numpy() if is_value else pd.factorize(labels_R[rows])[0]
-
-    def measure_error(order_R: np.ndarray) -> float:
-        steps = np.diff(target_R[order_R])
-        return float(np.square(steps).sum()) * 4 if is_value else float(np.count_nonzero(steps) - target_R.max())
-
-    chance = measure_error(np.arange(len(rows))) / (4 if is_value else 1)
-    keys = {name: pd.factorize(one[rows], sort=True, use_na_sentinel=False)[0] for name, one in values.items()}
-    found = [name for name, key_R in keys.items()
-             if chance >= 10 and measure_error(np.argsort(key_R, kind="stable")) <= GIVEN_AWAY * chance
-             or chance >= 10 and not is_value and decides_class(key_R, target_R, chance)]  # fmt: skip
-    if not found:
+    chance_error = _measure_neighbour_error(target_R, is_value)  # the rows are still in random order
+    if chance_error < LEAST_CHANCE_ERROR:
         return []
+
+    leaking_names = []
+    for name, values_R in values.items():
+        key_R = pd.factorize(values_R[rows], sort=True, use_na_sentinel=False)[0]
+        if _predicts_target(key_R, target_R, chance_error, is_value):
+            leaking_names.append(name)
+    if not leaking_names:
+        return []
+    verb = "tells" if len(leaking_names) == 1 else "each tell"
     return [
-        f"{listed(found, most=3)} alone {'tells' if len(found) == 1 else 'each tell'} {label} almost without error: if "
+        f"{listed(leaking_names, most=3)} alone {verb} {label} almost without error: if "
         "that is not known when you predict, leave it out with --ignore_columns"
     ]
+
+
+def _predicts_target(key_R: np.ndarray, target_R: np.ndarray, chance_error: float, is_value: bool) -> bool:
+    """Return whether a column predicts the target: sorted by it, almost every row has the target of its neighbour."""
+    order_R = np.argsort(key_R, kind="stable")
+    sorted_error = _measure_neighbour_error(target_R[order_R], is_value)
+    if is_value:
+        return sorted_error <= GIVEN_AWAY * chance_error / 4  # squared errors get a stricter limit
+    return sorted_error <= GIVEN_AWAY * chance_error or decides_class(key_R, target_R, chance_error)
+
+
+def _measure_neighbour_error(target_R: np.ndarray, is_value: bool) -> float:
+    """Return the error of predicting each row's target by that of the row before it. For a regression, sum the squared
+    differences of ranks. For classes, count the changes of class beyond those that any order has."""
+    steps = np.diff(target_R)
+    if is_value:
+        return float(np.square(steps).sum())
+    return float(np.count_nonzero(steps) - target_R.max())
 
 
 def decides_class(key_R: np.ndarray, target_R: np.ndarray, chance: float) -> bool:
@@ -59,29 +77,43 @@ def decides_class(key_R: np.ndarray, target_R: np.ndarray, chance: float) -> boo
 
 
 def suggest_group(candidates: Mapping[str, np.ndarray], values: Values, is_test_R: np.ndarray) -> list[str]:
-    """Say which column seems to name persons whose rows are in the training and the test set: it is called so, or
-    other columns stay the same for each of its values."""
-    R, found = len(is_test_R), []
+    """Return a note on the column that most likely identifies persons with rows in both the training and test set."""
+    suggestions = []
     for name, cells_R in candidates.items():
         group_R = number_groups(cells_R)
         size_G = np.bincount(group_R)
-        shared = count_shared(group_R, is_test_R)
-        fewest = FEWEST_PERSONS + 1 if names_person(name) else FEWEST_GROUPS
-        if (size_G > 1).sum() < fewest or size_G.max() > R / 3 or shared < 0.05 * is_test_R.sum():
+        shared_count = count_shared(group_R, is_test_R)
+        if not _has_many_small_groups(name, size_G) or shared_count < 0.05 * is_test_R.sum():
             continue
-        others = [one for other, one in values.items() if other != name][:MOST_COLUMNS]
-        is_named = is_identifier_name(name) and (name not in values or not names_person(name))  # else it is no id
-        if cells_R.dtype != object and is_amount(name, cells_R, others):
-            continue
-        if is_named or (len(size_G) >= 2 * FEWEST_GROUPS and are_alike_within(group_R, others)):
-            found.append((not is_identifier_name(name), -len(size_G), name, shared))
-    if not found:
+        if _identifies_persons(name, cells_R, group_R, values):
+            priority = (not is_identifier_name(name), -len(size_G))  # a name like an id first, then the most groups
+            suggestions.append((priority, name, shared_count))
+    if not suggestions:
         return []
-    *_, name, shared = min(found)
+    _, name, shared_count = min(suggestions)
     return [
-        f"{shared:,} of {int(is_test_R.sum()):,} test rows have the same {name} as a training row: if these are rows "
-        f"of one person or thing, test results are too good; --group_column {shlex.quote(name)} keeps them together"
+        f"{shared_count:,} of {int(is_test_R.sum()):,} test rows have the same {name} as a training row: if these are "
+        f"rows of one person or thing, test results are too good; --group_column {shlex.quote(name)} keeps them "
+        "together"
     ]
+
+
+def _has_many_small_groups(name: str, size_G: np.ndarray) -> bool:
+    """Return whether enough values of a column repeat, and none of them fills more than a third of the rows."""
+    fewest_groups = FEWEST_PERSONS + 1 if names_person(name) else FEWEST_GROUPS
+    return bool((size_G > 1).sum() >= fewest_groups and size_G.max() <= size_G.sum() / 3)
+
+
+def _identifies_persons(name: str, cells_R: np.ndarray, group_R: np.ndarray, values: Values) -> bool:
+    """Return whether a column is named like an id, or other columns stay the same for each of its values."""
+    other_columns = [values_R for other_name, values_R in values.items() if other_name != name][:MOST_COLUMNS]
+    if cells_R.dtype != object and is_amount(name, cells_R, other_columns):
+        return False
+    is_feature_about_person = name in values and names_person(name)  # it was read as a feature, so it is no id
+    if is_identifier_name(name) and not is_feature_about_person:
+        return True
+    group_count = int(group_R.max()) + 1
+    return group_count >= 2 * FEWEST_GROUPS and are_alike_within(group_R, other_columns)
 
 
 def is_amount(name: str, values_R: np.ndarray, others: list[np.ndarray]) -> bool:

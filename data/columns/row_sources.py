@@ -100,29 +100,51 @@ def _find_tables(folder: Path) -> list[Path]:
 
 
 def match_sources(sources: Sequence[Source], labels: Collection[str]) -> tuple[list[Source], list[str]]:
-    """Return the tables that have the columns of the widest one with a label, under its names, and notes on the files
-    and columns that are left out. A table that only lacks labels gets empty ones."""
-    wanted = set(map(plain_name, labels))
+    """Give all tables the same columns, and return them with notes on the files and columns that are left out.
+
+    The widest table with a label sets the names. A table that only lacks labels gets empty ones."""
+    label_names = set(map(plain_name, labels))
 
     def has_label(source: Source) -> bool:
-        return any(plain_name(name) in wanted for name in source.table.cells)
+        return any(plain_name(name) in label_names for name in source.table.cells)
 
-    main = max(sources, key=lambda one: (has_label(one), *reversed(one.table.cells.shape)))
-    names = list(main.table.cells)
-    features = [name for name in names if plain_name(name) not in wanted]
-    renamed = [replace(one, table=rename_columns(one.table, names)) for one in sources]
-    is_alike = [2 * len(set(features) & set(one.table.cells)) >= len(features) for one in renamed]
-    others = [one.table.file.name for one, alike in zip(renamed, is_alike, strict=True) if not alike]
-    kept = [one for one, alike in zip(renamed, is_alike, strict=True) if alike]
-    labelled = [one for one in kept if has_label(one)] or kept
-    shared = [name for name in names if all(name in one.table.cells for one in labelled)]
-    partial = list(dict.fromkeys(name for one in labelled for name in one.table.cells if name not in shared))
+    def rank_source(source: Source) -> tuple[bool, int, int]:
+        row_count, column_count = source.table.cells.shape
+        return has_label(source), column_count, row_count
+
+    names = list(max(sources, key=rank_source).table.cells)
+    feature_names = [name for name in names if plain_name(name) not in label_names]
+    renamed = [replace(source, table=rename_columns(source.table, names)) for source in sources]
+    kept, dropped_files = _keep_similar_sources(renamed, feature_names)
+    labelled = list(filter(has_label, kept)) or kept
+    shared_names, dropped_names = _find_shared_columns(labelled, names)
+
     notes = [note for source in kept for note in _list_file_notes(source.table)]
-    if others:
-        notes.append(f"tables with other columns are left out: {listed(others, most=3)}")
-    if partial:
-        notes.append(f"columns that are not in all tables are left out: {listed(partial, most=5)}")
-    return [replace(one, table=select_columns(one.table, shared)) for one in kept], notes
+    if dropped_files:
+        notes.append(f"tables with other columns are left out: {listed(dropped_files, most=3)}")
+    if dropped_names:
+        notes.append(f"columns that are not in all tables are left out: {listed(dropped_names, most=5)}")
+    return [replace(source, table=select_columns(source.table, shared_names)) for source in kept], notes
+
+
+def _keep_similar_sources(sources: Sequence[Source], feature_names: list[str]) -> tuple[list[Source], list[str]]:
+    """Return the tables that have at least half of these features, and the file names of the others."""
+    kept = []
+    dropped_files = []
+    for source in sources:
+        shared_count = len(set(feature_names) & set(source.table.cells))
+        if 2 * shared_count >= len(feature_names):
+            kept.append(source)
+        else:
+            dropped_files.append(source.table.file.name)
+    return kept, dropped_files
+
+
+def _find_shared_columns(sources: Sequence[Source], names: list[str]) -> tuple[list[str], list[str]]:
+    """Return those of the ``names`` that every table has, and the names of all other columns of the tables."""
+    shared_names = [name for name in names if all(name in source.table.cells for source in sources)]
+    all_names = dict.fromkeys(name for source in sources for name in source.table.cells)
+    return shared_names, [name for name in all_names if name not in shared_names]
 
 
 def _list_file_notes(table: Table) -> list[str]:

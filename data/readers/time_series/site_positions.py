@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import warnings
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 
 import numpy as np
 
@@ -22,20 +22,39 @@ SIGNS = ({"": 1, "E": 1, "W": -1}, {"": 1, "N": 1, "S": -1})  # of what follows 
 def read_places(
     raw: Table, sites: Sequence[str], who: str, rules: int = FORMAT
 ) -> tuple[list[tuple[float, float]], bool]:
-    """Return the place of each site, and whether it is in degrees. Raises UsageError, in one line, for a place that is
-    missing or cannot be."""
+    """Return the position of each site, and whether it is in degrees. Raise UsageError for a position that is missing
+    or invalid. ``who`` begins the message."""
     table = name_table(raw, wanted=[name for axis in (*DEGREES, *PLANE) for name in axis], rules=rules)
-    names = {plain_name(name): name for name in table.cells}
-    pairs = ([name for axis in pair for name in [n for n in axis if n in names][:1]] for pair in (DEGREES, PLANE))
-    axes = next((pair for pair in pairs if len(pair) == 2), None)
-    if axes is None or len(names) < 3:
+    written_names = {plain_name(name): name for name in table.cells}
+    axes = _find_axes(written_names, DEGREES) or _find_axes(written_names, PLANE)
+    if axes is None or len(written_names) < 3:
         raise UsageError(f"{who}: {raw.file} must begin with a line 'site,longitude,latitude' or 'site,x,y'")
-    others = [name for name in names if name not in axes]
-    columns = [table.cells[names[name]].tolist() for name in [*(name for name in SITES if name in others), *others]]
-    of_site = max(columns, key=lambda cells: len(set(map(_spell_site, cells)) & set(map(_spell_site, sites))))
+    other_names = {name: written for name, written in written_names.items() if name not in axes}
+    row_sites = _read_site_column(table, other_names, sites)
     is_in_degrees = axes[0] in DEGREES[0]
-    places = _read_axes(table, [names[name] for name in axes], is_in_degrees)
-    return match_places(table, of_site, places, sites, is_in_degrees, who, _spell_site), is_in_degrees
+    row_places = _read_axes(table, [written_names[name] for name in axes], is_in_degrees)
+    return match_places(table, row_sites, row_places, sites, is_in_degrees, who, _spell_site), is_in_degrees
+
+
+def _find_axes(column_names: Collection[str], axis_synonyms: Sequence[Sequence[str]]) -> list[str] | None:
+    """Return the column of each axis, by the first of its synonyms that the table has; None if an axis has none."""
+    axes = []
+    for synonyms in axis_synonyms:
+        matches = [name for name in synonyms if name in column_names]
+        if not matches:
+            return None
+        axes.append(matches[0])
+    return axes
+
+
+def _read_site_column(table: Table, written_names: Mapping[str, str], sites: Sequence[str]) -> list[str]:
+    """Return the cells of the column that names most of the ``sites``. In a tie, a usual title such as 'station' wins.
+
+    ``written_names`` maps the plain name of each candidate to its name in the table."""
+    usual_names = [name for name in SITES if name in written_names]
+    columns: list[list[str]] = [table.cells[written_names[name]].tolist() for name in (*usual_names, *written_names)]
+    wanted_sites = set(map(_spell_site, sites))
+    return max(columns, key=lambda cells: len(wanted_sites & set(map(_spell_site, cells))))
 
 
 def _spell_site(name: str) -> str:
