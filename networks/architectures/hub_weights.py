@@ -100,26 +100,41 @@ class Source:
         return self.name if self.adapter is None or find_file(self.name, file) else self.base
 
     def create_network(self, kind: Any, is_pretrained: bool) -> Any:
-        """Return the network of an automatic class of transformers in float32, with the published number of labels."""
+        """Return the network in float32, with the published number of labels. ``kind``: an Auto class of
+        transformers."""
         config = copy.deepcopy(self.config)
         config.num_labels = config.num_labels or 1  # timm's networks without a head
-        (getattr(config, "model_args", None) or {}).pop("num_classes", None)  # timm writes it, transformers adds it
+        if model_args := getattr(config, "model_args", None):
+            model_args.pop("num_classes", None)  # timm writes it, transformers adds it
         if not is_pretrained:
             return ask_hub(self.name, lambda: kind.from_config(config, trust_remote_code=False)).float()
-        of_adapter = self.read_weights("adapter_model") if self.adapter else {}
-        if heads := [tensor for key, tensor in of_adapter.items() if ADAPTER_HEAD.search(key)]:
-            config.num_labels = len(heads[-1])
-        options = {"ignore_mismatched_sizes": True, "output_loading_info": True, "trust_remote_code": False}
-        network, found = ask_hub(self.base, lambda: kind.from_pretrained(self.base, config=config, **options))
-        self.missing = {key if isinstance(key, str) else key[0] for key in found["mismatched_keys"]}
-        self.missing |= set(found["missing_keys"])
-        self.loaded = {key: tensor for key, tensor in network.float().state_dict().items() if key not in self.missing}
-        if not self.loaded.keys() & dict(network.named_parameters()).keys():
-            raise UsageError(f"hf:{self.base} has no weights for a {type(network).__name__}: choose another network.")
         if not self.adapter:
-            return network
-        self.loaded = {key: tensor.clone() for key, tensor in self.loaded.items()} | of_adapter  # a merge rounds
-        self.missing -= {key.removeprefix("base_model.model.") for key in of_adapter}
+            return self._load_base(kind, config)
+
+        adapter_weights = self.read_weights("adapter_model")
+        head_weights = [tensor for key, tensor in adapter_weights.items() if ADAPTER_HEAD.search(key)]
+        if head_weights:
+            config.num_labels = len(head_weights[-1])
+        network = self._load_base(kind, config)
+        return self._merge_adapter(network, adapter_weights)
+
+    def _load_base(self, kind: Any, config: Any) -> Any:
+        """Load the base network, and record which of its tensors are ``loaded`` and which are ``missing``."""
+        options = {"ignore_mismatched_sizes": True, "output_loading_info": True, "trust_remote_code": False}
+        network, report = ask_hub(self.base, lambda: kind.from_pretrained(self.base, config=config, **options))
+        mismatched_keys = {key if isinstance(key, str) else key[0] for key in report["mismatched_keys"]}
+        self.missing = mismatched_keys | set(report["missing_keys"])
+        network.float()
+        self.loaded = {key: tensor for key, tensor in network.state_dict().items() if key not in self.missing}
+        if not any(name in self.loaded for name, _ in network.named_parameters()):
+            raise UsageError(f"hf:{self.base} has no weights for a {type(network).__name__}: choose another network.")
+        return network
+
+    def _merge_adapter(self, network: Any, adapter_weights: dict[str, Tensor]) -> Any:
+        """Return the base network with the adapter merged into it, and record the adapter's tensors as ``loaded``."""
+        base_weights = {key: tensor.clone() for key, tensor in self.loaded.items()}  # copies, as a merge rounds them
+        self.loaded = base_weights | adapter_weights
+        self.missing -= {key.removeprefix("base_model.model.") for key in adapter_weights}
         peft = import_library("peft", f"--model hf:{self.name}")
         with warnings.catch_warnings():
             warnings.simplefilter("ignore")

@@ -158,27 +158,46 @@ BUILDERS: dict[str, Callable[..., Any]] = {
 
 
 def fit_head(model: Any, source: Source, num_outputs: int) -> nn.Module:
-    """Give a classifier a last layer for so many outputs, and note the one that was published; return it."""
-    network, config = model.network, model.network.config
-    linear = [(name, layer) for name, layer in network.named_modules() if isinstance(layer, nn.Linear)]
-    place, last = linear[-1] if linear else ("", None)
-    if source.loaded and last and last.out_features == config.num_labels and f"{place}.weight" not in source.missing:
-        bias_C: Tensor | None = None if last.bias is None else last.bias.detach().clone()
-        names = [str(config.id2label[k]) for k in range(config.num_labels)]
-        model.published_head = {"names": names, "weight": last.weight.detach().clone(), "bias": bias_C}
-    model.has_new_head = bool(source.loaded and (source.missing or config.num_labels != num_outputs))
-    if config.num_labels != num_outputs:
-        second = getattr(network, "cls_classifier", None)  # a distilled DeiT has two
-        if isinstance(second, nn.Linear):
-            network.cls_classifier = make_head(second.in_features, num_outputs)
-        config.num_labels = network.num_labels = num_outputs
-        if hasattr(network, "timm_model"):
-            network.timm_model.reset_classifier(num_outputs)
-        elif last:
-            parent, _, leaf = place.rpartition(".")
-            head = make_head(last.in_features, num_outputs, last.bias is not None)
-            setattr(network.get_submodule(parent), leaf, head)
+    """Give a classifier a last layer with ``num_outputs`` outputs, and return the classifier.
+
+    If its files had a trained last layer, keep a copy of that as ``published_head``."""
+    network = model.network
+    config = network.config
+    linear_layers = [(name, layer) for name, layer in network.named_modules() if isinstance(layer, nn.Linear)]
+    head_name, head = linear_layers[-1] if linear_layers else ("", None)
+
+    is_pretrained = bool(source.loaded)
+    is_head_loaded = is_pretrained and f"{head_name}.weight" not in source.missing
+    if is_head_loaded and head is not None and head.out_features == config.num_labels:
+        model.published_head = _copy_head(head, config)
+
+    has_other_size = config.num_labels != num_outputs
+    model.has_new_head = is_pretrained and (bool(source.missing) or has_other_size)
+    if has_other_size:
+        _replace_head(network, head_name, head, num_outputs)
     return model
+
+
+def _copy_head(head: nn.Linear, config: Any) -> dict[str, Any]:
+    """Return the names of the classes of a last layer, and copies of its weight and bias."""
+    names = [str(config.id2label[k]) for k in range(config.num_labels)]
+    bias_C: Tensor | None = None if head.bias is None else head.bias.detach().clone()
+    return {"names": names, "weight": head.weight.detach().clone(), "bias": bias_C}
+
+
+def _replace_head(network: Any, head_name: str, head: nn.Linear | None, num_outputs: int) -> None:
+    """Replace the last layer of a network by a new, random one with ``num_outputs`` outputs."""
+    second_head = getattr(network, "cls_classifier", None)  # a distilled DeiT has two
+    if isinstance(second_head, nn.Linear):
+        network.cls_classifier = make_head(second_head.in_features, num_outputs)
+    network.config.num_labels = num_outputs
+    network.num_labels = num_outputs
+    if hasattr(network, "timm_model"):
+        network.timm_model.reset_classifier(num_outputs)
+    elif head is not None:
+        parent_name, _, attribute = head_name.rpartition(".")
+        new_head = make_head(head.in_features, num_outputs, has_bias=head.bias is not None)
+        setattr(network.get_submodule(parent_name), attribute, new_head)
 
 
 def finish_network(model: nn.Module, shape: Sequence[int]) -> nn.Module:
