@@ -144,40 +144,52 @@ def find_change(config: Config, stage: Path, measured: dict[str, Figures]) -> st
 
 
 def compare_run(config: Config, stage: Path, record: dict[str, Any], measured: dict[str, Figures]) -> str | None:
-    """Return what :func:`find_change` does. Today's job is executed as the stored one was."""
+    """Return how today's code differs from that of a stored run, or None. Today's job is executed as the stored one
+    was. ``measured`` caches today's measurements between calls."""
     config = dataclasses.replace(config, resume=True, overwrite=False, quiet=True)
     with contextlib.suppress(KeyError, TypeError):  # of a damaged record, which is refused next
         config = dataclasses.replace(config, seed=record["config"]["seed"], seeds=1)
     if (stored := read_stored_run(config, stage)) is None:
         return None
-    then = read_figures(stage, record)
-    length = [record[RECORD][name] for name in ("epochs", "restarts")] if RECORD in record else None
+    stored_figures = read_figures(stage, record)
+    length = [record[RECORD]["epochs"], record[RECORD]["restarts"]] if RECORD in record else None
 
     @cache
-    def build_job(is_second: bool) -> Job:
+    def build_job(*, is_nudged: bool) -> Job:  # the argument only gives each measurement a job of its own
         job = build(stored.config, stored.execution)
         check_algorithm(job)
         check_memory(job)
         return job
 
-    def measure(is_second: bool) -> Figures:
-        key = repr((config.seed, stored.execution, length or stage, is_second))
+    def measure(*, is_nudged: bool) -> Figures:
+        key = repr((config.seed, stored.execution, length or stage, is_nudged))
         if key not in measured:
-            measured[key] = measure_figures(build_job(is_second), stage, length, is_second)
+            measured[key] = measure_figures(build_job(is_nudged=is_nudged), stage, length, is_nudged)
         return measured[key]
 
-    now = measure(False)
-    for name in (name for name in now if name in then and not now[name].is_near(then[name])):
+    # 1. Compare the beginning of the training.
+    figures = measure(is_nudged=False)
+    for name, figure in figures.items():
+        if name not in stored_figures or figure.is_near(stored_figures[name]):
+            continue
         if name == DATA and not is_own_code(config, "dataset_name"):
             return None  # other files are refused, as in every run
-        if now[name].is_exact or is_beyond_chance(name, then[name], now, measure(True)):
+        if figure.is_exact or is_beyond_chance(name, stored_figures[name], figures, measure(is_nudged=True)):
             return f"a difference in {name}"
+
+    # 2. Compare what today's network predicts with the weights of the finished run.
     if not is_own_code(config, "model") or not RunFolder(stage).is_finished:
         return None
-    job = build_job(False)
+    if _has_other_predictions(build_job(is_nudged=False), stage):
+        return "a difference in the answers of the stored model"
+    return None
+
+
+def _has_other_predictions(job: Job, stage: Path) -> bool:
+    """Return whether the stored weights give another test loss, or other outputs, in today's network."""
     with try_code():
-        is_other = has_other_test_loss(job, stage)
-    return "a difference in the answers of the stored model" if is_other or has_other_answers(stage) else None
+        has_other_loss = has_other_test_loss(job, stage)
+    return has_other_loss or has_other_answers(stage)
 
 
 def is_beyond_chance(name: str, then: np.ndarray, now: Figures, again: Figures) -> bool:

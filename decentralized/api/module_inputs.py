@@ -48,31 +48,28 @@ class CastWatch(TorchFunctionMode):
 
 
 def fit_inputs(model: Any, settings: dict[str, Any]) -> dict[str, Any]:
-    """Return these keywords, with those under which the module accepts the samples that they name."""
+    """Return the settings, with ``scale=False`` added if the user's module needs its inputs unchanged."""
     if settings.get("scale") is not None:
         return settings
     if (reading := find_start_reading(settings)) is not None:
         return settings | {"scale": False} if reading.get("is_unscaled") else settings
-    name, arrays = settings.get("model") or "", find_arrays(settings)
-    if arrays is None or not hasattr(NETWORKS.get(name), "build_bare"):
-        return settings
-    if any(settings.get(flag) not in (None, False, "none", "auto") for flag in OF_SCALED):
+    arrays = find_arrays(settings)
+    if arrays is None or not _allows_unscaled_inputs(settings):
         return settings
     assert arrays.given_inputs is not None
     inputs_n = arrays.given_inputs[0]
     has_ids = has_whole_numbers(inputs_n)
-    is_usual = not has_ids and (inputs_n.dim() == 2 or inputs_n.dim() == 3 and inputs_n.shape[1] > 1)
-    is_usual = inputs_n.shape == arrays.inputs_n.shape if arrays.pictures else is_usual
-    if is_usual and not isinstance(model, nn.Module):
+    if _are_usual_inputs(inputs_n, arrays, has_ids) and not isinstance(model, nn.Module):
         return settings  # a function is not called once more without a reason
+
     options = parse_options(format_options(settings.get("option") or ()))
-    build = partial(load_model, name, arrays.task.num_outputs, seed=0, options=options)
+    build = partial(load_model, settings["model"], arrays.task.num_outputs, seed=0, options=options)
     with leave_no_trace():
-        is_taken, has_cut = try_scaled(build, arrays)
-        is_unchanged = not is_taken and try_unchanged(build, arrays)
-    if is_unchanged:
-        what = f"{str(inputs_n.dtype).removeprefix('torch.')} {list(inputs_n.shape[1:])}"
-        say(f"the module fails on standardized inputs, so it gets them unchanged (scale=False): samples of {what}")
+        takes_scaled, has_cut = try_scaled(build, arrays)
+        needs_unchanged = not takes_scaled and try_unchanged(build, arrays)
+    if needs_unchanged:
+        form = f"{str(inputs_n.dtype).removeprefix('torch.')} {list(inputs_n.shape[1:])}"
+        say(f"the module fails on standardized inputs, so it gets them unchanged (scale=False): samples of {form}")
         return settings | {"scale": False}
     if has_cut and has_ids:
         warnings.warn(
@@ -81,6 +78,25 @@ def fit_inputs(model: Any, settings: dict[str, Any]) -> dict[str, Any]:
             stacklevel=2,
         )
     return settings
+
+
+def _allows_unscaled_inputs(settings: dict[str, Any]) -> bool:
+    """Return whether the network is a module of the program, and no flag is set that needs scaled inputs."""
+    network = NETWORKS.get(settings.get("model") or "")
+    if not hasattr(network, "build_bare"):
+        return False
+    return all(settings.get(flag) in (None, False, "none", "auto") for flag in OF_SCALED)
+
+
+def _are_usual_inputs(inputs_n: Tensor, arrays: Arrays, has_ids: bool) -> bool:
+    """Return whether the given inputs are what most modules take scaled: images in the stored shape, or rows or
+    sequences of measurements."""
+    if arrays.pictures:
+        return inputs_n.shape == arrays.inputs_n.shape
+    if has_ids:
+        return False
+    is_sequence = inputs_n.dim() == 3 and inputs_n.shape[1] > 1
+    return inputs_n.dim() == 2 or is_sequence
 
 
 def find_start_reading(settings: dict[str, Any]) -> Mapping[str, Any] | None:

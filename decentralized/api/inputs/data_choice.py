@@ -13,7 +13,7 @@ from decentralized.api.inputs.given_parts import LABELS, Gathered, get_shape, li
 from decentralized.api.inputs.held_data import HeldData
 from decentralized.api.inputs.sample_records import choose_fields
 from decentralized.api.inputs.user_frames import collect_frames
-from decentralized.api.inputs.user_media import Clips, Pictures, find_media
+from decentralized.api.inputs.user_media import Clips, Media, Pictures, find_media
 from decentralized.api.inputs.user_series import TimeSeries, has_series
 from decentralized.api.inputs.user_texts import Texts, has_texts
 from decentralized.data.readers.audio import RATE
@@ -22,40 +22,70 @@ READERS = ("table", "text", "imagefolder", "audiofolder", "timeseries")
 
 
 def hold_data(gathered: Gathered, flags: Mapping[str, Any], given: list[str] | None = None) -> HeldData | None:
-    """Return the samples for the reader of their kind, or for that which ``dataset_name`` names; None for arrays.
-    ``given``: the columns of the DataFrame that a model was trained on."""
-    name = flags.get("dataset_name") if flags.get("dataset_name") in READERS else None
-    if name in (None, Pictures.reader, Clips.reader):
-        lists = [list_objects(part.inputs) for part in gathered.parts]
-        items = [one for items in lists for one in items or ()] if all(lists) else None
-        media = {Pictures.reader: Pictures, Clips.reader: Clips}.get(name or "") or find_media(items)
-        if media is not None:
-            return media(gathered, flags.get("sample_rate") or RATE)
-    if name == Texts.reader or name is None and has_texts(gathered, flags):
+    """Hold the samples for the reader that ``dataset_name`` names, or else for the one that suits them. Return None
+    for plain arrays. ``given``: the columns of the DataFrame that a model was trained on."""
+    dataset_name = flags.get("dataset_name")
+    reader = dataset_name if dataset_name in READERS else None
+    if (media := _choose_media(gathered, reader)) is not None:
+        return media(gathered, flags.get("sample_rate") or RATE)
+    if reader == Texts.reader or (reader is None and has_texts(gathered, flags)):
         return Texts(gathered)
-    if name == TimeSeries.reader or name is None and has_series(gathered, flags):
+    if reader == TimeSeries.reader or (reader is None and has_series(gathered, flags)):
         return TimeSeries(gathered)
     return collect_frames(gathered, given)
 
 
+def _choose_media(gathered: Gathered, reader: str | None) -> type[Media] | None:
+    """Return the class for images or audio clips if ``reader`` asks for it, or if none is named and the inputs are
+    such objects."""
+    if reader == Pictures.reader:
+        return Pictures
+    if reader == Clips.reader:
+        return Clips
+    if reader is not None:
+        return None
+    all_items = []
+    for part in gathered.parts:
+        items = list_objects(part.inputs)
+        if not items:
+            return None
+        all_items += items
+    return find_media(all_items)
+
+
 def unpack_column(gathered: Gathered, flags: Mapping[str, Any]) -> Gathered:
-    """Return the inputs and labels of a DataFrame that has images in a column, or nothing but paths of files or arrays
-    beside its labels and owners; other data as they are."""
+    """Split a DataFrame whose samples lie in one column (images, arrays or paths) into inputs, labels and owners.
+    Return other data as they are."""
     first = gathered.parts[0]
     if not isinstance(first.inputs, pd.DataFrame) or first.file is not None or flags.get("text_column"):
         return gathered
-    named = {*LABELS, *(str(flags.get(flag)).lower() for flag in ("label_column", "owner_column"))}
-    others = {name: one for name, one in first.inputs.items() if str(name).lower() not in named}
-    found = [name for name, one in others.items() if isinstance(one.iloc[0], Image.Image)]
-    if len(others) == 1 and (items := list_objects(*others.values())):
-        found = list(others) if get_shape(items[0]) or find_media(items) else found
-    if not found or any(found[0] not in getattr(part.inputs, "columns", ()) for part in gathered.parts):
+    input_names = _find_input_columns(first.inputs, flags)
+    if not input_names:
         return gathered
-    parts, notes = [], list(gathered.notes)
+    if not all(input_names[0] in getattr(part.inputs, "columns", ()) for part in gathered.parts):
+        return gathered
+
+    parts = []
+    notes = list(gathered.notes)
     for part in gathered.parts:
-        fields = {str(name): list(column) for name, column in part.inputs.items()}
-        fields |= {} if part.labels is None else {"label": part.labels}
-        chosen = choose_fields(fields, flags, notes, large=list(map(str, found)))
+        fields: dict[str, Any] = {str(name): list(column) for name, column in part.inputs.items()}
+        if part.labels is not None:
+            fields["label"] = part.labels
+        chosen = choose_fields(fields, flags, notes, large=list(map(str, input_names)))
         owners = part.owners if chosen.owners is None else chosen.owners
         parts.append(replace(part, inputs=chosen.inputs, labels=chosen.labels, owners=owners))
     return Gathered(parts, list(dict.fromkeys(notes)))
+
+
+def _find_input_columns(frame: pd.DataFrame, flags: Mapping[str, Any]) -> list[Any]:
+    """Return the names of the columns of images. Arrays and paths of media count too, but only where their column is
+    the only one beside labels and owners."""
+    reserved_names = {*LABELS, str(flags.get("label_column")).lower(), str(flags.get("owner_column")).lower()}
+    columns = {name: column for name, column in frame.items() if str(name).lower() not in reserved_names}
+    image_names = [name for name, column in columns.items() if isinstance(column.iloc[0], Image.Image)]
+    if len(columns) == 1:
+        [only_column] = columns.values()
+        items = list_objects(only_column)
+        if items and (get_shape(items[0]) or find_media(items)):
+            return list(columns)
+    return image_names

@@ -86,28 +86,41 @@ def check_length(inputs: Tensor, model: TrainedModel) -> Tensor:
 
 
 def find_files(values: Any, model: TrainedModel) -> list[str] | None:
-    """Return the paths that these are; None for other inputs. Raises UsageError where strings that a model could take
-    for texts or cells look like paths and name no file."""
+    """Return the inputs as paths if they name files, and else None.
+
+    For a model of texts or tables, a string may also be the input itself. Raise UsageError where such strings look
+    like paths but name no file."""
     items = [values] if isinstance(values, str | os.PathLike) else values
-    if not isinstance(items, list | tuple) or not items or not all(isinstance(one, str | os.PathLike) for one in items):
+    if not _could_be_paths(items):
         return None
-    files = [one if isinstance(one, str) else os.fspath(one) for one in items]
-    if (
-        model.kind not in ("text", "table")
-        or all(map(os.path.isfile, files))
-        or not all(isinstance(one, str) for one in items)
-    ):
+    files = [item if isinstance(item, str) else os.fspath(item) for item in items]
+    has_path_objects = not all(isinstance(item, str) for item in items)
+    if model.kind not in ("text", "table") or all(map(os.path.isfile, files)) or has_path_objects:
         return files
-    like_paths = [one for one in files if is_like_path(one)]
-    if 2 * len(like_paths) >= len(files) or model.kind == "table" and isinstance(values, str):
-        missing = next(one for one in (*like_paths, *files) if not os.path.isfile(one))
-        other = "a text, pass pandas.Series([...])" if model.kind == "text" else "a row, pass a dictionary"
-        raise UsageError(f"the file {missing[:200]!r} does not exist: check the path, or if this is {other}.")
-    if like_paths and model.kind == "text":
+
+    likely_paths = list(filter(is_like_path, files))
+    is_one_table = model.kind == "table" and isinstance(values, str)  # a single string is no row
+    if 2 * len(likely_paths) >= len(files) or is_one_table:
+        raise _make_missing_file_error([*likely_paths, *files], model)
+    if likely_paths and model.kind == "text":
         warnings.warn(
-            f"{shortened(like_paths[0])} is taken for a text, as the others are, not for a file", stacklevel=4
+            f"{shortened(likely_paths[0])} is taken for a text, as the others are, not for a file", stacklevel=4
         )
     return None
+
+
+def _could_be_paths(items: Any) -> bool:
+    """Return whether this is a list or tuple of one or more strings or path objects."""
+    if not isinstance(items, list | tuple) or not items:
+        return False
+    return all(isinstance(item, str | os.PathLike) for item in items)
+
+
+def _make_missing_file_error(files: Sequence[str], model: TrainedModel) -> UsageError:
+    """Return the error for the first of these files that does not exist."""
+    missing = next(file for file in files if not os.path.isfile(file))
+    advice = "a text, pass pandas.Series([...])" if model.kind == "text" else "a row, pass a dictionary"
+    return UsageError(f"the file {missing[:200]!r} does not exist: check the path, or if this is {advice}.")
 
 
 def is_like_path(text: str) -> bool:
@@ -118,26 +131,45 @@ def is_like_path(text: str) -> bool:
 
 
 def unpack_inputs(values: Any, model: TrainedModel, input_field: str | None = None) -> Any:
-    """Return the inputs of a data set, of a dictionary or of a list of dictionaries; a row of cells as a DataFrame."""
+    """Take the inputs out of a data set, a dictionary or a list of dictionaries. Rows of cells become a DataFrame."""
     if isinstance(values, Iterator):
         values = list(values)
     values = name_cells(values, model)
+    is_list = isinstance(values, list) and len(values) > 0
+    if is_list and "columns" in model.reading and all(isinstance(row, Mapping) for row in values):
+        return pd.DataFrame(values)
+
     if isinstance(values, Mapping) and values:
-        is_row = any(map(is_scalar, values.values()))
-        fields = {str(key): [one] if is_row else list_objects(make_plain(one)) or one for key, one in values.items()}
-        if not all(hasattr(one, "__len__") and not isinstance(one, Mapping) for one in fields.values()):
-            raise UsageError(f"the inputs are a dictionary of {listed(list(fields), 5)}: pass the inputs themselves.")
-    elif is_dataset(values) or isinstance(values, list) and values and isinstance(values[0], Mapping):
-        if isinstance(values, list) and "columns" in model.reading and all(isinstance(one, Mapping) for one in values):
-            return pd.DataFrame(values)
+        fields = _read_dictionary(values)
+    elif is_dataset(values) or (is_list and isinstance(values[0], Mapping)):
         fields = read_fields(values, [])
     else:
         return make_plain(values)
+    return _choose_inputs(fields, model, input_field)
+
+
+def _read_dictionary(values: Mapping[Any, Any]) -> dict[str, Any]:
+    """Return the fields of a dictionary, each with a value for every sample. With a scalar in it, it is one sample."""
+    is_one_sample = any(map(is_scalar, values.values()))
+    fields: dict[str, Any] = {}
+    for key, value in values.items():
+        if is_one_sample:
+            fields[str(key)] = [value]
+        else:
+            fields[str(key)] = list_objects(make_plain(value)) or value
+    if not all(hasattr(field, "__len__") and not isinstance(field, Mapping) for field in fields.values()):
+        raise UsageError(f"the inputs are a dictionary of {listed(list(fields), 5)}: pass the inputs themselves.")
+    return fields
+
+
+def _choose_inputs(fields: dict[str, Any], model: TrainedModel, input_field: str | None) -> Any:
+    """Return the field that was the input during training. Without it, choose the inputs as a training would."""
     if input_field in fields and len(fields[input_field]):
         return stack_inputs(fields[input_field])
-    flags = {"text_column": model.reading.get("text_column", "text") if model.kind == "text" else None}
-    has_texts = model.kind == "text" and any(isinstance(next(iter(one), None), str) for one in fields.values())
-    return choose_fields(fields, flags if has_texts else {}, [], has_labels=False).inputs
+    flags = {}
+    if model.kind == "text" and any(isinstance(next(iter(field), None), str) for field in fields.values()):
+        flags["text_column"] = model.reading.get("text_column", "text")
+    return choose_fields(fields, flags, [], has_labels=False).inputs
 
 
 def name_cells(values: Any, model: TrainedModel) -> Any:
@@ -155,23 +187,7 @@ def find_texts(values: Any, model: TrainedModel) -> list[str] | None:
     """Return the texts for a model of texts; None for tokens, and for other models."""
     if model.kind != "text":
         return None
-    known = model.reading.get("text_column")
-    names = [plain_name(known), *TEXT_COLUMNS] if known else list(TEXT_COLUMNS)
-    if (
-        isinstance(values, pd.Series)
-        and values.index.is_unique
-        and any(plain_name(str(one)) in names for one in values.index[:1000])
-    ):
-        values = values.to_frame().T  # one row
-    if isinstance(values, pd.DataFrame) and not all(kind.kind in "biuf" for kind in values.dtypes):
-        frame = values.rename(columns=str)
-        column = find_column(frame, None, names, "text_column") or find_text_column(frame)
-        if column is None or not frame.columns.is_unique:
-            raise UsageError(
-                f"the DataFrame needs one column {known or 'text'!r}, but has {listed(list(frame), 6)}: pass the "
-                "column with the texts."
-            )
-        values = frame[column]
+    values = _select_text_column(values, model.reading.get("text_column"))
     items = [values] if isinstance(values, str) else list_objects(values)
     if items is None or not are_words(items):
         return None
@@ -179,6 +195,27 @@ def find_texts(values: Any, model: TrainedModel) -> list[str] | None:
     if "" in texts:
         raise UsageError(f"text {texts.index('')} of {len(texts):,} is empty or missing: remove it.")
     return texts
+
+
+def _select_text_column(values: Any, trained_column: str | None) -> Any:
+    """Return the column of texts of a DataFrame, or of one row as a Series. Return other values as they are."""
+    names = [plain_name(trained_column), *TEXT_COLUMNS] if trained_column else list(TEXT_COLUMNS)
+    if isinstance(values, pd.Series) and values.index.is_unique:
+        is_one_row = any(plain_name(str(name)) in names for name in values.index[:1000])
+        if is_one_row:
+            values = values.to_frame().T
+    if not isinstance(values, pd.DataFrame):
+        return values
+    if all(dtype.kind in "biuf" for dtype in values.dtypes):  # numbers are tokens
+        return values
+    frame = values.rename(columns=str)
+    column = find_column(frame, None, names, "text_column") or find_text_column(frame)
+    if column is None or not frame.columns.is_unique:
+        raise UsageError(
+            f"the DataFrame needs one column {trained_column or 'text'!r}, but has {listed(list(frame), 6)}: pass the "
+            "column with the texts."
+        )
+    return frame[column]
 
 
 def hold_media(values: Any, model: TrainedModel) -> list[str] | None:

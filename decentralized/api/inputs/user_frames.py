@@ -124,33 +124,52 @@ def collect_frames(data: Any, given: list[str] | None = None) -> Frames | None:
 
 
 def join_labels(gathered: Gathered, first: pd.DataFrame) -> tuple[list[pd.DataFrame], str | None] | None:
-    """Return each part as a table with the columns of the first one and its labels, and what ``label_column`` calls
-    these; None where an array has another width."""
-    frames, names = [], list[str]()
-    if (labels := gathered.parts[0].labels) is not None:
-        count = int(np.prod(convert_array(labels).shape[1:]))
-        usual = [getattr(labels, "name", None) or "value"] if count == 1 else range(count)
-        names = [find_free_name(str(name), first) for name in getattr(labels, "columns", usual)]
+    """Return each part as one table of inputs and labels, and the value of ``label_column`` for these tables.
+
+    All get the columns of ``first``, the inputs of the first part. Return None where an array has another width."""
+    first_labels = gathered.parts[0].labels
+    label_names = _name_label_columns(first_labels, first)
+    frames = []
     for k, part in enumerate(gathered.parts):
-        inputs = part.inputs if k else first
-        if not isinstance(inputs, pd.DataFrame):
-            if (array := convert_array(inputs, "X_test")).shape[1:] != first.shape[1:]:
-                return None
-            inputs = pd.DataFrame(array, columns=first.columns)
-        elif missing := [str(column) for column in first.columns if column not in inputs]:
-            raise UsageError(f"X lacks columns that the training samples have: {', '.join(missing[:5])}.")
-        if (part.labels is None) != (labels is None):
+        inputs = _frame_inputs(first if k == 0 else part.inputs, first)
+        if inputs is None:
+            return None
+        if (part.labels is None) != (first_labels is None):
             raise UsageError("the training and the test data differ in their form: pass both in the same form.")
         frame = inputs[first.columns].set_axis(list(map(str, first.columns)), axis=1)
-        if isinstance(part.labels, pd.Series) and len(names) == 1:
-            frame = frame.assign(**{names[0]: part.labels.array})
-        elif part.labels is not None:
-            columns = convert_array(part.labels).reshape(len(frame), -1).T
-            if len(columns) != len(names):
-                raise UsageError(f"y has {len(names)} columns, but y_test has {len(columns)}: pass equal shapes.")
-            frame = frame.assign(**dict(zip(names, columns, strict=True)))
-        frames.append(frame)
-    return frames, ",".join(names) or None
+        frames.append(_add_label_columns(frame, part.labels, label_names))
+    return frames, ",".join(label_names) or None
+
+
+def _name_label_columns(labels: Any, frame: pd.DataFrame) -> list[str]:
+    """Return a name for each column of the labels that no column of the ``frame`` has."""
+    if labels is None:
+        return []
+    column_count = int(np.prod(convert_array(labels).shape[1:]))
+    default_names = [getattr(labels, "name", None) or "value"] if column_count == 1 else range(column_count)
+    return [find_free_name(str(name), frame) for name in getattr(labels, "columns", default_names)]
+
+
+def _frame_inputs(inputs: Any, first: pd.DataFrame) -> pd.DataFrame | None:
+    """Return inputs as a DataFrame that has all columns of ``first``; None for an array of another width."""
+    if not isinstance(inputs, pd.DataFrame):
+        array = convert_array(inputs, "X_test")
+        return pd.DataFrame(array, columns=first.columns) if array.shape[1:] == first.shape[1:] else None
+    if missing := [str(column) for column in first.columns if column not in inputs]:
+        raise UsageError(f"X lacks columns that the training samples have: {', '.join(missing[:5])}.")
+    return inputs
+
+
+def _add_label_columns(frame: pd.DataFrame, labels: Any, names: list[str]) -> pd.DataFrame:
+    """Return a DataFrame with the labels, if there are any, as columns of these names."""
+    if labels is None:
+        return frame
+    if isinstance(labels, pd.Series) and len(names) == 1:
+        return frame.assign(**{names[0]: labels.array})
+    columns = convert_array(labels).reshape(len(frame), -1).T
+    if len(columns) != len(names):
+        raise UsageError(f"y has {len(names)} columns, but y_test has {len(columns)}: pass equal shapes.")
+    return frame.assign(**dict(zip(names, columns, strict=True)))
 
 
 def has_own_names(frame: pd.DataFrame) -> bool:

@@ -28,6 +28,7 @@ from decentralized.data.readers.feature_table import TableData
 from decentralized.data.readers.image_files import PICTURE_FORMATS
 from decentralized.data.readers.image_folders import IMAGES
 from decentralized.data.tasks.classification import Classification
+from decentralized.data.tasks.task import Task
 from decentralized.utils.errors import UsageError
 
 CHANNELS = (1, 3, 4)
@@ -57,30 +58,31 @@ class Media(HeldData):
             yield hashlib.sha256(read_content(file, f"the {self.kind.one}")).digest()
 
     def make_samples(self, options: ReadOptions) -> TableData:
-        """Return the samples in the order of class folders, or with owners in that of a manifest."""
-        task = self._task
-        targets_k = self._targets_k
-        notes = []
-        order_k = np.arange(len(targets_k))
-        if isinstance(task, Classification):  # folders are sorted as words
-            targets_k = torch.from_numpy(np.argsort(np.argsort(task.names)))[targets_k]
-            task = Classification(sorted(task.names))
-            order_k = order_k if self.gathered.has_owners else np.argsort(targets_k.numpy(), kind="stable")
-        split_k = np.array(self.gathered.list_splits(), object)
+        """Decode the files, and return them as training and test samples."""
+        task, targets_k, order_k = self._order_samples()
         strata_k = task.strata(shape_targets(targets_k, task))
         is_by_content = options.rules.has_draw_by_content
+        has_test_part = len(self.gathered.parts) > 1
+        drawn_from = self.gathered.parts[-1].drawn_from
+
+        # 1. Give the samples their parts. An empty part means that the content of the file will decide.
+        split_k = np.array(self.gathered.list_splits(), object)
         names = self._names
-        if len(self.gathered.parts) == 1 and not is_by_content:
+        if not has_test_part and not is_by_content:
             _, drawn = split_validation(strata_k[order_k], TEST_SHARE, seed=0)
             split_k[order_k[drawn.numpy()]] = "test"
-        elif self.gathered.parts[-1].drawn_from and is_by_content:
-            split_k[[file in self.gathered.parts[-1].drawn_from for file in self._files]] = ""
+        elif drawn_from and is_by_content:
+            split_k[[file in drawn_from for file in self._files]] = ""
             names = [name.removeprefix("test ") for name in names]
+
+        # 2. Decode the files, those of test samples last. Damaged files are not kept.
         order_k = order_k[np.argsort(split_k[order_k] == "test", kind="stable")]
         files = [self._files[k] for k in order_k]
         decoded = self.kind.read(files, options)
         kept_k = np.array(decoded.kept(order_k.tolist()))
         inputs_k = decoded.inputs
+
+        # 3. Draw test samples by their content, and move them to the end.
         digest_k = self.kind.digest_files(decoded.kept(files)) if is_by_content else None
         if digest_k is not None and (split_k[kept_k] == "").any():
             split_k[self._draw_test(kept_k, split_k, strata_k.numpy(), digest_k, inputs_k)] = "test"
@@ -88,26 +90,54 @@ class Media(HeldData):
             kept_k = kept_k[test_last_k]
             inputs_k = inputs_k[test_last_k]
             digest_k = digest_k[test_last_k]
-        if len(self.gathered.parts) == 1:
-            notes.append(
-                f"there is no test set: {(split_k == 'test').sum():,} of {len(split_k):,} {self.kind.many} are drawn "
-                "at random, the same in every run"
-            )
+        notes = [] if has_test_part else [self._describe_drawn_test(split_k)]
+
+        # 4. Cut everything into the n training and validation samples and the m test samples.
         n = int((split_k[kept_k] != "test").sum())
         rows_n, rows_m = kept_k[:n], kept_k[n:]
-        owner_k = np.array(self.gathered.list_owners(), object)
         is_val_n = torch.from_numpy(split_k[rows_n] == "val")
         arrays = Arrays(
-            inputs_k[:n], targets_k[rows_n], inputs_k[n:], targets_k[rows_m], task,
-            skipped=self.kind.say_damaged(Path.cwd(), files, decoded), notes=(*notes, *decoded.notes),
-            sources=tuple(names[k] for k in rows_n), test_sources=tuple(names[k] for k in rows_m),
-            val_n=is_val_n if is_val_n.any() else None, reading={**decoded.reading, "labels": self._label_type},
+            inputs_k[:n],
+            targets_k[rows_n],
+            inputs_k[n:],
+            targets_k[rows_m],
+            task,
+            skipped=self.kind.say_damaged(Path.cwd(), files, decoded),
+            notes=(*notes, *decoded.notes),
+            sources=tuple(names[k] for k in rows_n),
+            test_sources=tuple(names[k] for k in rows_m),
+            val_n=is_val_n if is_val_n.any() else None,
+            reading={**decoded.reading, "labels": self._label_type},
             digest_n=None if digest_k is None else torch.from_numpy(digest_k[:n]),
-        )  # fmt: skip
-        if self.gathered.has_owners:
-            owners = find_owners(owner_k[rows_n], owner_k[rows_m])
-            arrays = replace(arrays, owners=owners, test_owners=tuple(owner_k[rows_m]))
-        return TableData(arrays, rows_n, rows_m)
+        )
+        return TableData(self._add_owners(arrays, rows_n, rows_m), rows_n, rows_m)
+
+    def _order_samples(self) -> tuple[Task, torch.Tensor, np.ndarray]:
+        """Return the task, the targets and the order of the samples as class folders would give them: sorted by the
+        names of the classes. Samples with owners keep their order, as those of a manifest do."""
+        order_k = np.arange(len(self._targets_k))
+        if not isinstance(self._task, Classification):
+            return self._task, self._targets_k, order_k
+        alphabetical_ranks = np.argsort(np.argsort(self._task.names))
+        targets_k = torch.from_numpy(alphabetical_ranks)[self._targets_k]
+        if not self.gathered.has_owners:
+            order_k = np.argsort(targets_k.numpy(), kind="stable")
+        return Classification(sorted(self._task.names)), targets_k, order_k
+
+    def _describe_drawn_test(self, split_k: np.ndarray) -> str:
+        """Return the note that says how many test samples were drawn."""
+        return (
+            f"there is no test set: {(split_k == 'test').sum():,} of {len(split_k):,} {self.kind.many} are drawn "
+            "at random, the same in every run"
+        )
+
+    def _add_owners(self, arrays: Arrays, rows_n: np.ndarray, rows_m: np.ndarray) -> Arrays:
+        """Return the arrays with the owners of these training and test samples, if the program named any."""
+        if not self.gathered.has_owners:
+            return arrays
+        owner_k = np.array(self.gathered.list_owners(), object)
+        owners = find_owners(owner_k[rows_n], owner_k[rows_m])
+        return replace(arrays, owners=owners, test_owners=tuple(owner_k[rows_m]))
 
     def _draw_test(
         self, rows_k: np.ndarray, splits: np.ndarray, strata: np.ndarray, digest_k: np.ndarray, inputs_k: torch.Tensor
