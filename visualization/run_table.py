@@ -204,41 +204,62 @@ def write_csv(path: PathLike, rows: Sequence[Row]) -> None:
 def write_index(
     path: PathLike, rows: Sequence[Row], title: str, picture: Path | None = None, columns: Sequence[str] | None = None
 ) -> Path:
-    """Write a page with all runs, which sorts, and links to their reports; ``picture``: a plot of them, a PNG file."""
+    """Write a page with a sortable table of all runs and links to their reports. ``picture``: a PNG plot of them."""
     names = [_label_row(row, name) for row, name in zip(rows, name_rows(rows), strict=True)]
-    spelled = [] if columns else [["run", *names]]
-    chosen = read_columns(rows, columns) if columns else _list_page_columns(rows)
-    spelled += [spell_column(rows, column) for column in chosen]
-    columns = chosen if columns else ["run", *chosen]
-    head, *texts = zip(*spelled, strict=True)
-    best = find_best(rows) if "result" in columns else []
-    linked = "run" if "run" in columns else columns[0]
+    if columns:
+        columns = read_columns(rows, columns)
+        column_texts = [spell_column(rows, column) for column in columns]
+    else:
+        default_columns = _list_page_columns(rows)
+        columns = ["run", *default_columns]
+        column_texts = [["run", *names], *(spell_column(rows, column) for column in default_columns)]
+    headings, *row_texts = zip(*column_texts, strict=True)
+    best_rows = find_best(rows) if "result" in columns else []
+    link_column = "run" if "run" in columns else columns[0]
+
     lines = []
-    for row, line in zip(rows, texts, strict=True):
+    for row, texts in zip(rows, row_texts, strict=True):
         report = RunFolder(row.folder).report_path
-        link = address(report, Path(path)) if report.is_file() else ""
-        numbers = {name: float(value) for name, value in row.config.items() if isinstance(value, int | float)}
-        figures = (row.mean, len(row.values), row.rounds, row.bytes, row.seconds, row.best[1])
-        numbers |= dict(zip(FIGURES, figures, strict=True))
-        cells = []
-        for column, text in zip(columns, line, strict=True):
-            value = numbers.get(column, math.nan)
-            star = " ★" if column == "result" and any(row is one for one in best) else ""
-            cells.append(Cell(text + star, None if math.isnan(value) else value, link if column == linked else ""))
-        lines.append(cells)
-    place = "a name" if linked == "run" else "the first column"
+        links = {link_column: address(report, Path(path))} if report.is_file() else {}
+        lines.append(_make_cells(row, columns, texts, links, is_best=_is_among(row, best_rows)))
+
+    place = "a name" if link_column == "run" else "the first column"
     count = count_noun(len(rows), "run")
-    said = [Text(f"{count} in {title}; click on a heading to sort, on {place} to open the report.")]
-    if best and len(group_comparable(rows)) > 1:
-        said.append(Text("★ marks the best among runs with the same data and metric."))
-    elif best:
-        pairs = zip(rows, names, strict=True)
-        winners = [f"{name} ({_result(row)})" for row, name in pairs if any(row is one for one in best)]
-        said.append(Text(f"★ marks the best: {'; '.join(winners[:3])}."))
-    sections = [Section("Runs", [Table("All runs", list(head), lines)])]
+    introduction = [Text(f"{count} in {title}; click on a heading to sort, on {place} to open the report.")]
+    if best_rows:
+        introduction.append(Text(_explain_stars(rows, names, best_rows)))
+    sections = [Section("Runs", [Table("All runs", list(headings), lines)])]
     if picture is not None:
         sections.append(Section("Plot", [Picture(picture, "Results of the runs by their settings")]))
-    return write(Report(title, said, sections), path)
+    return write(Report(title, introduction, sections), path)
+
+
+def _make_cells(
+    row: Row, columns: Sequence[str], texts: Sequence[str], links: dict[str, str], is_best: bool
+) -> list[Cell]:
+    """Return the cells of a run on the page, each with its text, the number that it sorts by, and its link."""
+    numbers = {name: float(value) for name, value in row.config.items() if isinstance(value, int | float)}
+    figures = (row.mean, len(row.values), row.rounds, row.bytes, row.seconds, row.best[1])
+    numbers |= dict(zip(FIGURES, figures, strict=True))
+    cells = []
+    for column, text in zip(columns, texts, strict=True):
+        number = numbers.get(column, math.nan)
+        star = " ★" if column == "result" and is_best else ""
+        cells.append(Cell(text + star, None if math.isnan(number) else number, links.get(column, "")))
+    return cells
+
+
+def _explain_stars(rows: Sequence[Row], names: Sequence[str], best_rows: Sequence[Row]) -> str:
+    """Return the sentence that says what a star means. It names the best runs if all runs are comparable."""
+    if len(group_comparable(rows)) > 1:
+        return "★ marks the best among runs with the same data and metric."
+    winners = [f"{name} ({_result(row)})" for row, name in zip(rows, names, strict=True) if _is_among(row, best_rows)]
+    return f"★ marks the best: {'; '.join(winners[:3])}."
+
+
+def _is_among(row: Row, rows: Sequence[Row]) -> bool:
+    """Return whether this very row, and not only an equal one, is among the rows."""
+    return any(row is other for other in rows)
 
 
 def _label_row(row: Row, name: str) -> str:

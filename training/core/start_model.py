@@ -128,31 +128,42 @@ def keep_pixels(dataset: Dataset, start: Meaning) -> tuple[Dataset, Tensor, Tens
 
 
 def keep_columns(dataset: Dataset, start: Meaning) -> tuple[Dataset, Tensor, Tensor]:
-    """Return the data with the feature that each input of the network gets, and the scaling of the model."""
+    """Match the features of the data to the inputs of a trained model, by name or else by order.
+
+    Return the data, whose reading records the match, and the means and deviations [C] that scale the inputs."""
     F = dataset.channels
-    known = start.reading.get("inputs") or name_features(start.reading, len(start.mean_C))
-    names = name_features(dataset.reading, F)
-    places = match_names(known, names) if known and names else []
-    has_names = any(place >= 0 and not name.startswith("#") for name, place in zip(known, places, strict=False))
-    if has_names:
-        warn_of_features(known, names, places)
+    model_names = start.reading.get("inputs") or name_features(start.reading, len(start.mean_C))
+    data_names = name_features(dataset.reading, F)
+    has_both_names = bool(model_names and data_names)
+
+    # 1. Find the feature for each input of the model.
+    places = match_names(model_names, data_names) if has_both_names else []
+    is_renamed = False
+    if _has_match_by_name(model_names, places):
+        warn_of_features(model_names, data_names, places)
     elif F == Sequences(start.input_shape, start.reading).raw_shape[1]:
         places = start.reading.get("places") or list(range(F))
+        is_renamed = has_both_names
+        if is_renamed:
+            warn_unmatched("it knows none of these columns by name, so they are taken in their order")
     else:
         warn_unmatched(f"it takes {len(start.mean_C)} features and these data have {F} others, which are scaled anew")
         return dataset, dataset.mean_C, dataset.std_C
-    is_renamed = bool(known and names and not has_names)
-    if is_renamed:
-        warn_unmatched("it knows none of these columns by name, so they are taken in their order")
 
+    # 2. Choose the scaling, and record the match.
     reading, mean_C, std_C = choose_scaling(dataset, start, places, is_renamed)
-    if known and known != names and not is_renamed:
-        reading["inputs"] = known
+    if model_names and model_names != data_names and not is_renamed:
+        reading["inputs"] = model_names
         if start.reading.get("kind") == reading.get("kind") == "table":  # a later table may have all of them again
             reading["known_columns"] = start.reading.get("known_columns") or start.reading["columns"]
     if places != list(range(F)):
         reading |= {"places": places, "width": F}
     return dataclasses.replace(dataset, reading=reading), mean_C, std_C
+
+
+def _has_match_by_name(model_names: Sequence[str], places: Sequence[int]) -> bool:
+    """Return whether the data have at least one of the model's inputs. A name that begins with # does not count."""
+    return any(place >= 0 and not name.startswith("#") for name, place in zip(model_names, places, strict=False))
 
 
 def warn_of_features(known: Sequence[str], names: Sequence[str], places: Sequence[int]) -> None:

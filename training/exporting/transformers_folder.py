@@ -107,11 +107,13 @@ def make_network(trained: TrainedModel) -> Any:
     wrapper: Any = copy.deepcopy(trained.network).requires_grad_(False)
     task, network = trained.task.record(), wrapper.network
     if task["kind"] == "regression":
-        last, mean_C, std_C = find_head(wrapper)[1], torch.tensor(task["mean_C"]), torch.tensor(task["std_C"])
-        if last.bias is None:
+        _, head = find_head(wrapper)
+        if head.bias is None:
             raise UsageError("its last layer has no bias, which values in their unit need: export to a .onnx file")
-        last.weight.mul_(std_C[:, None])
-        last.bias.mul_(std_C).add_(mean_C)
+        mean_C = torch.tensor(task["mean_C"])
+        std_C = torch.tensor(task["std_C"])
+        head.weight.mul_(std_C[:, None])
+        head.bias.mul_(std_C).add_(mean_C)
     if isinstance(wrapper, hub_wrappers.PooledClassifier):
         from decentralized.training.exporting.pooled_model import PooledConfig, PooledForSequenceClassification
 

@@ -71,12 +71,16 @@ def read_sources(model: TrainedModel, dataset_path: str | None, sources: tuple[s
     """Return the samples that lie in these files, or lines of tables; None where they cannot be had quickly."""
     if dataset_path is None or model.kind not in DECODERS or model.task.kind == "language":
         return None
-    root, places, files = Path(dataset_path).expanduser(), [], set()
+    root = Path(dataset_path).expanduser()
+    places = []
+    files = set()
     for source in sources:
         name, line = SOURCE.fullmatch(source).groups("")  # type: ignore[union-attr]
         file = root if root.is_file() else root / name
-        is_in_table = model.kind in ("table", "text")
-        if not file.is_file() or (file == root or line) and not (is_in_table and file.stat().st_size <= LARGEST_TABLE):
+        if not file.is_file():
+            return None
+        is_part_of_file = file == root or bool(line)
+        if is_part_of_file and (model.kind not in ("table", "text") or file.stat().st_size > LARGEST_TABLE):
             return None
         places.append(displayable(str(file)) + line)
         files.add(str(file))

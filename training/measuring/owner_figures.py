@@ -14,6 +14,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from decentralized.data.tasks.task import Task
 from decentralized.training.core.prepared_job import Job
 from decentralized.utils.statistics import auroc
 from decentralized.workers.evaluation import compute_outputs, predictions
@@ -48,34 +49,60 @@ def compute_answers(job: Job, fleet: Fleet, model_1D: Tensor | None = None) -> l
 
 
 def measure_owners(job: Job, of_workers: Sequence[Answers], of_others: Answers | None) -> dict[str, Any]:
-    """Return what summary.json says of owners: nothing unless they are the workers. The test samples of an owner get
-    the answers ``of_workers`` [N], and those of an owner that is no worker the answers ``of_others``."""
-    data, task = job.dataset, job.dataset.task
-    if job.owners is None or data.owners is None or len({*data.owners.names, *data.test_owners} - {""}) < 2:
+    """Return each owner's results on its own test samples, for summary.json; nothing unless the workers are owners.
+
+    ``of_workers`` [N] holds the predictions for the owners that trained, and ``of_others`` those for all others."""
+    data = job.dataset
+    if job.owners is None or data.owners is None:
         return {}
-    targets_m, key = data.test_targets_m.numpy(), f"test_{task.metric.name}"
-    workers = {str(data.owners.names[g]): k for k, g in enumerate(job.owners)}
-    ids: dict[str, list[int]] = {name: [] for name in workers}
-    for i, name in enumerate(data.test_owners):
-        if name or UNKNOWN in workers:
-            ids.setdefault(name or UNKNOWN, []).append(i)
+    if len({*data.owners.names, *data.test_owners} - {""}) < 2:
+        return {}
+    targets_m = data.test_targets_m.numpy()
+    metric_key = f"test_{data.task.metric.name}"
+    worker_by_name = {str(data.owners.names[owner]): worker for worker, owner in enumerate(job.owners)}
 
-    def score(predicted_k: np.ndarray, ids_k: np.ndarray) -> float:
-        with warnings.catch_warnings():
-            warnings.simplefilter("ignore", RuntimeWarning)  # of means over no known values
-            return task.score(predicted_k, targets_m[ids_k]) if len(ids_k) else np.nan
-
-    owners, own_predicted, own_ids = [], [], []
-    for name in [*workers, *sorted(ids.keys() - workers.keys())]:
-        worker, ids_k = workers.get(name), np.array(ids[name], dtype=np.int64)
-        owner: dict[str, Any] = {"name": name, "worker": worker, "test_samples": len(ids_k), key: np.nan}
-        if (answers := of_others if worker is None else of_workers[worker]) is not None:
-            owner[key] = score(answers.predicted_m[ids_k], ids_k)
+    owners = []
+    own_predictions = []
+    own_ids = []
+    for name, ids_k in _group_test_ids(data.test_owners, list(worker_by_name)).items():
+        worker = worker_by_name.get(name)
+        answers = of_others if worker is None else of_workers[worker]
+        entry: dict[str, Any] = {"name": name, "worker": worker, "test_samples": len(ids_k), metric_key: None}
+        if answers is not None:
+            predicted_k = answers.predicted_m[ids_k]
+            entry[metric_key] = _replace_nan(_score_samples(data.task, predicted_k, targets_m[ids_k]))
             if answers.odds_m is not None:
-                owner["test_auroc"] = answers.measure_auroc(targets_m, ids_k)
+                entry["test_auroc"] = _replace_nan(answers.measure_auroc(targets_m, ids_k))
             if worker is not None:
-                own_predicted.append(answers.predicted_m[ids_k])
+                own_predictions.append(predicted_k)
                 own_ids.append(ids_k)
-        owners.append({what: None if value != value else value for what, value in owner.items()})
-    own = score(np.concatenate(own_predicted), np.concatenate(own_ids))
-    return {"owners": owners, f"own_{key}": own if np.isfinite(own) else None}
+        owners.append(entry)
+    own_score = _score_samples(data.task, np.concatenate(own_predictions), targets_m[np.concatenate(own_ids)])
+    return {"owners": owners, f"own_{metric_key}": own_score if np.isfinite(own_score) else None}
+
+
+def _group_test_ids(test_owners: Sequence[str], worker_names: list[str]) -> dict[str, np.ndarray]:
+    """Return the ids of each owner's test samples: first for the workers, then for other owners in alphabetical order.
+
+    Samples without an owner belong to the worker called ``UNKNOWN``, if there is one."""
+    ids: dict[str, list[int]] = {name: [] for name in worker_names}
+    has_unknown_worker = UNKNOWN in worker_names
+    for sample_id, name in enumerate(test_owners):
+        if name or has_unknown_worker:
+            ids.setdefault(name or UNKNOWN, []).append(sample_id)
+    other_names = sorted(ids.keys() - worker_names)
+    return {name: np.array(ids[name], dtype=np.int64) for name in (*worker_names, *other_names)}
+
+
+def _score_samples(task: Task, predicted_k: np.ndarray, targets_k: np.ndarray) -> float:
+    """Return the task's metric on some samples; NaN if there are none."""
+    if len(targets_k) == 0:
+        return np.nan
+    with warnings.catch_warnings():
+        warnings.simplefilter("ignore", RuntimeWarning)  # of means over no known values
+        return task.score(predicted_k, targets_k)
+
+
+def _replace_nan(value: float) -> float | None:
+    """Return None for NaN, which JSON cannot hold."""
+    return None if np.isnan(value) else value

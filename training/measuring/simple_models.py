@@ -20,6 +20,7 @@ from decentralized.data.display import texts_of
 from decentralized.data.tasks.classification import Classification
 from decentralized.data.tasks.multilabel import UNKNOWN, Multilabel
 from decentralized.data.tasks.regression import Regression
+from decentralized.data.tasks.task import Task
 
 MOST_EXACT_WORK = 4e5  # rows x features x trees of an iteration, up to which exact boosting takes a few seconds
 MOST_TERMS = 50_000  # words, and as many runs of letters
@@ -34,43 +35,71 @@ def score_simple_models(data: Dataset, train_ids: Tensor) -> dict[str, float]:
 def predict_by_simple_models(
     data: Dataset, train_ids: Tensor, weights_n: np.ndarray | None = None
 ) -> dict[str, np.ndarray]:
-    """Fit each model to all of these samples, and return its predictions for the test samples; nothing for other data
-    than tables and classified texts. Of two models with one name the better one counts: the network must beat both.
-    ``weights_n``: of these samples, where classes are balanced; then the better one has the higher balanced accuracy.
+    """Fit each simple model to these samples, and return its predictions for the test samples by its name.
+
+    Only tables and classified texts have such models. Of two with one name the better one counts: the network must
+    beat both. ``weights_n`` balances the classes; with it, better means a higher balanced accuracy.
     """
-    is_classified, has_findings = isinstance(data.task, Classification), isinstance(data.task, Multilabel)
-    is_value, parts = not (is_classified or has_findings), (data.inputs_n[train_ids], data.test_inputs_m)
+    has_classes = isinstance(data.task, Classification | Multilabel)
     if data.reading.get("kind") == "table":
-        inputs_n, inputs_m = (part.flatten(1).numpy() for part in parts)
-        models = list(make_table_models(not is_value).items())
-        trees = 1 if is_classified and data.task.num_outputs == 2 else data.task.num_outputs
-        if inputs_n.size * trees <= MOST_EXACT_WORK:
-            models.append(("gradient boosting", make_exact_boosting(not is_value)))
-        if data.reading.get("is_robust"):
-            name, linear = models[0]
-            models.append((name, scale_robustly(linear[-1], data)))
-    elif data.vocabulary and not is_value:
-        inputs_n, inputs_m = (np.array(texts_of(data, part), dtype=object) for part in parts)
+        inputs_n = data.inputs_n[train_ids].flatten(1).numpy()
+        inputs_m = data.test_inputs_m.flatten(1).numpy()
+        models = _list_table_models(data, has_classes, cell_count=inputs_n.size)
+    elif data.vocabulary and has_classes:
+        inputs_n = np.array(texts_of(data, data.inputs_n[train_ids]), dtype=object)
+        inputs_m = np.array(texts_of(data, data.test_inputs_m), dtype=object)
         models = [("logistic regression", make_text_model())]
     else:
         return {}
-    targets_n, sign = data.targets_n[train_ids].numpy(), 1 if data.task.metric.higher_is_better else -1
-    if is_classified and len(np.unique(targets_n)) < 2:
+    targets_n = data.targets_n[train_ids].numpy()
+    if isinstance(data.task, Classification) and len(np.unique(targets_n)) < 2:
         return {}
-    found: dict[str, list[np.ndarray]] = {}
+
+    predictions: dict[str, list[np.ndarray]] = {}
     for name, model in models:
         with warnings.catch_warnings(action="ignore"):  # it has not converged, which does not matter here
-            if has_findings:
-                predicted_m = predict_findings(model, inputs_n, targets_n, inputs_m)
-            else:
-                fit_model(model, inputs_n, targets_n[:, 0, 0] if is_value else targets_n, weights_n)
-                predicted_m = model.predict(inputs_m)
-        if isinstance(data.task, Regression) and data.task.is_nonnegative:  # as the network's predictions are
-            predicted_m = predicted_m.clip(min=0)
-        found.setdefault(name, []).append(predicted_m[:, None] if is_value else predicted_m)
+            predicted_m = _fit_and_predict(model, data.task, inputs_n, targets_n, weights_n, inputs_m)
+        predictions.setdefault(name, []).append(predicted_m)
+    is_balanced = weights_n is not None
+    return {name: _choose_best(candidates, data, is_balanced) for name, candidates in predictions.items()}
+
+
+def _list_table_models(data: Dataset, has_classes: bool, cell_count: int) -> list[tuple[str, Any]]:
+    """List the models for a table of so many training cells, with their names. Variants of a model share its name."""
+    models = list(make_table_models(has_classes).items())
+    is_binary = isinstance(data.task, Classification) and data.task.num_outputs == 2
+    trees_per_iteration = 1 if is_binary else data.task.num_outputs
+    if cell_count * trees_per_iteration <= MOST_EXACT_WORK:
+        models.append(("gradient boosting", make_exact_boosting(has_classes)))
+    if data.reading.get("is_robust"):
+        name, linear_pipeline = models[0]
+        models.append((name, scale_robustly(linear_pipeline[-1], data)))
+    return models
+
+
+def _fit_and_predict(
+    model: Any, task: Task, inputs_n: np.ndarray, targets_n: np.ndarray, weights_n: np.ndarray | None,
+    inputs_m: np.ndarray,
+) -> np.ndarray:  # fmt: skip
+    """Fit a model, and return its predictions for ``inputs_m`` in the form that the task scores."""
+    if isinstance(task, Multilabel):
+        return predict_findings(model, inputs_n, targets_n, inputs_m)
+    if isinstance(task, Classification):
+        fit_model(model, inputs_n, targets_n, weights_n)
+        return np.asarray(model.predict(inputs_m))
+    fit_model(model, inputs_n, targets_n[:, 0, 0], weights_n)
+    predicted_m: np.ndarray = model.predict(inputs_m)
+    if isinstance(task, Regression) and task.is_nonnegative:  # as the network's predictions are
+        predicted_m = predicted_m.clip(min=0)
+    return predicted_m[:, None]
+
+
+def _choose_best(candidates: list[np.ndarray], data: Dataset, is_balanced: bool) -> np.ndarray:
+    """Return the predictions that score best on the test samples."""
     targets_m = data.test_targets_m.numpy()
-    score = data.task.score if weights_n is None else score_balanced_accuracy
-    return {name: max(each, key=lambda one: sign * score(one, targets_m)) for name, each in found.items()}
+    score = score_balanced_accuracy if is_balanced else data.task.score
+    sign = 1 if data.task.metric.higher_is_better else -1
+    return max(candidates, key=lambda predicted_m: sign * score(predicted_m, targets_m))
 
 
 def fit_model(model: Any, inputs_n: np.ndarray, targets_n: np.ndarray, weights_n: np.ndarray | None) -> None:
@@ -94,7 +123,10 @@ def predict_findings(model: Any, inputs_n: np.ndarray, targets_nC: np.ndarray, i
     from sklearn.pipeline import Pipeline
 
     if isinstance(model, Pipeline):
-        inputs_n, inputs_m, model = model[:-1].fit_transform(inputs_n), model[:-1].transform(inputs_m), model[-1]
+        preprocessing = model[:-1]  # fitted once, for all labels
+        inputs_n = preprocessing.fit_transform(inputs_n)
+        inputs_m = preprocessing.transform(inputs_m)
+        model = model[-1]
     predicted_mC = np.zeros((inputs_m.shape[0], targets_nC.shape[1]))
     for c, targets_n in enumerate(targets_nC.T):
         known = np.flatnonzero(targets_n != UNKNOWN)
@@ -158,7 +190,7 @@ BLOCK = 8192
 
 
 def simple_forecasts(data: Dataset, train_ids: Tensor) -> dict[str, float]:
-    """The RMSE of both on the test samples, in the unit of the data; empty where samples are no series."""
+    """Return the test RMSE of both simple forecasts, in the unit of the data; nothing unless samples are series."""
     found = predict_by_simple_forecasts(data, train_ids)
     return {name: data.task.score(forecast_mH, data.test_targets_m.numpy()) for name, forecast_mH in found.items()}
 
@@ -172,7 +204,7 @@ def predict_by_simple_forecasts(data: Dataset, train_ids: Tensor) -> dict[str, n
 
 
 def linear_regression(data: Dataset, train_ids: Tensor) -> Tensor:
-    """Forecasts [m, H] by least squares on all that training windows show: float64, summed in blocks of fixed size."""
+    """Return forecasts [m, H] by least squares on the training windows, in float64 and in blocks of fixed size."""
     size = data.inputs_n.shape[1] * data.inputs_n.shape[2] + 1
     ids = train_ids[:: max(1, round(len(train_ids) * size**2 / MOST_WORK))]
     ids = ids[data.targets_n[ids, 0].isfinite().all(1)]
@@ -189,6 +221,6 @@ def linear_regression(data: Dataset, train_ids: Tensor) -> Tensor:
 
 
 def _shown(data: Dataset, inputs_mTF: Tensor) -> Tensor:
-    """Standardized inputs as networks get them, with the mean for what is missing, and a constant: [m, K]."""
+    """Return the inputs [m, K] standardized as for networks, with the mean for missing values, and a constant."""
     flat_mK = ((inputs_mTF.double() - data.mean_C) / data.std_C).nan_to_num().flatten(1)
     return torch.cat([flat_mK, torch.ones(len(flat_mK), 1, dtype=torch.float64)], 1)

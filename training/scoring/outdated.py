@@ -31,7 +31,9 @@ def set_outdated_scores_aside(folder: Path, config: Config) -> None:
             paths += folder.glob("explain.*")
     scores = list_outdated_scores(folder, config)
     patterns = [f"{kind}_{path.stem}.*" for path in scores for kind in ("node_view", "scores", "extremes")]
-    paths += [path for pattern in (*patterns, *["audit.*"] * bool(scores)) for path in folder.glob(pattern)]
+    if scores:
+        patterns.append("audit.*")
+    paths += [path for pattern in patterns for path in folder.glob(pattern)]
     if scores and RunFolder(folder).is_seed and (over_seeds := RunFolder(folder).parent.audit_path).is_file():
         move_aside(over_seeds, folder.parent)
     for path in (*paths, *scores):  # scores last: after a kill they show that something is left to move

@@ -34,8 +34,14 @@ def label_method(config: PruningConfig, method: str) -> str:
     """Return the name of a method in files and records."""
     if not is_of_user(INFLUENCE, method):
         return method
-    name = short(method).replace(".py:", ".") if is_own(method) else method + "_own" * (method in RESERVED)
-    return format_own_text("_".join((name, *format_options(choose_method_options(method, list_own_options(config))))))
+    if is_own(method):
+        name = short(method).replace(".py:", ".")
+    elif method in RESERVED:
+        name = f"{method}_own"
+    else:
+        name = method
+    options = choose_method_options(method, list_own_options(config))
+    return format_own_text("_".join((name, *format_options(options))))
 
 
 def digest_method(method: str) -> str | None:

@@ -39,13 +39,15 @@ def compare_stages(
     shares: dict[str, Any] | None = None,
     equal_steps: tuple[dict[str, Any], Path] | None = None,
 ) -> dict[str, Any]:
-    """Write and return the comparison of stage 2 with stage 1, a random control and all samples for ``equal_steps``,
-    each a summary and a folder."""
-    (summary, run_dir), (control, control_dir) = stage2, random
-    task, before = stage1.job.dataset.task, stage1.summary
-    in_both = [f"test_{name}" for name in BESIDE if f"test_{name}" in summary and f"test_{name}" in before]
-    keys = (f"test_{task.metric.name}", *in_both, "test_loss", "consensus_distance", "seconds")
-    is_known = {key: summary[key] is not None and before[key] is not None for key in keys}
+    """Compare stage 2 with stage 1 and with its controls, write the comparison, and return it.
+
+    ``stage2`` and the controls are each a summary and a folder. ``random`` was pruned at random, and ``equal_steps``
+    trained on all samples for as many steps as stage 2."""
+    summary, run_dir = stage2
+    control, control_dir = random
+    task = stage1.job.dataset.task
+    before = stage1.summary
+    difference = _subtract_summaries(task, summary, before)
     predictions = read_both_predictions(task, stage1.run_dir, run_dir)
     over_stage1 = predictions and measure_lead(task, *reversed(predictions))
     over_random = None if control_dir is None else measure_difference(task, run_dir, control_dir)
@@ -68,7 +70,7 @@ def compare_stages(
         "stage1": before,
         "stage2": summary,
         "control": control,
-        "difference": {key: summary[key] - before[key] if is_known[key] else None for key in keys},
+        "difference": difference,
         "over_stage1": over_stage1,
         "over_random": over_random,
         "losers": losers,
@@ -86,6 +88,16 @@ def compare_stages(
     record["verdict"] = describe_verdict(record, Metric.of(before))
     write_comparison(stage1.folder, run_dir, record)
     return record
+
+
+def _subtract_summaries(task: Task, after: dict[str, Any], before: dict[str, Any]) -> dict[str, float | None]:
+    """Return the change of each result from one summary to the other; None where either value is unknown."""
+    shared_keys = [f"test_{name}" for name in BESIDE if f"test_{name}" in after and f"test_{name}" in before]
+    differences: dict[str, float | None] = {}
+    for key in (f"test_{task.metric.name}", *shared_keys, "test_loss", "consensus_distance", "seconds"):
+        is_known = after[key] is not None and before[key] is not None
+        differences[key] = after[key] - before[key] if is_known else None
+    return differences
 
 
 def describe_training_change(stage1: Stage1 | FinishedRun) -> dict[str, list[Any]]:

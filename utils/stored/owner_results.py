@@ -101,32 +101,45 @@ def compare_owners(seeds: Sequence[tuple[Result, Result | None]]) -> OwnerGains 
 
 
 def _compare_seed(result: Result, alone: Result | None) -> tuple[list[OwnerGain], OwnerGain]:
-    """Return the gain of each owner, and that of all which have trained."""
-    lone = {owner["name"]: owner for owner in alone.owners} if alone else {}
+    """Return the gain of each owner, and the total gain of those that have trained."""
+    alone_by_name = {owner["name"]: owner for owner in alone.owners} if alone else {}
 
-    def find_on_all(run: Result | None, worker: int | None) -> float:
-        if run is None or run.has_consensus:
-            return _or_nan(run and run.value)
-        is_known = run.workers_N is not None and worker is not None and worker < len(run.workers_N)
-        return float(run.workers_N[worker]) if is_known else math.nan  # type: ignore[index]
-
-    def compare(owner: OwnerResult) -> OwnerGain:
-        other, worker = lone.get(owner["name"]), owner["worker"]
+    def compare_owner(owner: OwnerResult) -> OwnerGain:
+        owner_alone = alone_by_name.get(owner["name"])
+        value_alone = owner_alone["value"] if owner_alone else None
+        auroc_alone = owner_alone["test_auroc"] if owner_alone else None
+        worker = owner["worker"]
         return OwnerGain(
-            owner["name"], worker is not None, owner["test_samples"],
-            Pair(_or_nan(other["value"] if other else None), _or_nan(owner["value"])),
-            Pair(_or_nan(other["test_auroc"] if other else None), _or_nan(owner["test_auroc"])),
-            Pair(find_on_all(alone, worker), find_on_all(result, worker)),
-        )  # fmt: skip
+            name=owner["name"],
+            is_worker=worker is not None,
+            samples=owner["test_samples"],
+            own=Pair(_or_nan(value_alone), _or_nan(owner["value"])),
+            auroc=Pair(_or_nan(auroc_alone), _or_nan(owner["test_auroc"])),
+            all=Pair(_get_value_on_all(alone, worker), _get_value_on_all(result, worker)),
+        )
 
-    owners = [compare(owner) for owner in result.owners]
+    owners = [compare_owner(owner) for owner in result.owners]
+    workers = [owner for owner in owners if owner.is_worker]
     total = OwnerGain(
-        "all owners" if all(owner.is_worker for owner in owners) else "all that trained", True,
-        sum(owner.samples for owner in owners if owner.is_worker),
-        Pair(_or_nan(alone and alone.own_value), _or_nan(result.own_value)), Pair(math.nan, math.nan),
-        Pair(_or_nan(alone and alone.value), _or_nan(result.value)),
-    )  # fmt: skip
+        name="all owners" if len(workers) == len(owners) else "all that trained",
+        is_worker=True,
+        samples=sum(owner.samples for owner in workers),
+        own=Pair(_or_nan(alone and alone.own_value), _or_nan(result.own_value)),
+        auroc=Pair(math.nan, math.nan),
+        all=Pair(_or_nan(alone and alone.value), _or_nan(result.value)),
+    )
     return owners, total
+
+
+def _get_value_on_all(run: Result | None, worker: int | None) -> float:
+    """Return the metric on all test samples of the model that a worker ends with; NaN where it is not known."""
+    if run is None:
+        return math.nan
+    if run.has_consensus:
+        return _or_nan(run.value)
+    if run.workers_N is None or worker is None or worker >= len(run.workers_N):
+        return math.nan
+    return float(run.workers_N[worker])
 
 
 def _or_nan(value: object) -> float:
@@ -182,8 +195,12 @@ def describe_owners(gains: OwnerGains) -> str:
         rows[MOST_PRINTED:-1] = [[f"({more:,} more in summary.json)", *[""] * (1 + len(columns))]]
     whose = "averaged model" if gains.has_consensus else "its worker's model"
     models = f"alone -> {gains.model} ({whose})" if gains.has_alone else whose
-    unit, seeds = f" in {metric.unit}" * bool(metric.unit), f", mean of {gains.seeds} seeds" * (gains.seeds > 1)
+    unit = f" in {metric.unit}" if metric.unit else ""
+    seeds = f", mean of {gains.seeds} seeds" if gains.seeds > 1 else ""
     table = align_columns([["owner", "test samples", *(heading for heading, _, _ in columns)], *rows])
     lines = [f"test {metric.words}{unit} by owner, {models}{seeds}:", *(f"  {line}" for line in table.split("\n"))]
-    hint = "--compare_alone adds what each owner reaches alone" * (gains.has_consensus and not gains.has_alone)
-    return "\n".join(filter(None, (*lines, describe_gain(gains), hint)))
+    if gain := describe_gain(gains):
+        lines.append(gain)
+    if gains.has_consensus and not gains.has_alone:
+        lines.append("--compare_alone adds what each owner reaches alone")
+    return "\n".join(lines)

@@ -277,7 +277,8 @@ def convert_graph(record: Record) -> Graph:
     workers = graph["num_workers"]
     record.check(graph["matrices"], "it has no matrix")
     for k, matrix in enumerate(graph["matrices"]):
-        name, receiver_E, sender_E = f"matrices[{k}]", matrix["receiver"], matrix["sender"]
+        name = f"matrices[{k}]"
+        receiver_E, sender_E = matrix["receiver"], matrix["sender"]
         _check_workers(record, f"{name}.receiver", receiver_E, workers)
         _check_workers(record, f"{name}.sender", sender_E, workers)
         record.check(len(set(receiver_E.tolist())) == workers, f"{name} has no row for some of the {workers} workers")

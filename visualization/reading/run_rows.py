@@ -7,7 +7,7 @@ import math
 import os
 import re
 import statistics
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -87,27 +87,40 @@ def find_runs(root: PathLike) -> list[Row]:
     root = Path(root)
     if not root.is_dir():
         raise UsageError(f"there is no folder {root}; name the one that holds runs, such as results")
-    rows = [row for folder in _folders(root, DEEPEST) for row in rows_of(folder, root)]
+    rows = [row for folder in _find_run_folders(root, DEEPEST) for row in rows_of(folder, root)]
     if not rows:
         raise UsageError(f"there is no run in {root}: python main.py makes one")
     return rows
 
 
-def _folders(folder: Path, depth: int) -> Iterator[Path]:
-    """Return the run folders in a folder, itself included, by name."""
-    if RunFolder(folder).has_metrics:
-        yield folder.parent
-        return
-    inner = sorted(path for path in folder.iterdir() if path.is_dir() and not path.is_symlink())
-    own = [path for path in inner if RunFolder(path).is_seed or re.match(r"stage\d", path.name)]
-    beside = ("influence", "plots", "jobs", *(["alone"] if own else []))  # of the run in this folder
-    others = [path for path in inner if path not in own and path.name not in beside]
-    found = [run for path in others for run in (_folders(path, depth - 1) if depth else ())]
-    if stages_of(folder) or (seeds_of(folder) and not found):
-        yield folder
-    else:  # a run may be called seed-5, beside others
-        found += [run for path in own for run in (_folders(path, depth - 1) if depth else ())]
-    yield from sorted(found)
+def _find_run_folders(folder: Path, depth: int) -> list[Path]:
+    """Return the run folders in a folder, itself included, by name. Search at most ``depth`` levels below it."""
+    if RunFolder(folder).has_metrics:  # a stage of a run
+        return [folder.parent]
+    subfolders = sorted(path for path in folder.iterdir() if path.is_dir() and not path.is_symlink())
+    seeds_and_stages = list(filter(_is_seed_or_stage, subfolders))
+    output_names = ["influence", "plots", "jobs"]  # what a run in this folder writes beside its stages
+    if seeds_and_stages:
+        output_names.append("alone")
+    other_folders = [path for path in subfolders if path not in seeds_and_stages and path.name not in output_names]
+
+    inner_runs = _search_subfolders(other_folders, depth)
+    if stages_of(folder) or (seeds_of(folder) and not inner_runs):
+        return [folder, *sorted(inner_runs)]
+    inner_runs += _search_subfolders(seeds_and_stages, depth)  # a run may be called seed-5, beside others
+    return sorted(inner_runs)
+
+
+def _search_subfolders(subfolders: Sequence[Path], depth: int) -> list[Path]:
+    """Return the run folders in these subfolders of a folder, unless its ``depth`` is used up."""
+    if depth == 0:
+        return []
+    return [run for path in subfolders for run in _find_run_folders(path, depth - 1)]
+
+
+def _is_seed_or_stage(folder: Path) -> bool:
+    """Return whether a folder is named like a seed or a stage of a run."""
+    return RunFolder(folder).is_seed or re.match(r"stage\d", folder.name) is not None
 
 
 def rows_of(folder: Path, root: Path) -> list[Row]:
