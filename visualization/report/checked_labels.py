@@ -16,7 +16,12 @@ def summarize_check(check: LabelCheck | None) -> list[Text]:
     """Return the verdict for the top of the page."""
     if check is None or not check["lines"]:
         return []
-    kind = "bad" if check["has_wrong_labels"] else "unknown" if check["is_unsure"] else "good"
+    if check["has_wrong_labels"]:
+        kind = "bad"
+    elif check["is_unsure"]:
+        kind = "unknown"
+    else:
+        kind = "good"
     return [Text(make_sentence(check["lines"][0]), kind)]
 
 
@@ -53,16 +58,20 @@ def list_review_parts(check: LabelCheck, review: LabelReview, next_step: str) ->
 
 def tabulate_suspects(check: LabelCheck) -> Table:
     """Return the most suspicious samples of a check without a review: that of an older version."""
-    has_content = any(one["content"] for one in check["suspects"])
-    head = ["rank", "label", "suggested", "probability", *["sample"] * has_content, "source", "part", "owner"]
-    rows: list[list[str | Cell]] = [
-        [
-            number(rank, "d"), one["label"], (one["suggested"] or "none") if one["is_wrong"] else "",
-            number(one["probability"], ".2g"), *[one["content"]] * has_content,
-            one["source"], one["part"], one["owner"],
-        ]
-        for rank, one in enumerate(check["suspects"], start=1)
-    ]  # fmt: skip
+    has_content = any(suspect["content"] for suspect in check["suspects"])
+    head = ["rank", "label", "suggested", "probability"]
+    if has_content:
+        head.append("sample")
+    head += ["source", "part", "owner"]
+
+    rows = []
+    for rank, suspect in enumerate(check["suspects"], start=1):
+        suggestion = (suspect["suggested"] or "none") if suspect["is_wrong"] else ""
+        row: list[str | Cell] = [number(rank, "d"), suspect["label"], suggestion, number(suspect["probability"], ".2g")]
+        if has_content:
+            row.append(suspect["content"])
+        row += [suspect["source"], suspect["part"], suspect["owner"]]
+        rows.append(row)
     return Table(f"The most suspicious labels ({RunFolder.label_table_path} has all samples)", head, rows)
 
 
