@@ -225,13 +225,16 @@ def fit_classes(logits_nC: Tensor, main_nd: Tensor, classes_n: Tensor, weights_n
     order_C = classes_n.bincount(minlength=C).argsort(descending=True, stable=True)
     rank_C = order_C.argsort().clamp(max=MOST_CLASSES)  # 0 for the owner's commonest class
     logits_nC = logits_nC[:, order_C]
-    priors = CLASS_PRIORS
-    if C > MOST_CLASSES + 1:
+    has_merged_classes = C > MOST_CLASSES + 1
+    if has_merged_classes:
         # The rarest classes are fitted as one. That is exact for a shared offset, but not for a factor.
         logits_nC = torch.column_stack([logits_nC[:, :MOST_CLASSES], logits_nC[:, MOST_CLASSES:].logsumexp(1)])
-        priors = [prior._replace(factor=0.0) for prior in priors]
 
     likelihood = ClassLikelihood(logits_nC, main_nd, rank_C[classes_n], weights_n)
+    priors = CLASS_PRIORS
+    if has_merged_classes or would_sharpen(likelihood):
+        priors = [prior._replace(factor=0.0) for prior in priors]
+
     fits = []
     coefficients_K = torch.zeros_like(likelihood.list_deviations(priors[0]))
     for prior in priors:  # each begins at the fit before it
@@ -242,6 +245,17 @@ def fit_classes(logits_nC: Tensor, main_nd: Tensor, classes_n: Tensor, weights_n
     weight_Cd = main_nd.new_zeros(C, main_nd.shape[1])
     weight_Cd[order_C[: len(weight_Wd)]] = weight_Wd
     return Change(offset_by_rank[rank_C], factor.expand(C), weight_Cd)
+
+
+def would_sharpen(likelihood: ClassLikelihood) -> bool:
+    """Return whether a fitted factor would make the answers more confident.
+
+    That is no evidence: the common model was trained on these samples, so it is right on them more often than on new
+    ones.
+    """
+    scale_K = likelihood.list_deviations(Prior(offset=3.0, factor=0.3, weight=0.0))
+    factor = likelihood.split(find_mode(likelihood, scale_K, torch.zeros_like(scale_K))[0])[0]
+    return bool(factor > 0)
 
 
 def find_mode(likelihood: ClassLikelihood, scale_K: Tensor, start_K: Tensor) -> tuple[Tensor, Tensor]:

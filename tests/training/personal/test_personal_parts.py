@@ -70,6 +70,13 @@ def test_the_rarest_of_many_classes_share_an_offset(monkeypatch):
     assert mix_C.tolist() == pytest.approx([0.05, 0.25, 0.05, 0.05, 0.6], abs=0.01)
 
 
+def test_samples_that_the_common_model_knows_by_heart_do_not_scale_it_up():
+    common = Layer(draw(10, 200, seed=1) / 7, torch.zeros(10))
+    hidden_nH = draw(300, 200)
+    adapted = adapt_layer(common, hidden_nH, common.apply(hidden_nH).argmax(1), torch.ones(300))
+    assert adapted.weight_CH.norm() < 1.05 * common.weight_CH.norm()
+
+
 def test_layer_stays_near_the_common_one_where_that_is_right():
     common = Layer(draw(3, 8, seed=1), torch.zeros(3))
     hidden_nH = draw(200, 8)
