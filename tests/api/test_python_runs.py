@@ -136,7 +136,7 @@ def test_a_run_of_objects_asks_for_them(run, monkeypatch):
     assert "data=" not in str(caught.value)
 
 
-def test_another_network_of_the_same_layers_is_refused(tmp_path, monkeypatch, capsys):
+def test_another_network_of_the_same_layers_is_refused(tmp_path, monkeypatch):
     def build(activation):
         return nn.Sequential(nn.Linear(64, 8), activation, nn.Linear(8, 10))
 
@@ -145,9 +145,8 @@ def test_another_network_of_the_same_layers_is_refused(tmp_path, monkeypatch, ca
     with pytest.raises(UsageError, match="has changed since the run was trained"):
         dl.open(run.folder, model=build(nn.ReLU()))
     monkeypatch.setattr("platform.python_version", lambda: "3.99.0")  # which may describe the same code differently
-    with pytest.raises(UsageError, match="other answers"):
+    with pytest.warns(UserWarning, match="cannot be compared"), pytest.raises(UsageError, match="other answers"):
         dl.open(run.folder, model=build(nn.ReLU()))
-    assert "cannot be compared" in capsys.readouterr().err
 
 
 def test_other_objects_than_those_of_the_run_are_refused(run):

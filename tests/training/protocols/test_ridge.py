@@ -205,9 +205,10 @@ def test_constant_features_get_no_weight():
 
 
 @pytest.mark.slow
-def test_python_names_the_methods_that_need_steps(tmp_path, capsys):
+def test_python_names_the_methods_that_need_steps(tmp_path):
     run = dl.train("digits", "mlp", protocol="ridge", max_train=200, results_dir=tmp_path, quiet=True)
     for method in ("delete", "dice"):
         with pytest.raises(UsageError, match=f"{method} scores trainings in steps.*use cascade"):
             run.scores(method)
-    assert run.scores("if").notna().sum() == 200 and "use cascade" in capsys.readouterr().err
+    with pytest.warns(UserWarning, match="use cascade"):
+        assert run.scores("if").notna().sum() == 200

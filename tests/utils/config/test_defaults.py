@@ -74,11 +74,12 @@ def test_a_constant_answer_gets_a_warning(tmp_path, capsys, monkeypatch):
     nn.init.zeros_(dead[2].bias)
     inputs = np.random.default_rng(0).normal(size=(200, 3))
     flags = dict(workers=2, epochs=2, partition="iid", results_dir=tmp_path, quiet=True)
-    run = dl.train((inputs, np.where(inputs[:, 0] > 1, "rare", "usual")), dead, **flags)
+    with pytest.warns(UserWarning, match=r"the same answer \(usual\): try class_weights balanced, or more"):
+        run = dl.train((inputs, np.where(inputs[:, 0] > 1, "rare", "usual")), dead, **flags)
     assert run.summary["constant_answer"] == "usual"
-    assert "always gives the same answer (usual): try class_weights balanced, or more" in capsys.readouterr().err
-    run = dl.train((inputs, inputs[:, 0]), nn.Sequential(*dead[:2], nn.Linear(4, 1)), **flags)
-    assert "optimizer adamw" in capsys.readouterr().err and "constant_answer" in run.summary
+    with pytest.warns(UserWarning, match="optimizer adamw"):
+        run = dl.train((inputs, inputs[:, 0]), nn.Sequential(*dead[:2], nn.Linear(4, 1)), **flags)
+    assert "constant_answer" in run.summary
     monkeypatch.setitem(NETWORKS, "dead", lambda *_: nn.Sequential(nn.Flatten(), dead[1], nn.Linear(64, 10)))
     run_dir = train(tmp_path, "--model", "dead", "--compare_alone")
     assert capsys.readouterr().err.count("same answer") == 1
