@@ -204,8 +204,13 @@ class OwnerRun:
         self, team: Team, key: Key, run: RunFolder, state: OwnerState, links: Any, journal: Journal, config: Config,
         own: OwnSamples,
     ):  # fmt: skip
-        self.team, self.run, self.state, self.links = team, run, state, links
-        names, me, without = team.names, team.names.index(key.name), frozenset(state.without)
+        self.team = team
+        self.run = run
+        self.state = state
+        self.links = links
+        names = team.names
+        me = names.index(key.name)
+        without = frozenset(state.without)
 
         def derive_secret(k: int, name: str) -> bytes:
             return key.derive_secret(team.cards[k], f"masks {name}".encode())

@@ -37,7 +37,9 @@ def draw_suspects(inputs_k: np.ndarray, suspects: Sequence[Suspect]) -> Figure:
     figure.text(MARGIN / width, 1 - MARGIN / height, title, va="top", fontsize=11)
     for place, (sample, suspect) in enumerate(zip(inputs_k, suspects, strict=True)):
         row, column = divmod(place, COLUMNS)
-        x, y, side = MARGIN + column * CELL, height - HEADING - (row + 1) * (CELL + CAPTION) + MARGIN, CELL - MARGIN
+        x = MARGIN + column * CELL
+        y = height - HEADING - (row + 1) * (CELL + CAPTION) + MARGIN
+        side = CELL - MARGIN
         paint(figure.add_axes((x / width, y / height, side / width, side / height)), sample)
         source = suspect["source"]
         lines = (

@@ -5,8 +5,10 @@ from __future__ import annotations
 import re
 import shlex
 import warnings
+from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 import numpy as np
 
@@ -47,26 +49,47 @@ def load_rows(run: PathLike, method: str | None = None) -> list[Row]:
     record, (labels_n, names) = read_scores(path), read_labels(stage)
     if (config := folder.read_setup()["config"]) and is_outdated(record["settings"], config):
         warnings.warn(f"{path} ignores the weights of the samples; {_how_to_score(stage, path.stem)}", stacklevel=2)
-    worker_n = np.full(len(labels_n), -1)
-    for k, ids in enumerate(read_shards(stage, len(labels_n))):
-        worker_n[ids] = k
-    ids_m, scores_m = record["sample_id"], record["scores"]
-    inside = len(ids_m) == 0 or (ids_m.min() >= 0 and ids_m.max() < len(labels_n))
-    if not inside or not np.array_equal(worker_n[ids_m], record["worker"]):
+    if not _are_scores_of_stage(record, stage, len(labels_n)):
         raise UsageError(f"{path} is of other samples than {stage}; {_how_to_score(stage, method or 'cascade')}")
-    sources, owners = read_sources(stage), owners_of(stage, int(record["worker"].max(initial=0)) + 1)
-    if sources is not None and len(sources) not in (1, len(labels_n)):  # 1: an empty file, the data set does not say
-        raise damaged(folder.sources_path, f"it has {len(sources)} lines for {len(labels_n)} samples")
-    if sources is None or len(sources) < len(labels_n):
-        sources = [""] * len(labels_n)
-    texts_path = folder.texts_path if folder.texts_path.is_file() else path.with_name(RunFolder.rows_path.name)
-    texts = read_sources(texts_path.parent, texts_path.name) or [""] * len(labels_n)
-    if len(texts) != len(labels_n):
-        raise damaged(texts_path, f"it has {len(texts)} lines for {len(labels_n)} samples")
-    return [
-        Row(int(i), float(scores_m[at]), owners[record["worker"][at]], names[labels_n[i]], sources[i], texts[i])
-        for at, i in sorted(enumerate(ids_m.tolist()), key=lambda pair: pair[1])
-    ]
+    owners = owners_of(stage, int(record["worker"].max(initial=0)) + 1)
+    sources = _read_sample_sources(folder, len(labels_n))
+    texts = _read_sample_texts(folder, path, len(labels_n))
+    rows = []
+    for place in np.argsort(record["sample_id"], kind="stable"):
+        i = int(record["sample_id"][place])
+        owner = owners[record["worker"][place]]
+        rows.append(Row(i, float(record["scores"][place]), owner, names[labels_n[i]], sources[i], texts[i]))
+    return rows
+
+
+def _are_scores_of_stage(record: Mapping[str, Any], stage: Path, samples: int) -> bool:
+    """Return whether every scored sample belongs to the worker that has it in this stage."""
+    worker_n = np.full(samples, -1)
+    for k, ids in enumerate(read_shards(stage, samples)):
+        worker_n[ids] = k
+    ids_m = record["sample_id"]
+    if len(ids_m) > 0 and (ids_m.min() < 0 or ids_m.max() >= samples):
+        return False
+    return np.array_equal(worker_n[ids_m], record["worker"])
+
+
+def _read_sample_sources(stage: RunFolder, samples: int) -> list[str]:
+    """Return the file or line of each sample; empty texts where the data set does not say."""
+    sources = read_sources(stage)
+    if sources is not None and len(sources) not in (1, samples):  # an empty file counts as one line
+        raise damaged(stage.sources_path, f"it has {len(sources)} lines for {samples} samples")
+    if sources is None or len(sources) < samples:
+        return [""] * samples
+    return sources
+
+
+def _read_sample_texts(stage: RunFolder, scores_path: Path, samples: int) -> list[str]:
+    """Return the text of each sample, or the values of its row in a table; empty texts for other samples."""
+    path = stage.texts_path if stage.texts_path.is_file() else scores_path.with_name(RunFolder.rows_path.name)
+    texts = read_sources(path.parent, path.name) or [""] * samples
+    if len(texts) != samples:
+        raise damaged(path, f"it has {len(texts)} lines for {samples} samples")
+    return texts
 
 
 def read_shards(stage: Path, samples: int) -> list[np.ndarray]:
@@ -83,29 +106,39 @@ def read_shards(stage: Path, samples: int) -> list[np.ndarray]:
 def find_scores(stage: Path, method: str | None) -> Path:
     """The scores of a method, beside the stage or in it; those under the default options, where there are others."""
     files = (path for folder in (stage, stage.parent) for path in RunFolder(folder).list_scores())
-    there = {path.stem: path for path in files if path.name != RunFolder.edges_path.name}  # which are no samples'
-    named = ", ".join(sorted(there))
-    if not there:
+    paths = {path.stem: path for path in files if path.name != RunFolder.edges_path.name}  # edges are not samples
+    if not paths:
         raise UsageError(f"{stage} has no scores; {_how_to_score(stage, method or 'cascade')}")
     if method is None:
-        meant = [name for name in there if strip_digest(name) != "random"]
-        if not meant:
-            raise UsageError(f"{stage} has scores of the random control only; {_how_to_score(stage, 'cascade')}")
-        meant = [name for name in meant if strip_digest(name) == name] or meant
-        if len(meant) > 1:
-            raise UsageError(f"{stage} has several scores: choose one with --method ({', '.join(sorted(meant))})")
-        return there[meant[0]]
-    if method not in there:
-        own = short(method).replace(".py:", ".")  # as files are named; with options, or as the function alone
-        meant = [own] if own in there else [name for name in there if is_named(name, own)]
-        if len(meant) == 1:
-            return there[meant[0]]
-        if meant:
-            raise UsageError(f"{stage} has several scores of {method}: choose one with --method ({', '.join(meant)})")
-        if strip_digest(method) not in INFLUENCE and not is_own(method):
-            raise unknown_name("method", method, {**INFLUENCE, **there})
-        raise UsageError(f"{stage} has no scores of {method}, only of {named}; {_how_to_score(stage, method)}")
-    return there[method]
+        return paths[_choose_only_scores(stage, paths)]
+    if method in paths:
+        return paths[method]
+    return paths[_match_scores(stage, paths, method)]
+
+
+def _choose_only_scores(stage: Path, paths: Mapping[str, Path]) -> str:
+    """Return the name of the only scores beside the random control. Scores under default options go first."""
+    names = [name for name in paths if strip_digest(name) != "random"]
+    if not names:
+        raise UsageError(f"{stage} has scores of the random control only; {_how_to_score(stage, 'cascade')}")
+    names = [name for name in names if strip_digest(name) == name] or names
+    if len(names) > 1:
+        raise UsageError(f"{stage} has several scores: choose one with --method ({', '.join(sorted(names))})")
+    return names[0]
+
+
+def _match_scores(stage: Path, paths: Mapping[str, Path], method: str) -> str:
+    """Return the name of the scores of a user's method, which may be given without its options or its file."""
+    file_name = short(method).replace(".py:", ".")
+    names = [file_name] if file_name in paths else [name for name in paths if is_named(name, file_name)]
+    if len(names) == 1:
+        return names[0]
+    if names:
+        raise UsageError(f"{stage} has several scores of {method}: choose one with --method ({', '.join(names)})")
+    if strip_digest(method) not in INFLUENCE and not is_own(method):
+        raise unknown_name("method", method, {**INFLUENCE, **paths})
+    available = ", ".join(sorted(paths))
+    raise UsageError(f"{stage} has no scores of {method}, only of {available}; {_how_to_score(stage, method)}")
 
 
 def is_named(name: str, method: str) -> bool:

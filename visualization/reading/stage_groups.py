@@ -42,13 +42,18 @@ class StageGroup:
 
     def describe_progress(self) -> str:
         """Return how many seeds are unfinished or lack the stage; empty where all have finished it."""
-        count, seeds = len(self.unfinished), len(self.stages) + self.missing
-        if not count:
-            return f"{self.missing} of {seeds} seeds missing" * bool(self.missing)
+        unfinished = len(self.unfinished)
+        seeds = len(self.stages) + self.missing
+        if not unfinished:
+            return f"{self.missing} of {seeds} seeds missing" if self.missing else ""
         if seeds == 1:
             return UNFINISHED
-        left_out = " and left out" * (count < len(self.stages))
-        return f"{count} of {seeds} seeds {UNFINISHED}{left_out}" + f", {self.missing} missing" * bool(self.missing)
+        text = f"{unfinished} of {seeds} seeds {UNFINISHED}"
+        if unfinished < len(self.stages):
+            text += " and left out"
+        if self.missing:
+            text += f", {self.missing} missing"
+        return text
 
 
 def add_progress(text: str, progress: str) -> str:
