@@ -20,7 +20,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from decentralized.pruning_figures import draw
+from decentralized.pruning_figures import describe_loss_curves, draw
 from decentralized.utils.process.command import command, explain_interrupt
 from decentralized.utils.stored.folder_reader import RunFolder
 
@@ -107,10 +107,13 @@ def run(config: PruningConfig) -> dict[str, Any]:
         print(sentences.describe_comparison(record, has_advice))
     results |= audit.print_flipped_labels(stage1)
     if config.plots:
-        from decentralized.check_labels import publish_report
-
         sentences.announce_drawing(config.quiet)
         draw(stage1, results, method, run_dir)
+    if has_advice and (method or config.sweep):
+        print(describe_loss_curves(stage1.folder, config.plots))
+    if config.plots:
+        from decentralized.check_labels import publish_report
+
         publish_report(stage1.folder, stage1.run_dir)
     else:
         print(f"results: {stage1.folder}{sentences.describe_old_report(stage1.folder)}")
@@ -125,10 +128,14 @@ def summarize(folder: Path, results: list[dict[str, Any]], plots: bool) -> None:
     for name in [name for name in SUMMARIES if all(name in one for one in results)]:
         print(SUMMARIES[name](folder, [one[name] for one in results]))
     if plots:
-        from decentralized.visualization.plot_utils import plot_folder
-        from decentralized.visualization.report import write_report
+        from decentralized.visualization.plots.figures import plot_folder
 
         plot_folder(folder)
+    if "comparison" in results[0] or "sweep" in results[0]:
+        print(describe_loss_curves(folder, plots))
+    if plots:
+        from decentralized.visualization.report import write_report
+
         print(f"report: {write_report(folder)}")
     else:
         print(f"results: {folder}{describe_old_report(folder)}")

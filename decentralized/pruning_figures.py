@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -46,3 +47,11 @@ def _draw_extreme_samples(stage1: Stage1, method: str) -> Path:
         flipped = set(job.corruption.get("flipped", [])) or None
         plot_contact_sheet(*samples, picture, flipped, path.stem, job.dataset.sources)
     return path
+
+
+def describe_loss_curves(folder: Path, has_plots: bool) -> str:
+    """Return a line that says where the loss curves of both stages are, or how to draw them."""
+    picture = folder / "loss.png"
+    if has_plots and picture.is_file():
+        return f"loss curves of both stages: {picture}"
+    return f"loss curves of both stages: python -m visualization.plot_utils {shlex.quote(str(folder))} --loss"

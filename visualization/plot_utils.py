@@ -16,14 +16,17 @@ from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.utils.process.command import command, leave
 from decentralized.utils.stored.run_files import PathLike
 from decentralized.utils.stored.stage_folders import first_stage, is_stage, no_run, seeds_of, stages_of, stages_of_seeds
+from decentralized.visualization.drawing.loss_curves import LOSS_KINDS
 from decentralized.visualization.drawing.paper_figure import COLUMN, ONE_COLUMN, fit_figure
 from decentralized.visualization.drawing.style import FORMATS, save
 from decentralized.visualization.plots.figures import FIGURES, list_figures, plot_folder, plot_run
+from decentralized.visualization.plots.pruning_plots import draw_losses
 from decentralized.visualization.plots.several_runs import (
     EPOCHS_PANEL,
     compare_path,
     draw_runs,
     draw_runs_of_seeds,
+    find_compared_stages,
     plot_compare,
     plot_seeds,
     seeds_path,
@@ -40,8 +43,8 @@ examples:
                                                               plots folder; also the plots of prunings, audits
                                                               and sweeps, and one that compares the seeds
   python -m visualization.plot_utils results/NAME/stage1      one stage
-  python -m visualization.plot_utils results/A results/B      stage 1 of several runs on one sheet, in the folder
-                                                              that they share: results/compare_A_vs_B.png (a
+  python -m visualization.plot_utils results/A results/B      several runs with their prunings on one sheet, in the
+                                                              folder that they share: results/compare_A_vs_B.png (a
                                                               folder of seeds: mean and deviation; --loss: loss)
   python -m visualization.plot_utils results/A/stage*         the stages of a run on one sheet
   python -m visualization.plot_utils --seeds results/A results/B --out AB.png
@@ -52,6 +55,9 @@ for a paper, as PDF or SVG with its text as text:
   python -m visualization.plot_utils results/NAME --loss --out loss.pdf
                                                               the loss of stage 1 and stage 2, means over seeds
                                                               with bands, in the size of a column
+  python -m visualization.plot_utils results/A results/B --curves workers training --out losses.pdf
+                                                              the loss of the workers' own models on the validation
+                                                              samples, and their training loss
   python -m visualization.plot_utils results/NAME --out figure.pdf --plot training --panels 2 --width 3.4
   python -m visualization.plot_utils results/A results/B --out AB.pdf --names "my run" baseline --title ""
 """
@@ -85,6 +91,14 @@ def main(argv: Sequence[str] | None = None) -> None:
         help="of one run: the loss of both stages in one panel (default file: loss.png in its folder); on a sheet of "
         "several runs: the loss, not the metric",
     )
+    parser.add_argument(
+        "--curves",
+        nargs="+",
+        choices=LOSS_KINDS,
+        metavar="KIND",
+        help="as --loss, with a panel for each kind of loss: validation (of the averaged model), workers (validation "
+        "loss of the workers' own models, as their mean), training",
+    )
     paper = parser.add_argument_group("figures for a paper")
     paper.add_argument(
         "--plot",
@@ -117,7 +131,9 @@ def main(argv: Sequence[str] | None = None) -> None:
             raise UsageError(f"--{name} {getattr(args, name):g}: give inches from {SMALLEST:g} to {LARGEST:g}")
     paper_words = {"panels": args.panels, "title": args.title, "width": args.width, "height": args.height}
     given = [f"--{name}" for name, value in paper_words.items() if value is not None]
-    is_of_stages = args.loss and len(args.runs) == 1 and not args.seeds and not args.plot
+    if args.curves and (args.seeds or args.plot):
+        raise UsageError("--curves is for the loss of both stages or of several runs, without --seeds and --plot")
+    is_of_stages = bool(args.curves) or (args.loss and len(args.runs) == 1 and not args.seeds and not args.plot)
     is_sheet = len(args.runs) > 1 and not args.seeds
     if is_of_stages:
         args.width = args.width or ONE_COLUMN
@@ -131,8 +147,7 @@ def main(argv: Sequence[str] | None = None) -> None:
         return save(figure, path)
 
     if is_of_stages:
-        folder = Path(args.runs[0])
-        paths = [write(draw_stage_losses(folder, args.names), args.out or find_run(folder) / "loss.png")]
+        paths = [_draw_losses(args, write)]
     elif args.plot or (args.out and len(args.runs) == 1 and not args.seeds and not seeds_of(args.runs[0])):
         paths = _draw_chosen(args, given, write)
     elif given and len(args.runs) == 1 and not args.seeds and not args.out:
@@ -160,8 +175,8 @@ def draw(
         stages = stages_of_seeds(folders)
         return [write(draw_runs_of_seeds(stages), out or seeds_path(stages))]
     if len(folders) > 1:
-        stages = [first_stage(folder) for folder in folders]
-        return [write(draw_runs(stages, loss, names), out or compare_path(stages, loss))]
+        figure = draw_runs(folders, loss, names)
+        return [write(figure, out or compare_path([first_stage(folder) for folder in folders], loss))]
     (folder,) = folders
     stages, of_seeds = stages_of(folder), seeds_of(folder)
     if not stages and not of_seeds:
@@ -172,6 +187,23 @@ def draw(
     if of_seeds:
         pictures.append(write(draw_runs_of_seeds(stages_of_seeds(folders)), out or Path(folder, "seeds.png")))
     return pictures
+
+
+def _draw_losses(args: argparse.Namespace, write: Callable[[Figure, Path], Path]) -> Path:
+    """Draw the loss curves of one run or of several, and return the file."""
+    kinds = list(dict.fromkeys(args.curves or ["validation"]))
+    if len(args.runs) == 1:
+        folder = Path(args.runs[0])
+        figure = draw_stage_losses(folder, args.names, kinds)
+    else:
+        figure = draw_losses(find_compared_stages(args.runs, args.names), kinds)
+    if args.out:
+        return write(figure, args.out)
+    if len(args.runs) == 1:
+        path = find_run(folder) / "loss.png"
+    else:
+        path = compare_path([first_stage(run) for run in args.runs], loss=True)
+    return write(figure, path.with_stem("_".join([path.stem, *kinds])) if args.curves else path)
 
 
 def _draw_chosen(args: argparse.Namespace, given: Sequence[str], write: Callable[[Figure, Path], Path]) -> list[Path]:

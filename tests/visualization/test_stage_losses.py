@@ -5,6 +5,7 @@ from __future__ import annotations
 import csv
 import shutil
 from pathlib import Path
+from typing import Any
 
 import numpy as np
 import pytest
@@ -20,9 +21,10 @@ from decentralized.visualization.report import write_report
 from tests.visualization.test_plots_command import refused
 
 IF = "stage2_if_0.85"
+PRUNED = "IF (top), 85 % kept"  # its name in a figure
 
 
-def make_stage(run: Path, name: str, start: float, epochs: int = 4, is_finished: bool = True, **config: str) -> Path:
+def make_stage(run: Path, name: str, start: float, epochs: int = 4, is_finished: bool = True, **config: Any) -> Path:
     """Write a stage whose loss falls from ``start`` by 0.25 an epoch."""
     stage = run / name
     for epoch in range(epochs + 1):
@@ -40,7 +42,7 @@ def make_stage(run: Path, name: str, start: float, epochs: int = 4, is_finished:
 def interrupt(run: Path, name: str = IF, epochs: int = 1) -> Path:
     """Replace a stage by one that was stopped early, at a loss that would bend every mean."""
     shutil.rmtree(run / name)
-    return make_stage(run, name, 9.0, epochs, is_finished=False)
+    return make_stage(run, name, 9.0, epochs, is_finished=False, seed=int(run.name.removeprefix("seed-")))
 
 
 @pytest.fixture
@@ -49,7 +51,7 @@ def run(tmp_path) -> Path:
     for seed in range(3):
         starts = {"stage1": 2.5 + seed / 2, IF: 1.75 + seed / 4, "stage2_random_0.85": 5, "stage2_noprune_epochs2": 6}
         for name, start in starts.items():
-            make_stage(tmp_path / "run" / f"seed-{seed}", name, start)
+            make_stage(tmp_path / "run" / f"seed-{seed}", name, start, seed=seed)
     return tmp_path / "run"
 
 
@@ -102,8 +104,8 @@ def test_both_stages_are_two_means_with_bands_in_a_column(run, draw):
     figure = draw(run, "--loss")
     assert_two_means(figure)
     assert_fits(figure)
-    np.testing.assert_allclose(figure.get_size_inches(), (3.4, 2.4))
-    assert read_legend(figure) == ["stage 1: all samples", "stage 2: if, 85 % kept"]
+    np.testing.assert_allclose(figure.get_size_inches(), (3.4, 2.55))
+    assert read_legend(figure) == ["stage 1: all samples", "stage 2: IF (top), 85 % kept"]
     said = figure.legends[0].get_title().get_text()
     assert "mean ± standard deviation of 3 seeds" in said and "validation samples were used for pruning" in said
 
@@ -111,7 +113,7 @@ def test_both_stages_are_two_means_with_bands_in_a_column(run, draw):
 def test_the_picture_goes_into_the_folder_of_the_run(run, capsys):
     assert plot_utils.main([str(run), "--loss"]) == 0
     assert capsys.readouterr().out == f"{run / 'loss.png'}\n"
-    assert imread(run / "loss.png").shape[:2] == (360, 510)
+    assert imread(run / "loss.png").shape[:2] == (382, 510)
 
 
 def test_size_title_and_names_can_be_chosen(run, draw, capsys):
@@ -126,7 +128,9 @@ def test_one_seed_with_a_shorter_and_a_second_pruning(tmp_path, draw):
     for name, epochs in ("stage1", 4), (IF, 2), ("stage2_dice_0.85", 4):
         make_stage(tmp_path, name, 3, epochs)
     figure = draw(tmp_path, "--loss")
-    assert read_legend(figure)[1:] == ["stage 2: dice, 85 % kept", "stage 2: if, 85 % kept"]
+    assert read_legend(figure)[1:] == [
+        "stage 2: DICE (top), 85 % kept", "stage 2: IF (top), 85 % kept, 2 epochs instead of 4",
+    ]  # fmt: skip
     assert [line.get_xdata()[-1] for line in figure.axes[0].lines] == [4, 4, 2] and not read_bands(figure)
 
 
@@ -140,13 +144,13 @@ def test_a_control_is_drawn_where_it_is_alone_or_asked_for(tmp_path, draw):
     assert read_legend(draw(control, "--loss"))[1:] == [random]
     shutil.rmtree(control)
     make_stage(tmp_path, control.name, 3, pruning_algorithm="random")
-    assert read_legend(draw(tmp_path, "--loss"))[1:] == ["stage 2: if, 85 % kept", random]
+    assert read_legend(draw(tmp_path, "--loss"))[1:] == ["stage 2: IF (top), 85 % kept", random]
 
 
-def test_prunings_that_records_do_not_tell_apart_have_the_names_of_their_folders(tmp_path, draw):
+def test_prunings_that_records_do_not_tell_apart_are_numbered(tmp_path, draw):
     for name in "stage1", IF, f"{IF}_other":
         make_stage(tmp_path, name, 3)
-    assert read_legend(draw(tmp_path, "--loss"))[1:] == [IF, f"{IF}_other"]
+    assert read_legend(draw(tmp_path, "--loss"))[1:] == [f"stage 2: {PRUNED} ({k})" for k in (1, 2)]
 
 
 def test_a_run_without_one_of_the_stages_is_refused(tmp_path, capsys):
@@ -160,7 +164,7 @@ def test_a_run_without_one_of_the_stages_is_refused(tmp_path, capsys):
 def test_unfinished_and_missing_seeds_neither_cut_nor_bend_a_mean(run, draw):
     interrupt(run / "seed-2")
     figure = draw(run, "--loss")
-    assert read_legend(figure)[1] == "stage 2: if, 85 % kept (1 of 3 seeds unfinished and left out)"
+    assert read_legend(figure)[1] == "stage 2: IF (top), 85 % kept (1 of 3 seeds unfinished and left out)"
     np.testing.assert_allclose(figure.axes[0].lines[1].get_ydata(), 1.875 - 0.25 * np.arange(5))
     assert_fits(figure)
     shutil.rmtree(run / "seed-2" / IF)
@@ -180,14 +184,14 @@ def test_a_stage_that_no_seed_has_finished_is_drawn_as_far_as_it_came(run, draw)
 def test_the_stages_of_seeds_are_means_on_a_sheet(run, draw):
     figure = draw(*list_stages(run), "--loss", "--panels", 2)
     assert_two_means(figure)
-    assert read_legend(figure) == ["stage1", IF]
+    assert read_legend(figure) == ["all samples", PRUNED]
     assert read_legend(draw(*list_stages(run), "--panels", 2, "--names", "a", "b")) == ["a", "b"]
 
 
 @pytest.mark.slow
 def test_seeds_stay_separate_with_a_name_each_or_alone_on_a_sheet(run, draw):
     assert read_legend(draw(*list_stages(run), "--panels", 2, "--names", *"abcdef")) == list("abcdef")
-    assert read_legend(draw(*list_stages(run)[:3], "--panels", 2)) == ["seed-0", "seed-1", "seed-2"]
+    assert read_legend(draw(*list_stages(run)[:3], "--panels", 2)) == ["seed 0", "seed 1", "seed 2"]
 
 
 def test_a_sheet_in_a_column_has_the_curves_over_epochs(run, draw):
@@ -208,9 +212,9 @@ def test_sheets_mark_unfinished_stages(run, draw):
     stage = interrupt(run / "seed-2")
     final, epochs, *_ = draw(stage.with_name("stage1"), stage).axes
     assert [text.get_text() for text in final.texts] == ["35.0 %", "unfinished"]
-    assert epochs.lines[1].get_label() == f"{IF} (unfinished)"
+    assert epochs.lines[1].get_label() == f"{PRUNED} (unfinished)"
     final, epochs, *_ = draw(*list_stages(run), "--loss").axes
-    assert final.get_yticklabels()[1].get_text() == f"{IF}\n1 of 3 seeds unfinished and left out"
+    assert final.get_yticklabels()[1].get_text() == f"{PRUNED}\n1 of 3 seeds unfinished and left out"
     assert float(final.texts[1].get_text()) == 1.875 and len(epochs.lines[1].get_xdata()) == 5
 
 
@@ -227,7 +231,7 @@ def test_tables_and_reports_mark_unfinished_stages(run, tmp_path, capsys):
     interrupt(run / "seed-2")
     said = "1 of 3 seeds unfinished and left out"
     assert runs.main([str(run)]) == 0
-    assert f"0.1875 ± 0.0177 ({said})" in capsys.readouterr().out
+    assert f"({said})" in next(line for line in capsys.readouterr().out.splitlines() if "18.8" in line)
     assert runs.main([str(run), "--table", str(tmp_path / "t.md"), "--csv", str(tmp_path / "t.csv")]) == 0
     assert f"18.75 ± 1.77 ({said})" in (tmp_path / "t.md").read_text(encoding="utf-8")
     lines = csv.DictReader((tmp_path / "t.csv").read_text().splitlines())

@@ -24,6 +24,7 @@ from matplotlib.ticker import MaxNLocator
 
 from decentralized.utils.errors import UsageError
 from decentralized.visualization.drawing.fonts import add_fonts, measure_text
+from decentralized.visualization.drawing.overhang import fit_overhanging_texts
 from decentralized.visualization.drawing.style import style
 
 NARROWEST, LEAST_WIDTH = 0.4, 1.9  # of its own width, and inches, at which a panel can still be read
@@ -53,6 +54,7 @@ def fit_figure(
     with style():
         _fit_figure(figure, width, height, panels, titles)
         add_fonts(figure)  # to new legends and titles
+        fit_overhanging_texts(figure, may_grow=height is None)
     return figure
 
 
@@ -292,7 +294,8 @@ def _explain_colours(figure: Figure, panels: Sequence[Axes]) -> None:
     """Add a legend where the panel that named the curves is gone."""
     named = {label: handle for axes in panels for handle, label in zip(*axes.get_legend_handles_labels(), strict=True)}
     if len(named) > 1 and not figure.legends and not any(axes.get_legend() for axes in panels):
-        figure.legend(list(named.values()), list(named))
+        points = min(9.0, float(panels[0].xaxis.label.get_fontsize()))
+        figure.legend(list(named.values()), list(named), fontsize=points)
 
 
 def _fit_legends(figure: Figure, kept: Sequence[_Panel], gone: set[str]) -> float:
@@ -309,7 +312,9 @@ def _fit_legends(figure: Figure, kept: Sequence[_Panel], gone: set[str]) -> floa
             look = _lay_out(legend, entries, figure.get_figwidth())
             below = figure.legend(list(entries.values()), list(entries), loc="outside lower center", **look)
             more += look["fontsize"] / 72 * 1.5 * (-(-len(entries) // look["ncols"]) - 1)
-            more += sum(_wrap_text(text, figure.get_figwidth() - BESIDE) for text in below.get_texts())
+            for text in below.get_texts():
+                text.set_text(text.get_text().replace("\n", " "))
+                more += _wrap_text(text, figure.get_figwidth() - BESIDE)
             _wrap_text(below.get_title(), figure.get_figwidth())
     for part in kept:
         if (own := part.axes.get_legend()) is None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import functools
 import math
+import textwrap
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -20,7 +21,7 @@ from matplotlib.axis import Axis
 from matplotlib.collections import LineCollection
 from matplotlib.figure import Figure
 from matplotlib.patches import FancyArrowPatch
-from matplotlib.ticker import LogLocator, MaxNLocator, NullFormatter
+from matplotlib.ticker import LogLocator, MaxNLocator, NullFormatter, ScalarFormatter
 
 from decentralized.utils.registry import INFLUENCE
 from decentralized.utils.stored.run_files import PathLike, write_atomically
@@ -57,6 +58,7 @@ MOST_ARROWS = 2_000
 MOST_EDGES = 20_000
 
 LONGEST_LABEL = 60  # letters of a legend's entry
+LONGEST_RUN_NAME = 160  # letters of the name of a run, which gets several lines where it is long
 LONGEST_OWNER = 24  # letters of an owner's name
 
 DPI = 150
@@ -166,7 +168,9 @@ def series(lines: Lines, x: str, key: str) -> tuple[np.ndarray, np.ndarray]:
 
 def line(axes: Axes, x_T: np.ndarray, y_T: np.ndarray, **look: Any) -> None:
     """Draw a curve; few points get markers, so that a single one is seen."""
-    axes.plot(x_T, y_T, marker="o" if len(x_T) <= 3 else None, markersize=4, **look)
+    if len(x_T) <= 3:
+        look = {"marker": "o"} | look | {"markevery": None}
+    axes.plot(x_T, y_T, **{"markersize": 4} | look)
 
 
 def choose_curve(runs: Iterable[Lines], name: str) -> tuple[str, str]:
@@ -200,14 +204,14 @@ def draw_mean_curve(
     return len(rounds)
 
 
-def worker_lines(axes: Axes, lines: Lines, x: str, key: str) -> None:
+def worker_lines(axes: Axes, lines: Lines, x: str, key: str, label: str = "") -> None:
     """Draw a thin line for each worker, as one collection (1,024 lines cost as much as one)."""
     rows = [row for row in lines if row.get(x) is not None and row.get(key)]
     if not rows or len(rows[0][key]) < 2:
         return
     x_T, y_TN = np.array([row[x] for row in rows], float), np.array([row[key] for row in rows], float)
     workers = y_TN.shape[1]
-    label = f"validation, each of {workers:,} workers"
+    label = label or f"validation, each of {workers:,} workers"
     if len(rows) == 1:
         axes.scatter(np.repeat(x_T, workers), y_TN[0], s=10, color=SKY, alpha=0.6, label=label)
         return
@@ -218,14 +222,18 @@ def worker_lines(axes: Axes, lines: Lines, x: str, key: str) -> None:
 
 
 def loss_scale(axes: Axes) -> None:
-    """Let the y axis begin at zero, or make it logarithmic where the curves span more than a factor of 20."""
+    """Fit the y axis to the curves, and make it logarithmic where they span more than a factor of 10."""
     values = np.concatenate([np.asarray(curve.get_ydata(), float) for curve in axes.lines] or [np.empty(0)])
     values = values[np.isfinite(values)]
-    if len(values) and values.min() > 0 and values.max() > 20 * values.min():
+    if len(values) and values.min() > 0 and values.max() > 10 * values.min():
         axes.set_yscale("log")
+        low, high = axes.get_ylim()
+        axes.set_ylim(max(low, values.min() / 4), high)  # a band may reach down to zero
         log_ticks(axes.yaxis)
     else:
-        axes.set_ylim(0, max(axes.get_ylim()[1], 1.05 * values.max(initial=0)))
+        low, high = axes.get_ylim()
+        axes.set_ylim(max(low, 0) if values.min(initial=0) >= 0 else low, high)
+        axes.yaxis.set_major_formatter(ScalarFormatter(useOffset=False))
 
 
 def log_ticks(axis: Axis) -> None:
@@ -295,13 +303,21 @@ def add_owner_key(figure: Figure, names: Sequence[str]) -> Figure:
     return figure
 
 
+def wrap_name(name: str, letters: int) -> str:
+    """Return the name of a run as matplotlib may draw it, in lines of at most so many letters."""
+    unbroken = plain(name, LONGEST_RUN_NAME).replace(" %", "\N{NO-BREAK SPACE}%")
+    lines = textwrap.fill(unbroken, letters, break_on_hyphens=False)
+    return lines.replace("\N{NO-BREAK SPACE}%", " %")
+
+
 def legend_below(figure: Figure, axes: Axes) -> None:
     """Draw the legend of ``axes`` under the figure, which grows where many entries need room."""
     handles, labels = axes.get_legend_handles_labels()
     if labels:
-        width = 0.085 * max(map(len, labels)) + 0.6  # inches an entry takes
+        lines = [line for label in labels for line in label.split("\n")]
+        width = 0.085 * max(map(len, lines)) + 0.6  # inches an entry takes
         columns = int(np.clip(figure.get_figwidth() // width, 1, len(labels)))
-        figure.set_figheight(figure.get_figheight() + 0.19 * max(0, -(-len(labels) // columns) - 2))
+        figure.set_figheight(figure.get_figheight() + 0.19 * max(0, -(-len(lines) // columns) - 2))
         legend = figure.legend(handles, labels, loc="outside lower center", ncols=columns)
         for handle in legend.get_lines():
             handle.set_alpha(1)

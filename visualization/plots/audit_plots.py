@@ -8,25 +8,18 @@ Legend: n samples, M groups of the audit, R ratios.
 
 from __future__ import annotations
 
+import textwrap
+
 import numpy as np
 from matplotlib.figure import Figure
 from matplotlib.lines import Line2D
 from matplotlib.ticker import MaxNLocator, PercentFormatter
 
 from decentralized.utils.stored.schema import Audit, Sweep
-from decentralized.utils.stored.sentences import name_swept_method
+from decentralized.utils.stored.sentences import SELECTIONS, describe_stage2_training, name_swept_method, spell_method
 from decentralized.visualization.drawing.measures import LOSS, Measure, metric_scale
-from decentralized.visualization.drawing.style import (
-    BLACK,
-    GREY,
-    METHODS,
-    OTHER,
-    note,
-    plain,
-    power_ticks,
-    style_own_method,
-    styled,
-)
+from decentralized.visualization.drawing.method_looks import style_method, style_methods
+from decentralized.visualization.drawing.style import BLACK, GREY, note, plain, power_ticks, styled, wrap_name
 
 # ---- audit --------------------------------------------------------------------------------------
 
@@ -46,7 +39,7 @@ def draw_audit(audit: Audit, loss: Measure = LOSS) -> Figure:
     has_diagonal = False
     for axes, (name, method) in zip(panels, methods.items(), strict=False):
         predicted_M = np.array(method["predicted"], dtype=float)
-        look = METHODS.get(name, OTHER)
+        look = style_method(name)
         axes.axhline(0, color=GREY, linewidth=1)
         axes.axvline(0, color=GREY, linewidth=1)
         axes.scatter(predicted_M, actual_M, s=26, color=look["color"], marker=look["marker"], alpha=0.75, linewidths=0)
@@ -59,7 +52,7 @@ def draw_audit(audit: Audit, loss: Measure = LOSS) -> Figure:
         lds, low, high = np.array([method.get("lds"), *(method.get("interval") or (None, None))], dtype=float)
         text = f"LDS {lds:.2f}" if np.isfinite(lds) else "LDS undefined"
         text += f" [{low:.2f}, {high:.2f}]" if np.isfinite(low) and np.isfinite(high) else ""
-        axes.set_title(f"{plain(name)}: {text.replace('-', '−')}")
+        axes.set_title(f"{plain(spell_method(name))}: {text.replace('-', '−')}")
         axes.xaxis.set_major_locator(MaxNLocator(5, steps=[1, 2, 2.5, 5, 10]))
         if name == "random":  # its scores are numbers without a meaning
             axes.set(xticks=[], xlabel="random scores")
@@ -104,15 +97,17 @@ def draw_sweep(sweep: Sweep) -> Figure:
     notes = [f"mean over {sweep['seeds']} seeds"] if (sweep["seeds"] or 1) > 1 else []
     if any(method["deviation_R"] is not None for method in sweep["methods"].values()):
         notes.append("bars: ± standard deviation")
-    for k, (name, method) in enumerate(sweep["methods"].items()):
-        look = {"linestyle": "-", **(METHODS.get(name) or style_own_method(name, sweep["methods"]))}
+    if training := describe_stage2_training(sweep):
+        notes.insert(0, plain(training, 80))
+    looks = style_methods([_drop_selection(name) for name in sweep["methods"]])
+    for k, ((name, method), look) in enumerate(zip(sweep["methods"].items(), looks, strict=True)):
         mean_R, deviation_R = method["mean_R"], method["deviation_R"]
         if deviation_R is not None:
             deviation_R = deviation_R[order_R]
         shift = 0.004 * (k - (len(sweep["methods"]) - 1) / 2)  # bars of several methods side by side
         axes.errorbar(
             ratio_R[order_R] + shift * (deviation_R is not None), mean_R[order_R], deviation_R,
-            label=plain(name_swept_method(name, sweep), 24), linewidth=2, markersize=6, capsize=2, elinewidth=1,
+            label=wrap_name(name_swept_method(name, sweep), 24), linewidth=2, markersize=6, capsize=2, elinewidth=1,
             zorder=2 - (name == "random"), **look,
         )  # fmt: skip
     full, deviation = sweep["stage1"]["mean"], sweep["stage1"]["deviation"]
@@ -125,7 +120,7 @@ def draw_sweep(sweep: Sweep) -> Figure:
     if shorter := sweep.get("equal_steps"):
         label = f"no pruning, as many\nsteps ({shorter['mean']:{digits}})"
         axes.axhline(shorter["mean"], color=BLACK, linewidth=1.2, linestyle="-.", label=label)
-    title = f"{metric.title} after pruning and retraining\n{'; '.join(notes)}".rstrip()
+    title = f"{metric.title} after pruning and retraining\n{textwrap.fill('; '.join(notes), 64)}".rstrip()
     axes.set(xlabel="training samples kept", ylabel=metric.label("test"), title=title)
     axes.xaxis.set_major_formatter(PercentFormatter(1))
     axes.xaxis.set_major_locator(MaxNLocator(8, steps=[1, 2, 5, 10]))
@@ -134,3 +129,10 @@ def draw_sweep(sweep: Sweep) -> Figure:
         note(axes, "nothing was swept")
     axes.legend(loc="center left", bbox_to_anchor=(1.0, 0.5))
     return figure
+
+
+def _drop_selection(name: str) -> str:
+    """Return the method of a line in a sweep. One that compares selections calls its lines like "if (cover)"."""
+    for selection in SELECTIONS:
+        name = name.removesuffix(f" ({selection})")
+    return name

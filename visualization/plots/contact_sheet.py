@@ -15,6 +15,7 @@ from matplotlib.figure import Figure
 from matplotlib.patches import Rectangle
 
 from decentralized.utils.stored.run_files import PathLike
+from decentralized.utils.stored.sentences import spell_method
 from decentralized.visualization.drawing.redrawing import pause_garbage_collection
 from decentralized.visualization.drawing.style import BLUE, LONGEST_LABEL, RED, plain, save, styled
 
@@ -76,7 +77,7 @@ def draw_contact_sheet(
     block = heading + -(-each // columns) * (cell + caption)
     width, height = max(LEAST_WIDTH, margin + columns * cell), 2 * block + margin
     figure = Figure(figsize=(width, height), layout="none")
-    by = f", {plain(method, LONGEST_LABEL)}" if method else ""
+    by = f", {plain(spell_method(method), LONGEST_LABEL)}" if method else ""
     for top, picked, title in zip((height, height - block), shown, ("Lowest-scored", "Highest-scored"), strict=True):
         framed = "; framed: flipped label" if flipped else ""
         where = ", source (whole paths: stage1/sources.txt)" if sources else ""

@@ -17,6 +17,7 @@ from matplotlib.figure import Figure
 from decentralized.utils.registry import PLOTS, load
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import PathLike, read_confusion
+from decentralized.utils.stored.sentences import spell_method
 from decentralized.utils.stored.stage_folders import is_stage, stages_of
 from decentralized.visualization.drawing.picture import Picture
 from decentralized.visualization.drawing.redrawing import is_up_to_date, pause_garbage_collection
@@ -26,7 +27,12 @@ from decentralized.visualization.plots.class_plots import draw_class_mix, draw_c
 from decentralized.visualization.plots.graph_influence import draw_run_edges, draw_run_node_view
 from decentralized.visualization.plots.overview import draw_overview
 from decentralized.visualization.plots.prediction_plots import draw_areas, draw_run_predicted
-from decentralized.visualization.plots.pruning_plots import draw_all_comparisons, draw_run_comparison, prunings
+from decentralized.visualization.plots.pruning_plots import (
+    draw_all_comparisons,
+    draw_run_comparison,
+    draw_run_losses,
+    prunings,
+)
 from decentralized.visualization.plots.score_plots import draw_run_scores
 from decentralized.visualization.plots.training_plots import (
     draw_consensus_distance,
@@ -45,7 +51,8 @@ class Plot:
 
     section: heading in the report that it stands under, known or new; without one it is not in the report
     alt: what it shows, for readers who cannot see it
-    needs: files without which there is no figure, in the folder of the run or in that of its stage
+    needs: files without which there is no figure, in the folder of the run or in that of its stage; "a|b" needs
+        either of two
     draw: makes the figure from the records of a run, or returns None where they have nothing to show. Without it a
         command draws the figure, which knows more than the records.
     of: 'stage' has a figure for every training, in its folder plots; 'run' has one in the folder of the run
@@ -171,6 +178,13 @@ FIGURES: dict[str, Plot] = {
         draw=draw_run_comparison,
         of="run",
     ),
+    "loss": Plot(
+        section="Pruning and retraining",
+        alt="Validation loss over epochs of stage 1 and of stage 2",
+        needs=("comparison*.json|sweep.json",),
+        draw=draw_run_losses,
+        of="run",
+    ),
     "sweep": Plot(
         section="Pruning and retraining",
         alt="Test metric by share of samples kept",
@@ -262,7 +276,7 @@ def _draw(of: str, run: Records) -> Iterator[tuple[str, Figure]]:
 def _find(of: str, run: Records) -> Iterator[tuple[str, list[Path], Callable[[], Figure | None]]]:
     """Return name, records and drawing function of each figure whose records are there."""
     for name, plot in FIGURES.items():
-        found = [run.find(need) for need in plot.needs]
+        found = [[path for pattern in need.split("|") for path in run.find(pattern)] for need in plot.needs]
         if plot.draw is None or plot.of != of or not all(found):
             continue
         if "*" in name:
@@ -295,6 +309,7 @@ def find_pictures(*folders: Path) -> dict[str, list[Picture]]:
     for name, plot in FIGURES.items():
         for path in [path for folder in folders for path in sorted(folder.glob(f"{name}.png"))]:
             of = _read_star(name, path) if "*" in name else ""
-            found.setdefault(plot.section, []).append(Picture(path, plot.alt.format(of.replace("_", ", ")), of=of))
+            subject = ", ".join(map(spell_method, of.split("_")))
+            found.setdefault(plot.section, []).append(Picture(path, plot.alt.format(subject), of=of))
     found.pop("", None)
     return found

@@ -20,6 +20,7 @@ from matplotlib.patches import FancyArrowPatch
 from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.schema import Graph, NodeView
 from decentralized.utils.stored.score_files import EDGES, read_scores
+from decentralized.utils.stored.sentences import spell_method
 from decentralized.visualization.drawing.style import (
     BLACK,
     GREY,
@@ -78,7 +79,8 @@ def draw_node_view(view: NodeView, topology: Graph, owners: Sequence[str] = ()) 
     largest = float(np.nanmax(np.abs(influence_N), initial=0)) or 1.0
     colour_N4 = SIGNS(Normalize(-largest, largest)(influence_N))
     _bars(bars, influence_N, colour_N4, bad, label_workers(workers, owners))
-    bars.set_title(f"Influence of each worker's data ({plain(view['algorithm'])})" + "\n■ corrupted data" * bool(bad))
+    title = f"Influence of each worker's data ({plain(spell_method(view['algorithm']))})"
+    bars.set_title(f"{title}\n■ corrupted data" if bad else title)
     if table_NN is not None and workers > MOST_DRAWN_WORKERS:
         _heat_map(figure, graph, table_NN, bad)
     else:

@@ -170,7 +170,7 @@ def draw_owned_data(axes: Axes, run: Records) -> None:
 def draw_curves(axes: Axes, run: Records) -> None:
     """Draw the validation metric of each worker and of the averaged model."""
     name = run.metric.name
-    worker_lines(axes, run.lines, "epoch", f"worker_val_{name}")
+    worker_lines(axes, run.lines, "epoch", f"worker_val_{name}", label="each worker")
     line(axes, *series(run.lines, "epoch", f"val_{name}"), label="mean", color=BLUE, linewidth=2.6)
     model = series(run.lines, "epoch", f"consensus_val_{name}")
     if len(model[0]):
@@ -179,9 +179,7 @@ def draw_curves(axes: Axes, run: Records) -> None:
     round_ticks(axes)
     metric_scale(axes, run.metric)
     axes.set(xlabel="epoch", ylabel=run.metric.label("validation"), title="Training")
-    handles, labels = axes.get_legend_handles_labels()
-    short = ["each worker" if label.startswith("validation, each") else label for label in labels]
-    axes.legend(handles, short, loc="lower right" if run.metric.higher_is_better else "upper right")
+    axes.legend(loc="lower right" if run.metric.higher_is_better else "upper right")
 
 
 def draw_gain(axes: Axes, own_N: np.ndarray, alone_N: np.ndarray, metric: Measure, names: Sequence[str] = ()) -> None:

@@ -21,17 +21,24 @@ from matplotlib.ticker import MaxNLocator
 
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.schema import Comparison
-from decentralized.utils.stored.sentences import EQUAL_STEPS, describe_pruning_method, describe_relation
+from decentralized.utils.stored.sentences import (
+    EQUAL_STEPS,
+    TOO_FEW_SEEDS,
+    describe_stage2_training,
+    format_share,
+    has_too_few_seeds,
+    name_pruning,
+    title_comparison,
+)
+from decentralized.utils.stored.stage_folders import is_stage
+from decentralized.visualization.drawing.loss_curves import Curve, draw_loss_curves
 from decentralized.visualization.drawing.measures import ACCURACY, Measure, Shown, metric_scale, read_shown
+from decentralized.visualization.drawing.method_looks import style_method
 from decentralized.visualization.drawing.style import (
     BLACK,
-    BLUE,
     GREY,
-    LONGEST_LABEL,
+    LONGEST_RUN_NAME,
     METHODS,
-    OTHER,
-    RED,
-    SKY,
     Lines,
     choose_curve,
     draw_mean_curve,
@@ -42,15 +49,28 @@ from decentralized.visualization.drawing.style import (
     round_ticks,
     series,
     styled,
+    wrap_name,
 )
-from decentralized.visualization.plots.several_runs import UNSCORED, Final, draw_finals, lay_out_rows, load_final
-from decentralized.visualization.reading.stage_groups import StageGroup, add_progress
+from decentralized.visualization.plots.several_runs import (
+    LONGEST_ENTRY,
+    LONGEST_ROW_NAME,
+    UNSCORED,
+    Final,
+    common_measures,
+    draw_finals,
+    lay_out_rows,
+    load_final,
+    style_groups,
+    was_pruned,
+)
+from decentralized.visualization.reading.compared_stages import limit_prunings, list_prunings, name_stages
+from decentralized.visualization.reading.stage_groups import StageGroup, add_progress, group_stages
 
 if TYPE_CHECKING:
     from decentralized.visualization.reading.run_records import Records
 
-LONGEST_TITLE = 120  # letters
-EQUAL_STEPS_LOOK = {"color": SKY, "marker": "D"}
+LONGEST_TITLE = 240  # letters
+EQUAL_STEPS_LOOK = style_method("noprune")
 
 
 @dataclass(frozen=True)
@@ -61,6 +81,67 @@ class Stage:
     runs: Sequence[Lines]  # the metrics lines of each seed
     final: Final
     look: dict[str, Any]
+
+
+# ---- the losses of both stages ------------------------------------------------------------------
+
+
+def draw_run_losses(run: Records) -> Figure | None:
+    """Draw the validation loss of stage 1 and of the prunings of a run; None where one of the stages is gone."""
+    stage1, prunings = _find_both_stages(run)
+    if not prunings or not all(map(is_stage, stage1.stages)):
+        return None
+    groups = [stage1, *limit_prunings(prunings, _find_latest_stage(run))]
+    notes = [f"{len(groups) - 1} of {len(prunings)} prunings"] if len(groups) <= len(prunings) else []
+    figure = draw_losses(dict(zip(name_stages(groups), groups, strict=True)), is_one_run=True, notes=notes)
+    figure.set_size_inches(6.8, 3.8 + 0.2 * len(groups))
+    return figure
+
+
+def _find_both_stages(run: Records) -> tuple[StageGroup, list[StageGroup]]:
+    """Return stage 1 and the prunings that were compared with it; those of a sweep where there is no comparison."""
+    if run.comparisons:
+        stages = [record["runs"]["stage2"] or [] for record in run.comparisons]
+        prunings = [StageGroup(seeds) for seeds in stages if seeds and all(map(is_stage, seeds))]
+        return StageGroup(run.comparisons[0]["runs"]["stage1"] or [run.stage]), prunings
+    prunings = [group for group in list_prunings(run.folder) if run.stage not in group.stages]
+    first = group_stages(run.folder).get(run.stage.name)
+    return first if first and not is_stage(run.stage) else StageGroup([run.stage]), prunings
+
+
+def _find_latest_stage(run: Records) -> str:
+    """Return the name of the stage 2 that was compared last; empty where there is none."""
+    path = run.run_folder.last_comparison_path
+    stages = RunFolder.read_comparison(path)["runs"]["stage2"] if path.is_file() else None
+    return stages[0].name if stages else ""
+
+
+def draw_losses(
+    groups: dict[str, StageGroup],
+    kinds: Sequence[str] = ("validation",),
+    is_one_run: bool = False,
+    notes: Sequence[str] = (),
+) -> Figure:
+    """Draw these kinds of loss of stages, which are given by name. Raises UsageError where their losses differ."""
+    stages = [stage for group in groups.values() for stage in group.stages]
+    loss = common_measures(stages).loss
+    curves = []
+    for (name, group), look in zip(groups.items(), style_groups(list(groups.values()), is_one_run), strict=True):
+        seeds = group.read_curves()
+        remarks = [group.describe_progress()]
+        if _has_other_ends(seeds):
+            remarks.append("until the first seed ends")
+        label = add_progress(wrap_name(name, LONGEST_ENTRY), "; ".join(filter(None, remarks)))
+        curves.append(Curve(label, seeds, look))
+    if set(kinds) != {"training"} and any(map(was_pruned, stages)):
+        notes = ["validation samples were used for pruning", *notes]
+    return draw_loss_curves(curves, loss, kinds, notes)
+
+
+def _has_other_ends(seeds: Sequence[Lines]) -> bool:
+    """Return whether the curves of seeds differ in length, as after early stopping or divergence."""
+    key, _ = choose_curve(seeds, "loss")
+    return len({series(lines, "round", key)[0].max(initial=0) for lines in seeds}) > 1
 
 
 # ---- one pruning --------------------------------------------------------------------------------
@@ -74,12 +155,11 @@ def draw_run_comparison(run: Records, path: Path) -> Figure | None:
         return None
     record = RunFolder.read_comparison(path)
     metric = Measure.wrap(record["metric"])
-    ratio = f"{100 * record['ratio']:.4g} % kept"
     named = {
-        "stage1": ("stage 1, all samples", {"color": BLUE}),
+        "stage1": ("stage 1, all samples", style_method(None)),
         "equal_steps": (EQUAL_STEPS, EQUAL_STEPS_LOOK),
-        "control": (f"random, {ratio}", {"color": GREY, "marker": "X"}),
-        "stage2": (f"{describe_pruning_method(record)}, {ratio}", {"color": RED, "marker": "s"}),
+        "control": (_name_stage(record, "random"), style_method("random")),
+        "stage2": (_name_stage(record, name_pruning(record)), style_method(record["algorithm"])),
     }
     stages = [
         Stage(name, StageGroup(record["runs"][key]).read_curves(), _final(record, key), look)
@@ -87,11 +167,13 @@ def draw_run_comparison(run: Records, path: Path) -> Figure | None:
         if record["figures"][key] is not None
     ]
     shown = replace(read_shown(record["runs"]["stage1"][0]), metric=metric)
-    over, other = record["over_random"], "random pruning"
-    if over is None:
-        over, other = record["over_stage1"], "training on all samples"
-    title = "" if over is None else f"{named['stage2'][0]}: {describe_relation(over, metric)} {other}"
-    return draw_comparison(stages, record["algorithm"] not in UNSCORED, title, shown)
+    return draw_comparison(stages, record["algorithm"] not in UNSCORED, title_comparison(record), shown)
+
+
+def _name_stage(record: Comparison, method: str) -> str:
+    """Return the name of stage 2 or of its control: the method, the share, and how the training differs."""
+    parts = [method, f"{format_share(record['ratio'])} kept", describe_stage2_training(record)]
+    return ", ".join(filter(None, parts))
 
 
 @styled
@@ -135,14 +217,15 @@ def _draw_curves(axes: Axes, stage: Stage, name: str) -> None:
     """Draw a validation metric of a stage: the averaged model as a thick line, and of a single seed the workers' mean
     as a thin one with a band of their range (none for the random control)."""
     look = {"color": stage.look["color"], "linestyle": "--" if stage.look["color"] == GREY else "-"}
+    alpha = 0.1 if look["color"] == BLACK else 0.2
     if len(stage.runs) == 1:
         line(axes, *series(stage.runs[0], "epoch", f"val_{name}"), linewidth=0.9, **look)
         if stage.look["color"] != GREY:
             ends = _range_of_workers(stage.runs[0], f"worker_val_{name}")
-            axes.fill_between(*ends, color=look["color"], alpha=0.18, linewidth=0)
+            axes.fill_between(*ends, color=look["color"], alpha=alpha, linewidth=0)
     key, _ = choose_curve(stage.runs, name)
-    label = add_progress(plain(stage.name, LONGEST_LABEL), stage.final.progress)
-    draw_mean_curve(axes, stage.runs, "epoch", key, alpha=0.18, label=label, linewidth=2.4, **look)
+    label = add_progress(plain(stage.name, LONGEST_RUN_NAME), stage.final.progress)
+    draw_mean_curve(axes, stage.runs, "epoch", key, alpha=alpha, label=label, linewidth=2.4, **look)
 
 
 def _range_of_workers(lines: Lines, key: str) -> tuple[np.ndarray, np.ndarray, np.ndarray]:
@@ -171,24 +254,22 @@ class Pruning:
 
 def prunings(records: Sequence[Comparison]) -> list[Pruning]:
     """The rows of comparisons: stage 1, then by share kept, the random control of each last."""
-    records = sorted(records, key=describe_pruning_method)
+    records = sorted(records, key=name_pruning)
     records.sort(key=lambda record: (-record["ratio"], _place(record["algorithm"])))
-    rows = [_row("stage 1, all samples", records[0], "stage1", {"color": BLACK})]
+    rows = [_row("stage 1, all samples", records[0], "stage1", style_method(None))]
     shorter = {record["runs"]["equal_steps"][0].name: record for record in records if record["runs"]["equal_steps"]}
     for name, record in shorter.items():
         label = EQUAL_STEPS if len(shorter) == 1 else f"all samples, {name.removeprefix('stage2_noprune_')}"
         rows.append(_row(label, record, "equal_steps", EQUAL_STEPS_LOOK))
     for ratio in dict.fromkeys(record["ratio"] for record in records):
         group = [record for record in records if record["ratio"] == ratio]
-        methods = [record["algorithm"] for record in group]
-        entries = [(describe_pruning_method(record), record, "stage2") for record in group]
-        controls = [record for record in group if record["figures"]["control"] is not None]
-        if controls and "random" not in methods:
-            entries.append(("random", controls[0], "control"))
-        for place, (method, record, key) in enumerate(entries):
-            name = "noprune" if method == "noprune" else f"{method}, {100 * ratio:.4g} % kept"
-            look = METHODS.get(method.partition(" ")[0], OTHER)
-            rows.append(_row(name, record, key, look, starts_group=place == 0))
+        entries = [(name_pruning(record), record["algorithm"], record, "stage2") for record in group]
+        has_random = any(record["algorithm"] == "random" for record in group)
+        controls = {describe_stage2_training(one): one for one in group if one["figures"]["control"] is not None}
+        if not has_random:
+            entries += [("random", "random", record, "control") for record in controls.values()]
+        for place, (name, method, record, key) in enumerate(entries):
+            rows.append(_row(_name_stage(record, name), record, key, style_method(method), starts_group=place == 0))
     return rows
 
 
@@ -198,6 +279,8 @@ def _place(method: str) -> int:
 
 def _row(name: str, record: Comparison, key: str, look: dict[str, Any], starts_group: bool = False) -> Pruning:
     over = [record[over] if key == "stage2" else None for over in ("over_random", "over_stage1")]
+    if has_too_few_seeds(record):  # the interval would be many times as wide as all differences
+        over = [None if estimate is None else np.array([estimate[0], np.nan, np.nan]) for estimate in over]
     return Pruning(name, _final(record, key), *over, look, starts_group, Measure.wrap(record["metric"]))
 
 
@@ -213,13 +296,15 @@ def draw_all_comparisons(rows: Sequence[Pruning]) -> Figure:
     """The test figure of each pruning, and by how much it differs from a random one of its size and from stage 1."""
     metric = rows[0].metric
     factor, least, unit = (100, 0.5, "points of ") if metric.is_accuracy else (1, 0.0, "")
-    figure = Figure(figsize=(11.5, 2.0 + 0.3 * len(rows)))
+    name_lines = max(len(wrap_name(row.name, LONGEST_ROW_NAME).splitlines()) for row in rows)
+    figure = Figure(figsize=(11.5, 2.0 + (0.16 + 0.14 * name_lines) * len(rows)))
     final, *differences = figure.subplots(1, 3, width_ratios=(3, 2, 2))
     looks = [row.look for row in rows]
     draw_finals(final, [row.final for row in rows], [row.name for row in rows], looks, metric)
     final.axvline(rows[0].final.mean, color=BLACK, linewidth=1, linestyle=":")
     final.set_title(f"Test {metric.words} (dotted: stage 1)")
-    scope = "of test samples" if all(len(row.final.values_S) == 1 for row in rows) else "over seeds"
+    seeds = max(len(row.final.values_S) for row in rows)
+    intervals = {1: "95 % interval of test samples", 2: TOO_FEW_SEEDS}.get(seeds, "95 % interval over seeds")
     titles = ("Difference from random pruning", "Difference from no pruning")
     for axes, over, title in zip(differences, ("over_random", "over_stage1"), titles, strict=True):
         axes.axvline(0, color=BLACK, linewidth=1)
@@ -231,11 +316,11 @@ def draw_all_comparisons(rows: Sequence[Pruning]) -> Figure:
         low, high = axes.get_xlim()
         axes.set_xlim(min(low, -least), max(high, least))
         axes.xaxis.set_major_locator(MaxNLocator(5, steps=[1, 2, 2.5, 5, 10]))
-        axes.set(title=title, xlabel=f"{metric.label(f'{unit}test')}\n95 % interval {scope}")
-    figure.suptitle(
-        "Effect of pruning on the test set. Filled marks: the 95 % interval excludes zero",
-        x=0.01, ha="left", fontsize=11,
-    )  # fmt: skip
+        axes.set(title=title, xlabel=f"{metric.label(f'{unit}test')}\n{intervals}")
+    heading = "Effect of pruning on the test set"
+    if seeds != 2:
+        heading += ". Filled marks: the 95 % interval excludes zero"
+    figure.suptitle(heading, x=0.01, ha="left", fontsize=11)
     for axes in figure.axes:
         for place, row in enumerate(rows):
             if row.starts_group:

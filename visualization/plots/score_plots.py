@@ -19,6 +19,7 @@ from matplotlib.ticker import MaxNLocator, PercentFormatter
 
 from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.score_files import read_scores
+from decentralized.utils.stored.sentences import spell_method
 from decentralized.visualization.drawing.style import (
     BLACK,
     LONGEST_LABEL,
@@ -93,7 +94,9 @@ def draw_scores(
     )  # fmt: skip
     axis = _score_axis(scores_n)
     _everything(panels["all"], scores_n, bad_n, kind, axis)
-    title = f"Scores of {len(scores_n):,} samples" + (f", {plain(method, LONGEST_LABEL)}" if method else "")
+    title = f"Scores of {len(scores_n):,} samples"
+    if method:
+        title += f", {plain(spell_method(method), LONGEST_LABEL)}"
     title += f": {_mean(scores_n < 0):.0%} negative"
     if bad_n.any():
         lowest_n = np.argsort(scores_n, kind="stable")[: round(len(scores_n) / 10)]

@@ -23,6 +23,8 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.checked_json import damaged
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import PathLike, read_predictions
+from decentralized.utils.stored.stage_folders import first_stage
+from decentralized.utils.wording import count_noun
 from decentralized.visualization.drawing.measures import (
     ACCURACY,
     OTHER_LOSS,
@@ -32,11 +34,10 @@ from decentralized.visualization.drawing.measures import (
     number_axis,
     read_shown,
 )
+from decentralized.visualization.drawing.method_looks import Look, style_stages
 from decentralized.visualization.drawing.style import (
     BLUE,
-    CATEGORIES,
     GREY,
-    LONGEST_LABEL,
     SKY,
     Lines,
     category,
@@ -46,16 +47,18 @@ from decentralized.visualization.drawing.style import (
     line,
     loss_scale,
     note,
-    plain,
     round_ticks,
     save,
     series,
     styled,
+    wrap_name,
 )
-from decentralized.visualization.reading.stage_groups import UNFINISHED, StageGroup, add_progress, group_named_folders
+from decentralized.visualization.reading.compared_stages import choose_compared_stages, identify_run, read_pruning
+from decentralized.visualization.reading.stage_groups import UNFINISHED, StageGroup, add_progress
 
 UNSCORED = ("random", "noprune", "drop", "relabel")  # ways of pruning in which no score has a say
 EPOCHS_PANEL = 2  # the number of the curves over epochs on a sheet of several runs
+LONGEST_ENTRY = 80  # letters of a line in a legend
 LONGEST_FILE_NAME = 80  # letters of the runs' names in that of their sheet
 
 
@@ -67,25 +70,29 @@ def plot_compare(runs: Sequence[PathLike], out: PathLike, loss: bool = False) ->
 def draw_runs(runs: Sequence[PathLike], loss: bool = False, names: Sequence[str] | None = None) -> Figure:
     """Draw several runs on one sheet.
 
-    ``runs``: stage directories, or folders of seeds, which are shown as mean and standard deviation. So is the same
-    stage of several seeds of a run, unless the sheet has nothing else or each has a name. ``loss``: in the place of
-    their metric. ``names``: what to call them, the different parts of their paths unless given. Raises UsageError where
-    they are not measured alike.
+    ``runs``: folders of runs, which stand for both of their stages, or of single stages. Seeds are shown as mean and
+    standard deviation. ``loss``: in the place of their metric. ``names``: what to call them; by default the settings in
+    which they differ. Raises UsageError where they are not measured alike.
     """
-    _resolve(runs)
-    groups = group_named_folders(runs)
-    if len(groups) == 1 or len(names or ()) == len(runs):
-        groups = group_named_folders(runs, is_merged=False)
-    names = run_names(list(groups)) if names is None else names
-    if len(names) != len(groups) or len(set(names)) < len(names):
-        raise UsageError(f"--names takes a different name for each of the {len(groups)} runs")
+    groups = find_compared_stages(runs, names)
     stages = [stage for group in groups.values() for stage in group.stages]
     shown = common_measures(stages)
     measure = shown.loss if loss else shown.metric
-    lines = [group.read_curves() for group in groups.values()]
-    finals = [load_group_final(group, measure) for group in groups.values()]
-    chosen = any(map(was_pruned, stages))
-    return draw_compare(dict(zip(names, lines, strict=True)), dict(zip(names, finals, strict=True)), measure, chosen)
+    lines = {name: group.read_curves() for name, group in groups.items()}
+    finals = {name: load_group_final(group, measure) for name, group in groups.items()}
+    return draw_compare(lines, finals, measure, any(map(was_pruned, stages)), style_groups(list(groups.values())))
+
+
+def find_compared_stages(runs: Sequence[PathLike], names: Sequence[str] | None) -> dict[str, StageGroup]:
+    """Return the stages of these folders by name. Raises UsageError where one is named twice."""
+    _resolve([first_stage(run) for run in runs])
+    return choose_compared_stages(runs, names)
+
+
+def style_groups(groups: Sequence[StageGroup], is_one_run: bool = False) -> list[Look]:
+    """Return the look of each stage: the colour of its method, and the dashes of its run."""
+    methods = [read_pruning(group).get("algorithm") for group in groups]
+    return style_stages(methods, [None if is_one_run else identify_run(group) for group in groups])
 
 
 def was_pruned(stage: PathLike) -> bool:
@@ -109,14 +116,19 @@ def common_measures(stages: Sequence[PathLike]) -> Shown:
 
 @styled
 def draw_compare(
-    runs: dict[str, Sequence[Lines]], finals: dict[str, Final], measure: Measure = ACCURACY, chosen: bool = False
+    runs: dict[str, Sequence[Lines]],
+    finals: dict[str, Final],
+    measure: Measure = ACCURACY,
+    chosen: bool = False,
+    looks: Sequence[Look] | None = None,
 ) -> Figure:
     """Draw the test results of several runs, and validation curves over epochs and, where logged, over simulated
     time and bytes sent.
 
     ``runs``: for each the metrics lines of its seeds, one or more. ``virtual_seconds`` and ``bytes`` of a line count
     from the start of the run. Curves are those of the averaged model, or of the workers' mean where one of the
-    runs has no averaged model. ``chosen``: validation samples decided what some of the runs train on.
+    runs has no averaged model. ``chosen``: validation samples decided what some of the runs train on. ``looks``: of
+    the curves; by default each has a colour of its own.
     """
     is_loss = measure.name == "loss"
     key, of = choose_curve([lines for each in runs.values() for lines in each], measure.name)
@@ -126,9 +138,12 @@ def draw_compare(
     logged = {x for x, *_ in panels if any(len(series(lines, x, key)[0]) for each in runs.values() for lines in each)}
     panels = [panel for panel in panels if panel[0] in logged | {"epoch"}]
     left, row = (5.2, 0.36) if any(one.remark for one in finals.values()) else (4.0, 0.26)  # inches
+    if (name_lines := max(len(wrap_name(name, LONGEST_ROW_NAME).splitlines()) for name in runs)) > 1:
+        row += 0.16 * (name_lines - 1)
+    left = max(left, 2.9 + 0.07 * min(LONGEST_ROW_NAME, max(map(len, runs))))
     figure = Figure(figsize=(left + 3.3 * len(panels), max(4.0, 1.6 + row * len(runs))))
     final, *all_axes = figure.subplots(1, 1 + len(panels), width_ratios=(3, *[4] * len(panels)))
-    looks = [category(k) for k in range(len(runs))]
+    looks = looks or [category(k) for k in range(len(runs))]
     draw_finals(final, [finals[name] for name in runs], list(runs), looks, measure)
     final.set_title(f"Test {measure.words}")
     for axes, (x, label, title) in zip(all_axes, panels, strict=True):
@@ -137,8 +152,8 @@ def draw_compare(
             axes.tick_params(axis="y", labelleft=False)
         missing = 0
         for look, (name, each) in zip(looks, runs.items(), strict=True):
-            curve = {"label": add_progress(plain(name, LONGEST_LABEL), finals[name].progress), "linewidth": 2, **look}
-            missing += not draw_mean_curve(axes, each, x, key, alpha=0.15, **curve)
+            entry = add_progress(wrap_name(name, LONGEST_ENTRY), finals[name].progress)
+            missing += not draw_mean_curve(axes, each, x, key, alpha=0.15, label=entry, linewidth=2, **look)
         axes.set(xlabel=label, title=title)
         if missing:
             text = f"not logged: {missing} of {len(runs)} runs"
@@ -149,7 +164,7 @@ def draw_compare(
     loss_scale(all_axes[0]) if is_loss else metric_scale(all_axes[0], measure)
     if any(len(each) > 1 for each in runs.values()):
         all_axes[0].set_title("Over epochs, ± deviation over seeds")
-    if len(runs) > len(CATEGORIES):  # else the colours of the rows say it
+    if len({look["color"] for look in looks}) < len(runs):  # else the colours of the rows say it
         legend_below(figure, all_axes[0])
     return figure
 
@@ -208,7 +223,7 @@ def draw_seeds(
         common = draw_mean_curve(axes, runs, "epoch", key, alpha=0.2, band="± standard deviation", **look)
         units = measure.units if measure is shown.metric else ""
         axes.set(xlabel="epoch", ylabel=f"validation {measure.words}{units}, {of}")
-        axes.set_title(f"Validation {measure.words} of {len(runs)} seed{'s' * (len(runs) > 1)}")
+        axes.set_title(f"Validation {measure.words} of {count_noun(len(runs), 'seed')}")
         round_ticks(axes)
         loss_scale(axes) if measure is shown.loss else metric_scale(axes, measure)
         if not common:
@@ -271,8 +286,7 @@ def shared_folder(run_dirs: Sequence[PathLike]) -> Path:
     return folder.relative_to(here) if folder.is_relative_to(here) else folder
 
 
-
-LONGEST_ROW_NAME = 34
+LONGEST_ROW_NAME = 34  # letters of a line
 NORMAL_95 = 1.959963984540054
 
 
@@ -358,12 +372,13 @@ def draw_finals(
         if len(final.values_S) > 1:
             spread = np.linspace(-0.14, 0.14, len(final.values_S))
             axes.scatter(final.values_S, row + spread, s=9, color=color, alpha=0.5, linewidths=0)
-        axes.plot([final.mean], [row], look.get("marker", "o"), color=color, markersize=7)
+        fill = look.get("markerfacecolor", color)
+        axes.plot([final.mean], [row], look.get("marker", "o"), color=color, markerfacecolor=fill, markersize=7)
         known = np.isfinite(final.mean)
         text = measure.text(final.mean) if known else UNFINISHED if final.is_unfinished else "no value"
         axes.text(1.02, row, text, transform=axes.get_yaxis_transform(), va="center", size=9)
     lay_out_rows(axes, len(names))
-    labels = [(plain(name, LONGEST_ROW_NAME), final.remark) for name, final in zip(names, finals, strict=True)]
+    labels = [(wrap_name(name, LONGEST_ROW_NAME), final.remark) for name, final in zip(names, finals, strict=True)]
     axes.set_yticklabels(["\n".join(filter(None, label)) for label in labels])
     axes.margins(x=0.08)
     axes.xaxis.set_major_locator(MaxNLocator(4, steps=[1, 2, 5, 10]))

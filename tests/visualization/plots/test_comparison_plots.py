@@ -52,7 +52,7 @@ def folder(tmp_path):
 @pytest.mark.slow
 def test_a_pruning_shows_test_accuracies_with_intervals_and_says_what_its_curves_are(folder):
     paths = plot_folder(folder, written=[folder / "comparison_if_0.8.json"])
-    assert paths == [folder / "comparison.png", folder / "comparison_if_0.8.png"]
+    assert paths == [folder / "comparison.png", folder / "comparison_if_0.8.png", folder / "loss.png"]
     assert all(imread(path).shape[0] > 400 for path in paths)
     names = {"stage1": BLUE, "stage2_random_0.8": GREY, "stage2_if_0.8": RED}
     lines = {name: read_metrics(folder / name) for name in names}
@@ -94,7 +94,8 @@ def test_equal_stages_are_not_blown_up():
 def test_all_prunings_stand_by_share_kept_with_their_control(folder):
     rows = prunings(Records(folder).comparisons)
     assert [row.name for row in rows] == [
-        "stage 1, all samples", "dice, 95 % kept", "cascade, 80 % kept", "if, 80 % kept", "random, 80 % kept",
+        "stage 1, all samples", "DICE (top), 95 % kept", "cascade (top), 80 % kept", "IF (top), 80 % kept",
+        "random, 80 % kept",
     ]  # fmt: skip
     assert [row.starts_group for row in rows] == [False, True, True, False, False]
     assert rows[0].final.interval == wilson_interval(360, SAMPLES)
@@ -132,7 +133,7 @@ def test_over_seeds_there_is_a_mean_with_a_deviation_and_a_dot_a_seed(tmp_path):
         "control_test_accuracy": None, "over_stage1": [0.025, 0.025, 0.025], "over_random": None, "verdict": None,
     }  # fmt: skip
     write_json(tmp_path / "comparison_if_0.8.json", record_over_seeds)
-    assert [path.name for path in plot_folder(tmp_path)] == ["comparison.png", "comparison_if_0.8.png"]
+    assert [path.name for path in plot_folder(tmp_path)] == ["comparison.png", "comparison_if_0.8.png", "loss.png"]
     figure = draw_all_comparisons(prunings(Records(tmp_path).comparisons))
     assert_legible(figure)
     final = figure.axes[0]
@@ -156,4 +157,4 @@ def test_the_command_draws_them_all_again_and_passes_over_old_records(folder, ca
     write_json(folder / "comparison_delete_0.5.json", old)
     assert plot_utils.main([str(folder)]) == 0
     said = capsys.readouterr().out.splitlines()
-    assert [line.rpartition("/")[2] for line in said][-2:] == ["comparison.png", "comparison_if_0.8.png"]
+    assert [line.rpartition("/")[2] for line in said][-3:] == ["comparison.png", "comparison_if_0.8.png", "loss.png"]

@@ -177,7 +177,7 @@ def test_audit_draws_predicted_against_actual(tmp_path):
     titles = [axes.get_title(loc="left") for axes in figure.axes]
     assert titles[:4] == [
         "cascade: LDS 0.99 [0.95, 0.99]",
-        "dice: LDS −0.46 [−0.70, −0.20]",
+        "DICE: LDS −0.46 [−0.70, −0.20]",
         "random: LDS undefined",
         "mine: LDS 0.10 [−0.20, 0.40]",
     ]

@@ -1,0 +1,180 @@
+"""Choose and name the stages that a figure compares: both stages of one run, or those of several runs.
+
+This reads the stages themselves, since an unfinished one has no comparison yet.
+"""
+
+from __future__ import annotations
+
+import statistics
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any
+
+from decentralized.utils.errors import UsageError
+from decentralized.utils.files import PathLike
+from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.sentences import describe_stage2_training, format_share, name_pruning
+from decentralized.utils.stored.stage_folders import first_stage, is_stage, no_run, seeds_of
+from decentralized.visualization.reading.run_names import name_runs
+from decentralized.visualization.reading.stage_groups import StageGroup, group_named_folders, group_stages
+
+CONTROLS = ("random", "noprune")  # trained beside a pruning, to judge it
+MOST_PRUNINGS = 6  # of a run, in a figure that has not asked for all of them
+
+
+# ---- one run ------------------------------------------------------------------------------------
+
+
+def find_run(folder: Path) -> Path:
+    """Return the folder of a run, given itself or one of its stages."""
+    if not is_stage(folder):
+        return folder
+    return folder.parent if folder.name not in ("", "..") else folder.resolve().parent
+
+
+def choose_stages(folder: Path) -> list[StageGroup]:
+    """Return stage 1 of a run and its prunings, or only the stage 2 that ``folder`` is.
+
+    Controls are left out unless there is nothing else. Raises UsageError where stage 1 or stage 2 is missing.
+    """
+    run = find_run(folder)
+    groups = group_stages(run)
+    if not groups and not is_stage(folder):
+        raise no_run(folder)
+    if is_stage(folder) and RunFolder(folder.resolve()).is_stage2:
+        prunings = [StageGroup([folder])]
+    else:
+        prunings = list_prunings(run)
+    if not prunings:
+        raise UsageError(
+            f"{folder} has no stage 2, which main_pruned.py trains; --loss draws both stages of a run, or several runs"
+        )
+    return [groups.get(RunFolder(run).stage1.path.name) or _find_other_stage1(run), *prunings]
+
+
+def list_prunings(run: Path) -> list[StageGroup]:
+    """Return the stages 2 in the folder of a run. Controls are left out unless there is nothing else."""
+    groups = [group for name, group in group_stages(run).items() if RunFolder(name).is_stage2]
+    return [group for group in groups if not all(map(_is_control, group.stages))] or groups
+
+
+def _find_other_stage1(run: Path) -> StageGroup:
+    """Return the stage 1 that --stage1_dir named, as the comparisons have it."""
+    paths = [path for one in seeds_of(run) or [run] for path in RunFolder(one).list_comparisons()[:1]]
+    stages = [stage for path in paths for stage in RunFolder.read_comparison(path)["runs"]["stage1"] or ()]
+    if not stages:
+        raise UsageError(f"{run} has no stage 1: name its folder and that of stage 2 to draw both")
+    return StageGroup(stages)
+
+
+def _is_control(stage: Path) -> bool:
+    """Return whether a stage 2 was trained only for comparison with other prunings."""
+    folder = RunFolder(stage)
+    setup = folder.read_setup()
+    method = (setup["pruning"] or {}).get("algorithm")
+    is_compared = folder.parent.locate_comparison(stage.name.partition("_")[2]).is_file()
+    return method in CONTROLS and setup["config"].get("pruning_algorithm") != method and not is_compared
+
+
+def limit_prunings(groups: Sequence[StageGroup], latest: str = "") -> list[StageGroup]:
+    """Return all prunings or, of too many, the smallest share of each method and the stage with the name ``latest``."""
+    if len(groups) <= MOST_PRUNINGS:
+        return list(groups)
+    smallest: dict[tuple[object, object], StageGroup] = {}
+    for group in sorted(groups, key=lambda group: read_pruning(group).get("ratio", 1)):
+        pruning = read_pruning(group)
+        smallest.setdefault((pruning.get("algorithm"), pruning.get("selection")), group)
+    return [group for group in groups if group in smallest.values() or group.stages[0].name == latest]
+
+
+def read_pruning(group: StageGroup) -> dict[str, Any]:
+    """Read how a stage was pruned; empty for a stage 1."""
+    return dict(RunFolder(group.stages[0]).read_setup()["pruning"] or {})
+
+
+def name_stages(groups: Sequence[StageGroup]) -> list[str]:
+    """Return the names of stage 1 and of the prunings after it."""
+    first = describe_pruning(groups[0], groups[0]) or "all samples"  # a stage 2 can be pruned again
+    return [f"stage 1: {first}", *(f"stage 2: {name}" for name in _name_prunings(groups))]
+
+
+def _name_prunings(groups: Sequence[StageGroup]) -> list[str]:
+    """Return a different name for each stage after the first."""
+    names = [describe_pruning(group, groups[0]) for group in groups[1:]]
+    is_clear = all(names) and len(set(names)) == len(names)
+    return names if is_clear else _name_by_settings(groups[1:])
+
+
+def describe_pruning(group: StageGroup, stage1: StageGroup) -> str:
+    """Return method and share of a pruning, and how its training differs from stage 1; empty where none is recorded."""
+    prunings = [RunFolder(stage).read_setup()["pruning"] or {} for stage in group.averaged]
+    try:
+        share = statistics.mean(pruning["ratio"] for pruning in prunings)
+        parts = [name_pruning(prunings[0]), f"{format_share(share)} kept"]
+    except (KeyError, TypeError):
+        return ""
+    changes: dict[str, list[Any]] = {}
+    epochs = [_read_epochs(stage1), _read_epochs(group)]
+    if None not in epochs:
+        changes["epochs"] = epochs
+    models = [RunFolder(one.stages[0]).read_setup()["config"].get("model") for one in (stage1, group)]
+    if all(models) and models[0] != models[1]:
+        changes["models"] = models
+    return ", ".join(filter(None, [*parts, describe_stage2_training(changes)]))
+
+
+def _read_epochs(group: StageGroup) -> float | None:
+    """Read the mean length of the seeds of a stage; None unless all of them have ended."""
+    results = [RunFolder(stage).read_result() for stage in group.stages]
+    epochs = [result.epochs for result in results if result and result.epochs > 0]
+    return round(statistics.mean(epochs), 2) if len(epochs) == len(results) + group.missing else None
+
+
+def _name_by_settings(groups: Sequence[StageGroup]) -> list[str]:
+    return name_runs([group.stages[0] for group in groups])
+
+
+# ---- several runs -------------------------------------------------------------------------------
+
+
+def choose_compared_stages(folders: Sequence[PathLike], names: Sequence[str] | None = None) -> dict[str, StageGroup]:
+    """Return the stages of these folders by their names, which say in which settings they differ.
+
+    The folder of a run stands for its stage 1 and its prunings, unless one of its stages is named too. ``names``: one
+    for each folder or for each curve. The same stage of several seeds is one group, unless there is nothing else or
+    each has a name. Raises UsageError where the names do not fit.
+    """
+    named = group_named_folders([first_stage(folder) for folder in folders])
+    if len(named) == 1 or len(names or ()) == len(folders):
+        named = group_named_folders([first_stage(folder) for folder in folders], is_merged=False)
+    stage_folders = {Path(folder).resolve() for folder in folders if is_stage(folder)}
+    runs = [[group, *_list_unnamed_prunings(group, stage_folders)] for group in named.values()]
+    groups = [group for run in runs for group in run]
+    if names is None:
+        names = _name_by_settings(groups)
+    elif len(names) == len(runs):
+        names = [text for name, run in zip(names, runs, strict=True) for text in _extend_name(name, run)]
+    if len(names) != len(groups) or len(set(names)) < len(names):
+        raise UsageError(f"--names takes a different name for each of the {len(runs)} runs")
+    return dict(zip(names, groups, strict=True))
+
+
+def _list_unnamed_prunings(first: StageGroup, stage_folders: set[Path]) -> list[StageGroup]:
+    """Return the prunings that follow a stage 1; none if the user has named any stage of its run."""
+    parents = {stage.resolve().parent for stage in first.stages}
+    if any(folder.parent in parents for folder in stage_folders):
+        return []
+    run = first.stages[0].parent if len(parents) == 1 else first.stages[0].parent.parent
+    return limit_prunings([group for group in list_prunings(run) if first.stages[0] not in group.stages])
+
+
+def _extend_name(name: str, run: Sequence[StageGroup]) -> list[str]:
+    """Return a user's name of a run for its stage 1, and that name with each pruning."""
+    return [name, *(f"{name}, {pruning}" for pruning in _name_prunings(run))]
+
+
+def identify_run(group: StageGroup) -> Path:
+    """Return the folder that both stages of a run have in common."""
+    folder = RunFolder(group.stages[0].resolve()).parent
+    is_of_seeds = len(group.stages) + group.missing > 1
+    return folder.parent.path if is_of_seeds and folder.is_seed else folder.path
