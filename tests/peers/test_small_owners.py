@@ -6,6 +6,7 @@ import pytest
 
 from decentralized.peers.team_file import read_team
 from decentralized.utils.errors import UsageError
+from decentralized.visualization.report import write_report
 from tests.peers.teams import SmallTeam, make_patients
 
 pytestmark = pytest.mark.filterwarnings("ignore:the model always gives the same answer")
@@ -85,3 +86,38 @@ def test_a_typing_error_in_a_team_file_names_its_line(tmp_path, right, wrong, li
     path.write_text(text.replace(right, wrong, 1))
     with pytest.raises(UsageError, match=rf"line {line}\b"):
         read_team(path)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("rows", [3, 15])
+def test_a_real_owner_with_few_rows_of_one_class_trains_and_is_scored(tmp_path, rows):
+    tables = [make_patients(0, 100), make_patients(1, rows).assign(label="well")]
+    team = SmallTeam(tmp_path, tables, "--model mlp --epochs 3")
+    team.finish("train", "score", flags={"compare_alone": True})
+    assert len(team.read_models()) == 1
+    assert np.isfinite(team.read_scores()).all()
+    assert (team.runs[1].read_label_check() is not None) == (rows == 15)
+    assert "graz is one of the owners" in write_report(team.runs[1].path).read_text()
+
+
+@pytest.mark.slow
+def test_corrected_and_left_out_values_do_not_count_in_the_scaling(tmp_path):
+    tables = [make_patients(k).assign(label=lambda table: table.pulse / 2) for k in range(2)]
+    tables[0].loc[:5, "label"] = 90000.0
+    rows = [f'"bonn.csv, line {i + 2}",90000,35,{"yes" if i % 2 else ""}' for i in range(6)]
+    (tmp_path / "corrections.csv").write_text("\n".join(["source,label,suggested,leave_out", *rows]))
+    team = SmallTeam(tmp_path, tables, "--model mlp --epochs 2")
+    team.own_flags = {0: {"corrections": str(tmp_path / "corrections.csv")}}
+    task = team.finish("train")[1].job.dataset.task
+    assert task.mean_C[0] == pytest.approx(35, abs=2)
+    assert len(team.read_models()) == 1
+
+
+@pytest.mark.slow
+def test_tiny_labels_are_learned_like_usual_ones(tmp_path):
+    errors = []
+    for unit in (1, 1e-16):
+        tables = [make_patients(k).assign(label=lambda table, unit=unit: unit * table.age / 9) for k in range(2)]
+        team = SmallTeam(tmp_path / str(unit), tables, "--epochs 3 --label_kind value", has_scores=False)
+        errors.append(team.simulate().ending.team_value / unit)
+    assert errors[1] == pytest.approx(errors[0], rel=0.01)
