@@ -82,7 +82,7 @@ def test_a_cover_is_stored_and_smaller_shares_are_parts_of_larger_ones(tmp_path,
         patch.setattr("training.stage2.kept_samples.place_in_covers", None)
         prune(tmp_path, "--sweep", "0.8", "0.5", "0.2", "--methods", "if")
     small, half, large = (read_kept(folder / f"stage2_if_{share}") for share in (0.2, 0.5, 0.8))
-    assert small < half < large and "if (cover)" in capsys.readouterr().out
+    assert small < half < large and "IF (cover)" in capsys.readouterr().out
     (stored,) = folder.glob("influence/cover-*")
     stored.write_bytes(b"damaged")
     prune(tmp_path, *HALF, "--overwrite")
