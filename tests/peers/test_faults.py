@@ -80,7 +80,7 @@ def test_a_full_disk_and_a_damaged_journal_are_lines(tmp_path, monkeypatch):
             monkeypatch.setattr("os.replace", lambda *_: (_ for _ in ()).throw(OSError(errno.ENOSPC, "No space")))
 
     links = team.links
-    assert "Free some disk space, and repeat the command" in str(team.run("train", watch=fill_disk)[0])
+    assert "Free some disk space, and repeat the same command" in str(team.run("train", watch=fill_disk)[0])
     monkeypatch.undo()
     team.links, links[0]._board.is_aborted = links, False  # mailboxes outlast their owners
     owners = team.finish("train")
