@@ -75,20 +75,14 @@ def make_parser() -> argparse.ArgumentParser:
     team.usage = "%(prog)s CARD CARD ... [--flag value ...]"
     team.add_argument("cards", nargs="+", type=Path, metavar="CARD", help="the cards, in the order of the graph")
     team.add_argument("--out", type=Path, default=Path(TEAM), metavar="FILE", help=f"the file to write [{TEAM}]")
-    team.add_argument("--classes", nargs="+", metavar="NAME", help="all classes; then owners do not name their own")
-    team.add_argument(
-        "--skip_after", type=float, metavar="SECONDS", help="go on without a neighbour that is silent for so long "
-        "(default: wait, so that faults change nothing)",
-    )  # fmt: skip
-    team.add_argument("--no_scores", action="store_true", help="keep little on the disk; samples cannot be scored")
-    add_main_flags(team, None, OF_TEAM)
+    add_team_flags(team)
 
-    again = add_command("next", "write the team's file for another run", "; flags of main.py replace the old ones")
+    again = add_command("next", "write the team's file for another run", "; given flags replace the old ones")
     again.add_argument("team", type=Path, metavar="TEAM", help="the file of the previous run")
     again.add_argument("cards", nargs="*", type=Path, metavar="CARD", help="of new owners, or new cards of old ones")
     again.add_argument("--without", nargs="+", default=[], metavar="OWNER", help="owners that leave")
     again.add_argument("--out", type=Path, metavar="FILE", help="the file to write (default: team-2.json, and so on)")
-    add_main_flags(again, None, OF_TEAM)
+    add_team_flags(again)
 
     for name, what in (
         ("check", "say what is read and what will be sent, and agree with the others; train nothing"),
@@ -121,6 +115,17 @@ def make_parser() -> argparse.ArgumentParser:
     demo = add_command("demo", "train and score three owners of digits on this machine, and kill one on the way")
     demo.add_argument("--results_dir", type=Path, default=Path("results"), metavar="FOLDER", help="[results]")
     return parser
+
+
+def add_team_flags(parser: argparse.ArgumentParser) -> None:
+    """Add the flags that a team's file records."""
+    parser.add_argument("--classes", nargs="+", metavar="NAME", help="all classes; then owners do not name their own")
+    parser.add_argument(
+        "--skip_after", type=float, metavar="SECONDS", help="go on without a neighbour that is silent for so long "
+        "(default: wait, so that faults change nothing)",
+    )  # fmt: skip
+    parser.add_argument("--no_scores", action="store_true", help="keep little on the disk; samples cannot be scored")
+    add_main_flags(parser, None, OF_TEAM)
 
 
 def add_main_flags(parser: argparse.ArgumentParser, names: Collection[str] | None, shown: Collection[str]) -> None:

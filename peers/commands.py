@@ -60,7 +60,9 @@ def write_next_team(asked: Namespace) -> None:
     path = asked.out or name_next_file(asked.team)
     check_new_file(path)
     cards = [read_card(find_card(card_path)) for card_path in asked.cards]
-    say_new_team(make_next_team(path, old, cards, asked.without, select_team_flags(asked)))
+    given = select_team_flags(asked)
+    team = make_next_team(path, old, cards, asked.without, given, asked.classes, asked.skip_after, not asked.no_scores)
+    say_new_team(team)
     print("each owner then trains with it, on its old and new data together, in the folder where it trained before")
 
 
@@ -102,14 +104,26 @@ def check_owner(asked: Namespace) -> None:
     from decentralized.peers.owner_run import read_owner
 
     if asked.offline:
+        name = find_returning_owner(team, asked)
         with stay_offline():
-            config, own = read_owner(team, choices)
+            config, own = read_owner(team, choices, name, find_folder(team, name, asked) if name else None)
         say("\n".join(disclosure.describe_reading(config, own) + disclosure.describe_leaving(config, own, team)))
         return
     key = find_key(team, asked.key, asked.listen)
     with join_privately(team, key, find_folder(team, key.name, asked), choices) as owner:
         owner.say_agreement()
         print(f"all owners agree, and nothing was trained; next: {spell_command('train', asked)}")
+
+
+def find_returning_owner(team: Team, asked: Namespace) -> str:
+    """Return whose previous run an offline check looks for; '' in a team's first run, and without a key."""
+    if team.terms.previous is None:
+        return ""
+    try:
+        return find_key(team, asked.key, asked.listen).name
+    except UsageError as error:
+        say(f"your previous run is not looked for, so 'train' may hold out other samples: {error}")
+        return ""
 
 
 def train_owner(asked: Namespace) -> None:

@@ -74,6 +74,8 @@ def list_open_items(own: OwnSamples, team: Team) -> list[str]:
     """Return what all other owners can read."""
     task = own.arrays.task
     items = ["how many samples you have, their shape, and your version"]
+    if own.config.rules_in_force.has_checked_teams:
+        items.append("your version of PyTorch, the defaults of flags, and checksums of your first and final network")
     if task.kind == "regression":
         items.append("the unit in which your labels are written, if any")
     if team.terms.classes is None:
@@ -109,7 +111,8 @@ def list_masked_items(config: Config, own: OwnSamples, team: Team) -> list[str]:
     if not load_protocol(config).has_steps:
         items.append("the sums of the regression")
     if team.terms.has_scores:
-        items.append("with 'score', your validation loss, its gradient, and the norm of your scores")
+        norms = "the norms of that gradient and" if config.rules_in_force.has_fine_sums else "the norm"
+        items.append(f"with 'score', your validation loss, its gradient, and {norms} of your scores")
     return items
 
 

@@ -18,6 +18,7 @@ import decentralized
 from decentralized.peers import disclosure
 from decentralized.peers.agreement.own_samples import OwnSamples, read_own_samples
 from decentralized.peers.agreement.previous_run import find_old_parts, name_digest_file, store_old_parts, write_digests
+from decentralized.peers.agreement.slips import make_slip
 from decentralized.peers.exchange.journal import Journal
 from decentralized.peers.exchange.peer_fleet import PeerFleet
 from decentralized.peers.exchange.pools import LARGEST_RECORD, Disagreement, LinkedPool
@@ -94,7 +95,22 @@ def read_owner(
     previous = team.terms.previous
     if previous is None or folder is None or owner not in previous.owners:
         return config, read_own_samples(config, team.terms.classes)
-    return config, read_own_samples(config, team.terms.classes, partial(find_old_parts, previous.digest, owner, folder))
+    own = read_own_samples(config, team.terms.classes, partial(find_old_parts, previous.digest, owner, folder))
+    return config, note_dropped_corrections(own)
+
+
+def note_dropped_corrections(own: OwnSamples) -> OwnSamples:
+    """Return the samples with a warning if the previous run had corrections, and this one has none."""
+    if own.corrections is not None or own.old_parts is None or not own.old_parts.folder:
+        return own
+    kept_corrections = sorted(Path(own.old_parts.folder).glob(f"{KEPT_CORRECTIONS}*"))
+    if not kept_corrections:
+        return own
+    slip = make_slip(
+        "your previous run had corrections, and this one has none: unless your data are corrected by now, train with "
+        f"--corrections {kept_corrections[0]}"
+    )
+    return dataclasses.replace(own, arrays=dataclasses.replace(own.arrays, notes=(*own.arrays.notes, slip)))
 
 
 @contextlib.contextmanager

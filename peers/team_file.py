@@ -132,11 +132,13 @@ def make_team(
 
 
 def make_next_team(
-    path: Path, old: Team, cards: Sequence[Card], without: Sequence[str], given: Mapping[str, Any]
-) -> Team:
+    path: Path, old: Team, cards: Sequence[Card], without: Sequence[str], given: Mapping[str, Any],
+    classes: Sequence[str] | None = None, skip_after: float | None = None, has_scores: bool = True,
+) -> Team:  # fmt: skip
     """Write the team file of the run that follows ``old``. It has the same owners and flags, but for the changes.
 
-    ``cards``: of new owners, or new cards of old ones. ``without``: owners that leave. ``given``: flags of main.py."""
+    ``cards``: of new owners, or new cards of old ones. ``without``: owners that leave. ``given``: flags of main.py.
+    The other arguments keep the old terms at their defaults."""
     cards_by_name = {card.name: card for card in old.cards}
     for name in without:
         old.find_owner(name, "--without")
@@ -154,6 +156,9 @@ def make_next_team(
         id=secrets.token_hex(8),
         config=old.terms.config | flags,
         files=kept_files | files,
+        classes=old.terms.classes if classes is None else list(classes),
+        skip_after=old.terms.skip_after if skip_after is None else skip_after,
+        has_scores=old.terms.has_scores and has_scores,
         previous=PreviousTeam(old.digest, old.names),
     )
     old_flags = recorded_fields(str(old.path), {"config": old.terms.config, "execution": {}}, Config)
