@@ -16,6 +16,7 @@ import shlex
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from decentralized.pruning_figures import describe_loss_curves
 from decentralized.utils.config.parser import Help, Parser, make_config
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
@@ -120,6 +121,8 @@ def clean_labels(config: PruningConfig, action: str) -> dict[str, Any]:
         if results:
             update_plots(folder.locate_stage2(action))
         plot_folder(folder, stage1.run_dir, [folder.last_comparison_path, folder.locate_comparison(action)])
+        if results:
+            print(describe_loss_curves(stage1.folder, has_plots=True))
         publish_report(stage1.folder, stage1.run_dir)
     else:
         print(f"results: {stage1.folder}{sentences.describe_old_report(stage1.folder)}")

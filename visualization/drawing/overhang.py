@@ -11,7 +11,7 @@ from collections.abc import Iterator
 
 from matplotlib.figure import Figure
 from matplotlib.text import Text
-from matplotlib.transforms import Bbox
+from matplotlib.transforms import BboxBase
 
 MOST_PASSES = 4
 FEWEST_LETTERS = 8  # of a line
@@ -66,7 +66,7 @@ def _measure_length(text: Text) -> float:
     return box.height if _is_upright(text) else box.width
 
 
-def _measure_overhang(box: Bbox, sheet: Bbox, is_upright: bool) -> float:
+def _measure_overhang(box: BboxBase, sheet: BboxBase, is_upright: bool) -> float:
     """Return by how many pixels a box reaches over the sheet, in the direction of its text."""
     if is_upright:
         return max(0.0, sheet.y0 - box.y0, box.y1 - sheet.y1)

@@ -58,7 +58,6 @@ from decentralized.visualization.plots.several_runs import (
     Final,
     common_measures,
     draw_finals,
-    lay_out_rows,
     load_final,
     style_groups,
     was_pruned,
@@ -311,7 +310,9 @@ def draw_all_comparisons(rows: Sequence[Pruning]) -> Figure:
         for place, row in enumerate(rows):
             if (value := getattr(row, over)) is not None:
                 _difference(axes, place, factor * value, row.look)
-        lay_out_rows(axes, len(rows))
+        axes.sharey(final)  # so that it gets the names of the rows where it stands alone, in a column
+        axes.tick_params(axis="y", left=False, labelleft=False)
+        axes.grid(False, axis="y")
         axes.margins(x=0.1)
         low, high = axes.get_xlim()
         axes.set_xlim(min(low, -least), max(high, least))

@@ -187,7 +187,7 @@ def test_training_shows_each_worker_the_mean_and_the_consensus(runs):
             np.testing.assert_array_equal(curve.get_xdata(), [row["round"] for row in metrics])
             np.testing.assert_array_equal(curve.get_ydata(), [row[key] for row in metrics])
             assert curve.get_linewidth() > 2 * workers.get_linewidth()[0]
-    assert loss.get_ylim()[0] == 0 and "nats" in loss.get_ylabel()
+    assert 0 < loss.get_ylim()[0] < min(min(curve.get_ydata()) for curve in loss.lines) and "nats" in loss.get_ylabel()
 
 
 @pytest.mark.slow

@@ -331,7 +331,7 @@ def test_a_pruning_of_every_task_leaves_its_pictures(tmp_path, monkeypatch, caps
     assert main_pruned.main(flags) == 0
     assert {"timeseries": "test RMSE: ", "imagefolder": "test macro AUROC: "}[name] in capsys.readouterr().out
     folder = tmp_path / "run"
-    names = {"comparison", "comparison_random_0.8", "extremes_random", "node_view_random", "scores_random"}
+    names = {"comparison", "comparison_random_0.8", "extremes_random", "node_view_random", "scores_random", "loss"}
     assert {path.stem for path in folder.glob("*.png")} == names
     own = {"timeseries": "predictions.png", "imagefolder": "auroc.png"}[name]
     assert (folder / "stage1" / "plots" / own).is_file()
