@@ -10,9 +10,11 @@ from pathlib import Path
 from scipy import sparse
 
 from decentralized.communication.linear_round import Line
+from decentralized.data.columns.cell_counts import SHORT
 from decentralized.data.core.file_search import listed
 from decentralized.peers.agreement.common_columns import describe_often, list_headings, list_own_categories
 from decentralized.peers.agreement.common_samples import TASKS
+from decentralized.peers.agreement.larger_owners import list_guesses
 from decentralized.peers.agreement.own_samples import KINDS, OwnSamples
 from decentralized.peers.exchange.masks import TENSORS
 from decentralized.peers.exchange.peer_fleet import PeerFleet
@@ -88,6 +90,11 @@ def list_open_items(own: OwnSamples, team: Team) -> list[str]:
         for name, categories in list_own_categories(own.table).values.items():
             if categories:
                 items.append(f"values of {name} that you have {often}: {listed(categories, most=SHOWN)}")
+    if own.config.rules_in_force.has_small_owners and list_guesses(own).samples < SHORT:
+        items.append(
+            "since you have few samples, also the classes and frequent values of any label or column that larger "
+            "owners read as categories"
+        )
     items.append("your final model, and whom you left out")
     return items
 

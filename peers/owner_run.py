@@ -282,7 +282,7 @@ class OwnerRun:
         digest_path = self.run.path / name_digest_file(self.team.digest, self.state.owner)
         write_digests(digest_path, job.dataset, share.ids, share.test_ids)
         slips = [get_fact(note) for note in (*own.arrays.notes, *notes) if get_kind(note) == NoteKind.SLIP]
-        leaving = disclosure.describe_leaving(job.config, own, self.team)
+        leaving = disclosure.describe_leaving(job.config, job.own[0], self.team)
         write_json(self.run.agreed_path, {
             "team": describe_team(self.team), "agreed": lines, "notes": [*own.arrays.notes, *notes],
             "slips": slips, "leaving": leaving,

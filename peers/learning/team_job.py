@@ -50,11 +50,13 @@ class Share:
 @dataclass
 class TeamJob(Job):
     """Hold the run of a team. ``shares``: of the owners here; ``outlines``: of all; ``fleet_kind``: what makes its
-    fleets. The shards of other owners have their lengths, but only repeat a validation sample."""
+    fleets; ``own``: the samples of the owners here, as they were finally read. The shards of other owners have their
+    lengths, but only repeat a validation sample."""
 
     shares: list[Share] = field(default_factory=list)
     outlines: dict[int, Outline] = field(default_factory=dict)
     fleet_kind: Callable[..., Fleet] = Fleet
+    own: Sequence[OwnSamples] = ()
 
     def _kind(self, whole: bool) -> Callable[..., Fleet]:
         return self.fleet_kind
@@ -80,7 +82,7 @@ def build_team_job(config: Config, own: Sequence[OwnSamples], pool: Pool, classe
     else:
         legacy.compare_digests(job, pool)
     fields = {one.name: getattr(job, one.name) for one in dataclasses.fields(job)}
-    return TeamJob(**fields, shares=shares, outlines=agreement.outlines)
+    return TeamJob(**fields, shares=shares, outlines=agreement.outlines, own=own)
 
 
 def locate_shares(own: Sequence[OwnSamples], pool: Pool) -> list[Share]:

@@ -1,5 +1,6 @@
-"""What owners can change for a team's next run, and what they are told before it begins."""
+"""What owners can change for a team's next run, and what they are told before a run begins."""
 
+import numpy as np
 import pandas as pd
 import pytest
 
@@ -7,6 +8,7 @@ from decentralized.peers.__main__ import main
 from decentralized.peers.page import describe_result
 from decentralized.peers.team_file import read_team
 from decentralized.utils.stored.folder_reader import RunFolder
+from tests.command import load
 from tests.peers.memory_links import make_memory_links
 from tests.peers.teams import SmallTeam, make_patients
 
@@ -71,3 +73,17 @@ def test_an_owner_is_told_of_the_checks_that_leave_its_machine(tmp_path, capsys)
     said = check_offline(make_small_team(tmp_path), capsys)
     assert "your version of PyTorch, the defaults of flags, and checksums" in said
     assert "the norms of that gradient and of your scores" in said
+
+
+@pytest.mark.slow
+def test_a_small_owner_is_told_of_values_that_leave_because_it_follows_the_others(tmp_path, capsys, bare_results):
+    small = make_patients(0, 20).assign(ward=np.resize(["4711", "815"], 20))
+    large = make_patients(1, 120).assign(ward=np.resize(["A1", "B2", "C3", "4711"], 120))
+    team = SmallTeam(tmp_path, [small, large], "--model mlp --epochs 1")
+    said = check_offline(team, capsys)
+    assert "ward (number)" in said
+    assert "that larger owners read as categories" in said
+    team.finish("train")
+    of_small, of_large = (" ".join(load(run.agreed_path)["leaving"]) for run in team.runs)
+    assert "values of ward that you have 5 times: 4711, 815" in of_small
+    assert "larger owners" not in of_large
