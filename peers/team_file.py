@@ -211,6 +211,7 @@ def parse_team(path: Path, text: bytes) -> Team:
             "no owner has an address, but one must listen: repeat its key command with --address HOST:PORT."
         )
     check_flags(terms.config)
+    check_flag_types(path, terms.config, text)
     check_terms(terms)
     return Team(path, cards, terms)
 
@@ -255,6 +256,12 @@ def check_keys(path: Path, values: Mapping[str, Any], text: bytes) -> None:
                     f"{path}{locate_key(key, text)} has the unknown key {reprlib.repr(key)}: write {meant!r}, or "
                     "install the version that made the file."
                 )
+
+
+def check_flag_types(path: Path, flags: Mapping[str, Any], text: bytes) -> None:
+    """Raise UsageError, with the line, where a flag has a value of the wrong type, such as a number in quotes."""
+    for name, value in flags.items():
+        recorded_fields(f"{path}{locate_key(name, text)}", {"config": {name: value}, "execution": {}}, Config)
 
 
 def locate_misfit(path: Path, values: Any, text: bytes) -> str:

@@ -12,6 +12,7 @@ from decentralized.peers.exchange.pools import Disagreement, LocalPool
 from decentralized.peers.exchange.post import AGREE, TRAIN
 from decentralized.peers.learning import team_checks
 from decentralized.peers.page import describe_result
+from decentralized.peers.team_file import read_team
 from decentralized.utils.config import Config
 from decentralized.utils.errors import UsageError
 from tests.peers import teams
@@ -194,3 +195,12 @@ def test_scores_survive_where_the_model_is_sure(tmp_path, monkeypatch):
     exact_n = team.simulate().scores_n
     assert 0 < exact_n.abs().max() < 2**-32
     assert (scores_n - exact_n).norm() < 1e-6 * exact_n.norm()
+
+
+def test_a_value_of_the_wrong_type_in_a_team_file_names_its_line(tmp_path):
+    path = make_team(tmp_path).team.path
+    lines = path.read_text().replace('"batch_size": 16', '"batch_size": "l6"').splitlines()
+    path.write_text("\n".join(lines))
+    [number] = [number for number, line in enumerate(lines, start=1) if "l6" in line]
+    with pytest.raises(UsageError, match=f"line {number}: batch_size is 'l6'"):
+        read_team(path)
