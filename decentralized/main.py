@@ -64,11 +64,16 @@ def report(config: Config, summary: dict[str, Any], folder: Path) -> None:
     from decentralized.utils.stored import sentences
     from decentralized.utils.stored.owner_results import describe_owners, read_gains
     from decentralized.utils.stored.run_result import Result
+    from decentralized.visualization.reading.own_table import compare_own_models, describe_own_table
 
     result, run = Result.of(summary), RunFolder(folder)
-    gains = read_gains(run.locate_seeds(config.seed, config.seeds))
+    seeds = run.locate_seeds(config.seed, config.seeds)
+    own_table = compare_own_models([seed.stage1 for seed in seeds])
+    gains = None if own_table else read_gains(seeds)
     lines = [sentences.describe_result(result), describe_owners(gains) if gains else ""]
     lines.append(sentences.describe_workers(result, None if gains else read_baseline(folder)))
+    if own_table:
+        lines.append(describe_own_table(own_table))
     if config.protocol == "gossip" and config.recipe is None and not config.final_average:
         lines.append(sentences.advise_on_workers(result))
     if compared := sentences.compare_forecasts(result):

@@ -59,6 +59,7 @@ def run(config: PruningConfig) -> dict[str, Any]:
     from decentralized.utils.stored import sentences
     from decentralized.utils.stored.owner_results import describe_owners, read_gains
     from decentralized.utils.stored.run_result import Result
+    from decentralized.visualization.reading.own_table import compare_own_models, describe_own_table
 
     if config.stage == 1:
         print(f"stage 1: {sentences.describe_result(Result.of(run_stage1(config)))}")
@@ -73,7 +74,9 @@ def run(config: PruningConfig) -> dict[str, Any]:
     prune.check_ratios(stage1)
     if config.compare_alone:
         train_baselines(config, stage1.summary, [stage1.run_dir])
-        if gains := read_gains([RunFolder(stage1.folder)]):
+        if own_table := compare_own_models([RunFolder(stage1.run_dir)]):
+            print(describe_own_table(own_table))
+        elif gains := read_gains([RunFolder(stage1.folder)]):
             print(describe_owners(gains))
     if config.audit:
         results["audit"] = audit.audit(stage1)

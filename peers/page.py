@@ -18,11 +18,13 @@ from decentralized.utils.stored.run_files import read_metrics
 from decentralized.utils.stored.run_result import Result, spell_metric
 from decentralized.utils.stored.score_files import read_scores
 from decentralized.utils.wording import count_noun, format_bytes
+from decentralized.visualization.reading.own_table import compare_own_models, describe_own_table
 from decentralized.visualization.reading.sample_scores import Row, load_rows
 from decentralized.visualization.report.checked_labels import list_check_parts, make_sentence, summarize_check
 from decentralized.visualization.report.copied_samples import list_copy_parts
 from decentralized.visualization.report.curves import Line, Panel
 from decentralized.visualization.report.html_page import Headline, Report, Section, Table, Text, number
+from decentralized.visualization.report.own_models import list_own_headlines, summarize_own_table, tabulate_own_models
 
 SHOWN = 20  # samples at each end of the scores
 NEXT_STEP = (
@@ -86,7 +88,7 @@ def compare_with_alone(own: Result, team: TeamResult) -> Text:
 def compare_further(own: Result, team: TeamResult) -> list[str]:
     """Return the AUROC of two classes, together and alone, and what simple models of the own samples reach."""
     areas = own.others.get("auroc"), team.alone_auroc
-    lines = ["AUROC: {:.3f} together, {:.3f} alone".format(*areas)] if None not in areas else []
+    lines = ["AUROC: {:.3f} together, {:.3f} for the network alone".format(*areas)] if None not in areas else []
     simple = ", ".join(f"{name} {own.metric.format(value)}" for name, value in own.forecasts.items())
     if own.compared_by:
         simple += f" ({spell_metric(own.compared_by)}, with the same class weights)"
@@ -123,7 +125,9 @@ def describe_model(run: RunFolder, own: Result, team: TeamResult) -> list[str]:
 def describe_result(run: RunFolder) -> tuple[list[str], list[str]]:
     """Return the lines that end a training, and those on owners that were left out."""
     own, team = read_results(run)
-    lines = [compare_with_alone(own, team).text, *compare_further(own, team), *describe_model(run, own, team)]
+    own_table = compare_own_models([run.stage1])
+    lines = describe_own_table(own_table).split("\n") if own_table else [compare_with_alone(own, team).text]
+    lines += [*compare_further(own, team), *describe_model(run, own, team)]
     lines += team.old_model or []
     if check := run.read_label_check():
         lines.append(f"{check['lines'][0]}; {run.label_table_path}")
@@ -165,12 +169,16 @@ def make_report(folder: Path) -> Report:
     (own, team), check = read_results(run), run.read_label_check()
     metric, compared = own.metric, compare_with_alone(own, team)
     headlines = [Headline(f"{metric.words} together", metric.format(own.value), "on your test samples")]
-    if team.alone is not None:
-        headlines.append(Headline(f"{metric.words} alone", metric.format(team.alone), "on the same samples"))
+    own_table = compare_own_models([run.stage1])
+    alone = own_table.total.values["alone"] if own_table else team.alone
+    if alone is not None and np.isfinite(alone):
+        headlines.append(Headline(f"{metric.words} alone", metric.format(alone), "on the same samples"))
+    if own_table:
+        headlines += list_own_headlines(own_table)
     headlines.append(Headline(f"{metric.words} of the team", metric.format(team.value), describe_scope(own, team)))
     summary = [
         Text(f"{team.owner} is one of the owners {', '.join(team.owners)}."),
-        Text(make_sentence(compared.text), compared.kind),
+        *(summarize_own_table(own_table) if own_table else [Text(make_sentence(compared.text), compared.kind)]),
         *(Text(make_sentence(line)) for line in compare_further(own, team)),
         *([Text(f"{line}.", "bad") for line in team.absences] or [Text("No owner was left out of any round.", "good")]),
         *(Text(make_sentence(line), "bad") for line in list_slips(run)),
@@ -183,6 +191,7 @@ def make_report(folder: Path) -> Report:
     facts = [line.split(None, 1) for key in ("team", "agreed") for line in agreed.get(key, list[str])]
     leaving = [Text(make_sentence(line.strip(" :"))) for line in agreed.get("leaving", list[str])]
     sections = [
+        Section("Which model to use", tabulate_own_models(own_table)),
         Section("Training", draw_curves(run, own)),
         Section("Scores", tabulate_scores(run) if has_scores else []),
         Section("Wrong labels", list_check_parts(check, [], NEXT_STEP_IN_REPORT)),

@@ -19,22 +19,27 @@ from decentralized.training.storage.stored_run import read_run_record
 from decentralized.utils.config import Config
 from decentralized.utils.config.conditions import drop_unused_options
 from decentralized.utils.errors import ConstantAnswerWarning, UsageError
-from decentralized.utils.process.progress import within
+from decentralized.utils.process.progress import say, within
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.workers.parallel import distributed
 
-CHEAP = 20  # seconds that a run may have taken for its baseline to be trained without being asked for
+MOST_UNASKED_WORK = 3 * 10**11  # multiplications in the forward passes of a baseline: some 20 seconds on 2 cores
+LEAST_SAMPLE_WORK = 1_500_000  # of one sample: below it, the time goes into handling batches
 
 
 def train_baselines(config: Config, summary: dict[str, Any], run_dirs: list[Path]) -> None:
     """Train the baseline of each run of a command (one for each seed) where ``--compare_alone`` asks for it or, by
-    default, where it takes a few seconds. A baseline that cannot be trained causes a warning. ``summary``: of the
-    runs."""
-    is_asked = config.compare_alone
-    if is_asked is None:
-        is_asked = distributed.share_json(config.plots and summary["seconds"] * len(run_dirs) <= CHEAP)
-    if not is_asked or config.num_workers == 1 or config.protocol in ("local", "ridge"):
+    default, where plots are drawn and the work is small. A baseline that cannot be trained causes a warning.
+    ``summary``: of the runs."""
+    if config.compare_alone is False or config.num_workers == 1 or config.protocol in ("local", "ridge"):
         return
+    if config.compare_alone is None:
+        if not config.plots:
+            return
+        if not distributed.run_on_rank_0(partial(is_trained_unasked, run_dirs, summary["epochs"])):
+            if not config.quiet and distributed.rank() == 0:
+                say("the workers are not trained alone, as that doubles the work: --compare_alone adds this baseline")
+            return
     for seed, run_dir in enumerate(run_dirs, start=config.seed):
         stored = distributed.run_on_rank_0(partial(read_run_record, run_dir))
         alone = dataclasses.replace(
@@ -45,6 +50,17 @@ def train_baselines(config: Config, summary: dict[str, Any], run_dirs: list[Path
         )  # fmt: skip
         with guard_baseline("each worker alone"), within("each worker alone"):
             train_run(drop_unused_options(alone), RunFolder(run_dir).parent.alone.path)
+
+
+def is_trained_unasked(run_dirs: list[Path], epochs: float) -> bool:
+    """Return whether the baselines of these runs are little work, or were all begun before."""
+    if all(RunFolder(run_dir).parent.alone.has_run for run_dir in run_dirs):
+        return True
+    work = read_run_record(run_dirs[0]).get("work")
+    if work is None:  # an older run, which has not recorded it
+        return False
+    epoch_work = work["samples"] * max(work["sample_products"], LEAST_SAMPLE_WORK)
+    return len(run_dirs) * epochs * epoch_work <= MOST_UNASKED_WORK
 
 
 @contextlib.contextmanager

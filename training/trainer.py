@@ -29,6 +29,7 @@ from decentralized.training.measuring.best_round import (
 from decentralized.training.measuring.evaluation_plan import FEWEST_TIMES, evenly_spread, plan_evaluations
 from decentralized.training.measuring.final_result import save_result
 from decentralized.training.measuring.observers import Observer, observers_of
+from decentralized.training.measuring.own_tests import save_alone_tests, save_personal_tests
 from decentralized.training.measuring.round_losses import LateLosses, WorkerFailed, advise_after_failure
 from decentralized.training.measuring.run_end import FinalModels, FinalTest, RunEnd, Totals
 from decentralized.training.participants import Participants, find_participants
@@ -460,10 +461,13 @@ class Trainer:
         stage = RunFolder(self.run_dir)
         if self.participants.run_on_lead(stage.personal_path.is_dir) or not self.resumed:
             return
+        if not self.participants.run_on_lead(stage.own_tests_path.is_file):
+            save_alone_tests(self.job, self.fleet, stage, self.lead)
         if owners := self._list_personal_owners():
             model_1D = self.model()  # all processes take part
             if self.lead:
-                make_personal_models(self.job, model_1D, owners, stage)
+                fits = make_personal_models(self.job, model_1D, owners, stage)
+                save_personal_tests(self.job, model_1D, owners, fits, stage)
 
     def _end_run(self, models: FinalModels | None, notes: Mapping[str, Any]) -> RunEnd:
         """Go to the state that the run ends with, and test its models."""

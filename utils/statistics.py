@@ -9,6 +9,7 @@ import numpy as np
 import scipy  # its statistics take a second to load, at their first use
 
 BOOTSTRAP = 2000
+FEWEST_TO_COMPARE = 20  # test samples: intervals over fewer are far too narrow
 
 
 def spearman(predicted_M: np.ndarray, actual_M: np.ndarray) -> float:
@@ -91,13 +92,24 @@ def f1(flagged_n: np.ndarray, bad_n: np.ndarray) -> float:
     return float(2 * (flagged_n & bad_n).sum() / max(flagged_n.sum() + bad_n.sum(), 1))
 
 
-def paired_interval(right_a_m: np.ndarray, right_b_m: np.ndarray) -> tuple[float, float, float]:
-    """Return the mean of a - b over the same test samples and its 95 % interval (normal; exact enough from a hundred
-    samples on). It covers the choice of the test samples, not that of the seed."""
+def paired_interval(
+    right_a_m: np.ndarray, right_b_m: np.ndarray, largest: float | None = 1.0
+) -> tuple[float, float, float]:
+    """Return the mean of a - b over the same test samples, and its 95 % interval. It covers the choice of the test
+    samples, not that of the seed.
+
+    The interval counts two more samples: a wins one by the ``largest`` difference, and b the other (Bonett and Price
+    2012). So a few lucky samples are no clear difference, and equal hits leave some doubt. The default suits hits. For
+    losses pass None, which takes the largest difference that was seen; equal losses then have no interval (NaN)."""
     difference_m = np.asarray(right_a_m, dtype=float) - np.asarray(right_b_m, dtype=float)
-    mean, m = float(difference_m.mean()), len(difference_m)
-    half = float(1.96 * difference_m.std(ddof=1) / np.sqrt(m)) if m > 1 else float("nan")
-    return mean, mean - half, mean + half
+    mean = float(difference_m.mean())
+    extreme = float(np.abs(difference_m).max(initial=0)) if largest is None else largest
+    if len(difference_m) < 2 or extreme == 0:
+        return mean, float("nan"), float("nan")
+    padded_k = np.append(difference_m, [extreme, -extreme])
+    middle = float(padded_k.mean())
+    half = float(1.96 * padded_k.std() / np.sqrt(len(padded_k)))
+    return mean, max(middle - half, -extreme), min(middle + half, extreme)
 
 
 def mean_interval(values: list[float]) -> tuple[float, float, float]:

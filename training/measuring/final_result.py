@@ -21,6 +21,7 @@ from decentralized.training.core.meaning import Meaning
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.measuring.finetune import finetune
 from decentralized.training.measuring.model_check import check_model_file
+from decentralized.training.measuring.own_tests import save_alone_tests, save_personal_tests
 from decentralized.training.measuring.owner_figures import Answers, compute_answers, measure_owners
 from decentralized.training.measuring.run_end import RunEnd
 from decentralized.training.measuring.simple_models import (
@@ -32,7 +33,7 @@ from decentralized.training.personal.all_owners import make_personal_models
 from decentralized.training.personal.owners import Owner
 from decentralized.training.setup.privacy import spent, steps_made
 from decentralized.utils.errors import ConstantAnswerWarning
-from decentralized.utils.statistics import paired_interval
+from decentralized.utils.statistics import FEWEST_TO_COMPARE, paired_interval
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import write_confusion, write_json, write_predictions
 from decentralized.utils.stored.run_result import Interval
@@ -41,7 +42,6 @@ from decentralized.workers.engines.row_layout import constants_of
 from decentralized.workers.fleet import Fleet
 
 RESAMPLES = 100  # of the test samples
-FEWEST_TO_COMPARE = 20  # test samples: intervals over fewer are far too narrow
 PAIRED_RESAMPLES = 200  # for differences of metrics that are not means over samples
 
 
@@ -182,6 +182,7 @@ def save_result(
         summary["isolated"] = sorted(fleet.isolated)
     if job.byzantine is not None:
         summary["byzantine"] = {"workers": list(job.byzantine.workers), "attack": job.byzantine.attack}
+    save_alone_tests(job, fleet, RunFolder(run_dir), is_lead)
     if not is_lead:
         return summary
     data, task = job.dataset, job.dataset.task
@@ -204,7 +205,8 @@ def save_result(
     write_model(job, fleet, model_1D, RunFolder(run_dir).model_path)
     if (difference := check_model_file(job, model_1D, RunFolder(run_dir).model_path)) is not None:
         summary["model_difference"] = difference
-    make_personal_models(job, model_1D, personal_owners, RunFolder(run_dir))
+    fits = make_personal_models(job, model_1D, personal_owners, RunFolder(run_dir))
+    save_personal_tests(job, model_1D, personal_owners, fits, RunFolder(run_dir))
     write_json(RunFolder(run_dir).summary_path, summary)
     if answer is not None:
         warnings.warn(describe_constant_answer(summary, job.config.to_json()), ConstantAnswerWarning, stacklevel=2)

@@ -64,7 +64,7 @@ def measure_owners(job: Job, of_workers: Sequence[Answers], of_others: Answers |
     owners = []
     own_predictions = []
     own_ids = []
-    for name, ids_k in _group_test_ids(data.test_owners, list(worker_by_name)).items():
+    for name, ids_k in group_test_ids(data.test_owners, list(worker_by_name)).items():
         worker = worker_by_name.get(name)
         answers = of_others if worker is None else of_workers[worker]
         entry: dict[str, Any] = {"name": name, "worker": worker, "test_samples": len(ids_k), metric_key: None}
@@ -81,7 +81,7 @@ def measure_owners(job: Job, of_workers: Sequence[Answers], of_others: Answers |
     return {"owners": owners, f"own_{metric_key}": own_score if np.isfinite(own_score) else None}
 
 
-def _group_test_ids(test_owners: Sequence[str], worker_names: list[str]) -> dict[str, np.ndarray]:
+def group_test_ids(test_owners: Sequence[str], worker_names: list[str]) -> dict[str, np.ndarray]:
     """Return the ids of each owner's test samples: first for the workers, then for other owners in alphabetical order.
 
     Samples without an owner belong to the worker called ``UNKNOWN``, if there is one."""

@@ -391,6 +391,7 @@ def describe(job: Job) -> dict[str, Any]:
     record = {"format": FORMAT, "config": job.config.to_json(), "execution": job.execution.to_json(), **provenance()}
     record["no_derivative"] = find_derivative_obstacle(job.config)
     record["task"] = {**task.record(), "metrics": [vars(metric) for metric in task.metrics]}
+    record["work"] = {"samples": len(job.train_ids), "sample_products": job.sample_products}
     if job.published:
         record["published"] = job.published
     if job.corrections is not None:

@@ -90,8 +90,8 @@ class RecordFlags:
     )
     plots: bool = flag(True, help="write plots and report.html at the end", changes_results=False, common=True)
     compare_alone: bool | None = flag(
-        None, help="also train each worker alone, to show what it gains from the others (default: if the run took "
-        "less than 20 seconds)", changes_results=False, common=True, when=SENDS,
+        None, help="also train each worker alone, to show what it gains from the others (default: if the run is "
+        "small and draws plots)", changes_results=False, common=True, when=SENDS,
     )
     personal: bool | None = flag(
         None, help="end with a personal model for each worker, fitted to its own samples (default: if the workers are "

@@ -65,6 +65,7 @@ class RunFolder:
     trajectory_path = _Entry("trajectory")
     models_path = _Entry("models")
     personal_path = _Entry("personal")
+    own_tests_path = _Entry("own_tests.npz")
     # of a run
     influence_path = _Entry("influence")
     edges_path = _Entry("influence/edges.zarr")
@@ -177,6 +178,11 @@ class RunFolder:
     def alone(self) -> RunFolder:
         """Return the training in which the workers do not communicate."""
         return RunFolder(self.path / "alone")
+
+    @property
+    def is_alone(self) -> bool:
+        """Return whether it is named as the training in which the workers do not communicate."""
+        return self.path.name == "alone"
 
     @property
     def is_stage1(self) -> bool:

@@ -202,6 +202,16 @@ def read_predictions(run_dir: PathLike) -> tuple[np.ndarray, np.ndarray]:
     return targets_m, predicted_m
 
 
+def write_own_tests(run_dir: PathLike, arrays: dict[str, np.ndarray]) -> None:
+    """Write how the owners' models do on each of their own test samples, as own_tests.npz."""
+    _write_npz(RunFolder(run_dir).own_tests_path, arrays)
+
+
+def read_own_tests(run_dir: PathLike) -> dict[str, np.ndarray]:
+    """Read the arrays of own_tests.npz."""
+    return _read_npz(RunFolder(run_dir).own_tests_path)
+
+
 def read_record(path: PathLike, *keys: str) -> dict[str, Any]:
     """A JSON object that has these keys. Raises UsageError where it is missing, damaged or has not."""
     record = read_json(path)

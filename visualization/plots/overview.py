@@ -21,6 +21,7 @@ from decentralized.visualization.drawing.fonts import measure_text
 from decentralized.visualization.drawing.measures import Measure, metric_scale, number_axis
 from decentralized.visualization.drawing.style import (
     BLUE,
+    GREEN,
     GREY,
     LONGEST_OWNER,
     RED,
@@ -38,6 +39,7 @@ from decentralized.visualization.drawing.style import (
     styled,
     worker_lines,
 )
+from decentralized.visualization.reading.own_table import MODELS, OwnRow, OwnTable, advise_owner
 
 if TYPE_CHECKING:
     from decentralized.visualization.reading.run_records import Records
@@ -47,6 +49,7 @@ MOST_NAMED_WORKERS = 32
 MOST_NAMED_CLASSES = 20
 MOST_NAMED_PIES = 16  # owners; more have their numbers there
 MOST_NAMED_OWNERS = 80
+MODEL_MARKS = {"alone": (RED, "o", 9), "together": (BLUE, "o", 6), "personal": (GREEN, "D", 4)}  # with their sizes
 LEGEND_LETTERS = 66  # that fit side by side below the pies; a colour takes the room of 5
 
 
@@ -54,6 +57,8 @@ def draw_overview(run: Records) -> Figure | None:
     """Draw the overview of a run; None where it has a single worker."""
     if run.workers < 2 or not run.stage_folder.has_labels:
         return None
+    if run.own_table:
+        return _draw_with_personal_models(run, run.own_table)
     gains = run.gains
     return _draw_with_owners(run, gains) if gains and (gains.has_own_samples or gains.has_alone) else _draw(run)
 
@@ -90,6 +95,85 @@ def _draw_with_owners(run: Records, gains: OwnerGains) -> Figure:
         for key in keys:
             panels[key].set_xlim(min(ends), max(ends))
     return number_panels(figure)
+
+
+@styled
+def _draw_with_personal_models(run: Records, table: OwnTable) -> Figure:
+    rows = table.rows
+    is_named = len(table.owners) <= MOST_NAMED_OWNERS
+    below = 2.1 + (0.19 * len(rows) if is_named else 3)
+    figure = Figure(figsize=(13.5, 4.2 + below))
+    upper, lower = figure.add_gridspec(2, 1, height_ratios=(3.4, below - 1.3))
+    data, curves = upper.subgridspec(1, 2).subplots()
+    draw_owned_data(data, run)
+    draw_curves(curves, run)
+
+    has_networks = run.alone is not None and run.result.value is not None
+    panels = lower.subgridspec(1, 4 if has_networks else 3).subplots(sharey=True)
+    if has_networks:
+        draw_on_all_samples(panels[0], run, rows, is_named)
+    draw_own_results(panels[-3], panels[-2], run.metric, rows, is_named)
+    draw_loss_gains(panels[-1], table, is_named)
+
+    first = 0 if is_named else len(rows) - 1
+    labels = [f"{plain(row.name, LONGEST_OWNER)} ({row.samples:,})" for row in rows]
+    panels[0].set_yticks(range(first, len(rows)), labels[first:])
+    noun = "owner" if table.has_named_owners else "worker"
+    panels[0].set(ylim=(len(rows) - 0.3, -0.7), ylabel=f"{noun} (own test samples)")
+    for axes in panels:
+        axes.axhline(len(table.owners) - 0.5, color=GREY, linewidth=0.8)
+        axes.locator_params(axis="x", nbins=4)
+    figure.legend(*panels[-3].get_legend_handles_labels(), loc="outside lower center", ncols=len(MODELS))
+    return number_panels(figure)
+
+
+def draw_models(axes: Axes, values: dict[str, list[float]], is_named: bool) -> None:
+    """Draw a mark for each model in the row of each owner."""
+    for model, values_N in values.items():
+        if np.isfinite(values_N).any():
+            colour, marker, size = MODEL_MARKS[model]
+            markersize = size if is_named else size / 3
+            axes.plot(values_N, range(len(values_N)), marker, color=colour, markersize=markersize, label=model)
+
+
+def draw_on_all_samples(axes: Axes, run: Records, rows: Sequence[OwnRow], is_named: bool) -> None:
+    """Draw the test metric of the networks trained alone, and of the common model, on the test samples of all."""
+    assert run.alone is not None and run.result.value is not None
+    mean = float(np.nanmean(run.alone))
+    untrained = [np.nan] * (len(rows) - 1 - len(run.alone))
+    values = {"alone": [*run.alone, *untrained, mean], "together": [run.result.value] * len(rows)}
+    draw_models(axes, values, is_named)
+    totals = f"network alone {run.metric.text(mean)}\ntogether {run.metric.text(run.result.value)}"
+    axes.set(xlabel=run.metric.label("test"), title=f"On all test samples\n{totals}")
+    number_axis(axes.xaxis, run.metric)
+
+
+def draw_own_results(of_metric: Axes, of_loss: Axes, metric: Measure, rows: Sequence[OwnRow], is_named: bool) -> None:
+    """Draw the metric and the loss of each owner's models on its own test samples."""
+    total = rows[-1]
+    known = [model for model in MODELS if np.isfinite(total.values[model])]
+    draw_models(of_metric, {model: [row.values[model] for row in rows] for model in MODELS}, is_named)
+    totals = "\n".join(f"{model} {metric.text(total.values[model])}" for model in known)
+    of_metric.set(xlabel=metric.label("test"), title=f"On its own samples\n{totals}")
+    number_axis(of_metric.xaxis, metric)
+    draw_models(of_loss, {model: [row.losses[model] for row in rows] for model in MODELS}, is_named)
+    totals = "\n".join(f"{model} {total.losses[model]:.3f}" for model in known)
+    of_loss.set(xlabel="test loss (lower is better)", title=f"Loss on them\n{totals}")
+
+
+def draw_loss_gains(axes: Axes, table: OwnTable, is_named: bool) -> None:
+    """Draw the loss that each personal model saves over both baselines, and which model the owner should use."""
+    height_N = np.arange(len(table.rows))
+    for model, shift in (("alone", -0.17), ("together", 0.17)):
+        mean_N, low_N, high_N = np.array([row.loss_gains[model] for row in table.rows]).T
+        colour = MODEL_MARKS[model][0]
+        axes.hlines(height_N + shift, low_N, high_N, color=colour, linewidth=1.5 if is_named else 0.5)
+        axes.plot(mean_N, height_N + shift, "o", color=colour, markersize=3.5 if is_named else 1)
+    axes.axvline(0, color=GREY, linewidth=0.8)
+    axes.set(xlabel="loss saved (95 % interval)", title="Gain of the personal\nmodel over alone\nand over together")
+    if is_named:
+        advice = axes.secondary_yaxis("right")
+        advice.set_yticks(range(len(table.owners)), [advise_owner(row).label for row in table.owners])
 
 
 def number_panels(figure: Figure) -> Figure:

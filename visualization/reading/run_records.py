@@ -22,6 +22,7 @@ from decentralized.utils.stored.run_files import read_json, read_labels, read_pa
 from decentralized.utils.stored.run_result import Result
 from decentralized.utils.stored.schema import Audit, Comparison, Corruption, Evaluation, LabelCheck, NodeView
 from decentralized.visualization.drawing.measures import Measure, Shown, read_shown
+from decentralized.visualization.reading.own_table import OwnTable, compare_own_models
 from decentralized.visualization.reading.sample_scores import owners_of, read_shards
 
 
@@ -89,6 +90,11 @@ class Records:
     def gains(self) -> OwnerGains | None:
         """Return the result of each owner, alone and in this run; None where the summary names no owners."""
         return compare_owners([(self.result, self.run_folder.alone.read_result())])
+
+    @cached_property
+    def own_table(self) -> OwnTable | None:
+        """Return each owner's models on its own test samples; None where the run has no personal models."""
+        return compare_own_models([self.stage_folder])
 
     @cached_property
     def config_file(self) -> dict[str, Any]:

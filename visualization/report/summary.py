@@ -44,9 +44,11 @@ from decentralized.utils.stored.sentences import (
 )
 from decentralized.utils.user_code import is_own
 from decentralized.visualization.drawing.measures import Measure, bytes_text
+from decentralized.visualization.reading.own_table import OwnTable
 from decentralized.visualization.reading.run_records import Records
 from decentralized.visualization.reading.stage_groups import group_stages
 from decentralized.visualization.report.html_page import Headline, Text
+from decentralized.visualization.report.own_models import list_own_headlines, summarize_own_table
 
 COMMON = 0.3  # share of the most frequent class from which on accuracy alone is misleading
 UNITS = {"text": "texts", "imagefolder": "images", "audiofolder": "sounds", "timeseries": "windows"}  # of users' files
@@ -64,7 +66,8 @@ def list_headlines(run: Records, interval: tuple[float, float] | None) -> list[H
     found = [Headline(f"test {metric.words}", metric.format(value), model + ends)]
     if "auroc" in run.result.others:
         found.append(Headline("test AUROC", f"{run.result.others['auroc']:.3f}", model))
-    found += list_owner_headlines(run.gains)
+    owner_headlines = list_owner_headlines(run.gains, run.own_table)
+    found += owner_headlines
     worker_N = run.result.workers_N
     if worker_N is not None and len(worker_N) > 1 and np.nanmin(worker_N, initial=np.inf) < np.nanmax(worker_N):
         worst = int(np.nanargmin(worker_N) if metric.higher_is_better else np.nanargmax(worker_N))
@@ -73,7 +76,7 @@ def list_headlines(run: Records, interval: tuple[float, float] | None) -> list[H
         where = f", on {own:,} of the {every:,} test samples" if own != every else ", on all test samples"
         note = f"worker {run.owners[worst]}; best worker {best}{where}"
         found.append(Headline("worst worker", metric.format(worker_N[worst]), note))
-    if run.alone is not None and np.isfinite(run.alone).any() and not list_owner_headlines(run.gains):
+    if run.alone is not None and np.isfinite(run.alone).any() and (run.own_table or not owner_headlines):
         note = "mean of the workers, on all test samples"
         found.append(Headline("each worker alone", metric.format(np.nanmean(run.alone)), note))
     if summary.get("bytes"):
@@ -82,16 +85,20 @@ def list_headlines(run: Records, interval: tuple[float, float] | None) -> list[H
     return [*found, Headline("duration", f"{summary['seconds']:.3g} s", epochs)]
 
 
-def list_owner_headlines(gains: OwnerGains | None) -> list[Headline]:
-    """Return what the owners reach alone on their own test samples, where that is known."""
+def list_owner_headlines(gains: OwnerGains | None, own_table: OwnTable | None = None) -> list[Headline]:
+    """Return what the owners reach on their own test samples, where that is known."""
+    if own_table:
+        return list_own_headlines(own_table)
     if gains is None or not np.isfinite(gains.total.own).all():
         return []
     alone, together = map(gains.metric.format, gains.total.own)
     return [Headline("each owner alone", alone, f"on its own test samples; {gains.model} {together}")]
 
 
-def describe_owner_gain(gains: OwnerGains | None) -> list[Text]:
+def describe_owner_gain(gains: OwnerGains | None, own_table: OwnTable | None = None) -> list[Text]:
     """Return what the owners gain on their own test samples."""
+    if own_table:
+        return summarize_own_table(own_table)
     text = describe_gain(gains) if gains else ""
     return [Text(f"{text[0].upper()}{text[1:]}.")] if text else []
 

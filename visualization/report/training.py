@@ -12,9 +12,11 @@ from decentralized.utils.stored.run_result import spell_metric
 from decentralized.visualization.drawing.measures import bytes_text, setting_text
 from decentralized.visualization.drawing.style import series
 from decentralized.visualization.plots.class_plots import MOST_NAMED_CLASSES
+from decentralized.visualization.reading.own_table import OwnTable
 from decentralized.visualization.reading.run_records import Records
 from decentralized.visualization.report.curves import Line, Panel
 from decentralized.visualization.report.html_page import Cell, Table, Text, number
+from decentralized.visualization.report.own_models import tabulate_own_models
 
 
 def curves(run: Records) -> list[Panel]:
@@ -79,7 +81,12 @@ def workers(run: Records) -> Table:
     return Table("Data and results by worker", head, list(zip(*columns, strict=False)))
 
 
-def tabulate_owners(gains: OwnerGains | None) -> list[Table | Text]:
+def tabulate_owners(gains: OwnerGains | None, own_table: OwnTable | None = None) -> list[Table | Text]:
+    """Return each owner's choice of models where it has a personal one, and then the results of the networks."""
+    return [*tabulate_own_models(own_table), *tabulate_networks(gains)]
+
+
+def tabulate_networks(gains: OwnerGains | None) -> list[Table | Text]:
     """Return a row for each owner, with its results alone and in this run, and what they mean."""
     if gains is None:
         return []
@@ -88,12 +95,12 @@ def tabulate_owners(gains: OwnerGains | None) -> list[Table | Text]:
     columns = [[Cell(row.name) for row in rows], [Cell(f"{row.samples:,}", row.samples) for row in rows]]
     for heading, metric, pairs in gains.list_columns():
         for side in (0, 1) if gains.has_alone else (1,):
-            head.append(f"{heading}, {gains.model if side else 'alone'}")
+            head.append(f"{heading}, {gains.model if side else 'network alone'}")
             columns.append([Cell(format_figure(metric, pair[side]), pair[side]) for pair in pairs])
     unit, seeds = f" ({gains.metric.unit})" * bool(gains.metric.unit), f", mean of {gains.seeds} seeds"
     caption = f"Test {gains.metric.words}{unit} by owner{seeds * (gains.seeds > 1)}"
     note = "Together: the averaged model. " if gains.has_consensus else "In this run: the model of the owner's worker. "
-    note += "Alone: the same training on the owner's samples only. " * gains.has_alone
+    note += "Network alone: the same training on the owner's samples only. " * gains.has_alone
     note += "A dash: the owner has no test samples or has not trained"
     note += ", or its test samples are all of one class." if gains.has_auroc else "."
     return [Table(caption, head, list(zip(*columns, strict=True))), Text(note, "note")]

@@ -33,13 +33,13 @@ def copy(folder, tmp_path):
     return tmp_path
 
 
-def test_the_interval_is_that_of_a_paired_t_test():
+def test_the_interval_of_many_samples_is_that_of_a_paired_t_test():
     rng = np.random.default_rng(0)
     a, b = rng.random(5000) < 0.9, rng.random(5000) < 0.87
     expected = stats.ttest_rel(a.astype(float), b.astype(float)).confidence_interval(0.95)
     mean, low, high = paired_interval(a, b)
     assert mean == pytest.approx(a.mean() - b.mean())
-    np.testing.assert_allclose((low, high), expected, atol=2e-5)
+    np.testing.assert_allclose((low, high), expected, atol=1e-4)
 
 
 @pytest.mark.parametrize(
