@@ -103,13 +103,13 @@ def _draw_with_personal_models(run: Records, table: OwnTable) -> Figure:
     is_named = len(table.owners) <= MOST_NAMED_OWNERS
     below = 2.1 + (0.19 * len(rows) if is_named else 3)
     figure = Figure(figsize=(13.5, 4.2 + below))
-    upper, lower = figure.add_gridspec(2, 1, height_ratios=(3.4, below - 1.3))
-    data, curves = upper.subgridspec(1, 2).subplots()
+    grid = figure.add_gridspec(2, 1, height_ratios=(3.4, below - 1.3))
+    data, curves = grid[0].subgridspec(1, 2).subplots()
     draw_owned_data(data, run)
     draw_curves(curves, run)
 
     has_networks = run.alone is not None and run.result.value is not None
-    panels = lower.subgridspec(1, 4 if has_networks else 3).subplots(sharey=True)
+    panels = grid[1].subgridspec(1, 4 if has_networks else 3).subplots(sharey=True)
     if has_networks:
         draw_on_all_samples(panels[0], run, rows, is_named)
     draw_own_results(panels[-3], panels[-2], run.metric, rows, is_named)
