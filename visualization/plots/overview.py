@@ -104,12 +104,12 @@ def _draw_with_personal_models(run: Records, table: OwnTable) -> Figure:
     below = 2.1 + (0.19 * len(rows) if is_named else 3)
     figure = Figure(figsize=(13.5, 4.2 + below))
     grid = figure.add_gridspec(2, 1, height_ratios=(3.4, below - 1.3))
-    data, curves = grid[0].subgridspec(1, 2).subplots()
+    data, curves = grid[0].subgridspec(1, 2).subplots(squeeze=False)[0]
     draw_owned_data(data, run)
     draw_curves(curves, run)
 
     has_networks = run.alone is not None and run.result.value is not None
-    panels = grid[1].subgridspec(1, 4 if has_networks else 3).subplots(sharey=True)
+    panels = grid[1].subgridspec(1, 4 if has_networks else 3).subplots(sharey=True, squeeze=False)[0]
     if has_networks:
         draw_on_all_samples(panels[0], run, rows, is_named)
     draw_own_results(panels[-3], panels[-2], run.metric, rows, is_named)
@@ -123,7 +123,8 @@ def _draw_with_personal_models(run: Records, table: OwnTable) -> Figure:
     for axes in panels:
         axes.axhline(len(table.owners) - 0.5, color=GREY, linewidth=0.8)
         axes.locator_params(axis="x", nbins=4)
-    figure.legend(*panels[-3].get_legend_handles_labels(), loc="outside lower center", ncols=len(MODELS))
+    handles, models = panels[-3].get_legend_handles_labels()
+    figure.legend(handles, models, loc="outside lower center", ncols=len(MODELS))
     return number_panels(figure)
 
 

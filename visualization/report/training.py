@@ -46,7 +46,7 @@ def curves(run: Records) -> list[Panel]:
 
 def costs(run: Records) -> Table:
     """Rounds, seconds, bytes."""
-    rows = []
+    rows: list[list[str | Cell]] = []
     simulated = [run.config.get(name) for name in ("latency_ms", "bandwidth_mbps", "speed_spread")]
     for name, key, show in COSTS:
         if run.summary.get(key) is not None and (key != "virtual_seconds" or any(simulated)):
