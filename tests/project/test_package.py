@@ -85,6 +85,8 @@ def test_a_module_gives_the_names_that_left_it():
         "utils.recorded": "rules_begun", "utils.records": "Run", "visualization.class_plots": "count_classes",
         "visualization.report.rooms": "report_of_walks", "training.comparison": "measure_difference",
         "training.scoring.prune": "prune select_best choose_ratio find_stage2 write_comparison",
+        "visualization.grid": "spell_flag", "visualization.paper_columns": "has_effect",
+        "visualization.runs": "rows_of name_data spell_column",
     }  # fmt: skip
     assert left.keys() == MOVED_APART.keys()
     for former, names in left.items():

@@ -1,0 +1,1 @@
+../../decentralized/pruning_figures.py
