@@ -32,8 +32,8 @@ NEXT_STEP = (
     "'next', all train with it, and you add --corrections FILE"
 )
 NEXT_STEP_IN_REPORT = (
-    "Then one owner makes a new team file (python -m peers next team.json), and all train with it. Add this to your "
-    "own command:"
+    "Then one owner makes a new team file (python -m peers next TEAM, with this run's team file), and all train with "
+    "it. Add this to your own command:"
 )
 
 
@@ -69,7 +69,11 @@ def read_results(run: RunFolder) -> tuple[Result, TeamResult]:
 def compare_with_alone(own: Result, team: TeamResult) -> Text:
     """Return the result on the own test samples, together and alone."""
     metric = own.metric
-    line = f"{metric.words} on your {own.test_samples:,} test samples: {metric.format(own.value)} together"
+    subject = f"{metric.words} on your {count_noun(own.test_samples, 'test sample')}"
+    has_finite_loss = own.loss is not None and np.isfinite(own.loss)  # else the training has diverged
+    if has_finite_loss and (own.value is None or np.isnan(own.value)):
+        return Text(f"{subject}: not known, as these samples are too few", "unknown")
+    line = f"{subject}: {metric.format(own.value)} together"
     if team.alone is None:
         return Text(line)
     line += f", {metric.format(team.alone)} alone"

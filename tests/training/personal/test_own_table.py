@@ -10,7 +10,7 @@ from sklearn.metrics import log_loss
 
 import decentralized as dl
 from decentralized import main
-from decentralized.peers.page import describe_result
+from decentralized.peers.page import compare_with_alone, describe_result
 from decentralized.training import train_alone
 from decentralized.utils.errors import UsageError
 from decentralized.utils.statistics import paired_interval
@@ -22,7 +22,7 @@ from decentralized.utils.stored.run_files import (
     write_json,
     write_own_tests,
 )
-from decentralized.utils.stored.run_result import Metric
+from decentralized.utils.stored.run_result import Metric, Result
 from decentralized.visualization.reading.own_table import (
     advise_owner,
     choose_alone_model,
@@ -160,3 +160,9 @@ def test_a_real_owner_gets_the_same_table(tmp_path):
     assert read_own_tests(run.alone)["network_score"].mean() == pytest.approx(summary["team"]["alone"])
     sentence = f"{row.name}: {advise_owner(row).sentence}"
     assert sentence in describe_result(run)[0] and sentence in write_report(run.path).read_text(encoding="utf-8")
+
+
+def test_a_real_owner_reads_why_its_metric_is_unknown():
+    own = Result(Metric("macro_auroc"), math.nan, loss=0.4, test_samples=1)
+    text = compare_with_alone(own, team=None).text
+    assert text == "macro AUROC on your 1 test sample: not known, as these samples are too few"
