@@ -135,6 +135,8 @@ def describe_result(run: RunFolder) -> tuple[list[str], list[str]]:
     lines += team.old_model or []
     if check := run.read_label_check():
         lines.append(f"{check['lines'][0]}; {run.label_table_path}")
+        if check["has_wrong_labels"] and check["is_unsure"]:
+            lines.append("the model is often unsure, so this estimate is rough and may accuse right labels")
         if check["has_wrong_labels"]:
             lines.append(NEXT_STEP)
     return [*lines, describe_traffic(own, team), *(WARNING + slip for slip in list_slips(run))], team.absences
