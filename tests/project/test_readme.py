@@ -31,7 +31,7 @@ def in_one_line(typed: str) -> str:
 
 
 TYPED = sorted({in_one_line(found) for page in PAGES for found in COMMAND.findall(page.read_text())})
-NAMES = "NAME|IMAGES|REVIEWS|TEXTS|PATIENTS|PICTURES|SERIES|SOUND|CIFAR|FASHION|HOST|FILE|FOLDER"
+NAMES = "NAME|IMAGES|REVIEWS|TEXTS|PATIENTS|PICTURES|SERIES|SOUND|CIFAR|FASHION|TABLES|HOST|FILE|FOLDER"
 PLACEHOLDERS = re.compile(rf"\b({NAMES})\b")
 # What a user's folder holds, or a recorded run: these flags name something that is not here.
 ELSEWHERE = ("--config", "--corrections", "--resume", "--stage1_dir")
@@ -55,6 +55,7 @@ def test_every_command_is_understood_and_every_flag_counts(typed, place_ideas):
     if "..." in words or any(word.startswith("--help") for word in words) or "--config" in words:
         pytest.skip("stands for flags of the user's own, or names a run")
     kinds = {"IMAGES": "imagefolder", "REVIEWS": "text", "TEXTS": "text", "PATIENTS.csv": "table"}
+    kinds["TABLES/heart.csv"] = "table"
     if "--dataset_name" not in words:  # which a command recognizes in a folder that is there
         words += [word for path, kind in kinds.items() if path in words for word in ("--dataset_name", kind)]
     with warnings.catch_warnings():
