@@ -131,6 +131,7 @@ def test_a_program_can_record_and_filter_warnings(tmp_path, capsys):
     flags = {"prox": 0.5, "workers": 2, "results_dir": tmp_path, **QUICK}
     shown = warnings.showwarning, warnings.formatwarning
     with warnings.catch_warnings(record=True) as recorded:
+        warnings.filterwarnings("default", r"only \d+ validation")  # which the other tests of this folder ignore
         run = dl.train(make_blobs(), **flags)
         run.scores("random", audit_groups=5, quiet=True)
     assert [str(one.message) for one in recorded] == [
