@@ -64,7 +64,7 @@ def test_every_method_end_to_end(copy, method):
     control = folder / "stage2_random_0.5"
     assert record["over_stage1"][0] == pytest.approx(record["difference"]["test_accuracy"])
     if method in ("noprune", "random"):
-        assert record["control"] is record["over_random"] is None and "random pruning" not in record["verdict"]
+        assert record["control"] is record["over_random"] is None and "of the same size" not in record["verdict"]
     else:  # as large in every worker, trained as long
         assert record["control"] == command.load(control / "summary.json")
         assert [len(s) for s in read_partition(control)] == [len(s) for s in read_partition(stage2)]

@@ -62,7 +62,7 @@ def test_relabel_trains_on_the_suggestions_and_can_be_replayed_and_repeated(tmp_
 def test_seeds_are_compared_together(tmp_path, capsys):
     folder = prune(tmp_path, *NOISY, "--wrong_labels", "drop", "--seeds", "2", "--no-control")
     assert load(folder / "comparison_drop.json")["runs"]["stage2"] == ["seed-0/stage2_drop", "seed-1/stage2_drop"]
-    assert "over 2 seeds" in capsys.readouterr().out
+    assert "two seeds are too few to tell" in capsys.readouterr().out
 
 
 @pytest.mark.slow

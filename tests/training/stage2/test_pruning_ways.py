@@ -168,7 +168,7 @@ def test_no_share_is_chosen_but_for_sure(chosen, monkeypatch, capsys, changes, s
     assert replayed["choose_ratio"] == [] and replayed["train_ratio"] == share
     assert f"keeping {'all samples' if share == 1 else f'{100 * share:g} %'}" in capsys.readouterr().err
     page = (folder / "report.html").read_text()
-    assert "Shares to keep by delete, judged by 5 held-out parts" in page
+    assert "Shares to keep by Delete, judged by 5 held-out parts" in page
     assert ("all samples are kept" in page) == (share == 1)
 
 
