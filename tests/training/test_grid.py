@@ -155,4 +155,4 @@ def test_listed_commands_have_no_flags_of_the_grid(capsys):
 def test_a_grid_inside_a_run_is_summed_up(tmp_path, capsys):
     words = [*WORDS, "--no-plots", "--results_dir", str(tmp_path), "--run_name", "nest"]
     assert train.main(words) == 0 and main([*words, "--lr", "0.02", "0.1"]) == 0
-    assert "lr-0.02" in capsys.readouterr().out
+    assert [line.split()[0] for line in capsys.readouterr().out.splitlines()[-3:-1]] == ["0.02", "0.1"]
