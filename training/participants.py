@@ -1,4 +1,4 @@
-"""Who takes part in a run: whose models are here, who leads, and who waits for whom.
+"""Say who takes part in a run: whose models are here, who leads, and who waits for whom.
 
 The trainer asks this object, and is otherwise the same in every way to run. There are three forms:
 

@@ -1,4 +1,4 @@
-"""What teams of format 8 exchange and store."""
+"""Exchange and read the records of teams of format 8."""
 
 from __future__ import annotations
 

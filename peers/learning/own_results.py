@@ -1,4 +1,4 @@
-"""What a real owner computes from its own samples after the training: its result alone, the check of its labels, and
+"""Compute a real owner's results from its own samples after the training: its baseline, the check of its labels, and
 the file of its scores.
 
 Legend: n samples of the owner, m its test samples, D floats of a row, S sums of a ridge regression.

@@ -201,6 +201,6 @@ def test_a_value_of_the_wrong_type_in_a_team_file_names_its_line(tmp_path):
     path = make_team(tmp_path).team.path
     lines = path.read_text().replace('"batch_size": 16', '"batch_size": "l6"').splitlines()
     path.write_text("\n".join(lines))
-    [number] = [number for number, line in enumerate(lines, start=1) if "l6" in line]
+    [number] = [number for number, line in enumerate(lines, start=1) if '"l6"' in line]
     with pytest.raises(UsageError, match=f"line {number}: batch_size is 'l6'"):
         read_team(path)

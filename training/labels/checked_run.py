@@ -1,4 +1,4 @@
-"""What the check of labels needs of a run: its samples, and its models at a few moments of the training.
+"""Collect what the check of labels needs of a run: its samples, and its models at a few moments of the training.
 
 Legend: R models of one moment, D floats a row, S sums of a ridge regression.
 """
