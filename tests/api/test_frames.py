@@ -107,6 +107,7 @@ def test_a_test_frame_is_matched_by_name():
     assert found.test_inputs_m[:, 0, 0].tolist() == frame.age[100:].tolist() and found.test_sources[0] == "test row 100"
 
 
+@pytest.mark.filterwarnings("ignore:label_column has no effect")
 @pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("labels", [[" <=50K", " >50K"], ["NA", "EU"], pd.Categorical([0.5, 1.5])], ids=str)
 def test_predictions_are_the_labels_of_the_program(tmp_path, labels):
@@ -127,8 +128,8 @@ def test_columns_that_differ_in_letter_case_train_on(tmp_path):
     np.testing.assert_allclose(later.predict_proba(frame), first.predict_proba(frame), atol=1e-5)
 
 
-def test_flags_of_tables_apply_to_numbers_without_a_warning(tmp_path, capsys):
+@pytest.mark.filterwarnings("ignore:microbatches 1 is less than stages")
+@pytest.mark.filterwarnings("error:.*no effect")
+def test_flags_of_tables_apply_to_numbers_without_a_warning(tmp_path):
     run = dl.train(make_numbers(), ignore_columns=["weight"], stages=2, results_dir=tmp_path, **FEW)
-    assert [one["name"] for one in run.model.reading["columns"]] == [
-        "age"
-    ] and "no effect" not in capsys.readouterr().err
+    assert [one["name"] for one in run.model.reading["columns"]] == ["age"]

@@ -71,6 +71,7 @@ FORMS = {
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", FORMS)
+@pytest.mark.filterwarnings("error:.*second derivatives differ")
 def test_a_module_that_fails_on_scaled_inputs_gets_them_unchanged(train, capsys, name):
     inputs, make = FORMS[name]
     network = make()
@@ -86,7 +87,6 @@ def test_a_module_that_fails_on_scaled_inputs_gets_them_unchanged(train, capsys,
     del NETWORKS[run.config["model"]], DATASETS[run.config["dataset_name"]]
     np.testing.assert_array_equal(dl.open(run.folder, model=network).predict_proba(inputs), probabilities)
     assert dl.open(run.folder, data=(inputs, y), model=network).scores("cascade", quiet=True).abs().max() > 0
-    assert "second derivatives differ" not in capsys.readouterr().err
 
 
 @pytest.mark.slow

@@ -40,6 +40,7 @@ def test_the_same_objects_finish_an_interrupted_run(stored):
     assert run.folder == folder and run.summary["test_loss"] == pytest.approx(then["test_loss"], abs=1e-5)
 
 
+@pytest.mark.filterwarnings("ignore:only .* validation samples")
 @pytest.mark.fast_cases(1)
 def test_the_same_objects_give_the_stored_scores(stored):
     folder, objects = stored
