@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 from decentralized.peers.cleaning import clean_folder
 from decentralized.peers.links.owner_keys import Key, make_key, read_card, read_key
 from decentralized.peers.owner_folder import OTHER_USERS
-from decentralized.peers.owner_state import find_owner_of
+from decentralized.peers.owner_state import read_folder_owner
 from decentralized.peers.team_file import Team, describe_team, list_files, make_next_team, make_team, read_team
 from decentralized.utils.config import Config
 from decentralized.utils.config.fields import check_run_name
@@ -165,7 +165,7 @@ def clean_owner(asked: Namespace) -> None:
     team = read_team(asked.team)
     names = [read_key(asked.key).name] if asked.key else team.names
     folders = {name: find_folder(team, name, asked) for name in names}
-    owners = [name for name in names if find_owner_of(folders[name], team.digest) == name]
+    owners = [name for name in names if read_folder_owner(folders[name], team.digest) == name]
     if not owners:
         raise UsageError(
             f"{folders[names[0]].parent} has no owner's run of {team.path}: give the --results_dir and --run_name of "

@@ -72,7 +72,7 @@ def read_state(folder: Path, team: str, owner: str) -> OwnerState:
     return state
 
 
-def find_owner_of(folder: Path, team: str) -> str | None:
+def read_folder_owner(folder: Path, team: str) -> str | None:
     """Return the owner whose run of this team a folder holds, or None if it holds none."""
     if not (folder / FILE).is_file():
         return None

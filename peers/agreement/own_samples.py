@@ -268,7 +268,7 @@ def select_present(ignored: Sequence[str], table: Table) -> tuple[str, ...]:
 
 
 def keep_all_findings(rows: LabelledRows) -> LabelledRows:
-    """Return the rows with a target for every column of labels: that nobody here has a finding is worth learning."""
+    """Return the rows with a target for every column of labels, also where no row here is positive."""
     task, targets_R, _ = encode_findings(rows.labels_R.tolist(), (rows.part_R != "test").tolist(), keeps_all=True)
     notes = [note for note in rows.notes if get_kind(note) != NoteKind.UNUSED_LABELS]
     return replace(rows, task=task, targets_R=targets_R, notes=notes)

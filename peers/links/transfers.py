@@ -1,4 +1,4 @@
-"""How far long messages have come.
+"""Track how far long messages have come.
 
 Only the end that receives can know that: what a sender has handed to gRPC may lie in buffers for minutes. So a listener
 reports to each caller what is arriving, with every status.
