@@ -66,7 +66,7 @@ def main(argv: list[str]) -> int:
     if model.kind not in PREDICTIONS:
         raise UsageError(
             f"{arguments.model} does not record how files are converted to samples: use it in Python "
-            "(docs/manual/runs.md), "
+            "(docs/manual/predicting.md), "
             "or train it again."
         )
     if model.kind != "text" and not arguments.files:

@@ -54,7 +54,7 @@ def classify(model: TrainedModel, arguments: argparse.Namespace) -> int:
     """Print a line for each file: its name, and the most probable classes with their probabilities, separated by tabs.
     Returns the exit code."""
     if model.kind != "text" and model.task.probabilities(torch.zeros(1, model.task.num_outputs)) is None:
-        raise UsageError(f"{arguments.model} does not predict classes: use it in Python (docs/manual/runs.md).")
+        raise UsageError(f"{arguments.model} does not predict classes: use it in Python (docs/manual/predicting.md).")
     files, refused = list(files_of(arguments.files, model.kind)), []
     for start in range(0, len(files), BATCH):
         found = list(decoded(model, files[start : start + BATCH], refused))

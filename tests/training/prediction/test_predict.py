@@ -30,7 +30,7 @@ pytestmark = pytest.mark.numpy1  # also runs with NumPy 1
 @pytest.mark.slow
 def test_the_five_lines_of_the_page_on_runs_give_the_accuracy_of_the_summary(tmp_path):
     run_dir = train(tmp_path, "--model", "cnn", "--epochs", "3")
-    text = (ROOT / "docs" / "manual" / "runs.md").read_text()
+    text = (ROOT / "docs" / "manual" / "predicting.md").read_text()
     code = text[text.index("from decentralized.data.dataset_loader import load_dataset") :].partition("```")[0]
     code = code.replace("results/NAME/stage1", str(run_dir))
     done = subprocess.run([sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True, check=True)
