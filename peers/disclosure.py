@@ -59,7 +59,7 @@ def describe_reading(config: Config, own: OwnSamples) -> list[str]:
 
 def describe_leaving(config: Config, own: OwnSamples, team: Team) -> list[str]:
     """Return what an owner sends, before it sends anything."""
-    lines = ["this leaves the machine, encrypted; no sample, name of a file or score does:"]
+    lines = ["the following leaves this machine, encrypted (samples, file names and scores never do):"]
     lines += [f"  to all owners: {item}" for item in list_open_items(own, team)]
     masked_items = "; ".join(list_masked_items(config, own, team))
     lines.append(f"  to all owners, masked so that they learn only the total: {masked_items}")
@@ -67,7 +67,7 @@ def describe_leaving(config: Config, own: OwnSamples, team: Team) -> list[str]:
         derivatives = ", and with 'score' their derivatives" if team.terms.has_scores else ""
         lines.append(f"  to your neighbours: your parameters in every round{derivatives}")
     if len(team.cards) == 2:
-        lines.append("  two owners hide nothing by masks: the total less one's own part is the other's")
+        lines.append("  with only two owners, masks hide nothing: each can subtract its own part from the total")
     lines.append("  messages depend on your samples and can reveal them: this is not private (docs/manual/peers.md)")
     return lines
 
@@ -89,13 +89,13 @@ def list_open_items(own: OwnSamples, team: Team) -> list[str]:
         often = describe_often(own.table.has_persons)
         for name, categories in list_own_categories(own.table).values.items():
             if categories:
-                items.append(f"values of {name} that you have {often}: {listed(categories, most=SHOWN)}")
+                items.append(f"categories of {name} that you have {often}: {listed(categories, most=SHOWN)}")
     if own.config.rules_in_force.has_small_owners and list_guesses(own).samples < SHORT:
         items.append(
-            "since you have few samples, also the classes and frequent values of any label or column that larger "
+            "since you have few samples, also the classes and frequent categories of any label or column that larger "
             "owners read as categories"
         )
-    items.append("your final model, and whom you left out")
+    items.append("your final model, and which owners you left out")
     return items
 
 
@@ -116,7 +116,7 @@ def list_masked_items(config: Config, own: OwnSamples, team: Team) -> list[str]:
     if config.trainable == "head":
         items.append("moments of features")
     if not load_protocol(config).has_steps:
-        items.append("the sums of the regression")
+        items.append("the sums that ridge regression needs")
     if team.terms.has_scores:
         norms = "the norms of that gradient and" if config.rules_in_force.has_fine_sums else "the norm"
         items.append(f"with 'score', your validation loss, its gradient, and {norms} of your scores")
@@ -127,11 +127,11 @@ def describe_loss(team: Team, without: frozenset[int]) -> str:
     """Return what it means to go on without some owners."""
     names = ", ".join(team.names[k] for k in sorted(without))
     line = (
-        f"without   {names}: all others repeat the same command, 'train' if any of them has not finished it. A sum "
-        "that is made again shows the part of those that left"
+        f"without   {names}: all others repeat the same command, 'train' if any of them has not finished it. Repeating "
+        "a masked sum reveals the part of the owners that left"
     )
     if len(team.cards) - len(without) == 2:
-        line += "; the two that remain hide nothing from each other by masks"
+        line += "; with only two owners left, masks hide nothing"
     return line
 
 
@@ -242,8 +242,8 @@ def describe_agreement(job: TeamJob, team: Team, traffic: Traffic) -> list[str]:
     if not load_protocol(job.config).has_steps:
         training_line = "training  ridge, by one masked sum"
     traffic_line = (
-        f"traffic   about {format_bytes(traffic.sent)} to send in training, plus what you carry for others; "
-        f"{format_bytes(traffic.stored)} to store"
+        f"traffic   about {format_bytes(traffic.sent)} to send in training, plus the messages that you relay for "
+        f"others; {format_bytes(traffic.stored)} to store"
     )
     if traffic.receivers:
         traffic_line += f"; your parameters go to {', '.join(team.names[k] for k in traffic.receivers)}"

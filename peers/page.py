@@ -110,7 +110,7 @@ def describe_scope(own: Result, team: TeamResult) -> str:
 def describe_holders(team: TeamResult) -> str:
     """Return which owners have the same model file, as far as they have compared it."""
     if not team.is_common:
-        return "yours alone: the owners have not all communicated"
+        return "only you have this model: the owners have not all communicated"
     if team.other_files is None:
         return "compare this digest with the other owners"
     if team.other_files:
@@ -160,8 +160,8 @@ def describe_scores(run: RunFolder) -> str:
     record = read_scores(run.locate_scores("cascade"))
     settings = record["settings"]
     line = (
-        f"cascade scores of your {len(record['scores']):,} training samples; a negative one has raised the "
-        f"{settings['options']['objective']} on the owners' validation samples"
+        f"cascade scores of your {len(record['scores']):,} training samples; a sample with a negative score has raised "
+        f"the {settings['options']['objective']} on the owners' validation samples"
     )
     if settings["without"]:
         line += f"; they are approximate, without {', '.join(settings['without'])}"
@@ -201,7 +201,7 @@ def make_report(folder: Path) -> Report:
         Section("Training", draw_curves(run, own)),
         Section("Scores", tabulate_scores(run) if has_scores else []),
         Section("Wrong labels", list_check_parts(check, [], NEXT_STEP_IN_REPORT)),
-        Section("Copies", list_copy_parts(run, run.stage1)),
+        Section("Duplicates", list_copy_parts(run, run.stage1)),
         Section("What was agreed", [
             Table("The team and its run", ["", ""], facts),
             *(Text(make_sentence(note), "note") for note in agreed.get("notes", list[str])),

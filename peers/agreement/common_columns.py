@@ -261,7 +261,10 @@ def say_rare(values: Values, features: Sequence[Column], has_persons: bool) -> l
     rare = [one.name for one in features if one.kind == "category" and not set(values[one.name]) <= {*one.values, ""}]
     if not rare:
         return []
-    return [f"values that no owner has {describe_often(has_persons)} have no feature, in {listed(rare, most=5)}"]
+    return [
+        f"categories that no owner has {describe_often(has_persons)} get no feature, in the columns "
+        f"{listed(rare, most=5)}"
+    ]
 
 
 def describe_often(has_persons: bool) -> str:

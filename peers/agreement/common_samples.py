@@ -35,7 +35,7 @@ from decentralized.utils.errors import show_text
 from decentralized.utils.stored.checked_json import Count, Positive
 
 MOST_SAMPLES = 10**7  # of an owner: every other one keeps the order of so many
-TASKS = {"classification": "classes", "regression": "values", "multilabel": "findings"}
+TASKS = {"classification": "classes", "regression": "regression targets", "multilabel": "multi-label targets"}
 
 
 @dataclass(frozen=True)

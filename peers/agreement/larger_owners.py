@@ -67,7 +67,7 @@ def follow_guesses(own: OwnSamples, larger: Sequence[Guesses], classes: Sequence
         return own  # the agreement then says in what the owners differ
     if again.arrays.skipped != own.arrays.skipped:  # some labels are no numbers
         return own
-    note = f"these few samples leave it open, so the larger owners decide how to read {', '.join(changes)}"
+    note = f"you have too few samples to tell, so the larger owners decide how to read {', '.join(changes)}"
     return replace(again, arrays=replace(again.arrays, notes=(*again.arrays.notes, note)))
 
 

@@ -151,7 +151,7 @@ def check_listed_classes(arrays: Arrays, classes: Sequence[str] | None) -> None:
     if classes is None:
         return
     if arrays.task.kind == "regression":
-        raise UsageError("the team file lists classes, but these labels are values: see --label_kind.")
+        raise UsageError("the team file lists classes, but these labels are regression targets: see --label_kind.")
     if unknown := [name for name in arrays.task.names if name not in classes]:
         raise UsageError(f"the team file does not list the class {listed(unknown, most=5)}: rename or remove it.")
 

@@ -43,7 +43,7 @@ def split_address(address: object, where: str, may_be_wildcard: bool = False) ->
             "bonn.example.org:7400."
         )
     if number is not None and _is_wildcard(number) and not may_be_wildcard:
-        raise UsageError(f"{where} is {address}, which nobody can dial: give the name or the number of the machine.")
+        raise UsageError(f"{where} is {address}, which nobody can dial: give the machine's host name or IP address.")
     return host, int(found[3])
 
 

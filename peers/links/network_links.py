@@ -55,9 +55,9 @@ class NetworkLinks:
         own = key.card.certificate, key.card.exchange_key
         me = next((k for k, card in enumerate(cards) if (card.certificate, card.exchange_key) == own), None)
         if me is None:
-            raise UsageError(f"this key of {key.name} is not in the team's file: use the key whose card is in it.")
+            raise UsageError(f"this key of {key.name} is not in the team file: use the key whose card is in it.")
         if listen is not None and cards[me].address is None:
-            raise UsageError(f"{key.name} has no address in the team's file, so nobody dials it: remove --listen.")
+            raise UsageError(f"{key.name} has no address in the team file, so nobody dials it: remove --listen.")
         self._routes = routes = Routes(cards, me, without)
         self._start = position
         self._tell = tell

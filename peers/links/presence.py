@@ -37,7 +37,7 @@ class Versions:
             difference = f"{name} runs version {theirs.number} of the project, and this owner {own.number}"
             if self.is_binding:
                 return f"{difference}: install the same version, and repeat the command"
-            self._warn(f"{difference}; the run goes on by the rules that it began with")
+            self._warn(f"{difference}; the run keeps the format that it began with")
         elif theirs.revision and own.revision and theirs.revision != own.revision:
             self._warn(f"{name} runs revision {theirs.revision} of the project, and this owner {own.revision}")
         return None

@@ -61,7 +61,7 @@ def describe_routes(cards: Sequence[Card], me: int, without: frozenset[int] = fr
             "them, but must be running."
         )
     if guests := [k for k in routes.callers if routes.list_guests(k)]:
-        lines.append(f"{name} carries the sealed messages between {routes.join_names(guests)}, which have no address.")
+        lines.append(f"{name} relays the sealed messages between {routes.join_names(guests)}, which have no address.")
     return lines
 
 

@@ -41,7 +41,8 @@ def test_each_owner_writes_its_table_in_its_own_way(tmp_path):
     assert set(ages[1]) <= set(graz.age.astype("float32")) and age["scales"] == [
         list(measure_scale([np.concatenate(ages)]))
     ]
-    assert any("no owner has 5 times have no feature, in pain" in note for note in owners[2].job.dataset.notes)
+    notes = owners[2].job.dataset.notes
+    assert any("no owner has 5 times get no feature, in the columns pain" in note for note in notes)
 
 
 @pytest.mark.fast_cases(1)
@@ -50,7 +51,7 @@ def test_each_owner_writes_its_table_in_its_own_way(tmp_path):
     (lambda table: table.assign(age=np.where(table.age > 50, "old", "young")),
      r"kind of the column age \(bonn, lyon: number; graz: category\).*--category_columns"),
     (lambda table: table.assign(label=table.pulse),
-     r"kind of the labels \(bonn, lyon: classes; graz: values\).*--label_kind"),
+     r"kind of the labels \(bonn, lyon: classes; graz: regression targets\).*--label_kind"),
     (lambda table: table.rename(columns={"label": "outcome"}),
      r"column to predict \(bonn, lyon: label; graz: outcome\)"),
 ])  # fmt: skip

@@ -35,7 +35,7 @@ def test_owners_that_never_communicate_claim_no_consensus(tmp_path):
         summary = read_summary(run.stage1)
         assert not summary["has_consensus"]
         assert summary["model_of_worker"] == k
-        assert "yours alone" in "\n".join(describe_result(run)[0])
+        assert "only you have this model" in "\n".join(describe_result(run)[0])
         assert len(dl.open(run.path).predict(team.paths[k])) == len(make_patients(k))
 
 

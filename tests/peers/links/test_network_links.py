@@ -202,7 +202,7 @@ def test_what_keeps_an_owner_from_starting_is_a_line(make_team):
         with pytest.raises(UsageError, match="the port is in use"):
             team.start(0, listen=f"127.0.0.1:{taken.getsockname()[1]}")
     for k, changes, words in [
-        (1, {"listen": "127.0.0.1:1"}, "remove --listen"), (1, {"cards": team.cards[:1]}, "not in the team's file"),
+        (1, {"listen": "127.0.0.1:1"}, "remove --listen"), (1, {"cards": team.cards[:1]}, "not in the team file"),
         (1, {"without": frozenset({1})}, "without itself"), (1, {"folder": team.folder / "bonn.key"}, "cannot use"),
     ]:  # fmt: skip
         with pytest.raises(UsageError, match=words):

@@ -106,7 +106,7 @@ def test_routes_are_described():
     assert describe_routes(cards, 3, frozenset({1})) == [
         "d dials nobody.",
         "d listens at d:1 for a and c.",
-        "d carries the sealed messages between a and c, which have no address.",
+        "d relays the sealed messages between a and c, which have no address.",
     ]
     with pytest.raises(UsageError, match="no owner that takes part has an address"):
         describe_routes(cards, 0, frozenset({1, 3}))
