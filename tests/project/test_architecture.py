@@ -29,7 +29,7 @@ FOLDERS = """
     training/labels training/stage2
     valuation homogeneous/report homogeneous ledger/signing ledger/checking ledger/payment ledger
     federated federated/app
-    peers/links peers/exchange peers/agreement peers/learning peers
+    peers/links peers/exchange peers/agreement peers/learning peers/private peers
     decentralized/api/inputs decentralized/api/modules decentralized/api
     decentralized
     benchmarks benchmarks/learning benchmarks/scores benchmarks/speed benchmarks/device benchmarks/simulators

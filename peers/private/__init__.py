@@ -1,0 +1,1 @@
+"""Train with differential privacy (``team --epsilon``): a public codebook, noisy masked sums, and a budget."""
