@@ -11,16 +11,28 @@ import stat
 import pytest
 
 from tests import ROOT
-from tests.peers.teams import NAMES, make_patients
+from tests.peers.teams import NAMES
 from tests.released.interrupted_team import PATIENCE, find_free_address
 
 OWNERS = NAMES[:3]
 COMMAND = re.compile(r"^python -m peers (.*?)(?: +#.*)?$", re.MULTILINE)
+MANUAL = "docs/manual/peers.md"
 
 
-def read_commands(page, first_heading, next_heading):
+def read_section(page, heading):
     text = (ROOT / page).read_text(encoding="utf-8")
-    return COMMAND.findall(text[text.index(first_heading) : text.index(next_heading)])
+    return text.split(f"\n## {heading}\n")[1].partition("\n## ")[0]
+
+
+def read_commands(page, heading):
+    return COMMAND.findall(read_section(page, heading))
+
+
+def write_example_tables(folder):
+    """Run the program of the manual that writes a table for each owner."""
+    [program] = re.findall(r"```python\n(.*?)```", read_section(MANUAL, "Try it on one machine"), re.DOTALL)
+    with contextlib.chdir(folder):
+        exec(program, {})
 
 
 def type_command(folder, words):
@@ -44,11 +56,11 @@ def run_side_by_side(folders, words):
         assert [process.exitcode for process in processes] == [0] * len(folders), words
 
 
-def test_readme_and_the_manual_have_the_same_commands():
-    in_readme = read_commands("README.md", "## Real owners", "## Find wrong labels")
-    in_manual = read_commands("docs/manual/peers.md", "## Three hospitals", "## Check before you train")
+def test_the_commands_of_readme_are_steps_of_the_manual():
+    in_readme = COMMAND.findall((ROOT / "README.md").read_text(encoding="utf-8"))
+    in_manual = read_commands(MANUAL, "Train on separate machines")
     assert [line.split()[0] for line in in_manual] == ["key", "key", "key", "team", "train", "score", "clean"]
-    assert in_readme[: len(in_manual)] == in_manual
+    assert set(in_readme) <= {*in_manual, "demo"}
 
 
 @pytest.mark.slow
@@ -56,11 +68,13 @@ def test_readme_and_the_manual_have_the_same_commands():
 def test_the_commands_work_as_typed(tmp_path):
     """Only Bonn's address is replaced. Cards and the team file are sent as the text says."""
     folders = {name: tmp_path / name for name in OWNERS}
-    for k, folder in enumerate(folders.values()):
+    for folder in folders.values():
         folder.mkdir()
-        make_patients(k).rename(columns={"label": "disease"}).to_csv(folder / "patients.csv", index=False)
     bonn, address = folders["bonn"], find_free_address()
-    for line in read_commands("docs/manual/peers.md", "## Three hospitals", "## Check before you train"):
+    write_example_tables(bonn)
+    for name, folder in folders.items():
+        shutil.copy(bonn / f"{name}.csv", folder / "patients.csv")
+    for line in read_commands(MANUAL, "Train on separate machines"):
         words = shlex.split(line.replace("bonn.example.org:7400", address))
         if words[0] == "key":
             run_side_by_side([folders[words[1]]], words)
@@ -72,7 +86,8 @@ def test_the_commands_work_as_typed(tmp_path):
                 shutil.copy(bonn / "team.json", folders[name])
         else:
             run_side_by_side(list(folders.values()), words)
-    for line in read_commands("docs/manual/peers.md", "## Check before you train", "## Connections"):
+    settings = COMMAND.findall((ROOT / "docs/manual/peers-team.md").read_text(encoding="utf-8"))
+    for line in read_commands(MANUAL, "Check before you train") + settings:
         if line.startswith("team ") or line.endswith("--offline"):
             run_side_by_side([bonn], shlex.split(line))
 
