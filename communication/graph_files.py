@@ -56,29 +56,29 @@ def read_topology_file(path: str | Path, num_workers: int, rules: int = FORMAT) 
         is_matrix = is_square and not has_ends
         if is_matrix:
             if len(widths) > 1:
-                raise UsageError(f"topology file {path}: its rows have different lengths ({_few(widths)}).")
-            check_square(f"topology file {path}", (len(rows), *widths), num_workers)
+                raise UsageError(f"graph file {path}: its rows have different lengths ({_few(widths)}).")
+            check_square(f"graph file {path}", (len(rows), *widths), num_workers)
             matrix = sp.csr_array(np.array([row for _, row in rows]))
         else:
             matrix = _from_edges(path, rows, num_workers)
-    return check_entries(f"topology file {path}", matrix)
+    return check_entries(f"graph file {path}", matrix)
 
 
 def _load_npy(path: Path, num_workers: int) -> np.ndarray:
     """The header is judged before anything is read by it: it may claim a matrix of terabytes."""
-    data = read_bytes(path, "topology file")
+    data = read_bytes(path, "graph file")
     file = io.BytesIO(data)
     try:
         header = {(1, 0): read_array_header_1_0, (2, 0): read_array_header_2_0}[read_magic(file)]
         shape, fortran_order, dtype = header(file)
     except Exception as error:  # damaged headers are parsed as Python, and raise what Python raises
-        raise UsageError(f"cannot read topology file {path}: it has no valid .npy header.") from error
+        raise UsageError(f"cannot read graph file {path}: it has no valid .npy header.") from error
     if dtype.kind not in "biuf":
-        raise UsageError(f"topology file {path}: entries must be real numbers, not {dtype.name}.")
-    check_square(f"topology file {path}", shape, num_workers)
+        raise UsageError(f"graph file {path}: entries must be real numbers, not {dtype.name}.")
+    check_square(f"graph file {path}", shape, num_workers)
     if len(data) - file.tell() < num_workers**2 * dtype.itemsize:
         raise UsageError(
-            f"topology file {path} is incomplete: it has fewer than {num_workers} x {num_workers} numbers."
+            f"graph file {path} is incomplete: it has fewer than {num_workers} x {num_workers} numbers."
         )
     entries = np.frombuffer(data, dtype, num_workers**2, file.tell()).astype(np.float64)
     return entries.reshape(num_workers, num_workers, order="F" if fortran_order else "C")
@@ -89,7 +89,7 @@ def _read_rows(path: Path, num_workers: int, rules: int) -> tuple[list[tuple[int
     the columns are called as the two ends of an edge."""
     rows = [(number, words) for number, words in _read_words(path, rules) if any(words)]
     if not rows:
-        raise UsageError(f"topology file {path} is empty: write an edge list ('i j' per line) or a square matrix.")
+        raise UsageError(f"graph file {path} is empty: write an edge list ('i j' per line) or a square matrix.")
     if not Rules(rules).has_one_table_path:
         rows, has_ends = drop_older_names(rows)
         return [(number, [_number(word, path, number) for word in words]) for number, words in rows], has_ends
@@ -108,7 +108,7 @@ def _read_rows(path: Path, num_workers: int, rules: int) -> tuple[list[tuple[int
         own, above = [words[0] for _, words in rows], names[-len(rows) :]
         is_counted = all(name == str(k + int(own[0] == "1")) for k, name in enumerate(own))
         if own != above and set(own) & set(above) and (sorted(own) == sorted(above) or not is_counted):
-            raise UsageError(f"topology file {path}: its rows and columns differ in their names or their order.")
+            raise UsageError(f"graph file {path}: its rows and columns differ in their names or their order.")
         rows = [(number, words[1:]) for number, words in rows]
     is_edge_list = ends is not None or bool(names) and len(rows[0][1]) in (2, 3) and len(rows[0][1]) != num_workers
     return _parse_words(path, rows), is_edge_list
@@ -139,7 +139,7 @@ def _take_names(path: Path, rows: Words, num_workers: int) -> tuple[list[str], W
     if any(all(map(NUMBER.fullmatch, words)) for _, words in rows[:header]):
         return [], rows
     if header:
-        warnings.warn(f"topology file {path}: the lines above line {rows[header][0]} are left out", stacklevel=2)
+        warnings.warn(f"graph file {path}: the lines above line {rows[header][0]} are left out", stacklevel=2)
     return rows[header][1] if has_names else [], rows[header + has_names :]
 
 
@@ -185,18 +185,18 @@ def _read_words(path: Path, rules: int) -> list[tuple[int, list[str]]]:
     if path.suffix.lower() in (*SHEETS, ".parquet"):
         table = read_table(path, rules=rules)
         for note in table.notes:  # which sheet it is
-            warnings.warn(f"topology file {path}: {note}", stacklevel=2)
+            warnings.warn(f"graph file {path}: {note}", stacklevel=2)
         return list(zip(table.line_R.tolist(), table.cells.to_numpy(dtype=object).tolist(), strict=True))
     try:
         text, _ = text_of(path)
     except UsageError as error:
-        raise UsageError(f"cannot read topology file: {error}") from error
+        raise UsageError(f"cannot read graph file: {error}") from error
     if not Rules(rules).has_one_table_path:
         return split_older_lines(text)
     try:
         return _split_lines(text)
     except csv.Error as error:
-        raise UsageError(f"topology file {path} is not a table of numbers ({error}).") from error
+        raise UsageError(f"graph file {path} is not a table of numbers ({error}).") from error
 
 
 def _number(word: str, path: Path, line: int) -> float:
@@ -206,7 +206,7 @@ def _number(word: str, path: Path, line: int) -> float:
             return float(word)
     except ValueError:
         pass
-    raise UsageError(f"topology file {path}, line {line}: {reprlib.repr(word)} is not a number.")
+    raise UsageError(f"graph file {path}, line {line}: {reprlib.repr(word)} is not a number.")
 
 
 def check_square(name: str, shape: tuple[int, ...], num_workers: int) -> None:
@@ -238,10 +238,10 @@ def check_entries(name: str, matrix: sp.csr_array) -> tuple[sp.csr_array, bool]:
 def _from_edges(path: Path, rows: list[tuple[int, list[float]]], num_workers: int) -> sp.csr_array:
     seen: dict[tuple[int, int], float] = {}
     if len({len(row) for _, row in rows}) > 1:
-        raise UsageError(f"topology file {path}: give a weight for every edge or for none ('i j' or 'i j weight').")
+        raise UsageError(f"graph file {path}: give a weight for every edge or for none ('i j' or 'i j weight').")
     unweighted = all(len(row) < 3 or row[2] == 1 for _, row in rows)
     for number, row in rows:
-        where = f"topology file {path}, line {number}"
+        where = f"graph file {path}, line {number}"
         if len(row) == 1 or not all(x.is_integer() and x >= 0 for x in row[:2]):
             raise UsageError(f"{where}: write an edge as 'i j' or 'i j weight', with worker numbers from 0.")
         i, j = int(row[0]), int(row[1])

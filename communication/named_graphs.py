@@ -122,7 +122,7 @@ def from_file(num_workers: int, path: str | Path | None = None, rules: int = FOR
     if parts > 1:
         first_other = int(np.flatnonzero(part_N != part_N[0])[0])
         raise UsageError(
-            f"topology file {path}: the graph of the {num_workers} workers is not connected ({parts} parts): add edges "
+            f"graph file {path}: the graph of the {num_workers} workers is not connected ({parts} parts): add edges "
             f"between workers 0 and {first_other}, in both directions."
         )
     return (matrix if weighted else metropolis_hastings(matrix),)

@@ -49,13 +49,13 @@ class Topology:
 
     def __post_init__(self) -> None:
         if not self.matrices:
-            raise ValueError(f"topology '{self.mode}' has no mixing matrix")
+            raise ValueError(f"graph '{self.mode}' has no mixing matrix")
         object.__setattr__(self, "matrices", tuple(make_canonical(matrix) for matrix in self.matrices))
         for matrix in self.matrices:
             if matrix.shape != (self.num_workers, self.num_workers):
-                raise ValueError(f"topology '{self.mode}': {matrix.shape} for {self.num_workers} workers")
+                raise ValueError(f"graph '{self.mode}': {matrix.shape} for {self.num_workers} workers")
             if not (matrix.data > 0).all() or np.abs(matrix.sum(axis=1) - 1).max() > 1e-9:
-                raise ValueError(f"topology '{self.mode}': weights must be nonnegative, with rows that sum to 1")
+                raise ValueError(f"graph '{self.mode}': weights must be nonnegative, with rows that sum to 1")
 
     @property
     def period(self) -> int:
@@ -169,7 +169,7 @@ def build_topology(mode: str, num_workers: int, seed: int = 0, **options: object
     Raises UsageError for an unknown name, fewer than one worker, options that do not fit, or a file that is no valid
     topology.
     """
-    graph, name = load(TOPOLOGIES, mode, "topology (--mode)"), f"the graph of --mode {mode}"
+    graph, name = load(TOPOLOGIES, mode, "graph (--mode)"), f"the graph of --mode {mode}"
     if num_workers < 1:
         raise UsageError(f"--num_workers must be 1 or more, not {num_workers}.")
     if callable(graph):

@@ -91,7 +91,7 @@ def say_shared_copies(arrays: Arrays, copies: Copies) -> list[str]:
         if count := int(is_near.sum()):
             verb = "has" if count == 1 else "have"
             names = _name_originals(arrays, torch.isin(group_n, held_group[is_near]))
-            notes.append(f"{count:,} of {held} {verb} a near copy in the training set, so {doubt}{names}")
+            notes.append(f"{count:,} of {held} {verb} a near duplicate in the training set, so {doubt}{names}")
     return [Note(note, NoteKind.SHARED_COPIES) for note in notes]
 
 
@@ -111,6 +111,6 @@ def _say_crowds(arrays: Arrays) -> list[str]:
         return []
     return [
         f"{is_crowded_m.sum():,} of {len(is_crowded_m):,} test images are nearly equal to many other images, so near "
-        "copies may be on both sides and test results may be too good: if these are frames of videos, put whole videos "
-        "into train/ and test/"
+        "duplicates may be on both sides and test results may be too good: if these are frames of videos, put whole "
+        "videos into train/ and test/"
     ]

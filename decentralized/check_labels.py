@@ -83,12 +83,12 @@ def check_stage(stage: Path, asked: argparse.Namespace) -> None:
         if asked.plots:
             publish_report(folder, stage)
     if check.judgement.is_wrong_m.any():
-        print("correct them: choose in the report or edit label_check.csv, then train with --corrections FILE")
+        print("to correct them: review them in the report or edit label_check.csv, then train with --corrections FILE")
     if count_suspects(check):
         again = {"stage1_dir": folder if RunFolder(stage).is_stage1 else stage, "dataset_path": asked.dataset_path}
         again |= {name: value for name, value in vars(config).items() if is_own(value)}
         flags = " ".join(f"--{name} {shlex.quote(str(value))}" for name, value in again.items() if value)
-        print(f"train again without them: python main_pruned.py {flags} --wrong_labels drop (or relabel)")
+        print(f"to train again without them: python main_pruned.py {flags} --wrong_labels drop (or relabel)")
 
 
 def clean_labels(config: PruningConfig, action: str) -> dict[str, Any]:

@@ -50,7 +50,7 @@ def main() -> None:
     if folder.exists():
         parser.exit(2, f"error: {folder} exists: name a new folder.\n")
     write_messy_folder(folder)
-    print(f"{folder}: {MISFILED} misfiled images, {SMALLER_COPIES} smaller copies, {IN_TWO_CLASSES} in two classes")
+    print(f"{folder}: {MISFILED} misfiled images, {SMALLER_COPIES} smaller duplicates, {IN_TWO_CLASSES} in two classes")
 
 
 if __name__ == "__main__":

@@ -39,9 +39,9 @@ from decentralized.workers.fleet import Fleet
 Arrays = dict[str, np.ndarray]
 
 IN_PROCESS_ONLY = {
-    "keep_momentum": "clients keep no state between rounds",
+    "keep_momentum": "workers keep no state between rounds",
     "server_momentum": "the server only averages",
-    "finetune": "the server has no access to the clients' data",
+    "finetune": "the server has no access to the workers' data",
     "dp_noise": "its noise follows from --seed, which all nodes know, so any of them could remove it",
 }
 

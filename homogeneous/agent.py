@@ -68,8 +68,8 @@ class Agent:
         """The next node of each. Raises :class:`UsageError` in a world of other nodes or observations."""
         if (self.values.nodes, self.values.features) != (walking.N, walking.features):
             raise UsageError(
-                f"the agent was trained for {self.values.nodes} nodes and {self.values.features} features per episode, "
-                f"but this run has {walking.N} and {walking.features}."
+                f"the agent was trained for {self.values.nodes} workers and {self.values.features} features per "
+                f"episode, but this run has {walking.N} and {walking.features}."
             )
         return self.values(torch.from_numpy(walking.observations()[list(walks)])).argmax(1).tolist()
 

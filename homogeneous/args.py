@@ -19,21 +19,21 @@ class WalkConfig(Config):
     """What the walking model, the nodes and their data are, and how the agent learns and is measured."""
 
     protocol: str = flag(
-        "chained", "algorithm", "one model is trained by one node after another", choices=("chained",), common=False
+        "chained", "algorithm", "one model is trained by one worker after another", choices=("chained",), common=False
     )
     num_workers: int | None = flag(
-        None, "graph", "number of nodes (default: 10, or one per owner with --partition natural)", check=POSITIVE
+        None, "graph", "number of workers (default: 10, or one per owner with --partition natural)", check=POSITIVE
     )
     mode: str = flag("all", "graph", "communication graph: the model moves along its edges", choices=TOPOLOGIES)
     model: str = flag("mlp", "network", "network architecture", choices=NETWORKS)
     partition: str | None = flag(
-        "dirichlet", "partition", "how training samples are split over the nodes", choices=PARTITIONS
+        "dirichlet", "partition", "how training samples are split over the workers", choices=PARTITIONS
     )
     alpha: float = flag(
         0.3, "partition", "--partition dirichlet: concentration; smaller values mean more label skew", check=POSITIVE
     )
     min_shard: int = flag(
-        5, "partition", "--partition dirichlet: minimum number of samples of a node", check=NOT_NEGATIVE
+        5, "partition", "--partition dirichlet: minimum number of samples of a worker", check=NOT_NEGATIVE
     )
     lr: float = flag(0.02, "training", "learning rate", check=POSITIVE)
     epochs: float = flag(
@@ -50,15 +50,17 @@ class WalkConfig(Config):
     goal: float = flag(0.8, "homogeneous learning", "an episode ends when the validation metric of the model reaches X")
     max_hops: int = flag(36, "homogeneous learning", "maximum number of hops per episode", check=POSITIVE)
     distances: str = flag(
-        "random", "homogeneous learning", "cost of a hop between two nodes: random (as in the paper), even (1 each), "
-        "or a file with a matrix", metavar="WHAT",
+        "random",
+        "homogeneous learning",
+        "cost of a hop between two workers: random (as in the paper), even (1 each), or a file with a matrix",
+        metavar="WHAT",
     )
     cost_weight: float = flag(
         10.0, "homogeneous learning", "weight of the distance: policies are compared by hops + X * "
         "distance", check=NOT_NEGATIVE
     )
     agent: str = flag(
-        "dqn", "homogeneous learning", "agent that learns to choose the next node, or none", choices=AGENTS,
+        "dqn", "homogeneous learning", "agent that learns to choose the next worker, or none", choices=AGENTS,
         changes_results=False,
     )
     episodes: int = flag(120, "homogeneous learning", "number of training episodes of the agent", check=POSITIVE)
@@ -76,8 +78,9 @@ class WalkConfig(Config):
     )
 
     paper: bool = flag(
-        False, "homogeneous learning", "use the nodes, network, reward and agent that the paper's authors published "
-        "(Sun and Ochiai 2022)",
+        False,
+        "homogeneous learning",
+        "use the workers, network, reward and agent that the paper's authors published (Sun and Ochiai 2022)",
     )
 
     def __post_init__(self) -> None:
@@ -99,12 +102,12 @@ class WalkConfig(Config):
             corrupted = [name for name in ("flip_labels", "worker_flips", "bad_data") if getattr(self, name)]
             if corrupted or self.partition != "iid":
                 raise UsageError(
-                    f"--{(corrupted or ['partition'])[0]} cannot be combined with --paper, which sets nodes and data: "
-                    "remove one of them."
+                    f"--{(corrupted or ['partition'])[0]} cannot be combined with --paper, which sets workers and "
+                    "data: remove one of them."
                 )
             if "gradient" in self.policies:
                 raise UsageError(
-                    "--policies gradient cannot be combined with --paper: its nodes keep their own momentum. Remove "
+                    "--policies gradient cannot be combined with --paper: its workers keep their own momentum. Remove "
                     "one of them."
                 )
         if self.dp_noise is not None:
@@ -116,7 +119,7 @@ class WalkConfig(Config):
                 "--partitions cannot be combined with --paper, which has only one partition: remove one of them."
             )
         if self.num_workers is not None and self.num_workers < 2:
-            raise UsageError("--num_workers 1: an episode needs at least two nodes.")
+            raise UsageError("--num_workers 1: an episode needs at least two workers.")
 
 
 def _instead(name: str, value: object) -> object:

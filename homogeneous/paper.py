@@ -96,7 +96,7 @@ class PaperAgent:
         features = self.network[0].in_features
         if features != walking.N * min(walking.N, COMPONENTS):
             raise UsageError(
-                f"the agent was trained with {features} features per episode, which does not match {walking.N} nodes."
+                f"the agent was trained with {features} features per episode, which does not match {walking.N} workers."
             )
         return self.network(seen(walking, walks)).argmax(1).tolist()
 

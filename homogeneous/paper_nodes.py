@@ -55,7 +55,9 @@ def main_class_shards(targets_n: Tensor, num_workers: int) -> list[Tensor]:
     main = min(MAIN, int(torch.bincount(targets_n).min()) // rounds)
     others = main * OTHERS // MAIN
     if others < 1:
-        raise UsageError(f"--paper: {num_workers} nodes need at least {rounds * MAIN // OTHERS} samples of each class.")
+        raise UsageError(
+            f"--paper: {num_workers} workers need at least {rounds * MAIN // OTHERS} samples of each class."
+        )
     shards = []
     for k in range(num_workers):
         own, place = (targets_n == k % classes).nonzero()[:, 0], k // classes

@@ -107,8 +107,8 @@ POLICIES: dict[str, Policy] = {
     "centralized": centralized,
 }
 ORACLES = {  # what nobody can have: measures of what there is to be had
-    "look_ahead": "trains at every node before each hop",
-    "centralized": "all data at one node",
+    "look_ahead": "trains at every worker before each hop",
+    "centralized": "all data at one worker",
 }
 LEARNED = ("gradient",)  # homogeneous/schedule.py
 FIXED = ("round_robin", "tour", "stay_2", "stay_3", "stay_6")  # do not look at the model

@@ -74,12 +74,12 @@ class World:
         self.published, self.first = published, 0 if published else None
         self.visit_steps: int | None = None  # of every visit (None: an epoch of the node's samples)
         if rules.distance_NN.shape != (N, N):
-            raise UsageError(f"the distances are for {len(rules.distance_NN)} nodes, but this run has {N}.")
+            raise UsageError(f"the distances are for {len(rules.distance_NN)} workers, but this run has {N}.")
         linked_NN = sum(matrix.toarray() != 0 for matrix in job.topology.matrices) > 0
         self.open_NN = linked_NN | linked_NN.T | np.eye(N, dtype=bool)
         if np.isinf(shortest_path(self.open_NN, directed=False, unweighted=True)).any():
             raise UsageError(
-                f"--mode {job.config.mode}: the graph is not connected, so some nodes cannot be reached. Choose "
+                f"--mode {job.config.mode}: the graph is not connected, so some workers cannot be reached. Choose "
                 "another --mode."
             )
 
@@ -115,7 +115,7 @@ def distances(what: str, N: int) -> np.ndarray:
         return distance_NN
     rows = [[_number(word, what) for word in line.split()] for _, line in read_lines(what, "--distances")]
     if len(rows) != N or any(len(row) != N for row in rows):
-        raise UsageError(f"--distances {what}: the file needs {N} lines of {N} numbers, one line per node.")
+        raise UsageError(f"--distances {what}: the file needs {N} lines of {N} numbers, one line per worker.")
     return np.array(rows)
 
 
@@ -196,7 +196,7 @@ class Walking:
         before = self.at_M[walks].copy()
         for a, b in zip(before, nodes, strict=True):
             if not self.world.open_NN[a, b]:
-                raise UsageError(f"the model cannot move from node {a} to node {b}: there is no edge between them.")
+                raise UsageError(f"the model cannot move from worker {a} to worker {b}: there is no edge between them.")
         for m, k in zip(walks, nodes, strict=True):
             self.nodes[m].append(k)
         distance = self.rules.distance_NN[before, nodes]

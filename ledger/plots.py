@@ -42,7 +42,7 @@ def draw_payout(record: dict[str, Any], wrong_N: Sequence[float] = ()) -> Figure
     bars = below.bar(range(N), shares, color=colours)
     if N <= MOST_NAMED:
         below.bar_label(bars, [f"{share:.1f} %" for share in shares], fontsize=8, color=GREY)
-    below.set(xlabel="worker", ylabel="% of the budget", title=f"What it is paid, of {budget:,}")
+    below.set(xlabel="worker", ylabel="% of the budget", title=f"Payment of each worker, out of {budget:,}")
     below.margins(y=0.15)
     if N <= MOST_NAMED:
         ticks = [f"{k}\n{wrong_N[k]:.0%} of its\nlabels wrong" if wrong_N and wrong_N[k] else f"{k}" for k in range(N)]

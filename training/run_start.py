@@ -123,7 +123,7 @@ def describe_workers(job: Job) -> str:
     if job.config.num_workers > 1:
         line += " each"
     if len(set(job.worker_weights_N)) > 1:
-        line += "; samples count alike (--worker_weights equal: workers do)"
+        line += "; all samples have the same weight (--worker_weights equal gives all workers the same weight)"
     return line
 
 
@@ -137,7 +137,7 @@ def describe_training(job: Job, rounds: int) -> str:
     if config.loss:
         line += f", loss {config.loss}"
         if job.dataset.task.kind == "regression":
-            line += " of standardized values"
+            line += " of standardized targets"
     return line
 
 
@@ -150,7 +150,7 @@ def describe_model(job: Job) -> str:
     if job.stages:
         line += f", {in_words(job.config, job.stages, job.execution.batch_parts)}"
     if has_one_logit(job.model):
-        line += f"; its one logit is that of {job.dataset.task.names[1]}"
+        line += f"; its single logit stands for {job.dataset.task.names[1]}"
     return line
 
 

@@ -38,7 +38,10 @@ def train_baselines(config: Config, summary: dict[str, Any], run_dirs: list[Path
             return
         if not distributed.run_on_rank_0(partial(is_trained_unasked, run_dirs, summary["epochs"])):
             if not config.quiet and distributed.rank() == 0:
-                say("the workers are not trained alone, as that doubles the work: --compare_alone adds this baseline")
+                say(
+                    "the workers are not also trained alone, because that would double the work: --compare_alone adds "
+                    "this baseline"
+                )
             return
     for seed, run_dir in enumerate(run_dirs, start=config.seed):
         stored = distributed.run_on_rank_0(partial(read_run_record, run_dir))

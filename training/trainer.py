@@ -449,7 +449,7 @@ class Trainer:
             return []
         if not self.has_consensus:
             if self.config.personal and self.lead and RunFolder(self.run_dir).is_stage1:
-                report_obstacle(job, "the workers have no common model")
+                report_obstacle(job, "the workers have no averaged model")
             return []
         if team is None:
             return list_owners(job)

@@ -295,7 +295,7 @@ def find_built_in(protocol: str) -> str | None:
     if protocol in BUILT_IN:
         return protocol
     try:
-        algorithm = load(PROTOCOLS, protocol, "protocol")
+        algorithm = load(PROTOCOLS, protocol, "algorithm")
     except UsageError:
         return None
     names = {PROTOCOLS[name]: name for name in BUILT_IN}

@@ -22,14 +22,17 @@ class ValuationConfig(Config):
     """Who the institutions are, how they train together, and by what methods their data are valued."""
 
     protocol: str = flag(
-        "fedavg", "algorithm", "how institutions train: federated averaging, or the exact solution for the last layer "
-        "of a frozen network (ridge)", choices=("fedavg", "ridge"), common=False,
+        "fedavg",
+        "algorithm",
+        "how owners train: federated averaging, or the exact solution for the last layer of a frozen network (ridge)",
+        choices=("fedavg", "ridge"),
+        common=False,
     )
     server_weights: str = flag(
-        "equal", "algorithm", "all institutions have the same weight in the average", choices=("equal",)
+        "equal", "algorithm", "all owners have the same weight in the average", choices=("equal",)
     )
     num_workers: int | None = flag(
-        None, "graph", "number of institutions (default: 4, or one per owner with --partition natural)", check=POSITIVE
+        None, "graph", "number of owners (default: 4, or one per owner with --partition natural)", check=POSITIVE
     )
     mode: str = flag(
         "ring", "graph", "no effect here: federated averaging needs no graph", choices=TOPOLOGIES, common=False
@@ -37,13 +40,12 @@ class ValuationConfig(Config):
     local_steps: int = flag(1, "graph", "no effect here: use --local_epochs", check=POSITIVE, common=False)
     model: str = flag("mlp", "network", "network architecture", choices=NETWORKS)
     partition: str | None = flag(
-        "dirichlet", "partition", "how training samples are split over the institutions", choices=PARTITIONS
+        "dirichlet", "partition", "how training samples are split over the owners", choices=PARTITIONS
     )
     alpha: float = flag(
         0.5, "partition", "--partition dirichlet: concentration; smaller values mean more label skew", check=POSITIVE
     )
-    epochs: float = flag(60, "training", "maximum number of rounds, each with one epoch per "
-        "institution", check=POSITIVE)
+    epochs: float = flag(60, "training", "maximum number of rounds, each with one epoch per owner", check=POSITIVE)
     scheduler: str = flag("constant", "training", "learning rate schedule over the rounds", choices=SCHEDULERS)
     patience: int = flag(
         10, "training", "early stopping: a coalition stops after N rounds without a lower validation loss (0: never)",
@@ -55,12 +57,18 @@ class ValuationConfig(Config):
         changes_results=False,
     )
     truth: bool = flag(
-        True, "valuation", "compute exact Shapley values by training every coalition, and compare the methods with "
-        f"them; above {MOST_EXACT} institutions estimate them with --orders", changes_results=False,
+        True,
+        "valuation",
+        "compute exact Shapley values by training every coalition, and compare the methods with them; above "
+        f"{MOST_EXACT} owners estimate them with --orders",
+        changes_results=False,
     )
     orders: int = flag(
-        20, "valuation", f"above {MOST_EXACT} institutions: number of random orders of joining from which Shapley "
-        "values are estimated", check=POSITIVE, changes_results=False,
+        20,
+        "valuation",
+        f"above {MOST_EXACT} owners: number of random orders of joining from which Shapley values are estimated",
+        check=POSITIVE,
+        changes_results=False,
     )
     cluster: str | None = flag(
         None, "valuation", "train the coalitions elsewhere: local:K (K processes on this machine), slurm:K (K jobs), "
@@ -99,7 +107,7 @@ class ValuationConfig(Config):
         """Settings that do not go together."""
         super().check()
         if self.num_workers is not None and self.num_workers < 2:
-            raise UsageError("--num_workers 1: a valuation needs at least two institutions.")
+            raise UsageError("--num_workers 1: a valuation needs at least two owners.")
         where(self.cluster, self.cluster_options)
         for name, plain in PLAIN.items():
             if getattr(self, name) != plain:

@@ -135,8 +135,8 @@ def train_coalitions(
     if 0 in best_round:
         members = coalitions[best_round.index(0)]
         raise UsageError(
-            f"the coalition of institutions {', '.join(map(str, members))} never had a finite validation loss: use a "
-            "smaller --lr."
+            f"the coalition of owners {', '.join(map(str, members))} never had a finite validation loss: use a smaller "
+            "--lr."
         )
     return Trained(best_CD, best_round, trained)
 

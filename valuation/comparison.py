@@ -33,7 +33,7 @@ def judged(values_N: np.ndarray, truth_N: np.ndarray) -> dict[str, float | None]
 
 def table(record: dict[str, Any]) -> str:
     """What is printed of one seed: a line a method."""
-    names = [f"inst. {name}" if name.isdigit() else name for name in record["institutions"]]
+    names = [f"owner {name}" if name.isdigit() else name for name in record["institutions"]]
     width = max(9, *(len(name) + 1 for name in names))
     head = f"{'':15s}" + "".join(f"{name:>{width}s}" for name in names)
     lines = [f"{head}{'cosine':>9s}{'rel. L1':>9s}{'largest error':>15s}{'Kendall tau':>13s}{'seconds':>9s}"]

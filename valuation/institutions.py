@@ -33,8 +33,8 @@ def institution_tests(job: Job) -> list[Tensor]:
         if without:
             tests = []
             warnings.warn(
-                f"institution {without[0]} has no test samples of its own, so all test samples are dealt out among the "
-                "institutions by their classes",
+                f"owner {without[0]} has no test samples of its own, so all test samples are dealt out among the "
+                "owners by their classes",
                 stacklevel=2,
             )
     if not tests:
@@ -54,7 +54,7 @@ def institution_tests(job: Job) -> list[Tensor]:
     empty = [k for k, ids in enumerate(tests) if len(ids) == 0]
     if empty:
         name = data.owners.names[job.owners[empty[0]]] if job.owners is not None else empty[0]
-        raise UsageError(f"institution {name} has no test samples: use fewer institutions or more test data.")
+        raise UsageError(f"owner {name} has no test samples: use fewer owners or more test data.")
     return tests
 
 
@@ -69,8 +69,8 @@ def utilities(job: Job, rows_CD: Tensor, tests: list[Tensor]) -> Tensor:
     if len(undefined):
         c, k = undefined[0].tolist()
         raise UsageError(
-            f"the {name} on the test set of institution {k} is undefined, because a class is missing (model {c}): use "
-            "fewer institutions or more test data."
+            f"the {name} on the test set of owner {k} is undefined, because a class is missing (model {c}): use fewer "
+            "owners or more test data."
         )
     return found_CN
 

@@ -109,7 +109,7 @@ def by_owner(values_n: Tensor, owner_n: Tensor, count: int) -> Tensor:
     strange = ((owner_n < 0) | (owner_n >= count)).nonzero()
     if len(strange):
         first = int(strange[0])
-        raise UsageError(f"sample {first} belongs to institution {int(owner_n[first])}, but there are {count}.")
+        raise UsageError(f"sample {first} belongs to owner {int(owner_n[first])}, but there are {count}.")
     return torch.zeros(count, dtype=torch.float64).index_add_(0, owner_n.long(), values_n.double())
 
 
@@ -143,7 +143,7 @@ def balanced_tests(targets_mL: Tensor, limit: int = 300, seed: int = 0) -> Tenso
         for side, name in ((0, "without"), (1, "with")):
             there = (targets_m == side).nonzero()[:, 0]
             if not len(there):
-                raise UsageError(f"no test sample is known to be {name} finding {finding}: remove this finding.")
+                raise UsageError(f"no test sample is known to be {name} label {finding}: remove this label.")
             (drawn,) = permutations(torch.tensor([len(there)]), "balanced tests", seed, finding, side)
             counted_mL[there[drawn[:limit]], finding] = True
     return counted_mL
@@ -166,26 +166,26 @@ def _findings(targets: Tensor, what: str) -> Columns:
     if targets.is_floating_point() or targets.dim() not in (1, 2):
         raise UsageError(
             f"{what} targets are {str(targets.dtype).removeprefix('torch.')} of shape {tuple(targets.shape)}, but must "
-            "be integers: one per sample, or several findings per sample."
+            "be integers: one per sample, or multi-label targets with a column per label."
         )
     targets = targets.detach().cpu()
     if targets.dim() == 1:
         return Columns(targets[:, None], torch.ones(len(targets), 1, dtype=torch.bool), "labels")
     odd = targets[(targets != 0) & (targets != 1) & (targets != UNKNOWN)]
     if len(odd):
-        raise UsageError(f"{what} findings must be 0, 1 or {UNKNOWN} (unknown), not {int(odd[0])}.")
-    return Columns(targets, targets != UNKNOWN, "findings")
+        raise UsageError(f"{what} multi-label targets must be 0, 1 or {UNKNOWN} (unknown), not {int(odd[0])}.")
+    return Columns(targets, targets != UNKNOWN, "multi-label")
 
 
 def _outputs(targets: Tensor, what: str) -> Columns:
     """Values [n] or [n, L] as float64 columns."""
     if not targets.is_floating_point() or targets.dim() not in (1, 2):
-        raise UsageError(f"{what} values must be a float tensor with one or several numbers per sample.")
+        raise UsageError(f"{what} regression targets must be a float tensor with one or several numbers per sample.")
     if targets.isinf().any():
-        raise UsageError(f"{what} values are infinite.")
+        raise UsageError(f"{what} regression targets are infinite.")
     targets = targets.detach().cpu().double()
     columns = targets if targets.dim() == 2 else targets[:, None]
-    return Columns(columns, ~columns.isnan(), "values")
+    return Columns(columns, ~columns.isnan(), "regression")
 
 
 def _check_features(features: Tensor, columns: Columns, what: str) -> Tensor:
@@ -210,7 +210,7 @@ def _counted(counted: Tensor | None, test: Columns) -> Tensor:
         counted_mL = counted_mL & wide.cpu()
     empty = (~counted_mL.any(0)).nonzero()
     if len(empty):
-        raise UsageError(f"finding {int(empty[0])} has no usable test samples: remove this finding.")
+        raise UsageError(f"label {int(empty[0])} has no usable test samples: remove this label.")
     return counted_mL
 
 

@@ -142,7 +142,7 @@ def of_findings(train_nF: Tensor, train_nL: Tensor, tests: list[tuple[Tensor, Te
         counted_mL = balanced_tests(test_mL[:, there], seed=seed)
         found.append(knn_shapley(train_nF, train_nL[:, there], test_mF, test_mL[:, there], study.k, counted=counted_mL))
     if not found:
-        raise UsageError("ddval: the test set of every institution lacks samples with or without each finding.")
+        raise UsageError("ddval: the test set of every owner lacks samples with or without each label.")
     return torch.stack(found).mean(0)
 
 
@@ -201,15 +201,15 @@ def fitted_head(train_nF: Tensor, train_n: Tensor, classes: int) -> torch.nn.Lin
 def why_not(name: str, job: Job, exact: bool) -> str | None:
     """Why a method gives no values of these data; None: it does. ``exact``: all coalitions are trained."""
     if name == "leave_one_out" and not exact:
-        return f"it needs all coalitions (remove --no-truth; at most {MOST_EXACT} institutions)"
+        return f"it needs all coalitions (remove --no-truth; at most {MOST_EXACT} owners)"
     if name in OF_STEPS and not load_protocol(job.config).has_steps:
-        return f"it looks at trainings in steps, and --protocol {job.config.protocol} makes none"
+        return f"it needs a training with gradient steps, and --protocol {job.config.protocol} makes none"
     if name in OF_SGD and job.config.optimizer != "sgd":
         return "it needs --optimizer sgd"
     if name in OF_SGD and job.config.dp_noise is not None:
         return "it cannot be combined with --dp_noise, which hides the effect of single samples"
     if name in ALL_COALITIONS and len(job.shards) > MOST_EXACT:
-        return f"it supports at most {MOST_EXACT} institutions, because it uses all coalitions"
+        return f"it supports at most {MOST_EXACT} owners, because it uses all coalitions"
     if name == "heads" and job.config.loss:
         return "it fits last layers by cross-entropy, not by --loss"
     if name in ONE_CLASS and not job.dataset.task.one_class:

@@ -25,8 +25,8 @@ def report_of_valuation(folder: Path) -> Report:
     words = spell_metric(metric)
     said = [
         Text(
-            f"The data of {len(names)} institutions together are worth {record['utility'] - record['empty']:.4g} of "
-            f"{words}: {record['utility']:.4g} with all, {record['empty']:.4g} with none."
+            f"The data of {len(names)} owners together are worth {record['utility'] - record['empty']:.4g} of {words}: "
+            f"{record['utility']:.4g} with all, {record['empty']:.4g} with none."
         )
     ]
     if truth is None:
@@ -36,14 +36,19 @@ def report_of_valuation(folder: Path) -> Report:
         free = min((off[name] for name in FREE if name in off), default=None)
         best = min((name for name in off if name not in FREE), key=lambda name: off[name], default=None)
         if best is not None:
-            text = f"Nearest to the Shapley values by retraining is {best.replace('_', ' ')}, with a relative L1 error "
+            text = (
+                f"The method closest to the Shapley values from retraining is {best.replace('_', ' ')}, with a "
+                "relative L1 error "
+            )
             text += f"of {off[best]:.1%}"
             beats = free is None or off[best] < free
             text += f"; equal shares, or shares by size, have {free:.1%}" if free is not None else ""
-            said.append(Text(f"{text}. One seed: --seeds 3 gives intervals.", "good" if beats else "bad"))
+            said.append(
+                Text(f"{text}. This is one seed; --seeds 3 gives confidence intervals.", "good" if beats else "bad")
+            )
         most, least = (names[int(find(truth))] for find in (np.argmax, np.argmin))
-        said.append(Text(f"By retraining, the data of {most} are worth most, those of {least} least."))
-    head = ["institution", "samples", *(["by retraining"] if truth is not None else []), *methods]
+        said.append(Text(f"According to retraining, the data of {most} are worth most, and the data of {least} least."))
+    head = ["owner", "samples", *(["by retraining"] if truth is not None else []), *methods]
     rows = [
         [
             Cell(name, k), Cell(f"{record['sizes'][k]:,}", record["sizes"][k]),
@@ -77,7 +82,7 @@ def report_of_valuations(folder: Path) -> Report:
     for name, figures in methods.items():
         cells = [_mean(figures.get(key), spec) for key, spec in (("relative_l1", ".1%"), ("cosine", ".3f"))]
         rows.append([name, *cells, _mean(figures.get("kendall_tau"), ".2f")])
-    said = [Text(f"Values of institutions' data by {len(methods) or 'several'} methods, over {len(seeds)} seeds.")]
+    said = [Text(f"Values of owners' data by {len(methods) or 'several'} methods, over {len(seeds)} seeds.")]
     off = {name: one["relative_l1"] for name, one in methods.items() if one.get("relative_l1")}
     if off:
         best = min(off, key=lambda name: off[name][0])

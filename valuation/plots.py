@@ -20,7 +20,7 @@ from decentralized.visualization.drawing.style import BLACK, BLUE, CATEGORIES, G
 
 FREE = {"equal": "--", "size": ":"}  # methods that need no model
 PICTURES = {  # by the name of the file: the section of the report, and what it shows
-    "values": ("Values", "Value of each institution's data by each method and by retraining"),
+    "values": ("Values", "Value of each owner's data by each method and by retraining"),
     "costs": ("Methods", "Error and duration of each method"),
     "errors": ("Methods", "Error of each method, by seed"),
     "samples": ("Samples", "Samples of the highest and lowest value"),
@@ -62,8 +62,8 @@ def draw_values(record: dict[str, Any]) -> Figure:
     sizes = record.get("sizes") or [None] * N
     ticks = [name if size is None else f"{name}\n{size:,}" for name, size in zip(names, sizes, strict=True)]
     axes.set_xticks(range(N), ticks)
-    axes.set(xlabel="institution (below: training samples)", ylabel=f"value ({spell_metric(record['metric'])})")
-    axes.set_title("What each institution's data are worth")
+    axes.set(xlabel="owner (below: training samples)", ylabel=f"value ({spell_metric(record['metric'])})")
+    axes.set_title("What each owner's data are worth")
     axes.legend(loc="upper left", bbox_to_anchor=(1.01, 1), frameon=False)
     return figure
 
@@ -86,7 +86,7 @@ def draw_costs(record: dict[str, Any]) -> Figure:
     if record.get("truth_seconds"):
         seconds = record["truth_seconds"]
         axes.plot(seconds, 0, "X", color=GREY, markersize=9, label=f"all coalitions trained: {seconds:.2g} s")
-    axes.set(xscale="log", xlabel="seconds after the model of all is trained", ylabel="relative L1 error")
+    axes.set(xscale="log", xlabel="seconds after the model of all owners is trained", ylabel="relative L1 error")
     axes.set_ylim(bottom=-0.03)
     axes.set_title("Error and cost of each method")
     axes.legend(loc="upper left", bbox_to_anchor=(1.01, 1), frameon=False)
@@ -142,7 +142,7 @@ def draw_against_truth(records: list[dict[str, Any]], summary: dict[str, Any]) -
     panels[0].xaxis.set_major_locator(MaxNLocator(4))  # of all panels: they share it
     figure.supxlabel(f"Shapley value by retraining ({spell_metric(records[0]['metric'])})", fontsize=10)
     figure.supylabel("value by the method", fontsize=10)
-    what = f"{len(records)} seeds (lines) and all institutions (points); dashed: no error; triangles: beyond the scale"
+    what = f"{len(records)} seeds (lines) and all owners (points); dashed: no error; triangles: beyond the scale"
     figure.suptitle(what, x=0.01, ha="left", fontsize=11)
     return figure
 

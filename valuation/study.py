@@ -102,9 +102,8 @@ def value_data(config: ValuationConfig, folder: Path) -> dict[str, Any]:
 
     print(table(record))
     print(
-        f"{record['metric']} of the model of all institutions {record['utility']:.3f} ({record['rounds']} round"
-        f"{'s' * (record['rounds'] != 1)}), "
-        f"without data {empty:.3f}; results in {folder}"
+        f"{record['metric']} of the model of all owners {record['utility']:.3f} ({record['rounds']} "
+        f"round{'s' * (record['rounds'] != 1)}), without data {empty:.3f}; results in {folder}"
     )
     if "privacy" in record:
         print(describe_privacy(record["privacy"]))
@@ -128,7 +127,7 @@ def build_job(config: ValuationConfig, has_truth: bool = True) -> Job:
 def train_together(config: ValuationConfig, job: Job, tests: list[Tensor], empty: float) -> Study:
     """Train the model of all institutions, and measure its utility. ``empty``: the utility without a model."""
     updates, everybody = Updates(), tuple(range(len(job.shards)))
-    with bar(int(config.epochs), "training with all institutions", "round", config.quiet) as ticks:
+    with bar(int(config.epochs), "training with all owners", "round", config.quiet) as ticks:
         grand = train_coalitions(job, [everybody], ticks.update, updates.watch)
     utility = float(utilities(job, grand.rows_CD, tests).mean())
     return Study(

@@ -222,7 +222,7 @@ def robust_mix(
 
     Raises UsageError for an unknown rule.
     """
-    function = load(AGGREGATIONS, rule, "rule (--aggregation)")
+    function = load(AGGREGATIONS, rule, "aggregation rule (--aggregation)")
     sent = sent or {}
     if rule == "mean" and not sent:
         mix_rows(engine, matrix, source_AD, target_nD, receivers, position_N)

@@ -121,7 +121,7 @@ def say_doubt(name: str, cell: str, mark: str) -> str:
     meant, other = ("a fraction", "thousands") if mark in cell else ("thousands", "a fraction")
     other_mark = WRITTEN["," if mark == "." else "."]
     fact = f"{shortened(cell)} in {name} is read as {meant}"
-    advice = f"if it is {other}, add --decimal_mark {other_mark}, or say it for this column with --columns"
+    advice = f"if it is {other}, add --decimal_mark {other_mark}, or set it for this column with --columns"
     return Note(f"{fact}: {advice}", fact=fact)
 
 

@@ -299,7 +299,9 @@ def _take_scores(found: Found, tables: list[Table], kind: str | None) -> None:
                      if isinstance(one, Text)]  # fmt: skip
     found.target = name, column.unit
     if kind is None:
-        found.notes.append(f"{name} has numbers, so a value is predicted; --label_kind classes makes each a class")
+        found.notes.append(
+            f"{name} has numbers, so this is a regression; --label_kind classes makes each number a class"
+        )
     found.notes += [*notes, *map(get_fact, doubts)]  # texts have no flags for the mark
     _leave_out_unlabelled(found)
 

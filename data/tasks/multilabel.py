@@ -54,7 +54,7 @@ class Multilabel(Task):
     @property
     def what(self) -> str:
         """The number of findings."""
-        return f"with {self.num_outputs} labels each"
+        return f"with {self.num_outputs} labels each (multi-label)"
 
     def predicted(self, outputs: Tensor) -> Tensor:
         """Probabilities."""

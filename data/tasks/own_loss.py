@@ -158,7 +158,7 @@ def _refuse_unusable_loss(name: str, loss: Any) -> None:
                 "let the network end with its last linear layer."
             )
     if type(loss) is nn.PoissonNLLLoss or function is F.poisson_nll_loss:
-        raise UsageError(f"the loss {name} needs counts, but losses get standardized values: pass another one.")
+        raise UsageError(f"the loss {name} needs counts, but losses get standardized targets: pass another one.")
     if isinstance(loss, nn.Module) and any(parameter.requires_grad for parameter in loss.parameters()):
         raise UsageError(f"the loss {name} has parameters, which are not trained: call its requires_grad_(False).")
 

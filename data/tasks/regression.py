@@ -67,10 +67,10 @@ class Regression(Task):
     def misfit(self, targets_m: Tensor) -> str | None:
         """Whether they are values, one known a sample at least."""
         if targets_m.dtype != torch.float32 or targets_m.shape[1:] != (2, self.num_outputs):
-            return f"values must be float32, 2 x {self.num_outputs} per sample"
+            return f"regression targets must be float32, 2 x {self.num_outputs} per sample"
         if targets_m.isinf().any():
-            return "some values are infinite"
-        return None if bool(targets_m[:, 0].isfinite().any(1).all()) else "some samples have no known value"
+            return "some regression targets are infinite"
+        return None if bool(targets_m[:, 0].isfinite().any(1).all()) else "some samples have no known target"
 
     def losses(self, outputs_nBC: Tensor, targets_nB: Tensor) -> Tensor:
         """Mean squared error over the known values [n, B], standardized; 0 where none is known."""
@@ -95,7 +95,7 @@ class Regression(Task):
         """The number of values, and of what."""
         unit = f" in {self.unit}" if self.unit else ""
         of = f" of {self.target}" if self.target else ""
-        return f"with {self.num_outputs} value{'s' if self.num_outputs > 1 else ''}{of} each{unit}"
+        return f"with {self.num_outputs} regression target{'s' if self.num_outputs > 1 else ''}{of} each{unit}"
 
     @staticmethod
     def _ends(targets_m2C: Tensor) -> np.ndarray:

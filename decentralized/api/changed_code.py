@@ -181,7 +181,7 @@ def compare_run(config: Config, stage: Path, record: dict[str, Any], measured: d
     if not is_own_code(config, "model") or not RunFolder(stage).is_finished:
         return None
     if _has_other_predictions(build_job(is_nudged=False), stage):
-        return "a difference in the answers of the stored model"
+        return "a difference in the predictions of the stored model"
     return None
 
 

@@ -109,6 +109,6 @@ def reopen_protocol(name: str, protocol: Any) -> None:
             return
     given = name_protocol(protocol)
     if short(given) != short(name) and PROTOCOLS.get(name) is not protocol:
-        raise UsageError(f"the run was trained with the protocol {name}, not {given}: pass that one.")
+        raise UsageError(f"the run was trained with the algorithm {name}, not {given}: pass that one.")
     if is_own(given):
         allow(given)

@@ -78,8 +78,8 @@ def check_answers(stage: Path, trained: TrainedModel | None = None) -> None:
     first = find_first_stage(stage)
     if has_other_answers(first, trained if first == stage else None):
         raise UsageError(
-            f"the network of {stage} has changed since the run was trained (its weights give other answers): restore "
-            "its code and settings and open the run with dl.open(folder, model=...), or train again."
+            f"the network of {stage} has changed since the run was trained (its weights give other predictions): "
+            "restore its code and settings and open the run with dl.open(folder, model=...), or train again."
         )
 
 

@@ -53,7 +53,7 @@ def match_owners(graph: Any, config: Config) -> Any:
         return graph
     if missing := [name for name in owners.names if name not in nodes]:
         if any(isinstance(nodes.get(name), str) for name in owners.names):
-            raise UsageError(f"the graph names owners, but not {listed(missing, 5)}: call its nodes as the owners.")
+            raise UsageError(f"the graph names owners, but not {listed(missing, 5)}: name its nodes after the owners.")
         return graph
     order = [nodes[name] for name in owners.names]
     if isinstance(graph, pd.DataFrame):  # rows without these names are in the order of the columns

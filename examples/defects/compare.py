@@ -50,7 +50,7 @@ def main() -> int:
     """Train, measure, draw. Returns the exit code: 0, or 2 where something is missing."""
     parser = argparse.ArgumentParser(description=__doc__.partition("\n\n")[0])
     parser.add_argument("--seeds", type=int, default=3, help="seeds 0, 1, ... (default: 3)")
-    parser.add_argument("--results", type=Path, default=Path("results/defects"), help="where runs and figures go")
+    parser.add_argument("--results", type=Path, default=Path("results/defects"), help="folder for runs and plots")
     asked = parser.parse_args()
     accuracy: dict[str, list[float]] = {way: [] for way in WAYS}
     try:

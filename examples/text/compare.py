@@ -49,7 +49,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("books", type=Path, help="what books.py left")
     parser.add_argument("--seeds", type=int, default=3, help="seeds 0, 1, ...")
-    parser.add_argument("--results", type=Path, default=Path("results/text"), help="where runs and figures go")
+    parser.add_argument("--results", type=Path, default=Path("results/text"), help="folder for runs and plots")
     parser.add_argument("--ways", nargs="+", choices=WAYS, default=list(WAYS), help="some of the ways alone")
     asked, further = parser.parse_known_args()
     figures: dict[str, list[dict[str, float]]] = {way: [] for way in asked.ways}

@@ -19,8 +19,8 @@ def report_of_walks(folder: Path) -> Report:
     words, policies = spell_metric(record["metric"]), record["policies"]
     said = [
         Text(
-            f"{len(policies)} policies for the next node, {len(record['seeds'])} test episodes each, until {words} on "
-            f"validation samples is {record['goal']:g} or after {record['max_hops']} hops."
+            f"{len(policies)} policies for the next worker, {len(record['seeds'])} test episodes each, until {words} "
+            f"on validation samples is {record['goal']:g} or after {record['max_hops']} hops."
         )
     ]
     less = record.get("reduction") or {}

@@ -18,7 +18,7 @@ from decentralized.visualization.drawing.style import BLUE, GREY, RED, save, sty
 WINDOW = 10  # walks that a mean of the learning curve is over
 PICTURES = {  # by the name of the file: the section of the report, and what it shows
     "policies": ("Policies", "Hops that each policy needs"),
-    "walk": ("One episode", "The path of the model from node to node in one episode"),
+    "walk": ("One episode", "The path of the model from worker to worker in one episode"),
     "learning": ("Learning", "Learning curve of the agent, by episode"),
 }
 
@@ -79,7 +79,7 @@ def draw_policies(record: dict[str, Any]) -> Figure:
     axes.set_yticks(range(len(order)), labels)
     count = len(next(iter(policies.values()))["hops"])
     goal = f"{spell_metric(record['metric'])} {record['goal']:g} on validation samples"
-    title = f"{count} test episodes each, until {goal}; x: not reached; *: looks ahead, or has all data at one node"
+    title = f"{count} test episodes each, until {goal}; x: not reached; *: looks ahead, or has all data at one worker"
     figure.suptitle(title, x=0.01, ha="left")
     return figure
 
@@ -106,13 +106,13 @@ def draw_walk(record: dict[str, Any]) -> Figure:
         graph.text(x_N[k], y_N[k], str(k), ha="center", va="center", color=colour, zorder=4)
     graph.set(xlim=(-1.35, 1.35), ylim=(-1.35, 1.35), aspect="equal")
     graph.axis("off")
-    graph.set_title(f"An episode of {name.replace('_', ' ')}\n(larger nodes trained more often)")
+    graph.set_title(f"An episode of {name.replace('_', ' ')}\n(larger workers trained more often)")
     curve.plot(range(len(figures)), figures, "o-", color=BLUE, markersize=3)
     curve.axhline(record["goal"], color=RED, linestyle="--", linewidth=1)
     for hop, node in enumerate(nodes, 1):
         place = {"xytext": (0, 5), "textcoords": "offset points", "ha": "center"}
         curve.annotate(str(node), (hop, figures[hop]), fontsize=7, color=GREY, **place)
     curve.xaxis.get_major_locator().set_params(integer=True)
-    curve.set(xlabel="hop (numbers: the node that trained)", ylabel=spell_metric(record["metric"]))
+    curve.set(xlabel="hop (numbers: the worker that trained)", ylabel=spell_metric(record["metric"]))
     curve.set_title("Validation metric of the model (dashed: goal)")
     return figure

@@ -6,7 +6,7 @@ import pytest
 
 OF_TINY_RUNS = (
     r"ignore:only \d+ validation samples",
-    "ignore:the model always gives the same answer",
+    "ignore:the model always gives the same prediction",
     "ignore:scores of .* may be unreliable",
 )
 

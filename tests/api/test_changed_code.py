@@ -129,7 +129,7 @@ CHANGES = [
     ({"late": 0.5}, {"scheduler": "own"}, "the learning rates"),
     ({"own": 0.6}, {"graph": "own"}, "the graph"),
     ({"shift": 1}, {"data": "own"}, "the data"),
-    ({"limit": 2.5}, {"epochs": 6}, "the answers of the stored model"),
+    ({"limit": 2.5}, {"epochs": 6}, "the predictions of the stored model"),
     ({"dropout": 0.2}, {}, "the weights after round 1"),
     ({"slope": 0.2}, {"init": "per_worker"}, "the outputs at the start"),
     ({"slope": 0.2}, {"trainable": "head"}, "the initial weights"),
@@ -290,7 +290,7 @@ def test_an_older_run_object_does_not_apply_changed_code(tmp_path):
         with pytest.raises(UsageError, match="restore (its|the) code"):
             use()
     now.slope, now.limit = USUAL["slope"], 0.1  # which the open network reads
-    with pytest.raises(UsageError, match="other answers"):
+    with pytest.raises(UsageError, match="other predictions"):
         run.predict(X)
     now.limit, now.share = USUAL["limit"], 0.9
     with pytest.raises(UsageError, match="plans of the algorithm"):

@@ -272,7 +272,7 @@ def test_a_class_trains_with_its_options_and_is_named_again_to_score():
     del registry.PROTOCOLS[half.config["protocol"]]
     with pytest.raises(UsageError, match=r"dl.open\(folder, protocol=...\)"):
         dl.open(half.folder).scores()
-    with pytest.raises(UsageError, match="trained with the protocol Halfway"):
+    with pytest.raises(UsageError, match="trained with the algorithm Halfway"):
         dl.open(half.folder, protocol=Late)
     assert dl.open(half.folder, protocol=Halfway).scores().notna().sum() == 120
 

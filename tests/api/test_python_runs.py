@@ -145,7 +145,7 @@ def test_another_network_of_the_same_layers_is_refused(tmp_path, monkeypatch):
     with pytest.raises(UsageError, match="has changed since the run was trained"):
         dl.open(run.folder, model=build(nn.ReLU()))
     monkeypatch.setattr("platform.python_version", lambda: "3.99.0")  # which may describe the same code differently
-    with pytest.warns(UserWarning, match="cannot be compared"), pytest.raises(UsageError, match="other answers"):
+    with pytest.warns(UserWarning, match="cannot be compared"), pytest.raises(UsageError, match="other predictions"):
         dl.open(run.folder, model=build(nn.ReLU()))
 
 

@@ -82,7 +82,7 @@ def test_similar_images_are_no_copies():
 def test_notes_name_near_copies_and_crowds():
     photos = make_photos(40)
     [note] = say_copies(make_arrays(photos[:30], torch.cat([add_noise(photos[:3]), photos[30:]])))
-    assert note.startswith("3 of 13 test images have a near copy in the training set")
+    assert note.startswith("3 of 13 test images have a near duplicate in the training set")
     frames = add_noise(photos[:2].repeat(100, 1, 1, 1))  # two videos of a still scene
     [note] = say_copies(make_arrays(frames[:160], frames[160:]))
     assert note.startswith("40 of 40 test images are nearly equal to many other images")
@@ -117,7 +117,7 @@ def test_a_run_keeps_copies_on_one_side_and_lists_them(tmp_path, capsys):
     save(photos[59], root / "=cat" / "misfiled.png")
     assert main.main(arguments(tmp_path, "--dataset_path", root, "--partition", "iid", "--plots")) == 0
     said = capsys.readouterr().err
-    assert "181 of 181 images are copies of each other; copies.csv lists them" in said and "too good" not in said
+    assert "181 of 181 images are duplicates of each other; copies.csv lists them" in said and "too good" not in said
 
     rows = read_copies(tmp_path / "run")
     assert len(rows) == 181 and len({(row["group"], row["part"]) for row in rows}) == 60
@@ -127,7 +127,7 @@ def test_a_run_keeps_copies_on_one_side_and_lists_them(tmp_path, capsys):
         ("<b>dog/59_again.jpg", "<b>dog", "near"), ("<b>dog/59_noise.png", "<b>dog", "near"),
     }  # fmt: skip
     page = (tmp_path / "run" / "report.html").read_text(encoding="utf-8")
-    section = page.split('<h2 id="copies">')[1].split("</section>")[0]
+    section = page.split('<h2 id="duplicates">')[1].split("</section>")[0]
     assert "in 60 groups. The labels differ within 1 group." in section and "data:image/png" in section
     assert "<td>=cat/misfiled.png</td>" in section and "&lt;b&gt;dog/59.png" in section and "<b>" not in section
 
@@ -143,7 +143,7 @@ def test_copies_that_corrections_leave_out_are_not_listed(tmp_path, capsys):
     (tmp_path / "corrections.csv").write_text(f"source,label,suggested,leave_out\n{rows}")
     flags = "--dataset_path", root, "--partition", "iid", "--corrections", tmp_path / "corrections.csv"
     assert main.main(arguments(tmp_path, *flags)) == 0
-    assert re.search(r"^2 of \d+ images are copies of each other", capsys.readouterr().err, re.MULTILINE)
+    assert re.search(r"^2 of \d+ images are duplicates of each other", capsys.readouterr().err, re.MULTILINE)
     assert {row["source"] for row in read_copies(tmp_path / "run")} == {"a/0.png", "a/0_again.png"}
 
 
@@ -186,8 +186,8 @@ def test_arrays_keep_their_split_and_the_run_says_what_is_on_both_sides(tmp_path
     data = torch.cat([photos, add_noise(photos)]), np.tile([0, 1], 50)
     dl.train(data, "mlp", results_dir=tmp_path, workers=2, partition="iid", epochs=1, quiet=True, plots=False)
     said = capsys.readouterr().err
-    assert "of 20 test images have a near copy in the training set" in said
-    assert "of 8 validation images have a copy in the training set" in said
+    assert "of 20 test images have a near duplicate in the training set" in said
+    assert "of 8 validation images have a duplicate in the training set" in said
 
 
 @pytest.mark.slow

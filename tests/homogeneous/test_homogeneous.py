@@ -163,7 +163,7 @@ def test_the_policies_alone_need_no_further_package(tmp_path, monkeypatch, capsy
 
 
 @pytest.mark.parametrize("flags,words", [
-    (["--policies", "tuor"], "tour"), (["--num_workers", "1"], "two nodes"), (["--distances", "nowhere"], "nowhere"),
+    (["--policies", "tuor"], "tour"), (["--num_workers", "1"], "two workers"), (["--distances", "nowhere"], "nowhere"),
     (["--protocol", "gossip"], "chained"), (["--goal", "2"], "this value is impossible"),
 ])  # fmt: skip
 def test_bad_values_are_refused(tmp_path, capsys, flags, words):
@@ -212,7 +212,7 @@ def test_an_agent_of_another_world_is_refused(tmp_path, small):
     Agent(Values(5, walking.features), small.rules).save(path)
     assert POLICIES["random"](walking, [0]) and load_agent(path)(walking, [0])[0] in range(5)
     Agent(Values(6, walking.features + 6), small.rules).save(path)
-    with pytest.raises(UsageError, match="6 nodes"):
+    with pytest.raises(UsageError, match="6 workers"):
         load_agent(path)(walking, [0])
     for data in (b"", b"garbage", path.read_bytes()[:-9]):
         path.write_bytes(data)
@@ -275,7 +275,7 @@ def test_the_agent_of_a_run_must_fit(tmp_path, agent_file, capsys):
     flags = ("--protocol", "chained", "--chain_order", "policy")
     assert "--policy FILE" in refused(capsys, main_py.main(command.arguments(tmp_path, *flags)))
     argv = command.arguments(tmp_path, *flags, "--policy", agent_file, "--num_workers", "4", name="four")
-    assert "5 nodes" in refused(capsys, main_py.main(argv))
+    assert "5 workers" in refused(capsys, main_py.main(argv))
 
 
 def test_one_walk_is_enough_and_other_data_are_refused(tmp_path, capsys):

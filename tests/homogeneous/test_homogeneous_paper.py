@@ -144,7 +144,7 @@ def test_the_agent_of_the_paper_learns_again_what_it_learned(tmp_path, capsys, m
     read = load_agent(folder / "agent.safetensors")
     assert isinstance(read, PaperAgent) and read.exploration == pytest.approx(math.exp(-0.02 * 27))
     walking = paper_world(num_workers=4).walks(1)
-    with pytest.raises(UsageError, match="does not match 4 nodes"):
+    with pytest.raises(UsageError, match="does not match 4 workers"):
         read(walking, [0])
 
 

@@ -195,7 +195,7 @@ def test_pretrained_densenet_knows_the_old_names_in_torchvisions_file(hub, shape
 
 
 @pytest.mark.fast_cases(1)
-@pytest.mark.filterwarnings("ignore:the model always gives the same answer")
+@pytest.mark.filterwarnings("ignore:the model always gives the same prediction")
 @pytest.mark.parametrize(
     ("name", "shape", "rules", "theirs"),
     [

@@ -145,7 +145,7 @@ ON_SERIES = ["OWN:Steps", "OWN:Recurrent"]
 LARGE = ["resnet18", "vgg11", "torchvision:mobilenet_v3_small", "torchvision:efficientnet_b0", "densenet121"]
 
 
-@pytest.mark.filterwarnings("ignore:the model always gives the same answer")
+@pytest.mark.filterwarnings("ignore:the model always gives the same prediction")
 @pytest.mark.filterwarnings("ignore:only .* validation samples")
 @pytest.mark.fast_cases(1)
 @pytest.mark.filterwarnings("ignore:scores of 'if' may be unreliable")

@@ -22,7 +22,7 @@ from tests.peers.teams import Killed, SmallTeam, make_patients
 
 pytestmark = [
     pytest.mark.usefixtures("bare_results"),
-    pytest.mark.filterwarnings("ignore:the model always gives the same answer"),  # after so few rounds
+    pytest.mark.filterwarnings("ignore:the model always gives the same prediction"),  # after so few rounds
 ]
 FLAGS = "--model mlp_smooth --epochs 3 --batch_size 16 --ignore_columns pulse"  # 9 rounds of three owners
 EVERY_OTHER = {"checkpoint_every": 2}

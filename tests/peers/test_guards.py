@@ -15,7 +15,7 @@ from tests.peers.teams import SmallTeam, make_patients
 
 pytestmark = [
     pytest.mark.usefixtures("bare_results"),
-    pytest.mark.filterwarnings("ignore:the model always gives the same answer"),  # after so few rounds
+    pytest.mark.filterwarnings("ignore:the model always gives the same prediction"),  # after so few rounds
 ]
 FLAGS = "--model mlp --epochs 1"
 

@@ -12,7 +12,7 @@ from tests.command import load
 from tests.peers.memory_links import make_memory_links
 from tests.peers.teams import SmallTeam, make_patients
 
-pytestmark = pytest.mark.filterwarnings("ignore:the model always gives the same answer")
+pytestmark = pytest.mark.filterwarnings("ignore:the model always gives the same prediction")
 DROPPED = "your previous run had corrections, and this one has none"
 
 

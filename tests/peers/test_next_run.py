@@ -14,7 +14,7 @@ from tests.command import load
 from tests.peers.memory_links import make_memory_links
 from tests.peers.teams import SmallTeam, make_patients, write_images
 
-pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("ignore:the model always gives the same answer")]
+pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("ignore:the model always gives the same prediction")]
 
 
 def begin_next_run(team):

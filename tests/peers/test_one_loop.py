@@ -9,7 +9,7 @@ from decentralized.training.storage import checkpoint
 from decentralized.utils.stored.run_files import read_metrics, read_summary
 from tests.peers.teams import SmallTeam, make_patients
 
-pytestmark = pytest.mark.filterwarnings("ignore:the model always gives the same answer")  # after so few rounds
+pytestmark = pytest.mark.filterwarnings("ignore:the model always gives the same prediction")  # after so few rounds
 SGD = "--model mlp --epochs 2 --batch_size 16"
 
 

@@ -9,7 +9,7 @@ from decentralized.utils.errors import UsageError
 from decentralized.visualization.report import write_report
 from tests.peers.teams import SmallTeam, make_patients
 
-pytestmark = pytest.mark.filterwarnings("ignore:the model always gives the same answer")
+pytestmark = pytest.mark.filterwarnings("ignore:the model always gives the same prediction")
 DIAGNOSES = np.array("angina asthma burn colitis eczema fracture gout hernia otitis sepsis stroke ulcer".split())
 
 

@@ -20,7 +20,7 @@ from tests.peers.teams import Killed, SmallTeam, make_patients, write_images
 
 pytestmark = [
     pytest.mark.usefixtures("bare_results"),
-    pytest.mark.filterwarnings("ignore:the model always gives the same answer"),  # after so few rounds
+    pytest.mark.filterwarnings("ignore:the model always gives the same prediction"),  # after so few rounds
 ]
 SGD = "--model mlp --epochs 1 --batch_size 16"
 NETWORK = """

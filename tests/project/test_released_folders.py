@@ -65,7 +65,7 @@ def test_a_finished_run_is_returned_and_not_written(copy_stage, name):
 
 
 @pytest.mark.fast_cases(2)
-@pytest.mark.filterwarnings("ignore:the model always gives the same answer")
+@pytest.mark.filterwarnings("ignore:the model always gives the same prediction")
 @pytest.mark.filterwarnings("ignore:.* was written by an older version")
 @pytest.mark.parametrize("name", FINISHED)
 def test_an_interrupted_run_ends_as_it_would_have(copy_stage, name):

@@ -241,7 +241,7 @@ def test_what_is_refused():
     refused(knn_shapley, "0, 1 or 255", train_nF, labels_n[:, None] + 1, test_mF, findings_mL)
     findings_nL, unknown_mL = torch.zeros(5, 2, dtype=torch.uint8), findings_mL.clone()
     unknown_mL[:, 1] = UNKNOWN
-    refused(knn_shapley, "finding 1 has no usable test samples", train_nF, findings_nL, test_mF, unknown_mL)
+    refused(knn_shapley, "label 1 has no usable test samples", train_nF, findings_nL, test_mF, unknown_mL)
     counted_m = torch.ones(2, dtype=torch.bool)
     refused(knn_shapley, "must be a bool tensor of shape", train_nF, labels_n, test_mF, labels_m, counted=counted_m)
     values_n, values_m = normal(5), normal(3)
@@ -255,8 +255,8 @@ def test_what_is_refused():
 def test_sums_of_institutions():
     values_n, owner_n = torch.tensor([1.0, 2.0, 4.0, 8.0]), torch.tensor([2, 0, 2, 0])
     assert by_owner(values_n, owner_n, 4).tolist() == [10.0, 0.0, 5.0, 0.0]
-    refused(by_owner, "sample 0 belongs to institution 2", values_n, owner_n, 2)
-    refused(by_owner, "sample 3 belongs to institution -1", values_n, torch.tensor([0, 0, 0, -1]), 2)
+    refused(by_owner, "sample 0 belongs to owner 2", values_n, owner_n, 2)
+    refused(by_owner, "sample 3 belongs to owner -1", values_n, torch.tensor([0, 0, 0, -1]), 2)
     refused(by_owner, "one owner each", values_n, owner_n[:3], 3)
 
 
@@ -280,7 +280,7 @@ def test_balanced_test_sets():
     assert torch.equal(balanced_tests(targets_mL, 900), targets_mL != UNKNOWN)
     for one_side, name in ((0, "with"), (1, "without")):
         targets_mL[:, 1] = one_side
-        refused(balanced_tests, f"known to be {name} finding 1", targets_mL)
+        refused(balanced_tests, f"known to be {name} label 1", targets_mL)
     refused(balanced_tests, "at least one", targets_mL, 0)
 
 

@@ -141,7 +141,7 @@ def test_figures_of_comparison():
 
 def test_undefined_metrics_are_refused():
     study = study_of()
-    with pytest.raises(UsageError, match="test set of institution 1 is undefined"):
+    with pytest.raises(UsageError, match="test set of owner 1 is undefined"):
         utilities(study.job, study.grand.rows_CD, [study.tests[0], torch.empty(0, dtype=torch.int64)])
 
 
@@ -240,7 +240,7 @@ def test_of_errors_less_is_worth_more(tmp_path):
 
 
 @pytest.mark.parametrize("flags,words", [
-    (["--valuations", "ddvall"], "ddvall"), (["--num_workers", "1"], "two institutions"),
+    (["--valuations", "ddvall"], "ddvall"), (["--num_workers", "1"], "two owners"),
     (["--protocol", "gossip"], "fedavg"),
     (["--no-truth", "--valuations", "leave_one_out"], "--no-truth"), (["--knn", "0"], "--knn"),
     (["--worker_flips", "0.1"], "--worker_flips"), (["--cluster", "here"], "local:K"),

@@ -31,7 +31,7 @@ def make_plain_network(outputs, shape):
     return nn.Sequential(nn.Flatten(), frozen, nn.ReLU(), nn.Linear(24, outputs))
 
 
-@pytest.mark.filterwarnings("ignore:the model always gives the same answer")
+@pytest.mark.filterwarnings("ignore:the model always gives the same prediction")
 def test_rows_hold_what_is_trained_and_the_file_is_whole(tmp_path):
     run = dl.train("digits", model=make_network, results_dir=tmp_path, **SETTINGS)
     rows_ND = checkpoint.read_round(run.stage / checkpoint.FOLDER, run.summary["rounds"]).tensors["rows"]

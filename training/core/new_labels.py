@@ -37,7 +37,7 @@ def read_new_labels(path: str, dataset: Dataset) -> tuple[Tensor, Tensor]:
     """Return the ids [k] and the labels [k, ...] of a file. Raise :class:`UsageError` if a line does not fit."""
     task = dataset.task
     if task.kind not in KINDS:
-        raise UsageError("--new_labels needs classes, findings or values: remove the flag.")
+        raise UsageError("--new_labels needs classes, multi-label or regression targets: remove the flag.")
     old_labels_n = view_labels(dataset.targets_n, task.kind)
     highest_label = task.num_outputs - 1 if task.one_class else 255
     labels_by_id = {}

@@ -207,7 +207,9 @@ def keep_units(dataset: Dataset, start: Meaning) -> Dataset:
         scales = torch.tensor([[old.mean_C[place]], [old.std_C[place]], [mean_K[k]], [std_K[k]]])
         then, now = old.target or old.names[place], new.target or new.names[k]
         if are_far(*scales) or have_other_units(*scales[1::2]):
-            warn_unmatched(f"the values of {now} are far from those of {then} that it has learned, and are scaled anew")
+            warn_unmatched(
+                f"the targets of {now} are far from the targets of {then} that it has learned, and are scaled anew"
+            )
             continue
         if plain_name(then) != plain_name(now) and "value" not in (then, now):  # as values without a name are called
             warn_unmatched(f"it has learned {then}, whose scaling is kept for {now}")

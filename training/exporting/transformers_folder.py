@@ -109,7 +109,9 @@ def make_network(trained: TrainedModel) -> Any:
     if task["kind"] == "regression":
         _, head = find_head(wrapper)
         if head.bias is None:
-            raise UsageError("its last layer has no bias, which values in their unit need: export to a .onnx file")
+            raise UsageError(
+                "its last layer has no bias, which regression targets in their own unit need: export to a .onnx file"
+            )
         mean_C = torch.tensor(task["mean_C"])
         std_C = torch.tensor(task["std_C"])
         head.weight.mul_(std_C[:, None])

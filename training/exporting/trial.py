@@ -51,4 +51,4 @@ def check_answers(found: Tensor, expected: Tensor, tolerance: float = TOLERANCE)
     largest = float(expected.nan_to_num(0, 0, 0).abs().max())
     if not torch.allclose(found.to(expected.dtype), expected, rtol=0, atol=tolerance * largest, equal_nan=True):
         difference = float((found - expected).abs().max())
-        raise UsageError(f"the export answers differently, by {difference:.2g} in outputs of up to {largest:.2g}")
+        raise UsageError(f"the export predicts differently, by {difference:.2g} in outputs of up to {largest:.2g}")

@@ -128,7 +128,9 @@ def judge_labels(run: CheckedRun, has_test: bool = True) -> LabelCheck:
 def check_task(task: Task) -> None:
     """Raise :class:`UsageError` where samples have no labels that could be wrong."""
     if task.kind not in KINDS:
-        raise UsageError(f"only classes, findings and values can be checked, but the task here is {task.kind}.")
+        raise UsageError(
+            f"only classes, multi-label and regression targets can be checked, but the task here is {task.kind}."
+        )
     if task.one_class and task.num_outputs < 2:
         raise UsageError("all samples have the same class, so no label can be told from another: add other classes.")
 

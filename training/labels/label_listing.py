@@ -146,7 +146,7 @@ def describe_verdict(check: LabelCheck) -> str:
     else:
         verdict = f"there seem to be no wrong labels among {m:,}"
     if contradicted:
-        verdict += f"; the model contradicts {contradicted:,}, which its own mistakes can explain"
+        verdict += f"; the model contradicts {contradicted:,} of them, but these may be its own mistakes"
     return verdict
 
 
@@ -182,9 +182,11 @@ def describe_check(check: LabelCheck) -> list[str]:
         lines.append(f"{first} probably wrong, and another label is suggested")
     lines += [describe_batch(batch, task) for batch in found.batches[:MOST_BATCHES]]
     if found.is_unsure:
-        lines.append("the model is often unsure, so the estimate is rough: a more accurate model finds more")
+        lines.append(
+            "the model is often unsure, so the estimate is rough: a more accurate model finds more wrong labels"
+        )
     if called and task.kind == "regression" and is_dominated(check):
-        lines.append("these values are so far off that they have spoilt the training, and suggestions are rough: "
+        lines.append("these targets are so far off that they have spoilt the training, so the suggestions are rough: "
                      "correct them in the data, train again, and check again")  # fmt: skip
     elif has_wrong_labels(check) and (task.kind == "regression" or has_rows(job)):
         lines.append("an outcome that the inputs do not explain looks like a wrong label: look at these samples first")

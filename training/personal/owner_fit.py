@@ -210,7 +210,7 @@ def compute_hidden(network: nn.Module, samples: Samples, ids_n: Tensor) -> Tenso
 def check_last_layer(of_layer_BC: Tensor, of_network_BC: Tensor, has_classes: bool) -> None:
     """Raise NoPersonalModel unless the last layer answers as the network does. A log-softmax may follow it."""
     if not of_network_BC.isfinite().all():
-        raise NoPersonalModel("the outputs of the common model are not finite")
+        raise NoPersonalModel("the outputs of the averaged model are not finite")
     if has_classes:
         of_layer_BC, of_network_BC = of_layer_BC.log_softmax(1), of_network_BC.log_softmax(1)
     tolerance = ROUNDING * max(1.0, float(of_network_BC.abs().max()))

@@ -34,7 +34,7 @@ from decentralized.utils.stored.formats import FORMAT, check_format
 from decentralized.utils.stored.tensor_files import PRIVATE, read_tensor_file, write_tensor_file
 
 LONGEST_NAME = 40  # letters of an owner's name in the name of its file
-OWNER_HELP = "use the personal model of this owner, or of the worker with this number (default: the common model)"
+OWNER_HELP = "use the personal model of this owner, or of the worker with this number (default: the averaged model)"
 SIMPLE = "simple."  # begins the names of the simple model's tensors
 
 
@@ -83,7 +83,7 @@ def personalize_model(common: TrainedModel, run: str | Path, owner: str | int) -
     if notes.get("digest") != digest_content(tensors, notes):
         raise UsageError(f"{path} is damaged (its checksum does not match): restore it, or train the run again.")
     if notes["common"] != digest_last_layer(find_head(common.network)[1].weight):
-        raise UsageError(f"{path} belongs to another common model: put it beside the model.safetensors of its run.")
+        raise UsageError(f"{path} belongs to another averaged model: put it beside the model.safetensors of its run.")
     simple_state = {name.removeprefix(SIMPLE): tensor for name, tensor in tensors.items() if name.startswith(SIMPLE)}
     simple = restore_simple_model(simple_state) if simple_state else None
     personal = PersonalModel(Layer(tensors["weight"], tensors["bias"]), simple, notes["simple_share"])

@@ -52,16 +52,18 @@ from decentralized.workers.rounds import begin_round, end_round
 def load_protocol(name: str | Config) -> Protocol:
     """Return the algorithm of a configuration, with its ``--option``; or the one of a name, with its defaults."""
     name, words = (name, ()) if isinstance(name, str) else (name.protocol, name.option)
-    make = load(PROTOCOLS, name, "protocol")
+    make = load(PROTOCOLS, name, "algorithm")
     if not is_of_user(PROTOCOLS, name):
         return make()
     if inspect.isabstract(make):
         missing = " and ".join(sorted(make.__abstractmethods__))
-        raise UsageError(f"the protocol {short(name)} lacks {missing}: write them, or derive it from Gossip or FedAvg.")
-    options = choose_options(list_options(make), parse_options(words), f"the protocol {short(name)}")
+        raise UsageError(
+            f"the algorithm {short(name)} lacks {missing}: write them, or derive it from Gossip or FedAvg."
+        )
+    options = choose_options(list_options(make), parse_options(words), f"the algorithm {short(name)}")
     protocol: Any = make(**options) if callable(make) else None
     if not hasattr(protocol, "run"):
-        raise UsageError(f"the protocol {short(name)} must be a class that derives from Gossip, FedAvg or Protocol.")
+        raise UsageError(f"the algorithm {short(name)} must be a class that derives from Gossip, FedAvg or Protocol.")
     return protocol
 
 

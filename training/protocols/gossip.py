@@ -547,7 +547,7 @@ class DiLoCo(Gossip):
     def check(self, job: Job) -> None:
         """Raise :class:`UsageError` where workers do not start from one model."""
         if job.config.init == "per_worker":
-            raise UsageError("--protocol diloco moves one common model: remove --init per_worker.")
+            raise UsageError("--protocol diloco starts all workers from one shared model: remove --init per_worker.")
 
     def mixing(self, job: Job, r: int) -> sparse.csr_array:
         """Return the matrix that gives everybody the mean."""

@@ -191,9 +191,14 @@ class Ridge(Protocol):
             raise UsageError("--protocol ridge solves the last layer of a frozen network: add --trainable head.")
         task = job.dataset.task
         if not task.one_class and task.kind != "regression":
-            raise UsageError("--protocol ridge needs a class or values per sample: use another --protocol.")
+            raise UsageError(
+                "--protocol ridge needs a class or regression targets for each sample: use another --protocol."
+            )
         if task.kind == "regression" and bool(job.dataset.targets_n[job.train_ids].isnan()[:, 0].any()):
-            raise UsageError("--protocol ridge needs all values of each sample, but some are missing: use another one.")
+            raise UsageError(
+                "--protocol ridge needs all regression targets of each sample, but some are missing: use another "
+                "algorithm."
+            )
         if job.config.patience:
             raise UsageError("--protocol ridge solves the last layer, so there is nothing to stop: remove --patience.")
         from decentralized.training.core.free_memory import check_room  # which imports this package

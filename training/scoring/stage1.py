@@ -522,8 +522,8 @@ def describe_passed_run(own: PruningConfig, plain: PruningConfig, folder: Path) 
     """Return that a command scores a new run of its ``own``, though ``main.py`` has trained one of the same flags."""
     flag = f"--stage1_dir {shlex.quote(str(folder))}" if plain.seeds == 1 else f"--model {plain.model}"
     return (
-        f"passing over the finished run of main.py ({plain.model}): a new run of {own.model} is scored, whose scores "
-        f"are more reliable\nto score the finished run instead, add {flag}"
+        f"not using the finished run of main.py ({plain.model}): a new run of {own.model} is scored, whose scores are "
+        f"more reliable\nto score the finished run instead, add {flag}"
     )
 
 

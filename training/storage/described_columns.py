@@ -14,7 +14,10 @@ from decentralized.utils.stored.folder_reader import RunFolder
 def say_columns(job: Job) -> None:
     """Print the columns, where the data are a table."""
     if job.dataset.description:
-        title = f"columns as they are read (edit the run's {RunFolder.columns_path.name} for --columns):"
+        title = (
+            f"columns as they are read (to change this, edit the run's {RunFolder.columns_path.name} and pass it to "
+            "--columns):"
+        )
         say_once("\n".join([title, *format_rows(job.dataset.description)]))
 
 

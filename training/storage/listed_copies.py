@@ -78,7 +78,7 @@ def say_copy_groups(job: Job) -> None:
     if is_row or not (group_k >= 0).any():
         return
     say_once(
-        f"{int((group_k >= 0).sum()):,} of {len(group_k):,} {name_samples(data)} are copies of each other; "
+        f"{int((group_k >= 0).sum()):,} of {len(group_k):,} {name_samples(data)} are duplicates of each other; "
         f"{RunFolder.copies_path} lists them by group"
     )
     val_groups = copies.group_n[job.val_ids]
@@ -86,7 +86,7 @@ def say_copy_groups(job: Job) -> None:
     if shared and data.val_n is None:  # the reader has spoken of a given validation set
         say_once(
             f"{shared:,} of {len(val_groups):,} validation {name_samples(data)} {'has' if shared == 1 else 'have'} a "
-            "copy in the training set, so validation results may be too good"
+            "duplicate in the training set, so validation results may be too good"
         )
 
 

@@ -69,7 +69,7 @@ Takers = dict[str, list[str]]  # the names of options, by the code that declares
 def list_takers(protocol: str | None = None, networks: Iterable[Any] = (), methods: Iterable[Any] = ()) -> Takers:
     """List the options of those of these that are the user's code. Raise :class:`UsageError` where it may not run."""
     kinds: list[tuple[Any, Any, Iterable[Any], str]] = [
-        (PROTOCOLS, list_options, [protocol], "protocol"),
+        (PROTOCOLS, list_options, [protocol], "algorithm"),
         (NETWORKS, list_network_options, networks, "model"),
         (INFLUENCE, list_method_options, methods, "scoring method"),
     ]

@@ -31,7 +31,7 @@ SERIES = When(lambda c: get_reader_name(c.dataset_name) in ("air", "timeseries")
 OWN_SERIES = When(lambda c: get_reader_name(c.dataset_name) == "timeseries", "it needs --dataset_name timeseries")
 TEXT = When(lambda c: get_reader_name(c.dataset_name) == "text", "it applies to texts")
 TABLE = When(lambda c: is_table_data(c.dataset_name), "it applies to tables")
-DESCRIBED = When(lambda c: c.rules_in_force.has_described_columns, "the run follows older rules (add --rules 8)")
+DESCRIBED = When(lambda c: c.rules_in_force.has_described_columns, "the run follows an older format (add --rules 8)")
 CELLS = When(lambda c: TABLE.counts(c) or OWN_SERIES.counts(c), "it applies to your own tables and time series")
 TABLE_OR_TEXT = When(lambda c: TABLE.counts(c) or TEXT.counts(c), "it applies to tables and texts")
 LABELLED = When(

@@ -56,7 +56,7 @@ class OptimizerFlags:
     def check_together(self: Any) -> None:
         """Raise :class:`UsageError` where these flags contradict each other or other flags."""
         if self.loss and find_built_in(self.protocol) == "ridge":
-            raise UsageError("--protocol ridge solves for the squared error: remove --loss, or use another protocol.")
+            raise UsageError("--protocol ridge solves for the squared error: remove --loss, or use another algorithm.")
 
 
 @flag_group("training")

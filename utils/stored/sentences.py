@@ -50,8 +50,10 @@ def describe_result(result: Result) -> str:
     whose = "averaged model" if result.has_consensus else "mean of the workers' own models"
     others = [f"{spell_metric(name)} {Metric(name).format(other)}" for name, other in result.others.items()]
     seeds = f"mean and standard deviation of {result.seeds} seeds" if result.deviation is not None else ""
-    constant = f"one answer for all samples{' in some seeds' * (result.seeds > 1)}" if result.is_constant else ""
-    differs = "the stored model answers differently" if result.model_difference else ""
+    constant = (
+        (f"the same prediction for all samples{' in some seeds' * (result.seeds > 1)}") if result.is_constant else ""
+    )
+    differs = "the stored model predicts differently" if result.model_difference else ""
     details = "; ".join(filter(None, (whose, ", ".join(others), seeds, constant, differs)))
     return f"test {result.metric.words} {format_value(result.metric, result.value, result.deviation)} ({details})"
 
@@ -68,7 +70,7 @@ def describe_workers(result: Result, alone: float | None = None) -> str:
             who = f"(worker {worst})" if name is None else f"({shorten_name(name)}, on the test samples of all owners)"
             parts.append(f"worst worker {metric.format(values_N[worst])} {who}")
     if alone is not None:
-        parts.append(f"each worker alone {metric.format(alone)} on average on all test samples")
+        parts.append(f"trained alone, the workers reach {metric.format(alone)} on average on all test samples")
     return "; ".join(parts)
 
 
@@ -79,7 +81,10 @@ def advise_on_workers(result: Result) -> str:
         return ""
     if np.nanmax(result.workers_N) - np.nanmin(result.workers_N) < FAR_APART:
         return ""
-    return "workers differ much: --recipe skewed usually brings them together (other ways: docs/manual/algorithms.md)"
+    return (
+        "the workers' results differ widely: --recipe skewed usually brings them together (other ways: "
+        "docs/manual/algorithms.md)"
+    )
 
 
 def describe_constant_answer(summary: Mapping[str, Any], config: Mapping[str, Any]) -> str:
@@ -92,14 +97,14 @@ def describe_constant_answer(summary: Mapping[str, Any], config: Mapping[str, An
     commonest = summary.get("commonest") or {}
     if commonest.get("name") == summary["constant_answer"] and commonest["share"] > COMMON:
         tries = ["--class_weights balanced"] * (not config.get("class_weights")) + tries
-    return f"the model always gives the same answer ({summary['constant_answer']}): try {', or '.join(tries)}"
+    return f"the model always gives the same prediction ({summary['constant_answer']}): try {', or '.join(tries)}"
 
 
 def describe_model_difference(summary: Mapping[str, Any]) -> str:
     """Return that the model file of a run does not give the answers that the run has measured."""
     return (
         f"the stored model is not the one that was tested: {summary['model_difference']}; do not rely on its "
-        "predictions, and check that a network of your own keeps all that it computes with in parameters and buffers"
+        "predictions, and check that a network of your own keeps all its state in parameters and buffers"
     )
 
 
@@ -281,9 +286,9 @@ def _list_caveats(record: Mapping[str, Any]) -> list[str]:
     caveats = []
     before, after, _ = _get_lengths(record)
     if after < before and record["algorithm"] != "noprune":
-        caveat = "stage 2 was shorter, which alone may explain a loss against all samples"
+        caveat = "stage 2 was shorter, and that alone may explain a worse result than with all samples"
         if record.get("over_equal_steps") is None:
-            caveat += "; without --no-control this is measured too"
+            caveat += "; remove --no-control to measure this effect too"
         caveats.append(caveat)
     if doubt := record.get("doubt"):
         caveats.append(f"the scores may be unreliable: {doubt}")
@@ -361,7 +366,7 @@ def explain_selections(selections: Sequence[str | None]) -> list[str]:
     """Return what these selections do, and that the papers use ``top``, unless that is among them."""
     lines = [f"{spell_selection(name)}: {meaning}" for name, meaning in MEANINGS.items() if name in selections]
     if lines and "top" not in selections:
-        lines.append("to remove the lowest scores, as in the papers, add --selection top")
+        lines.append("to remove the samples with the lowest scores, as in the papers, add --selection top")
     return lines
 
 
@@ -375,7 +380,10 @@ def suggest_pruning(record: Mapping[str, Any], share: float) -> list[str]:
         flags = "--train_ratio 0.7" if get_selection(record) == "top" else "--train_ratio 0.2"
         return [f"keeping {format_share(share)} removes little: {flags} shows more of a difference"]
     if share <= SMALL_SHARE and selection in ("cover", "top"):
-        return ["with a third of the samples or less, --selection grow often keeps better ones, for up to 4 trainings"]
+        return [
+            "with a third of the samples or less, --selection grow often keeps better samples, at the cost of up to 4 "
+            "trainings"
+        ]
     return []
 
 
@@ -383,7 +391,10 @@ def describe_growing_cost(record: Mapping[str, Any], share: float) -> str:
     """Return how many trainings ``--selection grow`` takes for a share; empty for other selections."""
     if not record.get("trainings") or share == 1:
         return ""
-    return f"cost: up to {record['trainings']:.2g} trainings for each share: stage 2, and those that grow its samples"
+    return (
+        f"cost: up to {record['trainings']:.2g} trainings for each share: stage 2, and the trainings that choose its "
+        "samples"
+    )
 
 
 def describe_savings(saved: Mapping[str, Sequence[int]]) -> str:
@@ -412,7 +423,7 @@ def describe_comparison(record: Mapping[str, Any], has_advice: bool = True) -> s
     kept = others.get(record["algorithm"], f"{share} kept by {name_pruning(record)}")
     metric = Metric.of(record if "metric" in record else record["stage1"])
     key, values = f"test_{metric.name}", []
-    names = {"stage1": "all samples", "stage2": kept, "control": "as many at random", "equal_steps": EQUAL_STEPS}
+    names = {"stage1": "all samples", "stage2": kept, "control": "as many random samples", "equal_steps": EQUAL_STEPS}
     for stage, name in names.items():
         if spread := record.get(f"{stage}_{key}"):
             values.append(f"{name} {format_value(metric, spread['mean'], spread['std'])}")
@@ -548,10 +559,13 @@ def describe_audit(record: Mapping[str, Any]) -> str:
     if record["diverged"]:
         groups = ", ".join(map(str, record["diverged"]))
         lines.append(
-            f"retraining diverged without group {groups}, which counts as the largest rise: take a smaller --lr"
+            f"retraining diverged without group {groups}, which counts as the largest increase in loss: use a smaller "
+            "--lr"
         )
     (low, high), mean = record["metasmoothness"]["interval"], record["metasmoothness"]["mean"]
-    lines.append(f"metasmoothness {mean:.2f} [{low:.2f}, {high:.2f}]; the rank correlations above count more")
+    lines.append(
+        f"metasmoothness {mean:.2f} [{low:.2f}, {high:.2f}]; the rank correlations above are the better evidence"
+    )
     if record["mislabel"]:
         lines.append(describe_flipped_labels(record["mislabel"]))
     return "\n".join(lines)
@@ -562,8 +576,8 @@ def describe_metasmoothness(record: Mapping[str, Any]) -> str:
     (low, high), mean = record["interval"], record["mean"]
     if not math.isfinite(mean):
         return (
-            "No: scores cannot predict retraining here, since a retraining diverged or nothing changed "
-            "(metasmoothness not defined). Take a smaller --lr (docs/manual/influence.md)"
+            "No: scores cannot predict retraining here, since a retraining diverged or nothing changed (metasmoothness "
+            "not defined). Use a smaller --lr (docs/manual/influence.md)"
         )
     share = f"{100 * record['fraction']:.3g} %"
     measured = f"metasmoothness {mean:.2f} [{low:.2f}, {high:.2f}] for removing {share} of the samples"
@@ -571,7 +585,7 @@ def describe_metasmoothness(record: Mapping[str, Any]) -> str:
         return f"Yes: scores should predict retraining ({measured})"
     eps = "a larger --eps, " if record.get("optimizer") in ("adam", "adamw") else ""
     return (
-        f"No: scores are unlikely to predict retraining ({measured}). Take {eps}a smaller --lr, fewer --epochs, or a "
+        f"No: scores are unlikely to predict retraining ({measured}). Use {eps}a smaller --lr, fewer --epochs, or a "
         "smooth --model such as cnn_smooth_stem or mlp_smooth (docs/manual/influence.md)"
     )
 

@@ -40,8 +40,8 @@ def draw_explanations(record: dict[str, Any], inputs_Q: np.ndarray, inputs_n: np
     figure = Figure(figsize=(width, height))
     figure.set_layout_engine("none")
     left = {"query": 0.1, "harmed": 0.1 + cell + gap, "helped": 0.1 + (EACH + 1) * cell + 2 * gap}
-    for kind, text in (("query", "Prediction"), ("harmed", "Training samples with the lowest scores for it"),
-                       ("helped", "Training samples with the highest scores for it")):  # fmt: skip
+    for kind, text in (("query", "Prediction"), ("harmed", "Training samples with the lowest scores"),
+                       ("helped", "Training samples with the highest scores")):  # fmt: skip
         colour = {"harmed": RED, "helped": BLUE}.get(kind, "black")
         figure.text(left[kind] / width, 1 - 0.12 / height, text, va="top", fontsize=11, color=colour)
     if painted:

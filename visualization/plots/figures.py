@@ -116,7 +116,7 @@ FIGURES: dict[str, Plot] = {
     ),
     "predictions": Plot(
         section="Predictions",
-        alt="Predicted against true values of the test samples",
+        alt="Predicted against true regression targets of the test samples",
         needs=("predictions.npz",),
         draw=draw_run_predicted,
     ),
@@ -143,7 +143,7 @@ FIGURES: dict[str, Plot] = {
         alt="The samples whose labels are most likely wrong, with the suggested labels",
     ),
     "explain": Plot(
-        section="Why the model said this",
+        section="Why the model predicted this",
         alt="Predictions, and the training samples with the lowest and the highest scores for each of them",
     ),
     "scores_*": Plot(

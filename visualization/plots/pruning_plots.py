@@ -303,7 +303,7 @@ def draw_all_comparisons(rows: Sequence[Pruning]) -> Figure:
     final.axvline(rows[0].final.mean, color=BLACK, linewidth=1, linestyle=":")
     final.set_title(f"Test {metric.words} (dotted: stage 1)")
     seeds = max(len(row.final.values_S) for row in rows)
-    intervals = {1: "95 % interval of test samples", 2: TOO_FEW_SEEDS}.get(seeds, "95 % interval over seeds")
+    intervals = {1: "95 % interval over the test samples", 2: TOO_FEW_SEEDS}.get(seeds, "95 % interval over seeds")
     titles = ("Difference from random pruning", "Difference from no pruning")
     for axes, over, title in zip(differences, ("over_random", "over_stage1"), titles, strict=True):
         axes.axvline(0, color=BLACK, linewidth=1)

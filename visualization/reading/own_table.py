@@ -23,7 +23,7 @@ from decentralized.utils.stored.sentences import align_columns, shorten_name
 
 BASELINES = ("alone", "together")
 MODELS = (*BASELINES, "personal")
-BASELINE_WORDS = {"alone": "training alone", "together": "the common model"}
+BASELINE_WORDS = {"alone": "training alone", "together": "the averaged model"}
 NETWORK = "network"
 UNKNOWN: Interval = (math.nan, math.nan, math.nan)
 
@@ -211,9 +211,9 @@ def average_rows(seeds: Sequence[OwnRow]) -> OwnRow:
 def advise_owner(row: OwnRow) -> Advice:
     """Return which model an owner should use. A difference is clear where the interval of the loss excludes 0."""
     if not row.samples:
-        return Advice("there are no own test samples to tell which model is best", "no test samples", "unknown")
+        return Advice("without test samples of its own, the best model is not known", "no test samples", "unknown")
     if not math.isfinite(row.losses["personal"]):
-        return Advice("use the common model; there is no personal one", "use together", "unknown")
+        return Advice("use the averaged model; there is no personal model", "use together", "unknown")
     gains = {model: gain for model, gain in row.loss_gains.items() if math.isfinite(gain[0])}
     winners = [model for model, (_, _, high) in gains.items() if high < 0]
     if winners:
@@ -287,7 +287,7 @@ def describe_own_table(table: OwnTable) -> str:
         cells.append([shorten_name(row.name), f"{row.samples:,}", *results, gain, row.alone_model])
     if (more := len(table.owners) - MOST_PRINTED) > 1:
         cells[1 + MOST_PRINTED : -1] = [[f"({more:,} more in the report)", *[""] * (len(cells[0]) - 1)]]
-    lines = [f"{title_table(table)}; the loss that the personal model saves, with its 95 % interval:"]
+    lines = [f"{title_table(table)}, and how much the personal model lowers the loss (95 % interval):"]
     lines += [f"  {line}" for line in align_columns(cells).split("\n")]
     lines += [*list_advice(table), describe_missing_networks(table)]
     return "\n".join(filter(None, lines))

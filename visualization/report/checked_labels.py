@@ -42,7 +42,7 @@ def list_review_parts(check: LabelCheck, review: LabelReview, next_step: str) ->
     """Return the samples with their choices, and how to use them."""
     shown, called = len(review["samples"]), sum(part["called"] for part in check["parts"])
     sentences = [
-        f"These are the {shown:,} most suspicious samples. Choose what becomes of each, and save the file.",
+        f"These are the {shown:,} most suspicious samples. Keep, change or leave out each one, and save the file.",
         "Your data are not changed.",
     ]
     if review["earlier"] or any(sample["original"] != sample["label"] for sample in review["samples"]):

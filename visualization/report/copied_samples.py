@@ -39,7 +39,7 @@ def list_copy_parts(run: RunFolder, stage: RunFolder) -> list[Any]:
         return []
     parts: list[Any] = [Text(" ".join(describe_groups(groups)))]
     if stage.copies_picture_path.is_file():
-        parts.append(Picture(stage.copies_picture_path, "The first groups of copies, each below its number"))
+        parts.append(Picture(stage.copies_picture_path, "The first groups of duplicates, each below its number"))
     return [*parts, tabulate_groups(groups)]
 
 
@@ -56,8 +56,8 @@ def describe_groups(groups: Groups) -> list[str]:
     parts = [{row["part"] for row in group} for group in used]
     if divided := sum("train" in names and len(names) > 1 for names in parts):
         sentences.append(
-            f"In {count_groups(divided)}, a test or validation sample has a copy in the training set, so results may "
-            "be too good."
+            f"In {count_groups(divided)}, a test or validation sample has a duplicate in the training set, so results "
+            "may be too good."
         )
     return sentences
 
@@ -74,7 +74,7 @@ def tabulate_groups(groups: Groups) -> Table:
     for place, group in enumerate(groups[:SHOWN_GROUPS], start=1):
         for row in group[:SHOWN_SAMPLES]:
             rows.append([number(place, "d"), number(len(group), ",d"), *(unprotect(row[name]) for name in names)])
-    return Table(f"The first groups ({RunFolder.copies_path} has all)", ["group", "size", *names], rows)
+    return Table(f"The first groups ({RunFolder.copies_path} lists all groups)", ["group", "size", *names], rows)
 
 
 def unprotect(cell: str) -> str:

@@ -81,7 +81,7 @@ def explanations(run: Records) -> list[Table]:
         ]
         name = one["query"] + _located(one) + _quoted(one)
         rows.append([name, one["predicted"] + probability, one["truth"] or "", *named])
-    of_scores = "training samples with the lowest scores for it", "with the highest scores"
+    of_scores = "training samples with the lowest scores for this prediction", "with the highest scores"
     head = ["sample", "predicted", "label", *of_scores]
     return [Table("Training samples behind each prediction", head, rows)]
 

@@ -21,10 +21,15 @@ from decentralized.visualization.reading.own_table import (
 from decentralized.visualization.report.html_page import Cell, Headline, Table, Text
 
 EXPLANATION = (
-    "Alone: the better of the network trained alone and, for tables, the owner's simple model, chosen without the test "
-    "samples. Together: the common model. Personal: the common model adapted to the owner. Brackets are paired 95 % "
-    "intervals over the test samples, and the advice follows those of the loss. A dash: not known."
+    "Alone: a model trained on the owner's samples only. This is the network or, for tables, a simple model if that is "
+    "better (chosen without the test samples). Together: the averaged model. Personal: the averaged model adapted to "
+    "the owner. Brackets are paired 95 % intervals over the test samples. The advice follows the intervals of the "
+    "loss. A dash means that the number is not known."
 )
+
+
+def _name_own_samples(table: OwnTable) -> str:
+    return "each owner's own test samples" if table.has_named_owners else "test samples like each worker's own"
 
 
 def list_own_headlines(table: OwnTable) -> list[Headline]:
@@ -32,13 +37,13 @@ def list_own_headlines(table: OwnTable) -> list[Headline]:
     value = table.total.values["personal"]
     if not math.isfinite(value):
         return []
-    note = f"on the own test samples: {describe_total(table)}"
+    note = f"on {_name_own_samples(table)}: {describe_total(table)}"
     return [Headline(f"personal {table.metric.words}", table.metric.format(value), note)]
 
 
 def summarize_own_table(table: OwnTable) -> list[Text]:
     """Return which model each owner should use."""
-    total = f"On the own test samples the {table.metric.words} is {describe_total(table)}."
+    total = f"On {_name_own_samples(table)}, the {table.metric.words} is {describe_total(table)}."
     return [Text(total, details=[f"{line}." for line in list_advice(table)])]
 
 

@@ -24,7 +24,7 @@ def list_last_sections(folder: Path, application: str, run: Path | None = None) 
     config = read_optional(path).get("config") or {}
     flags = [[f"--{name}", setting_text(value)] for name, value in config.items() if value not in (None, [], "")]
     lines = [
-        (f"python -m {application} --config {shlex.quote(str(path))}", "does the same again"),
+        (f"python -m {application} --config {shlex.quote(str(path))}", "repeats this run"),
         (f"python -m visualization.report {shlex.quote(str(folder))}", "writes this page again"),
     ]
     return [

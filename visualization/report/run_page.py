@@ -69,7 +69,7 @@ def summarize(run: Records) -> list[Text]:
     found += [*training.faults(run), *training.on_purpose(run)]
     if privacy := run.result.privacy:
         guarantee = describe_privacy(privacy).capitalize()
-        found.append(Text(f"{guarantee}; docs/manual/privacy.md says for whom this holds."))
+        found.append(Text(f"{guarantee}; docs/manual/privacy.md explains for whom this holds."))
     found += [*describe_prunings(run.comparisons), *describe_unfinished_prunings(run.folder)]
     found += describe_outdated_scores(run)
     found += describe_influence(run.node_views, run.owners, run.bad["bad_workers"], find_supported_sums(run))
@@ -95,11 +95,11 @@ def sections(run: Records) -> list[Section]:
         Section("Results by owner", training.tabulate_owners(run.gains, run.own_table)),
         Section("Training", [*training.curves(run), *take("Training")]),
         Section("Wrong labels", [*list_check_parts(run.label_check, take("Wrong labels")), *flipped]),
-        Section("Copies", list_copy_parts(run.run_folder, run.stage_folder)),
+        Section("Duplicates", list_copy_parts(run.run_folder, run.stage_folder)),
         Section("Data and owners", [*take("Data and owners"), training.workers(run)]),
         Section("Graph", [picture for picture in take("Graph") if shows_graph(run, picture)]),
         Section(predictions, [*take("Predictions"), *training.right_and_wrong(run)]),
-        Section("Why the model said this", [*take("Why the model said this"), *influence.explanations(run)]),
+        Section("Why the model predicted this", [*take("Why the model predicted this"), *influence.explanations(run)]),
         Section("Scores", influence.scores(run, take("Scores"))),
         Section("Scores compared with retraining", influence.belief(run, take("Scores compared with retraining"))),
         Section("Pruning and retraining", influence.pruned(run, run.metric, take("Pruning and retraining"))),

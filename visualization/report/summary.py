@@ -167,7 +167,7 @@ def describe_other_metrics(
     if commonest is not None and (commonest["share"] > COMMON or value <= commonest["share"]):
         name, share = commonest["name"], commonest["share"]
         kind = "" if value > share else "bad"
-        constant = f"always answering '{name}' would reach {metric.text(share)}"
+        constant = f"always predicting '{name}' would reach {metric.text(share)}"
         text = f"{text}; {constant}" if text else constant
     return [Text(f"{text[0].upper()}{text[1:]}.", kind)] if text else []
 
@@ -233,7 +233,7 @@ def describe_influence(
         best, worst = int(influence_N.argmax()), int(influence_N.argmin())
         method = spell_method(name)
         text = f"Total influence by {method}: highest for the data of worker {owners[best]}, "
-        text += f"lowest for those of worker {owners[worst]}"
+        text += f"lowest for the data of worker {owners[worst]}"
         if bad:
             lowest = set(np.argsort(influence_N)[: len(bad)].tolist())
             text += f"; {len(lowest & set(bad))} of the {len(bad)} workers with corrupted data are the lowest"
@@ -311,9 +311,12 @@ def describe_audit(run: Records) -> Text:
     if not parts:
         return Text("The audit has no rank correlation: removing samples changed nothing.", "unknown")
     count, diverged = len(audit["actual"]), int((~np.isfinite(audit["actual"])).sum())
-    text = f"Prediction of {count} retrainings, each without {100 * audit['fraction']:.3g} % of the samples: "
+    text = (
+        f"How well the scores predict {count} retrainings, each without {100 * audit['fraction']:.3g} % of the "
+        "samples: "
+    )
     text += "; ".join(parts)
-    text += f". {diverged} of them diverged, and count as the largest rise" if diverged else ""
+    text += f". {diverged} of them diverged, and count as the largest increase in loss" if diverged else ""
     return Text(f"{text}.", "good" if best >= GOOD_LDS else "unknown" if best >= FAIR_LDS else "bad")
 
 

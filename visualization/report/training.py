@@ -101,7 +101,7 @@ def tabulate_networks(gains: OwnerGains | None) -> list[Table | Text]:
     caption = f"Test {gains.metric.words}{unit} by owner{seeds * (gains.seeds > 1)}"
     note = "Together: the averaged model. " if gains.has_consensus else "In this run: the model of the owner's worker. "
     note += "Network alone: the same training on the owner's samples only. " * gains.has_alone
-    note += "A dash: the owner has no test samples or has not trained"
+    note += "A dash means that the owner has no test samples or has not trained"
     note += ", or its test samples are all of one class." if gains.has_auroc else "."
     return [Table(caption, head, list(zip(*columns, strict=True))), Text(note, "note")]
 

@@ -300,7 +300,10 @@ def convert_array(values: Any, name: str = "y") -> np.ndarray:
     try:
         return np.asarray(values)
     except (ValueError, TypeError, RuntimeError) as error:
-        advice = "one label a sample, or a column of 0 and 1 for each finding (MultiLabelBinarizer makes them)"
+        advice = (
+            "one label per sample, or for multi-label targets a column of 0 and 1 for each label (MultiLabelBinarizer "
+            "makes them)"
+        )
         raise UsageError(
             f"the items of {name} differ in shape or type: pass {advice if name == 'y' else 'items of one shape'}."
         ) from error

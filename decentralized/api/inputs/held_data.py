@@ -86,7 +86,7 @@ def keep_whole_classes(frame: pd.DataFrame, label: str | None, options: ReadOpti
     whole = [one for one in named if infer_dtype(one) == "integer" and FEW < one.nunique() <= len(one) / 2]
     if not whole or options.label_kind or options.columns:
         return options, []
-    note = f"the whole numbers in {whole[0].name} are classes: label_kind='value' predicts a value"
+    note = f"the whole numbers in {whole[0].name} are classes: label_kind='value' makes them regression targets"
     return dataclasses.replace(options, label_kind="classes"), [note]
 
 

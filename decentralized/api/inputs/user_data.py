@@ -367,7 +367,7 @@ def read_labels(parts: Sequence[Any]) -> tuple[list[Tensor], Task, str | None]:
     classes = sorted(set(both.tolist()), key=lambda value: (isinstance(value, str), value))
     if len(classes) > len(both) / 2:
         raise UsageError(
-            f"y has {len(classes):,} different labels for {len(both):,} samples: if it contains values to predict "
+            f"y has {len(classes):,} different labels for {len(both):,} samples: if it contains regression targets "
             "instead of classes, convert it to floats with y.astype(float)."
         )
     place = {value: k for k, value in enumerate(classes)}

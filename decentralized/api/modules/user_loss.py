@@ -39,7 +39,9 @@ def reopen_loss(config: Mapping[str, Any], loss: Any) -> None:
         raise UsageError("the run was trained with the usual loss of its task: remove loss.")
     name, loss = (loss, None) if isinstance(loss, str) else name_loss(loss)
     if short(name) != short(then):
-        raise UsageError(f"the run was trained with the loss {then}, not {name}: pass that one, with its code of then.")
+        raise UsageError(
+            f"the run was trained with the loss {then}, not {name}: pass that loss, with its original code."
+        )
     if is_own(name):
         allow(name)
     elif loss is not None:

@@ -440,7 +440,7 @@ class Kill(Observer):
 
 @pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:scores of 'if' may be unreliable")
-@pytest.mark.filterwarnings("ignore:the model always gives the same answer")
+@pytest.mark.filterwarnings("ignore:the model always gives the same prediction")
 @pytest.mark.filterwarnings("ignore:only .* validation samples")
 @pytest.mark.parametrize("model", ["transformer", "gpt", "gpt_smooth"])
 def test_texts_go_all_the_way(tmp_path, model):

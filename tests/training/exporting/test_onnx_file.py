@@ -222,7 +222,7 @@ def make_trained(network, reading=None):
     (lambda y: y if y.sum() > 0 else -y, "branches on the values of tensors"),
     (lambda y: torch.stack([2 * row for row in y]), "a loop over the batch"),
     (torch.special.bessel_j0, "ONNX lacks the operator prims.bessel_j0"),
-    (lambda y: y + torch.rand_like(y), "answers differently"),
+    (lambda y: y + torch.rand_like(y), "predicts differently"),
 ])  # fmt: skip
 def test_a_network_that_onnx_cannot_hold_is_one_line_and_replaces_nothing(tmp_path, capfd, finish, words):
     (tmp_path / "model.onnx").write_text("older")

@@ -243,7 +243,7 @@ def test_what_transformers_would_answer_differently_is_one_line_and_no_folder(tm
         export_model(make_trained(tmp_path / "source", "grey"), out, is_adapter=True)
     changed = make_trained(tmp_path / "source", "tuned")
     changed.network.network.distilbert.transformer.layer[0].ffn.activation = torch.nn.Tanh()
-    with pytest.raises(UsageError, match="^cannot export for transformers: the export answers differently.*$"):
+    with pytest.raises(UsageError, match="^cannot export for transformers: the export predicts differently.*$"):
         export_model(changed, out)
     changed.reading = {"kind": "text", "tokenizer": "bytes"}
     with pytest.raises(UsageError, match="no tokenizer.json"):

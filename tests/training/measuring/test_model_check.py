@@ -133,7 +133,7 @@ def test_a_difference_is_in_the_summary_and_the_report(tmp_path):
     X, y = load_digits(return_X_y=True)
     with says(DIFFERS):
         run = dl.train((X[:200], y[:200]), Forgetful, workers=2, epochs=1, results_dir=tmp_path, quiet=True)
-    assert "off by up to" in run.summary["model_difference"] and "answers differently" in repr(run)
+    assert "off by up to" in run.summary["model_difference"] and "predicts differently" in repr(run)
     assert DIFFERS[1:] in run.report().read_text()
 
 

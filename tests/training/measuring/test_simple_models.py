@@ -54,7 +54,7 @@ def test_boosting_is_as_good_as_either_kind_of_scikit_learn(tmp_path):
         assert found <= data.task.score(predicted, data.test_targets_m.numpy()) + 1e-9
 
 
-@pytest.mark.filterwarnings("ignore:the model always gives the same answer")
+@pytest.mark.filterwarnings("ignore:the model always gives the same prediction")
 @pytest.mark.simple_models
 def test_texts_are_compared_whatever_the_tokenizer(tmp_path):
     texts = ROOT / "tests" / "released" / "5cf48c2" / "data" / "hub"

@@ -58,12 +58,12 @@ def test_the_advice_follows_clear_differences_only():
     low_m = np.linspace(0.1, 0.5, 61)
     high_m = low_m + 0.2
     unlucky_m = low_m + 5 * (np.arange(61) < 4)
-    assert advise(high_m, high_m, low_m).endswith("clearly better than training alone and the common model")
+    assert advise(high_m, high_m, low_m).endswith("clearly better than training alone and the averaged model")
     assert advise(low_m, high_m, low_m).endswith(
-        "the common model, and the test set is too small to tell it from training alone"
+        "the averaged model, and the test set is too small to tell it from training alone"
     )
     assert advise(low_m, high_m, high_m).startswith("use the random forest trained alone")
-    assert advise(high_m, low_m, high_m + 0.2).startswith("use the common model")
+    assert advise(high_m, low_m, high_m + 0.2).startswith("use the averaged model")
     assert advise(unlucky_m, unlucky_m, low_m).startswith("the test set is too small")
     assert advise(high_m[:19], high_m[:19], low_m[:19]).startswith("the test set is too small")
 

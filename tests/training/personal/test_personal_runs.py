@@ -31,7 +31,7 @@ from tests.peers.teams import SmallTeam, make_patients
 pytestmark = [
     pytest.mark.personal_models,
     pytest.mark.slow,
-    pytest.mark.filterwarnings("ignore:the model always gives the same answer"),  # the runs are very short
+    pytest.mark.filterwarnings("ignore:the model always gives the same prediction"),  # the runs are very short
 ]
 
 SIZES = {"south": 200, "../North": 120, "only ill": 30}
@@ -109,7 +109,7 @@ def test_regression_and_files_that_are_damaged_or_of_another_run(run, tmp_path):
     with pytest.raises(UsageError, match="is damaged"):
         costs.predict(X, owner="south")
     shutil.copy(RunFolder(run.stage).personal_path / file.name, file)
-    with pytest.raises(UsageError, match="belongs to another common model"):
+    with pytest.raises(UsageError, match="belongs to another averaged model"):
         costs.predict(X, owner="south")
 
 

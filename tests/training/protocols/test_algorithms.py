@@ -370,7 +370,7 @@ def test_a_round_without_local_steps_follows_its_other_lines():
         (dict(protocol="fedprox", optimizer="adamw"), "adamw"),
         (dict(protocol="scaffold", optimizer="adam"), "--optimizer sgd"),
         (dict(protocol="scaffold", keep_momentum=True), "keep_momentum"),
-        (dict(protocol="diloco", init="per_worker"), "one common model"),
+        (dict(protocol="diloco", init="per_worker"), "one shared model"),
     ],
     ids=lambda value: "-".join(map(str, value.values())) if isinstance(value, dict) else "",
 )

@@ -109,7 +109,7 @@ def test_wrong_predictions_and_what_is_behind_them(folder, capsys):
     assert len(scores) == 10 and scores == sorted(scores) and scores[4] < 0 < scores[5]
     assert f"sample {one['harmed'][0]['id']} " in said and (folder / "run" / "explain.png").is_file()
     page = (folder / "run" / "report.html").read_text()
-    assert "Why the model said this" in page and "influence of the samples is not known" not in page
+    assert "Why the model predicted this" in page and "influence of the samples is not known" not in page
     assert not (folder / "run" / "comparison.json").exists()  # nothing was pruned
 
 

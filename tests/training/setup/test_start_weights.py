@@ -108,7 +108,7 @@ def test_inputs_in_other_units_are_scaled_anew_and_distant_ones_cause_a_warning(
 def test_another_target_is_named_and_scaled_anew_where_it_is_far(tmp_path, wine):
     X, price = wine[0], pd.Series(1000.5 * wine[0].proline, name="price")
     first = train(tmp_path, (X, price))
-    with says("values of log are far from those of price"):
+    with says("targets of log are far from the targets of price"):
         second = continue_run("module", first, (X, np.log(price).rename("log")))
     assert second.summary["test_rmse"] < np.log(price).std()
     with says("has learned price, whose scaling is kept for cost"):

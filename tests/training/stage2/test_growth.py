@@ -161,7 +161,7 @@ def test_wrong_labels_stay_out_as_from_a_cover(tmp_path, share):
     assert grown <= covered < 0.5 * share * len(flipped)
 
 
-@pytest.mark.filterwarnings("ignore:the model always gives the same answer")
+@pytest.mark.filterwarnings("ignore:the model always gives the same prediction")
 @pytest.mark.slow
 def test_a_rare_class_keeps_its_share_though_the_model_misses_it(tmp_path):
     rng = np.random.default_rng(0)
@@ -210,7 +210,7 @@ def test_ridge_a_frozen_network_and_workers_that_train_alone(tmp_path, short_tra
 def test_a_program_hears_of_growing_and_of_its_cost(tmp_path, capsys):
     run = train("digits", tmp_path, model="mlp", epochs=2, max_train=300)
     run.prune("cascade", keep=0.3, control=False, quiet=False)
-    assert capsys.readouterr().err.count("often keeps better ones") == 1
+    assert capsys.readouterr().err.count("often keeps better samples") == 1
     run.prune("cascade", keep=0.3, selection="grow", control=False, quiet=False)
     assert "cost: up to 4 trainings" in capsys.readouterr().err
 

@@ -74,4 +74,4 @@ def test_scoring_says_which_run_it_passes_over(tmp_path, capsys):
     (folder,) = (path for path in tmp_path.iterdir() if path.is_dir())
     assert main_pruned.main([*words, "--explain", "0"]) == 0
     said = capsys.readouterr().err
-    assert "passing over the finished run of main.py (cnn)" in said and f"add --stage1_dir {folder}" in said
+    assert "not using the finished run of main.py (cnn)" in said and f"add --stage1_dir {folder}" in said

@@ -74,7 +74,7 @@ def test_a_constant_answer_gets_a_warning(tmp_path, capsys, monkeypatch):
     nn.init.zeros_(dead[2].bias)
     inputs = np.random.default_rng(0).normal(size=(200, 3))
     flags = dict(workers=2, epochs=2, partition="iid", results_dir=tmp_path, quiet=True)
-    with pytest.warns(UserWarning, match=r"the same answer \(usual\): try class_weights balanced, or more"):
+    with pytest.warns(UserWarning, match=r"the same prediction \(usual\): try class_weights balanced, or more"):
         run = dl.train((inputs, np.where(inputs[:, 0] > 1, "rare", "usual")), dead, **flags)
     assert run.summary["constant_answer"] == "usual"
     with pytest.warns(UserWarning, match="optimizer adamw"):
@@ -82,12 +82,12 @@ def test_a_constant_answer_gets_a_warning(tmp_path, capsys, monkeypatch):
     assert "constant_answer" in run.summary
     monkeypatch.setitem(NETWORKS, "dead", lambda *_: nn.Sequential(nn.Flatten(), dead[1], nn.Linear(64, 10)))
     run_dir = train(tmp_path, "--model", "dead", "--compare_alone")
-    assert capsys.readouterr().err.count("same answer") == 1
+    assert capsys.readouterr().err.count("same prediction") == 1
     assert "constant_answer" in load(run_dir / "../alone/summary.json")
-    assert "The model always gives the same answer" in write_report(run_dir).read_text()
+    assert "The model always gives the same prediction" in write_report(run_dir).read_text()
     for _ in range(2):  # also when it has ended already
         folder = train(tmp_path, "--model", "dead", "--seeds", 2, "--resume", name="seeds").parent
-        assert "one answer for all samples in some seeds" in capsys.readouterr().out
+        assert "the same prediction for all samples in some seeds" in capsys.readouterr().out
     assert "seed-1: The model always gives" in write_report(folder).read_text()
 
 

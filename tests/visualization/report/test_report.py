@@ -364,7 +364,7 @@ def test_sentences_do_not_contradict_themselves():
     assert "good" in judge(0.9, (0.8, 0.95)).text and judge(0.9, (0.8, 0.95)).kind == "good"
     view = {"if": {"worker_influence": np.array([-1.0, -2.0, -3.0])}}
     (text,) = describe_influence(view, ["a", "b", "c"], [], {})
-    assert "highest for the data of worker a, lowest for those of worker c" in text.text
+    assert "highest for the data of worker a, lowest for the data of worker c" in text.text
 
 
 def test_harm_is_stated_only_where_an_audit_supports_it_and_its_interval_excludes_zero():
@@ -422,4 +422,4 @@ def test_a_high_accuracy_is_held_against_the_commonest_class(trained, tmp_path):
     assert f"{balanced}, macro F1 {summary['test_macro_f1']:.3f}." in Page(write_report(tmp_path / "run")).text
     write_json(path, summary | {"commonest": {"name": "<b>$x$", "share": 0.99}})
     text = Page(write_report(tmp_path / "run")).text
-    assert "always answering '<b>$x$' would reach 99.0 %." in text
+    assert "always predicting '<b>$x$' would reach 99.0 %." in text

@@ -24,7 +24,7 @@ MESH = pytest.mark.mesh
 SLOW = pytest.mark.slow
 
 
-@pytest.mark.filterwarnings("ignore:the model always gives the same answer")
+@pytest.mark.filterwarnings("ignore:the model always gives the same prediction")
 @pytest.mark.parametrize("processes", [pytest.param(2, marks=SLOW), *(pytest.param(p, marks=MESH) for p in (3, 4))])
 def test_stages_over_processes_are_the_whole_network(tmp_path, monkeypatch, processes):
     shrink_networks(monkeypatch)  # as the script does
