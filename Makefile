@@ -8,7 +8,7 @@ RUN := OMP_NUM_THREADS=1 $(VENV)/bin/python
 # With uv, from where the user's pip would install; with pip where uv fails.
 INSTALL := $(VENV)/bin/python requirements/install.py -c requirements/constraints.txt
 
-.PHONY: demo example-air example-defects example-speech example-text homogeneous ledger peers privacy test test-all test-numpy1 test-numpy1-all test-federated test-slurm test-anvil test-split test-report lint federated clean
+.PHONY: demo example-air example-defects example-speech example-text homogeneous ledger peers privacy test test-all test-numpy1 test-numpy1-all test-federated test-slurm test-anvil test-split test-report lint docs reference federated clean
 
 $(VENV)/core: requirements.txt requirements/constraints.txt
 	$(PYTHON) -m venv $(VENV)
@@ -107,12 +107,23 @@ test-anvil: $(VENV)/dev $(VENV)/ledger $(ANVIL)/anvil  ## the contracts' tests o
 test-split: $(VENV)/dev  ## meshes of pipelines, and stages that are killed, stopped and restarted; five minutes
 	$(RUN) -m pytest tests/workers/parallel/test_split_processes.py -n auto -m mesh
 
+$(VENV)/docs: $(VENV)/core requirements/docs.txt
+	$(INSTALL) -r requirements/docs.txt
+	@touch $@
+
+docs: $(VENV)/docs  ## the pages as a site with search; fails for a broken link or a page that the nav lacks
+	$(RUN) -m docs.tools.build_site
+	@echo "open build/site/index.html in a browser"
+
+reference: $(VENV)/core  ## write docs/reference/ again, from the parsers and the docstrings
+	$(RUN) -m docs.tools.write_reference
+
 $(VENV)/browser: $(VENV)/dev requirements/browser.txt
 	$(INSTALL) -r requirements/browser.txt
 	@touch $@
 
-test-report: $(VENV)/browser  ## reports in headless Chromium, which must be installed (Debian: apt install chromium); a minute
-	$(RUN) -m pytest tests/visualization/report -m browser -rs
+test-report: $(VENV)/browser $(VENV)/docs  ## reports and the site in headless Chromium, which must be installed (Debian: apt install chromium); a minute
+	$(RUN) -m pytest tests/visualization/report tests/project/test_site.py -m browser -rs
 
 test-federated: $(VENV)/dev $(VENV)-federated/done  ## the Flower deployment on loopback, about five minutes
 	$(RUN) -m pytest tests/federated/test_federated.py -m deployment

@@ -173,7 +173,7 @@ def test_the_settings_name_the_folders_and_files_that_are_there():
     packages = [name for name, path in MODULES.items() if path.stem == "__init__"]
     shipped = {find_present_name(name) for name in packages if not name.startswith(("benchmarks", "federated"))}
     assert set(settings["setuptools"]["packages"]) == shipped
-    assert settings["mypy"]["files"] == ["typings/decentralized", "requirements/install.py"]
+    assert settings["mypy"]["files"] == ["typings/decentralized", "requirements/install.py", "docs/tools"]
     [unchecked] = settings["mypy"]["overrides"]
     assert {name.removeprefix("decentralized.") for name in unchecked["module"]} <= set(MODULES)
 
