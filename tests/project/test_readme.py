@@ -8,6 +8,7 @@ import warnings
 from pathlib import Path
 
 import pytest
+import torch
 
 from decentralized import main, main_pruned
 from decentralized.data import index as data_index, resize as data_resize
@@ -19,8 +20,11 @@ from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.valuation.args import ValuationConfig
 from decentralized.visualization import runs as visualization_runs
 from tests import ROOT
+from tests.pages import read_blocks
 
-PAGES = [ROOT / "README.md", *sorted((ROOT / "examples").glob("*/README.md")), *sorted(ROOT.glob("docs/*/*.md"))]
+# The generated reference repeats the texts of --help, in which an explanation follows each command.
+DOCS = [page for page in sorted(ROOT.glob("docs/*/*.md")) if page.parent.name != "reference"]
+PAGES = [ROOT / "README.md", *sorted((ROOT / "examples").glob("*/README.md")), *DOCS]
 WORDS = r"(?: [^`#|\n]+(?:\\\n[^`#|\n]+)*)?"  # over several lines where they end in a backslash
 COMMAND = re.compile(rf"python main(?:_pruned)?\.py{WORDS}")
 
@@ -47,6 +51,20 @@ def place_ideas(tmp_path):
 
 def test_the_readme_has_commands():
     assert len(TYPED) >= 15
+
+
+@pytest.mark.slow
+def test_the_python_example_of_the_readme_runs_as_printed(tmp_path, monkeypatch, capsys):
+    (example,) = read_blocks("README.md")
+    monkeypatch.chdir(tmp_path)
+    names: dict = {"__name__": "readme"}
+    with torch.random.fork_rng(devices=[]):
+        torch.manual_seed(0)  # the example draws the weights of its network
+        exec(compile(example, "README.md", "exec"), names)  # noqa: S102
+    printed = capsys.readouterr().out
+    assert names["run"].summary["test_accuracy"] > 0.9
+    assert "[0 1 2 3 4]" in printed
+    assert "suggested" in printed
 
 
 @pytest.mark.parametrize("typed", TYPED)
