@@ -153,7 +153,7 @@ def _parse_written_amounts(
     """Read each distinct cell under both decimal marks, and count what the cells show of their notation.
 
     ``codes_R`` gives the distinct cell of each row."""
-    parts = [_split_amount(text) if is_known_D[d] else SplitAmount("") for d, text in enumerate(texts_D)]
+    parts = [split_amount(text) if is_known_D[d] else SplitAmount("") for d, text in enumerate(texts_D)]
     digits_D = pd.Series([part.digits for part in parts], dtype=object)
     sign_D = np.array([part.sign for part in parts], dtype=float)
     unit_D = np.array([part.unit for part in parts], dtype=object)
@@ -207,7 +207,7 @@ def _collect_plain(values_R: np.ndarray, texts: list[str], separator: str) -> Am
     return Amounts({".": values_R, ",": np.where(is_doubt_R, (1000 * values_R).round(), values_R)}, None, counts)
 
 
-def _split_amount(text: str) -> SplitAmount:
+def split_amount(text: str) -> SplitAmount:
     """Split a cell into the parts of an amount. A cell that is no amount gets the digits 'x'."""
     text = unicodedata.normalize("NFKC", text).replace("\u2212", "-").replace("\u2013", "-").removeprefix("'")
     if text.lower() in TRUTH:

@@ -1,0 +1,372 @@
+"""List files, and read the rows of tables, so that no row or file changes how another is read.
+
+The ordinary reader looks at many rows to find the encoding, the separator and the meaning of quotes. Here only the
+header and the byte-order mark decide, and each line is decoded and split alone. A bad line is left out and counted.
+"""
+
+from __future__ import annotations
+
+import codecs
+import csv
+import io
+import json
+import math
+import os
+import re
+import warnings
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from decimal import Decimal
+from functools import lru_cache
+from itertools import islice
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from decentralized.data.core.file_search import SYSTEM_FILES, displayable, listed, visible
+from decentralized.data.tables.table_files import LINES, class_names, long_cells, plain_name, write_cell
+from decentralized.utils.errors import UsageError, check_installed, in_short
+from decentralized.utils.files import read_bytes
+
+Cell = str | float  # a float is a fraction that the file stores as a number, so that its decimal mark is not in doubt
+Wanted = Sequence[Sequence[str]]  # for each column that is read, the names that it may have, the preferred one first
+
+SEPARATED = (".csv", ".tsv")
+SHEETS = (".xlsx", ".xlsm")
+TABLE_SUFFIXES = (*SEPARATED, *LINES, ".parquet", *SHEETS)
+SEPARATORS = ",;\t|"
+HEADER_LINES = 20  # the header is among so many first lines that are not empty
+SPLIT_NOTE = "the column split is not obeyed: a secret coin for each person decides between training and test"
+
+
+class Row(NamedTuple):
+    """A row of a table. ``cells`` are those of the wanted columns, and ``whole`` is the text of all its cells.
+    ``separator`` is that of its file, or '' if the file has none."""
+
+    source: str
+    cells: list[Cell]
+    whole: str
+    separator: str = ""
+
+
+class Tally:
+    """Count what was left out, cut or read as missing, and keep the first example of each cause."""
+
+    def __init__(self) -> None:
+        self.counts: Counter[str] = Counter()
+        self.examples: dict[str, str] = {}
+        self.remarks: list[str] = []
+
+    def count(self, what: str, example: str) -> None:
+        """Count one case. ``what`` names all cases of its cause, as in 'rows without a label'."""
+        self.counts[what] += 1
+        self.examples.setdefault(what, example)
+
+    def remark(self, note: str) -> None:
+        """Keep a note that has no count, once."""
+        if note not in self.remarks:
+            self.remarks.append(note)
+
+    def list_notes(self) -> list[str]:
+        """Return a line for each cause, the commonest first, and then the remarks."""
+        notes = [f"{what}: {count:,}, such as {self.examples[what]}" for what, count in self.counts.most_common()]
+        return notes + self.remarks
+
+
+class BadLine(Exception):
+    """A line is no row. The message completes 'lines left out because ...'."""
+
+
+# ---- files -------------------------------------------------------------------------------------------------------
+
+
+def list_files(folder: Path, tally: Tally) -> list[str]:
+    """Return the sorted paths of all files below a folder, relative to it and with '/'. Hidden files do not count.
+
+    A link to a folder is followed if it leads elsewhere, and if no other link led to it. Whether a folder is read
+    must not depend on which folders were read before it."""
+    root = Path(os.path.realpath(folder))
+    files = []
+    waiting = [("", False)]
+    while waiting:
+        inside, is_linked = waiting.pop()
+        try:
+            names = os.listdir(folder / inside)
+        except OSError as error:
+            if not inside:
+                raise UsageError(f"cannot read the folder {displayable(str(folder))}: {error.strerror}") from error
+            tally.count("folders left out because they cannot be read", displayable(inside))
+            continue
+        for name in sorted(filter(visible, names)):
+            path = folder / inside / name
+            if not os.path.isdir(path):
+                if name.lower() not in SYSTEM_FILES:
+                    files.append(inside + name)
+            elif not os.path.islink(path):
+                waiting.append((f"{inside}{name}/", is_linked))
+            elif is_linked or _are_nested(root, Path(os.path.realpath(path))):
+                tally.count("links to folders left out because they may repeat files", displayable(inside + name))
+            else:
+                waiting.append((f"{inside}{name}/", True))
+    return sorted(files)
+
+
+def _are_nested(first: Path, second: Path) -> bool:
+    return first.is_relative_to(second) or second.is_relative_to(first)
+
+
+def has_suffix(name: str, suffixes: Iterable[str]) -> bool:
+    """Return whether a file name has one of these endings, in any letter case."""
+    return name.lower().endswith(tuple(suffixes))
+
+
+def read_rows(file: Path, name: str, wanted: Wanted, tally: Tally) -> list[Row]:
+    """Return the rows of a table. ``name`` is what their sources call the file.
+
+    Raise UsageError if the file as a whole cannot be read, or if its header lacks a wanted column."""
+    if not has_suffix(file.name, TABLE_SUFFIXES):
+        raise UsageError(f"private training cannot read {file}: give a table that ends in {', '.join(TABLE_SUFFIXES)}")
+    data = read_bytes(file, limit=math.inf)  # one long row must not push the file over a limit
+    reader = _TableReader(displayable(name), wanted, tally)
+    if has_suffix(file.name, SEPARATED):
+        with long_cells():
+            return list(reader.read_separated(data))
+    if has_suffix(file.name, LINES):
+        return list(reader.read_objects(data))
+
+    is_sheet = has_suffix(file.name, SHEETS)
+    if not is_sheet:
+        check_installed(["pyarrow"], "text", f"reading {file}")
+    try:
+        with warnings.catch_warnings(action="ignore"):  # openpyxl warns of single cells
+            return list(reader.read_sheet(data) if is_sheet else reader.read_parquet(data))
+    except ImportError as error:
+        raise UsageError(f"reading {file} needs a package: pip install openpyxl; or save the table as CSV") from error
+    except UsageError:
+        raise
+    except Exception as error:  # these libraries raise what they like for damaged files
+        raise UsageError(f"{file} cannot be read ({in_short(error, 200)}): save the table as CSV") from error
+
+
+# ---- lines and cells ---------------------------------------------------------------------------------------------
+
+
+def remove_byte_order_mark(data: bytes) -> tuple[bytes, str]:
+    """Return a text without its byte-order mark, and the encoding that the mark names. Without one it is UTF-8."""
+    encoding = {codecs.BOM_UTF16_LE: "utf-16-le", codecs.BOM_UTF16_BE: "utf-16-be"}.get(data[:2], "utf-8")
+    return data.removeprefix("\ufeff".encode(encoding)), encoding
+
+
+def find_line_end(data: bytes, encoding: str) -> bytes:
+    """Return what ends the first line: a line feed, or a carriage return alone, as Excel for macOS writes it."""
+    feed, carriage = "\n".encode(encoding), "\r".encode(encoding)
+    first_end = re.search(b"(?:%b){0,2}%b|%b" % (carriage, feed, carriage), data)
+    return carriage if first_end is not None and first_end[0] == carriage else feed
+
+
+def decode_line(line: bytes, encoding: str) -> str:
+    """Return the text of a line without its end. A line that is not UTF-8 is read as Windows-1252."""
+    for candidate in (encoding, "cp1252") if encoding == "utf-8" else (encoding,):
+        try:
+            text = line.decode(candidate)
+        except UnicodeDecodeError:
+            continue
+        if "\0" not in text:
+            return text.strip("\r\n")
+    raise BadLine("they contain bytes that are not text")
+
+
+def split_cells(text: str, separator: str) -> list[str]:
+    """Return the trimmed cells of a line."""
+    if text.count('"') % 2:
+        raise BadLine("a quotation mark is not closed (save texts of several lines as JSON Lines or Parquet)")
+    if '"' not in text:
+        return [cell.strip() for cell in text.split(separator)]
+    try:
+        cells = next(csv.reader([text], delimiter=separator, skipinitialspace=True))
+    except csv.Error as error:
+        raise BadLine("they cannot be divided into cells") from error
+    return [cell.strip() for cell in cells]
+
+
+def convert_cell(value: Any) -> Cell:
+    """Return a value of a file with types as a cell. A value that cannot be written is empty."""
+    try:
+        text = write_cell(value)
+        is_fraction = isinstance(value, float | Decimal) and "." in text
+        return float(value) if is_fraction else text
+    except (ValueError, ArithmeticError, RecursionError):
+        return ""
+
+
+def _convert_sheet_cell(cell: Any) -> Cell:
+    """Return a cell of a spreadsheet. A percentage is read as it is shown."""
+    if type(cell.value) in (int, float) and str(cell.number_format).endswith("%"):
+        return f"{Decimal(str(cell.value)) * 100:.10f}%"
+    return convert_cell(cell.value)
+
+
+def _list_arrow_values(column: Any) -> list[Any]:
+    """Return the values of a column of Parquet. A value that Python cannot hold, such as the year 50000, is None."""
+
+    def take_value(scalar: Any) -> Any:
+        try:
+            return scalar.as_py()
+        except Exception:  # pyarrow raises what it likes
+            return None
+
+    return [take_value(scalar) for scalar in column]
+
+
+# ---- tables ------------------------------------------------------------------------------------------------------
+
+
+class _TableReader:
+    """Read the wanted columns of one file, in any of the formats."""
+
+    def __init__(self, name: str, wanted: Wanted, tally: Tally) -> None:
+        self.name = name
+        self.wanted = wanted
+        self.tally = tally
+        self.lacking = [names[0] for names in wanted]  # in the line that is most like a header
+
+    def place_columns(self, names: Sequence[str]) -> list[list[int]]:
+        """Return for each wanted column the places of the names that match it. An exact spelling is preferred."""
+        places_by_name: dict[str, list[int]] = {}
+        for place, name in enumerate(names):
+            places_by_name.setdefault(plain_name(name), []).append(place)
+        matches = []
+        for choices in self.wanted:
+            chosen = next((name for name in choices if plain_name(name) in places_by_name), choices[0])
+            places = places_by_name.pop(plain_name(chosen), [])
+            matches.append([place for place in places if names[place] == chosen] or places)
+        if "split" in places_by_name and any(matches):
+            self.tally.remark(SPLIT_NOTE)
+        return matches
+
+    def match_header(self, names: Sequence[str]) -> list[int] | None:
+        """Return the place of each wanted column, or None if these names are not the header."""
+        matches = self.place_columns(names)
+        lacking = [choices[0] for choices, places in zip(self.wanted, matches, strict=True) if not places]
+        if lacking:
+            self.lacking = min(self.lacking, lacking, key=len)
+            return None
+        for places in matches:
+            if len(places) > 1:
+                raise UsageError(f"{self.name} has the column {names[places[0]]!r} twice: delete one")
+        return [places[0] for places in matches]
+
+    def refuse_header(self) -> UsageError:
+        """Return the error for a file without a header."""
+        return UsageError(f"{self.name} has no column {listed(self.lacking, most=5)}: add or rename it in the header")
+
+    def name_line(self, number: int) -> str:
+        """Return the source of a row."""
+        return f"{self.name}, line {number}"
+
+    def parse_lines(
+        self, lines: Iterable[tuple[int, bytes]], encoding: str, parse: Callable[[str, str], Row | None]
+    ) -> Iterator[Row]:
+        """Yield the row that ``parse`` makes of the source and the text of each line, and count the bad lines."""
+        for number, line in lines:
+            source = self.name_line(number)
+            try:
+                text = decode_line(line, encoding)
+                row = parse(source, text) if text.strip() else None
+            except BadLine as cause:
+                self.tally.count(f"lines left out because {cause}", source)
+                continue
+            if row is not None:
+                yield row
+
+    def read_separated(self, data: bytes) -> Iterator[Row]:
+        """Yield the rows of a CSV or TSV file."""
+        data, encoding = remove_byte_order_mark(data)
+        lines = data.split(find_line_end(data, encoding))
+        numbered_lines = ((number, line) for number, line in enumerate(lines, start=1) if line.strip(b"\r\0"))
+        names, places, separator = self.find_header(numbered_lines, encoding)
+        named_width = max(place + 1 for place, name in enumerate(names) if name)
+
+        def parse(source: str, text: str) -> Row | None:
+            cells = split_cells(text, separator)
+            if not any(cells):
+                return None
+            if not named_width <= len(cells) <= len(names):
+                raise BadLine("they have more or fewer cells than the header")
+            return Row(source, [cells[place] for place in places], ascii(cells[:named_width]), separator)
+
+        return self.parse_lines(numbered_lines, encoding, parse)
+
+    def find_header(self, lines: Iterator[tuple[int, bytes]], encoding: str) -> tuple[list[str], list[int], str]:
+        """Consume lines up to the first one that names all wanted columns. Return its names, the places of the wanted
+        ones, and its separator."""
+        for _, line in islice(lines, HEADER_LINES):
+            for separator in SEPARATORS:
+                try:
+                    names = split_cells(decode_line(line, encoding), separator)
+                except BadLine:
+                    continue
+                places = self.match_header(names)
+                if places is not None:
+                    return names, places, separator
+        raise self.refuse_header()
+
+    def read_objects(self, data: bytes) -> Iterator[Row]:
+        """Yield the rows of JSON Lines. There is no header, so a key that a line lacks is an empty cell."""
+        place_keys = lru_cache(maxsize=64)(self.place_columns)
+
+        def parse(source: str, text: str) -> Row:
+            try:
+                record = json.loads(text)
+            except (ValueError, RecursionError) as error:
+                raise BadLine("they are not JSON objects") from error
+            if not isinstance(record, dict):
+                raise BadLine("they are not JSON objects")
+            values = [convert_cell(value) for value in record.values()]
+            cells = []
+            for choices, places in zip(self.wanted, place_keys(tuple(record)), strict=True):
+                if not places:
+                    self.tally.count(f"lines without the key {choices[0]}", source)
+                cells.append(values[places[0]] if places else "")
+            return Row(source, cells, ascii(values))
+
+        data, encoding = remove_byte_order_mark(data)
+        lines = data.split("\n".encode(encoding))
+        return self.parse_lines(enumerate(lines, start=1), encoding, parse)
+
+    def read_parquet(self, data: bytes) -> Iterator[Row]:
+        """Yield the rows of a Parquet file. Classes that Hugging Face has numbered get their names."""
+        from pyarrow import parquet
+
+        table = parquet.ParquetFile(io.BytesIO(data)).read()
+        places = self.match_header(table.column_names)
+        if places is None:
+            raise self.refuse_header()
+        classes_by_column = class_names(table.schema.metadata)
+        columns = []
+        for name, column in zip(table.column_names, table.columns, strict=True):
+            cells = [convert_cell(value) for value in _list_arrow_values(column)]
+            classes: dict[Cell, str] = {str(k): word for k, word in enumerate(classes_by_column.get(name, ()))}
+            columns.append([classes.get(cell, cell) for cell in cells])
+        for number, row in enumerate(zip(*columns, strict=True), start=1):
+            yield Row(self.name_line(number), [row[place] for place in places], ascii(list(row)))
+
+    def read_sheet(self, data: bytes) -> Iterator[Row]:
+        """Yield the rows of the first sheet of an Excel file that has the header."""
+        import openpyxl
+
+        sheets = openpyxl.load_workbook(io.BytesIO(data), read_only=True, data_only=True).worksheets
+        for sheet in sheets:
+            sheet.reset_dimensions()  # some programs record a wrong size
+            converted = ([_convert_sheet_cell(cell) for cell in row] for row in sheet.iter_rows())
+            rows = ((number, cells) for number, cells in enumerate(converted, start=1) if any(cells))
+            headers = (self.match_header(list(map(str, cells))) for _, cells in islice(rows, HEADER_LINES))
+            places = next(filter(None, headers), None)
+            if places is None:
+                continue
+            if len(sheets) > 1:
+                self.tally.remark(f"{self.name}: only the sheet {sheet.title!r} is read")
+            for number, cells in rows:
+                filled = {place: cell for place, cell in enumerate(cells) if cell != ""}
+                yield Row(self.name_line(number), [filled.get(place, "") for place in places], ascii(filled))
+            return
+        raise self.refuse_header()
