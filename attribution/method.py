@@ -53,7 +53,7 @@ from decentralized.utils.user_code import choose_options, is_whole_method, list_
 
 @dataclass(frozen=True)
 class Options:
-    """The settings of all methods, which are stored with the scores."""
+    """Hold the settings of all scoring methods. They are stored with the scores."""
 
     target: str = "nodes"
     dice_hops: int = 1
@@ -67,13 +67,16 @@ class Options:
 
 @dataclass(frozen=True)
 class Method:
-    """An attribution method.
+    """Describe a scoring method.
 
-    ``score(trajectory, options, progress)`` returns the scores [n], float64, zero outside training. ``reads`` names the
-    options on which they depend: stored scores are used again only where these are equal. ``reads_newer`` names options
-    that older scores lack, which count where they differ from their default. ``ticks(trajectory, options)`` is the
-    total that ``progress`` gets. A method that ``is_batched`` returns [Q, n] where the trajectory has Q objectives, and
-    one that ``needs_steps`` is for networks trained by gradient descent, not for solved ones."""
+    - ``score(trajectory, options, progress)`` returns the scores [n] as float64, with 0 for samples that were not
+      trained on.
+    - ``reads`` names the options on which the scores depend. Stored scores are reused only if these options are equal.
+    - ``reads_newer`` names options that older stored scores lack. They count only if they differ from their default.
+    - ``ticks(trajectory, options)`` returns the total for the progress bar.
+    - With ``is_batched``, the method returns [Q, n] if the trajectory has Q objectives.
+    - With ``needs_steps``, the method needs a training by gradient descent, and cannot score ridge regression.
+    """
 
     score: Callable[[Trajectory, Options, Progress], Tensor]
     reads: tuple[str, ...] = ()
@@ -154,7 +157,10 @@ def weigh_workers(num_workers: int, target: str) -> Tensor:
 
 
 def compute_objective(trajectory: Trajectory, rows_ND: Tensor, target: str) -> tuple[Tensor, Tensor]:
-    """Return F [] and its gradient [N, D] at these rows, with L the mean validation loss of a model.
+    """Return the objective F (a scalar) and its gradient [N, D], for these parameters of the workers.
+
+    L is the mean validation loss of a model, x_k holds the parameters of worker k, and q_k is its weight. F depends on
+    ``target``:
 
         nodes      F = sum_k q_k L(x_k)
         consensus  F = L(sum_k q_k x_k)

@@ -113,7 +113,11 @@ class Sent:
 
 
 class Trajectory(Protocol):
-    """A recorded run that can be replayed and differentiated."""
+    """Give a scoring method access to a recorded run, which it can replay and differentiate.
+
+    A row is the flat vector of one worker's model: P trainable numbers, followed by the statistics of BatchNorm, D
+    numbers in all. N is the number of workers, n the number of samples, and T the number of local steps.
+    """
 
     num_workers: int
     num_steps: int
@@ -145,7 +149,7 @@ class Trajectory(Protocol):
         zero outside training."""
 
     def sample_outputs(self, rows_ND: Tensor) -> Tensor:
-        """Return the outputs [n, C] of the network likewise: for classes, the logits."""
+        """Return the outputs [n, C] for every training sample under its worker's row. For classes, they are logits."""
 
     def step(self, t: int) -> Step:
         """Return the plan of local step t."""

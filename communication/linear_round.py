@@ -40,9 +40,11 @@ KEPT = {"before": "rows", "momentum_before": "momentum"}  # what is kept from th
 
 @dataclass(frozen=True, eq=False, init=False)
 class Line:
-    """``target`` <- the sum of ``sources``, each times its coefficient: a number, a number for each row [A], or a
-    matrix [A, B] (row = receiver) for a target of A rows and a source of B. Sources are what they were before the
-    line."""
+    """Describe one assignment of a round: ``target`` becomes the sum of the ``sources``, each times its coefficient.
+
+    A coefficient is a number, a number for each row [A], or a matrix [A, B] for a target of A rows and a source of B
+    rows. Each row of such a matrix belongs to a receiver. The sources have their values from before this line.
+    """
 
     target: str
     sources: Mapping[str, Coefficient]
@@ -54,7 +56,7 @@ class Line:
 
 @dataclass(frozen=True, eq=False)
 class Nonlinear:
-    """``target`` <- ``function(fleet, target)``: what no adjoint is written of."""
+    """Set ``target`` to ``function(fleet, target)``. Scoring methods cannot differentiate such a line."""
 
     target: str
     function: Callable[[Any, Tensor], Tensor]
@@ -66,11 +68,12 @@ Lines = tuple[Line | Nonlinear, ...]
 
 @dataclass(frozen=True, eq=False)
 class LinearRound:
-    """A round without its local steps: the lines of ``begin`` precede them, and those of ``end`` follow.
+    """Describe a round apart from its local steps. The lines of ``begin`` come before them, and ``end`` after them.
 
-    ``mixing`` [N, N] averages the statistics of BatchNorm, which are never extrapolated: a variance would become
-    negative. None is the identity: everybody keeps its own. Where ``end`` is None, ``mixing`` averages the parameters
-    too, and with ``mix_momentum`` the optimizers' state."""
+    ``mixing`` [N, N] averages the statistics of BatchNorm. They are never extrapolated, because a variance could become
+    negative. With None, every worker keeps its own statistics. If ``end`` is None, ``mixing`` also averages the
+    parameters and, with ``mix_momentum``, the optimizers' state.
+    """
 
     mixing: sparse.csr_array | None = None
     mix_momentum: bool = False
@@ -133,5 +136,5 @@ def transposed(
 
 
 def averaging(num_workers: int) -> sparse.csr_array:
-    """Return the matrix [N, N] that gives everybody the mean."""
+    """Return the mixing matrix [N, N] that gives every worker the mean of all workers."""
     return sparse.csr_array(np.full((num_workers, num_workers), 1.0 / num_workers))

@@ -117,7 +117,7 @@ class Topology:
         return float(1.0 - min(1.0, np.sort(moduli)[-2]))
 
     def to_json(self) -> dict[str, Any]:
-        """All of it as JSON values, with derived figures for the reader; ``from_json`` reads it back."""
+        """Return the graph as JSON values, with some derived numbers. ``from_json`` reads it back."""
         return {
             "mode": self.mode,
             "num_workers": self.num_workers,
@@ -134,7 +134,7 @@ class Topology:
 
     @staticmethod
     def from_json(record: dict[str, Any]) -> Topology:
-        """The topology that ``to_json`` wrote. Derived figures are computed anew, not read."""
+        """Return the graph that ``to_json`` wrote. The derived numbers are computed again."""
         num_workers = record["num_workers"]
         matrices = tuple(
             sp.csr_array((m["weight"], (m["receiver"], m["sender"])), shape=(num_workers, num_workers))
@@ -162,12 +162,12 @@ class Topology:
 
 
 def build_topology(mode: str, num_workers: int, seed: int = 0, **options: object) -> Topology:
-    """The topology of that name for N workers. ``seed`` matters to 'random'; ``options``: ``path`` of 'file',
-    ``positions_NX`` and ``neighbors`` of 'nearest', ``base_neighbors`` of 'base', ``torus`` of 'torus' (its sizes),
-    ``branches`` of 'tree'.
+    """Return the graph with the name ``mode`` for N workers.
 
-    Raises UsageError for an unknown name, fewer than one worker, options that do not fit, or a file that is no valid
-    topology.
+    ``seed`` matters only for 'random'. The ``options`` are ``path`` for 'file', ``positions_NX`` and ``neighbors`` for
+    'nearest', ``base_neighbors`` for 'base', ``torus`` (its sizes) for 'torus', and ``branches`` for 'tree'.
+
+    Raises UsageError for an unknown name, fewer than one worker, options that do not fit, or an invalid graph file.
     """
     graph, name = load(TOPOLOGIES, mode, "graph (--mode)"), f"the graph of --mode {mode}"
     if num_workers < 1:

@@ -14,7 +14,7 @@ def main(argv: list[str]) -> None:
     parser = Parser("decentralized cache", description=__doc__)
     parser.add_argument(
         "--clear", nargs="?", const="features", choices=("features", "all"),
-        help="delete the features of frozen networks; with 'all' the decoded data sets too",
+        help="delete the cached features of frozen networks. '--clear all' also deletes the decoded data sets",
     )  # fmt: skip
     clear = parser.parse_args(argv).clear
 

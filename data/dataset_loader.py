@@ -65,14 +65,15 @@ def load_dataset(
     unscaled: Unscaled | None = None,
     **asked: Any,
 ) -> Dataset:
-    """The data set ``name`` from the folder ``path`` (default ./datasets/<name>; what is embedded or a package needs
-    none).
+    """Load the data set ``name`` from the folder ``path``, and return it.
 
-    ``asked``: what :class:`ReadOptions` holds (image_size, download, progress, ...).
-    cache_dir: where the decoded tensors are kept, by default decentralized-learning in $XDG_CACHE_HOME or
-    ~/.cache. ``unscaled``: the inputs get the mean 0 and the deviation 1, which change nothing, and keep the form in
-    which a program gave them. Raises UsageError when the name is unknown, or files are missing or damaged, or a
-    download fails.
+    - ``path``: the default is ./datasets/NAME. Data sets that are installed with the project need no path.
+    - ``cache_dir``: the folder for decoded tensors. The default is decentralized-learning in $XDG_CACHE_HOME or
+      ~/.cache.
+    - ``unscaled``: do not standardize the inputs, and keep the form in which a program passed them.
+    - ``asked``: fields of :class:`ReadOptions`, such as ``image_size`` and ``download``.
+
+    Raises UsageError if the name is unknown, files are missing or damaged, or a download fails.
     """
     name, options = spell_dataset(name), ReadOptions(**asked)
     reader = load(DATASETS, name, "data set")

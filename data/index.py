@@ -16,7 +16,7 @@ splits: all images of a patient are in the same part (train, val or test). The s
 validation but no test images, these become the test part; other missing parts are drawn from the training part by
 patient. Class folders have no patients: there single images are drawn, and main.py chooses val.
 
-group is the owner of an image, such as an institution: main.py --partition natural makes each owner a worker. With
+group is the owner of an image, such as its photographer. main.py --partition natural makes each owner a worker. With
 --group patient every patient would be a worker.
 
 Images that are missing, damaged, or have an unknown label are left out, and listed at the end.
@@ -69,7 +69,12 @@ def main(argv: list[str]) -> int:
 
 def _parser() -> Parser:
     parser = parser_of("decentralized.data.index", __doc__)
-    parser.add_argument("--layout", choices=LAYOUTS, default="auto", help="layout of FOLDER [auto]")
+    parser.add_argument(
+        "--layout",
+        choices=LAYOUTS,
+        default="auto",
+        help="how the images and their labels are arranged in FOLDER, as described above [auto]",
+    )
     parser.add_argument(
         "--out", metavar="FILE", help="file to write (default: FOLDER/manifest.csv, which main.py reads)"
     )
@@ -77,8 +82,9 @@ def _parser() -> Parser:
     parser.add_argument("--labels", nargs="+", metavar="NAME", help="use only these labels or classes (default: all)")
     parser.add_argument(
         "--group", default="none", metavar="WHAT",
-        help="owner of an image: none, patient, folder (below the class folder; with tables: the first level that has "
-        "several folders), column:NAME of the table [none]",
+        help="how the owner of an image is found. none records no owner, and patient makes each patient an owner. "
+        "folder uses the folder below the class folder or, in layouts with tables, the first level that has several "
+        "folders. column:NAME uses that column of the table [none]",
     )  # fmt: skip
     parser.add_argument(
         "--val_fraction", type=float, metavar="X",
@@ -92,7 +98,9 @@ def _parser() -> Parser:
         help="share of the patients for testing if the source has no test images (default: 0.2)",
     )
     parser.add_argument("--seed", type=int, default=0, metavar="N", help="seed of the random split [0]")
-    parser.add_argument("--strict", action="store_true", help="if any image is left out, write nothing and exit with 2")
+    parser.add_argument(
+        "--strict", action="store_true", help="if any image is left out, write nothing and end with exit code 2"
+    )
     return parser
 
 

@@ -70,9 +70,16 @@ def main(argv: list[str]) -> int:
 
 def _parser() -> Parser:
     parser = parser_of("decentralized.data.resize", __doc__)
-    parser.add_argument("out", metavar="OUT", help="output folder: a new one, or one written by the same command")
+    parser.add_argument(
+        "out", metavar="OUT", help="output folder. It must be new, or written by an earlier call of the same command"
+    )
     parser.add_argument("--side", type=int, default=256, metavar="N", help="length of the shorter side in pixels [256]")
-    parser.add_argument("--format", choices=("same", *ASKED), default="same", help="file format of the output [same]")
+    parser.add_argument(
+        "--format",
+        choices=("same", *ASKED),
+        default="same",
+        help="file format of the resized images; same keeps each image's format where possible [same]",
+    )
     return parser
 
 

@@ -1,12 +1,12 @@
 """Rank every labelled sample of a finished run by how likely its label is wrong, and estimate how many are.
 
     python -m decentralized check_labels results/NAME
-    python main.py ... --corrections corrections.csv                       then: train with your choices in the report
-    python main_pruned.py --stage1_dir results/NAME --wrong_labels drop    or: train again without the suspects
+    python main.py ... --corrections corrections.csv                       then train with your choices in the report
+    python main_pruned.py --stage1_dir results/NAME --wrong_labels drop    or train again without the suspects
 
 The ranking is written to results/NAME/label_check.csv, and the report shows its first samples. It covers training,
-validation and test samples, and changes none of your files. A sample is called wrong where the suggested label differs
-from the given one; probability is what the model gives the given label. docs/manual/wrong-labels.md has the details.
+validation and test samples, and changes none of your files. A label is probably wrong if the suggested label differs
+from it. The column probability is the model's probability for the given label (docs/manual/wrong-labels.md).
 """
 
 from __future__ import annotations
@@ -52,11 +52,13 @@ def parse_flags(argv: list[str]) -> argparse.Namespace:
         prog="python -m decentralized check_labels", description=__doc__, formatter_class=Help, allow_abbrev=False
     )
     parser.add_argument("run", metavar="RUN", help="folder of a finished run, such as results/NAME")
-    parser.add_argument("--show", type=int, default=10, metavar="N", help="number of samples to print [10]")
-    parser.add_argument("--dataset_path", metavar="FOLDER", help="where the data are now, if they have moved")
+    parser.add_argument("--show", type=int, default=10, metavar="N", help="print the N most suspicious samples [10]")
+    parser.add_argument(
+        "--dataset_path", metavar="FOLDER", help="new path of the data, if they have moved since the training"
+    )
     parser.add_argument("--code", nargs="+", default=[], metavar="FILE.py:FUNCTION", help=CODE)
-    parser.add_argument("--no-plots", dest="plots", action="store_false", help="write no picture and no report")
-    parser.add_argument("--quiet", action="store_true", help="no progress bars")
+    parser.add_argument("--no-plots", dest="plots", action="store_false", help="do not write the plot and the report")
+    parser.add_argument("--quiet", action="store_true", help="show no progress bars")
     asked = parser.parse_args(argv)
     if asked.show < 0:
         raise UsageError(f"--show is {asked.show}: it must be 0 or greater.")

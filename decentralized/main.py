@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 @command
 def main(argv: list[str]) -> None:
-    """Parse, train, report."""
+    """Run the command ``python main.py`` with the flags in ``argv``."""
     from decentralized.utils.config import Config
     from decentralized.utils.config.parser import make_config, read_flags
 

@@ -11,8 +11,9 @@ samples that cover the data, retrain (stage 2) and compare. An audit checks the 
 
 A positive score means that the sample helps: it lowers the expected error on the validation samples, or their loss for
 data without classes (--objective). The flags of main.py configure stage 1. For images the defaults are --model
-cnn_smooth_stem --batch_size 8 --lr 0.004 --wd 0.02 --epochs 20, which make scores reliable, unless a flag sets another
-network, optimizer or number of epochs, or a pruning finds the finished run of main.py with the same flags.
+cnn_smooth_stem --batch_size 8 --lr 0.004 --wd 0.02 --epochs 20, which make scores reliable. These defaults do not apply
+if you set the network, the optimizer or the number of epochs, or if you prune a finished run of main.py with the same
+flags.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ if TYPE_CHECKING:
 
 @command
 def main(argv: list[str]) -> None:
-    """Train, score, prune and compare as the command line says."""
+    """Run the command ``python main_pruned.py`` with the flags in ``argv``."""
     from decentralized.utils.config.parser import make_config, read_flags
     from decentralized.utils.config.pruning_flags import PruningCommand
     from decentralized.utils.process.pending_results import run_each

@@ -1,7 +1,7 @@
-"""Homogeneous Learning: nodes with skewed data train one model in turn until it reaches a goal. An agent learns to
-choose the next node, and is compared with fixed policies.
+"""Homogeneous Learning: workers with skewed data train one model in turn until it reaches a goal. An agent learns to
+choose the next worker, and is compared with fixed policies.
 
-    python -m homogeneous                                 digits, ten nodes, in a few minutes
+    python -m homogeneous                                 digits, ten workers, in a few minutes
     python -m homogeneous --agent none                    only the fixed policies
     python -m homogeneous --dataset_name fashionmnist --model cnn --goal 0.7
     python -m homogeneous --paper                         the paper's setup (see --paper --help_all)

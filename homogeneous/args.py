@@ -19,57 +19,66 @@ class WalkConfig(Config):
     """What the walking model, the nodes and their data are, and how the agent learns and is measured."""
 
     protocol: str = flag(
-        "chained", "algorithm", "one model is trained by one worker after another", choices=("chained",), common=False
+        "chained", "algorithm", "training algorithm. Here the workers always train one model in turn",
+        choices=("chained",), common=False,
     )
     num_workers: int | None = flag(
         None, "graph", "number of workers (default: 10, or one per owner with --partition natural)", check=POSITIVE
     )
-    mode: str = flag("all", "graph", "communication graph: the model moves along its edges", choices=TOPOLOGIES)
-    model: str = flag("mlp", "network", "network architecture", choices=NETWORKS)
+    mode: str = flag("all", "graph", "communication graph. The model can move only along its edges", choices=TOPOLOGIES)
+    model: str = flag("mlp", "network", "network to train (docs/manual/networks.md)", choices=NETWORKS)
     partition: str | None = flag(
-        "dirichlet", "partition", "how training samples are split over the workers", choices=PARTITIONS
+        "dirichlet", "partition", "how the training samples are divided among the workers (see python main.py --help)",
+        choices=PARTITIONS,
     )
     alpha: float = flag(
-        0.3, "partition", "--partition dirichlet: concentration; smaller values mean more label skew", check=POSITIVE
+        0.3, "partition", "with --partition dirichlet: concentration of the Dirichlet distribution. The smaller it is, "
+        "the more the workers' classes differ", check=POSITIVE,
     )
     min_shard: int = flag(
-        5, "partition", "--partition dirichlet: minimum number of samples of a worker", check=NOT_NEGATIVE
+        5, "partition", "with --partition dirichlet: smallest number of samples that a worker gets", check=NOT_NEGATIVE,
     )
     lr: float = flag(0.02, "training", "learning rate", check=POSITIVE)
     epochs: float = flag(
-        40, "training", "no effect here: --max_hops limits an episode", check=POSITIVE, common=False,
-        when=When(lambda c: False, "--max_hops limits an episode"),
+        40, "training", "has no effect here, because --max_hops limits the length of an episode", check=POSITIVE,
+        common=False, when=When(lambda c: False, "--max_hops limits an episode"),
     )
-    local_steps: int = flag(1, "graph", "no effect here: use --local_epochs", check=POSITIVE, common=False)
+    local_steps: int = flag(1, "graph", "has no effect here; use --local_epochs", check=POSITIVE, common=False)
     scheduler: str = flag("constant", "training", "learning rate schedule over the hops", choices=SCHEDULERS)
     seeds: int = flag(
-        10, "run", "number of test episodes per policy; the agent is not trained on them", check=POSITIVE,
+        10, "run", "number of test episodes per policy. The agent is not trained on these episodes", check=POSITIVE,
         changes_results=False,
     )
 
-    goal: float = flag(0.8, "homogeneous learning", "an episode ends when the validation metric of the model reaches X")
-    max_hops: int = flag(36, "homogeneous learning", "maximum number of hops per episode", check=POSITIVE)
+    goal: float = flag(
+        0.8, "homogeneous learning", "an episode (one training of a new model) ends when the model's validation metric "
+        "reaches X",
+    )
+    max_hops: int = flag(
+        36, "homogeneous learning", "largest number of hops per episode. A hop is one move of the model to a worker",
+        check=POSITIVE,
+    )
     distances: str = flag(
-        "random",
-        "homogeneous learning",
-        "cost of a hop between two workers: random (as in the paper), even (1 each), or a file with a matrix",
-        metavar="WHAT",
+        "random", "homogeneous learning", "cost of a hop between two workers: random (as in the paper), even (every "
+        "hop costs 1), or a file with a matrix of costs", metavar="WHAT",
     )
     cost_weight: float = flag(
-        10.0, "homogeneous learning", "weight of the distance: policies are compared by hops + X * "
-        "distance", check=NOT_NEGATIVE
+        10.0, "homogeneous learning", "weight of the distance in the total cost. Policies are compared by hops + X * "
+        "distance", check=NOT_NEGATIVE,
     )
     agent: str = flag(
-        "dqn", "homogeneous learning", "agent that learns to choose the next worker, or none", choices=AGENTS,
-        changes_results=False,
+        "dqn", "homogeneous learning", "agent that learns to choose the next worker. 'dqn' is a deep Q-network, and "
+        "'none' compares only the fixed policies", choices=AGENTS, changes_results=False,
     )
-    episodes: int = flag(120, "homogeneous learning", "number of training episodes of the agent", check=POSITIVE)
+    episodes: int = flag(
+        120, "homogeneous learning", "number of episodes on which the agent is trained", check=POSITIVE,
+    )
     side_by_side: int = flag(
-        8, "homogeneous learning", "number of episodes in parallel while the agent is trained", check=POSITIVE
+        8, "homogeneous learning", "number of episodes that run in parallel while the agent is trained", check=POSITIVE,
     )
     policies: tuple[str, ...] = flag(
-        (), "homogeneous learning", "policies to compare, as in random nearest tour gradient (default: all)",
-        changes_results=False,
+        (), "homogeneous learning", "policies (ways to choose the next worker) to compare, as in random nearest tour "
+        "gradient. docs/manual/homogeneous.md describes them (default: all)", changes_results=False,
     )
     partitions: int = flag(
         5, "homogeneous learning", "also compare the policies on N other partitions of the data, with two episodes "
@@ -78,9 +87,8 @@ class WalkConfig(Config):
     )
 
     paper: bool = flag(
-        False,
-        "homogeneous learning",
-        "use the workers, network, reward and agent that the paper's authors published (Sun and Ochiai 2022)",
+        False, "homogeneous learning", "use the workers, network, reward and agent that the paper's authors published "
+        "(Sun and Ochiai 2022)",
     )
 
     def __post_init__(self) -> None:
@@ -143,7 +151,7 @@ class PaperConfig(WalkConfig):
     cost_weight: float = _instead("cost_weight", 1.0)
     partitions: int = _instead("partitions", 0)
     test_samples: int = flag(
-        2000, "homogeneous learning", "--paper: measure the goal on the first N test samples, as the paper does, "
+        2000, "homogeneous learning", "with --paper: measure the goal on the first N test samples, as the paper does, "
         "although this leaks test data", check=POSITIVE,
     )
 

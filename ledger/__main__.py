@@ -45,27 +45,35 @@ def _parser() -> argparse.ArgumentParser:
     def command(name: str, help: str) -> argparse.ArgumentParser:
         return commands.add_parser(name, help=help, description=help)
 
-    keys = command("keys", "create a key for every worker (set a passphrase in LEDGER_PASSPHRASE)")
+    keys = command("keys", "create a key for every worker. To encrypt the keys, set a passphrase in LEDGER_PASSPHRASE")
     keys.add_argument("--workers", type=int, required=True, metavar="N", help="number of workers")
     keys.add_argument("--out", required=True, metavar="FOLDER", help="new folder for the keys")
     keys.add_argument(
         "--addresses", nargs="+", metavar="0x...", help="payment address of each worker, signed with its key"
     )
     check = command("verify", "check a ledger, and report the first error")
-    check.add_argument("ledger", metavar="LEDGER", help="folder of --ledger")
-    check.add_argument("--replay", metavar="WHAT", help="recompute rounds: all, sample:K, or the number of a round")
+    check.add_argument("ledger", metavar="LEDGER", help="folder of the ledger, as given to --ledger")
     check.add_argument(
-        "--anchor", metavar="FILE", help="file with chain hashes that were stored elsewhere during the run"
+        "--replay",
+        metavar="WHAT",
+        help="also recompute rounds and compare them with the ledger: all, sample:K (K random rounds), or the number "
+        "of one round",
+    )
+    check.add_argument(
+        "--anchor",
+        metavar="FILE",
+        help="file with chain hashes that 'anchor' printed earlier. They show whether records were deleted or changed "
+        "since",
     )
     check.add_argument("--keys", metavar="FILE", help="keys.json with trusted public keys of the workers")
     check.add_argument("--private", metavar="FOLDER", help="folder with the private keys of all workers, to check "
                        "which samples they committed to")  # fmt: skip
     anchor = command("anchor", "print the chain hash of every round")
-    anchor.add_argument("ledger", metavar="LEDGER", help="folder of --ledger")
+    anchor.add_argument("ledger", metavar="LEDGER", help="folder of the ledger, as given to --ledger")
     opened = command(
         "open", "export the evidence for one round of a worker, so that others can check it without the worker's data"
     )
-    opened.add_argument("ledger", metavar="LEDGER", help="folder of --ledger")
+    opened.add_argument("ledger", metavar="LEDGER", help="folder of the ledger, as given to --ledger")
     opened.add_argument("--worker", type=int, required=True, metavar="K", help="number of the accused worker")
     opened.add_argument("--round", type=int, required=True, metavar="R", help="number of the disputed round")
     opened.add_argument(
@@ -74,22 +82,29 @@ def _parser() -> argparse.ArgumentParser:
         metavar="FOLDER",
         help="folder with the private key of the worker, which reveals its samples",
     )
-    opened.add_argument("--out", required=True, metavar="FILE", help="file to write")
-    judged = command("judge", "check the evidence of 'open': the worker is cleared or convicted")
-    judged.add_argument("ledger", metavar="LEDGER", help="folder of --ledger")
+    opened.add_argument("--out", required=True, metavar="FILE", help="file to write the evidence to")
+    judged = command("judge", "check the evidence that 'open' wrote, and clear or convict the worker")
+    judged.add_argument("ledger", metavar="LEDGER", help="folder of the ledger, as given to --ledger")
     judged.add_argument("opening", metavar="OPENING", help="file written by 'open'")
     judged.add_argument(
-        "--deadline_passed", action="store_true", help="convict the worker if it has not opened the round"
+        "--deadline_passed", action="store_true", help="convict the worker if the file with its evidence does not exist"
     )
     parted = command(
         "dispute", "compare two ledgers of the same run: find the first round that differs, and the worker responsible"
     )
-    parted.add_argument("ledger", metavar="LEDGER", help="yours")
-    parted.add_argument("theirs", metavar="THEIRS", help="ledger of the other party")
-    paid = command("pay", "pay workers by the audited values of their data, on a local chain or with --rpc")
+    parted.add_argument("ledger", metavar="LEDGER", help="folder of your ledger")
+    parted.add_argument("theirs", metavar="THEIRS", help="folder of the ledger to compare with")
+    paid = command(
+        "pay",
+        "pay the workers according to the audited value of their data, on a simulated blockchain or, with --rpc, on a "
+        "real one",
+    )
     paid.add_argument("run", metavar="RUN", help="folder of the run: results/NAME")
     paid.add_argument(
-        "--method", default="cascade", metavar="NAME", help="scoring method: cascade, dice, delete, if, ddval [cascade]"
+        "--method",
+        default="cascade",
+        metavar="NAME",
+        help="method that values the data: cascade, dice, delete, if or ddval [cascade]",
     )
     paid.add_argument("--budget", type=int, required=True, metavar="N", help="total payment, in units of the token")
     paid.add_argument(
@@ -97,10 +112,15 @@ def _parser() -> argparse.ArgumentParser:
         type=float,
         default=0.3,
         metavar="X",
-        help="minimum LDS in the audit (lower end of its interval) [0.3]",
+        help="pay only if the audit's rank correlation (LDS) is above X, judged by the lower end of its interval [0.3]",
     )
     paid.add_argument(
-        "--max_l1", type=float, default=0.2, metavar="X", help="ddval: maximum error (upper end of its interval) [0.2]"
+        "--max_l1",
+        type=float,
+        default=0.2,
+        metavar="X",
+        help="with --method ddval: pay only if the relative L1 error is below X, judged by the upper end of its "
+        "interval [0.2]",
     )
     paid.add_argument("--force", action="store_true", help="pay even if the audit fails")
     paid.add_argument("--ledger", metavar="LEDGER", help="ledger of the run (default: the one in its configuration)")
@@ -115,19 +135,25 @@ def _parser() -> argparse.ArgumentParser:
         help="payment addresses of the workers (default: the addresses that they signed)",
     )
     paid.add_argument(
-        "--nonce", type=int, default=0, metavar="N", help="use another number to pay the same run again [0]"
+        "--nonce",
+        type=int,
+        default=0,
+        metavar="N",
+        help="number that distinguishes payments for one run. Change it to pay the same run again [0]",
     )
-    claimed = command("claim", "claim the amount of one worker")
+    claimed = command("claim", "claim the payment of one worker")
     claimed.add_argument("run", metavar="RUN", help="folder of the run, which contains payout.json")
     claimed.add_argument("--worker", type=int, required=True, metavar="K", help="number of the worker")
-    claimed.add_argument("--rpc", required=True, metavar="URL", help="the node")
+    claimed.add_argument("--rpc", required=True, metavar="URL", help="URL of the Ethereum node")
     shown = command("demo", "run all steps on the digits data with two mislabelled workers (one minute)")
-    shown.add_argument("--results_dir", default="results", metavar="FOLDER", help="folder of all runs [results]")
+    shown.add_argument(
+        "--results_dir", default="results", metavar="FOLDER", help="folder that holds all runs [results]"
+    )
     shown.add_argument("--overwrite", action="store_true", help="replace an earlier demo")
-    shown.add_argument("--quiet", action="store_true", help="no progress bars")
+    shown.add_argument("--quiet", action="store_true", help="show no progress bars")
     for one in (check, parted, opened, judged):
-        one.add_argument("--dataset_path", metavar="FOLDER", help="folder of the data on this machine")
-        one.add_argument("--quiet", action="store_true", help="no progress bar")
+        one.add_argument("--dataset_path", metavar="FOLDER", help="folder that holds the run's data on this machine")
+        one.add_argument("--quiet", action="store_true", help="show no progress bar")
     return parser
 
 

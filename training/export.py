@@ -1,12 +1,12 @@
-"""Write the model of a run in a form that needs nothing of this project.
+"""Write the model of a run in a form that runs without this project.
 
     python -m training.export results/NAME model.onnx          ONNX, with the scaling of its inputs inside
-    python -m training.export results/NAME FOLDER              of --model hf:NAME, a folder that transformers loads
-    python -m training.export results/NAME FOLDER --adapter    of --trainable lora, an adapter that peft loads
+    python -m training.export results/NAME FOLDER              for --model hf:NAME: a folder that transformers loads
+    python -m training.export results/NAME FOLDER --adapter    for --trainable lora: an adapter that peft loads
     python -m training.export results/NAME model.onnx --owner NAME    the personal model of an owner
 
-Beside the ONNX file of a model of images, model_predict.py answers for image files with onnxruntime and Pillow alone.
-The export is compared with the model before it takes its place (docs/manual/export.md).
+For an image model, the command also writes model_predict.py beside the ONNX file. This script predicts for image files,
+and needs only onnxruntime and Pillow. An export is kept only if its outputs match the model's (docs/manual/export.md).
 """
 
 from __future__ import annotations
@@ -49,11 +49,15 @@ def main(argv: list[str]) -> None:
         prog="python -m training.export", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("run", help="folder of a run, or its model.safetensors")
-    parser.add_argument("path", help="file that ends in .onnx, or a folder for transformers")
-    parser.add_argument("--adapter", action="store_true", help="keep the matrices of LoRA apart, as an adapter of peft")
+    parser.add_argument(
+        "path", help="where to write the model: a file that ends in .onnx, or a folder for the transformers library"
+    )
+    parser.add_argument(
+        "--adapter", action="store_true", help="write only the LoRA matrices, as an adapter for the peft library"
+    )
     parser.add_argument("--owner", metavar="NAME", help=OWNER_HELP)
     parser.add_argument("--code", nargs="+", default=[], metavar="FILE.py:FUNCTION", help=CODE)
-    parser.add_argument("--quiet", action="store_true", help="do not say that the export has begun")
+    parser.add_argument("--quiet", action="store_true", help="do not print that the export has begun")
     arguments = parser.parse_args(argv)
     allow_all(arguments.code)
     if seeds := RunFolder(arguments.run).list_seeds():

@@ -46,14 +46,13 @@ class GridConfig(Config):
     """The flags of main.py, and where the runs of a grid are trained."""
 
     cluster: str | None = flag(
-        None, "grid", "run the trainings elsewhere: local:K (K processes on this machine), slurm:K (K jobs), "
-        "tcp://HOST:PORT or tls://HOST:PORT (a Dask scheduler); all need access to "
-        "--results_dir", changes_results=False, marks="here",
-        metavar="ADDRESS",
+        None, "grid", "run the trainings elsewhere: local:K (K processes on this machine), slurm:K (K jobs), or "
+        "tcp://HOST:PORT or tls://HOST:PORT (a Dask scheduler). Every process needs access to --results_dir",
+        changes_results=False, marks="here", metavar="ADDRESS",
     )
     cluster_options: str | None = flag(
-        None, "grid", "--cluster slurm:K: YAML file with queue, memory, walltime, job_extra_directives",
-        changes_results=False, metavar="FILE", marks="here",
+        None, "grid", "with --cluster slurm:K: YAML file with settings of the SLURM jobs, such as queue, memory, "
+        "walltime and job_extra_directives", changes_results=False, metavar="FILE", marks="here",
     )
     list: bool = flag(
         False, "grid", "print the command of each run instead of training", changes_results=False, marks="here"

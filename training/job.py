@@ -1,4 +1,4 @@
-"""Run job files. Each is a part of a larger computation, such as the training of one coalition of institutions, or some
+"""Run job files. Each is a part of a larger computation, such as the training of one coalition of owners, or some
 retrainings of an audit.
 
     python -m training.job JOB.json              one job, for example to debug it
@@ -34,8 +34,10 @@ def main(argv: list[str]) -> None:
         usage="%(prog)s JOB ... [--part K/N] [--quiet] [--code FILE.py:FUNCTION ...]",
     )  # fmt: skip
     parser.add_argument("recipes", nargs="+", metavar="JOB", help="job files, or folders of job files")
-    parser.add_argument("--part", metavar="K/N", help="run only part K of N, with K from 0 to N - 1")
-    parser.add_argument("--quiet", action="store_true", help="no progress bar")
+    parser.add_argument(
+        "--part", metavar="K/N", help="divide the jobs into N parts and run only part K, with K from 0 to N - 1"
+    )
+    parser.add_argument("--quiet", action="store_true", help="show no progress bar")
     parser.add_argument("--code", nargs="+", default=[], metavar="FILE.py:FUNCTION", help=CODE)
     asked = parser.parse_args(argv)
     allow_all(asked.code)

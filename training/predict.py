@@ -40,21 +40,24 @@ def main(argv: list[str]) -> int:
     parser = Parser(
         prog="python -m training.predict", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("model", help="model.safetensors of a run")
-    parser.add_argument("files", nargs="*", help="files, or folders of files")
-    parser.add_argument("--top", type=int, default=1, help="number of classes per line (default: 1)")
-    parser.add_argument("--owner", metavar="NAME", help=OWNER_HELP)
-    parser.add_argument("--prompt", help="language models: beginning of the text to continue")
+    parser.add_argument("model", help="the model file of a run, such as results/NAME/stage1/model.safetensors")
+    parser.add_argument("files", nargs="*", help="files with the inputs, or folders of such files")
     parser.add_argument(
-        "--length", type=int, default=200, help="language models: maximum number of new tokens (default: 200)"
+        "--top", type=int, default=1, help="print this many of the most probable classes for each input (default: 1)"
+    )
+    parser.add_argument("--owner", metavar="NAME", help=OWNER_HELP)
+    parser.add_argument("--prompt", help="for language models: the beginning of the text to continue")
+    parser.add_argument(
+        "--length", type=int, default=200, help="for language models: largest number of new tokens (default: 200)"
     )
     parser.add_argument(
         "--temperature",
         type=float,
         default=0.8,
-        help="language models: 0 always chooses the most probable token, 1 samples from the model (default: 0.8)",
+        help="for language models: randomness of the text. 0 always chooses the most probable token, and 1 samples "
+        "from the model's probabilities (default: 0.8)",
     )
-    parser.add_argument("--seed", type=int, default=0, help="language models: random seed (default: 0)")
+    parser.add_argument("--seed", type=int, default=0, help="for language models: random seed (default: 0)")
     parser.add_argument("--code", nargs="+", default=[], metavar="FILE.py:FUNCTION", help=CODE)
     arguments = parser.parse_args(argv)
     allow_all(arguments.code)

@@ -67,20 +67,23 @@ def train(
     notes: dict[str, Any] | None = None,
     observers: Sequence[Observer] = (),
 ) -> dict[str, Any]:
-    """Train the job's fleet in ``run_dir``, from the last checkpoint if there is one; returns the summary.
-    A stored run follows the rules that it began with, and nothing of a finished one is written again.
+    """Train a job in ``run_dir``, from the last checkpoint if there is one, and return the summary.
 
-    ``snapshots``: keep about sqrt(rounds) states in trajectory/, from which scoring replays. ``notes``:
-    more entries for config.json. ``observers``: told what happens, besides those that the flags ask for.
+    A stored run follows the format that it began with. Nothing of a finished run is written again.
 
-    With ``--patience`` the run ends with the state after its best round: ``rounds`` in the summary, the final
-    checkpoint, the model and all figures are of that state. Costs are those of all ``rounds_trained``.
+    - ``snapshots``: keep about sqrt(rounds) states in trajectory/, from which scoring replays the training.
+    - ``notes``: further entries for config.json.
+    - ``observers``: objects that receive the run's events, in addition to those that the flags ask for.
 
-    Writes config.json, partition.npz, topology.json, labels.npz, sources.txt, metrics.jsonl, checkpoints/, models/,
-    model.safetensors (the averaged model), predictions.npz, confusion.npz and summary.json. Where workers never
-    communicate there is no averaged model: figures are means over the workers' own models, model.safetensors is that
-    of the worker with the lowest validation loss, and there are no predictions. Raises :class:`UsageError` where
-    ``run_dir`` holds a run of other data or settings.
+    With ``--patience``, the run ends with the state after its best round. ``rounds`` in the summary, the final
+    checkpoint, the model and all metrics refer to that state. The costs cover all ``rounds_trained``.
+
+    The function writes config.json, partition.npz, topology.json, labels.npz, sources.txt, metrics.jsonl, checkpoints/,
+    models/, model.safetensors (the averaged model), predictions.npz, confusion.npz and summary.json. If the workers
+    never communicate, there is no averaged model and there are no predictions. The metrics are then means over the
+    workers' own models, and model.safetensors holds the model with the lowest validation loss.
+
+    Raises :class:`UsageError` if ``run_dir`` holds a run with other data or settings.
     """
     trainer = Trainer(job, run_dir, snapshots, notes or {})
     trainer.observers += observers
@@ -148,7 +151,7 @@ class Trainer:
         self._last_checkpoint = time.monotonic()
 
     def train(self) -> dict[str, Any]:
-        """All of it; the summary."""
+        """Train the whole run, and return its summary."""
         with self.open():
             self.run()
             return self.finish()
@@ -207,7 +210,7 @@ class Trainer:
             repeat_round(self.job, self.fleet, stored.round, is_last=False)
 
     def run(self) -> None:
-        """All remaining rounds."""
+        """Train all remaining rounds."""
         if self.done >= self.stop_after or self.stopped or self.is_finished:
             return
         if self.done == 0:
@@ -347,7 +350,7 @@ class Trainer:
         return dict(zip(of_each, values_KN[:, :N], strict=True)), dict(zip(of_each, result_K.tolist(), strict=True))
 
     def model(self) -> Tensor:
-        """The model that the run is about [1, D]: the consensus of the workers, or the server's."""
+        """Return the run's model [1, D]: the averaged model of the workers, or the server's model."""
         return self.protocol.model(self.fleet)
 
     def _best_model(self) -> tuple[int, Tensor]:
@@ -365,7 +368,7 @@ class Trainer:
         return self.participants.share(time.monotonic() - self._last_checkpoint > SECONDS_BETWEEN_CHECKPOINTS)
 
     def save(self) -> None:
-        """A checkpoint of this instant."""
+        """Write a checkpoint of the current state."""
         self._losses += self._late.flush()
         state = {
             **dataclasses.asdict(self.totals),

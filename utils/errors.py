@@ -28,7 +28,7 @@ IS_IN_API: ContextVar[bool] = ContextVar("is_in_api", default=False)  # a call o
 
 
 class UsageError(ValueError):
-    """Bad input. The message is one line: what is wrong, and what to do about it."""
+    """Report bad input. The message is one line that says what is wrong and what to do about it."""
 
 
 class DamagedFile(UsageError):

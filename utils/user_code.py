@@ -28,7 +28,9 @@ from decentralized.utils.files import check_text
 
 NAMED = re.compile(r"(?P<file>.+\.py):(?P<function>[A-Za-z_]\w*)")
 
-CODE = "your own functions that the file refers to; they run only if they are listed here"  # help of --code
+CODE = (
+    "allow your own functions that the run or file refers to. Your code runs only if you list it here"  # help of --code
+)
 
 _named: dict[str, Path] = {}  # 'my_net.py:build' without folders, as files may have moved since they were recorded
 _sources: dict[str, bytes] = {}  # of the files as they were loaded, by the names of their modules

@@ -1,8 +1,8 @@
-"""Estimate the value of each institution's data for a jointly trained model with methods that take seconds, and compare
-them with exact Shapley values, which need a training of every coalition of institutions.
+"""Estimate the value of each owner's data for a jointly trained model, with methods that take seconds. The command
+compares these estimates with exact Shapley values, which need a training of every coalition (subset) of the owners.
 
-    python -m valuation                                     digits, four institutions
-    python -m valuation --partition sizes --sizes 1 1 2 4   institutions of different sizes
+    python -m valuation                                     digits, four owners
+    python -m valuation --partition sizes --sizes 1 1 2 4   owners of different sizes
     python -m valuation --worker_flips 0 0 0.1 0.2          two of them with wrong labels
     python -m valuation --num_workers 30 --no-truth --valuations ddval cascade
     python -m valuation --seeds 5                           with confidence intervals

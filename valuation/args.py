@@ -22,53 +22,51 @@ class ValuationConfig(Config):
     """Who the institutions are, how they train together, and by what methods their data are valued."""
 
     protocol: str = flag(
-        "fedavg",
-        "algorithm",
-        "how owners train: federated averaging, or the exact solution for the last layer of a frozen network (ridge)",
-        choices=("fedavg", "ridge"),
-        common=False,
+        "fedavg", "algorithm", "how the owners train together. 'fedavg' is federated averaging, and 'ridge' solves the "
+        "last layer of a frozen network exactly", choices=("fedavg", "ridge"), common=False,
     )
     server_weights: str = flag(
-        "equal", "algorithm", "all owners have the same weight in the average", choices=("equal",)
+        "equal", "algorithm", "weights in the server's average. Here all owners always have the same weight",
+        choices=("equal",),
     )
     num_workers: int | None = flag(
         None, "graph", "number of owners (default: 4, or one per owner with --partition natural)", check=POSITIVE
     )
     mode: str = flag(
-        "ring", "graph", "no effect here: federated averaging needs no graph", choices=TOPOLOGIES, common=False
+        "ring", "graph", "has no effect here, because federated averaging needs no graph", choices=TOPOLOGIES,
+        common=False,
     )
-    local_steps: int = flag(1, "graph", "no effect here: use --local_epochs", check=POSITIVE, common=False)
-    model: str = flag("mlp", "network", "network architecture", choices=NETWORKS)
+    local_steps: int = flag(1, "graph", "has no effect here; use --local_epochs", check=POSITIVE, common=False)
+    model: str = flag("mlp", "network", "network to train (docs/manual/networks.md)", choices=NETWORKS)
     partition: str | None = flag(
-        "dirichlet", "partition", "how training samples are split over the owners", choices=PARTITIONS
+        "dirichlet", "partition", "how the training samples are divided among the owners (see python main.py --help)",
+        choices=PARTITIONS,
     )
     alpha: float = flag(
-        0.5, "partition", "--partition dirichlet: concentration; smaller values mean more label skew", check=POSITIVE
+        0.5, "partition", "with --partition dirichlet: concentration of the Dirichlet distribution. The smaller it is, "
+        "the more the owners' classes differ", check=POSITIVE,
     )
-    epochs: float = flag(60, "training", "maximum number of rounds, each with one epoch per owner", check=POSITIVE)
+    epochs: float = flag(
+        60, "training", "largest number of rounds. In each round, every owner trains for one epoch", check=POSITIVE,
+    )
     scheduler: str = flag("constant", "training", "learning rate schedule over the rounds", choices=SCHEDULERS)
     patience: int = flag(
-        10, "training", "early stopping: a coalition stops after N rounds without a lower validation loss (0: never)",
-        check=NOT_NEGATIVE,
+        10, "training", "stop the training of a coalition (a subset of the owners) after N rounds without a lower "
+        "validation loss (0: never stop early)", check=NOT_NEGATIVE,
     )
 
     valuations: tuple[str, ...] = flag(
-        (), "valuation", "valuation methods (default: all that support the data)", choices=VALUATIONS,
-        changes_results=False,
+        (), "valuation", "valuation methods to compute; docs/manual/valuation.md describes them (default: all that "
+        "support the data)", choices=VALUATIONS, changes_results=False,
     )
     truth: bool = flag(
-        True,
-        "valuation",
-        "compute exact Shapley values by training every coalition, and compare the methods with them; above "
-        f"{MOST_EXACT} owners estimate them with --orders",
+        True, "valuation", "compute exact Shapley values by training every coalition, and compare the methods with "
+        f"these values. With more than {MOST_EXACT} owners, the Shapley values are estimated (see --orders)",
         changes_results=False,
     )
     orders: int = flag(
-        20,
-        "valuation",
-        f"above {MOST_EXACT} owners: number of random orders of joining from which Shapley values are estimated",
-        check=POSITIVE,
-        changes_results=False,
+        20, "valuation", f"with more than {MOST_EXACT} owners: estimate the Shapley values from N random orders in "
+        "which the owners join", check=POSITIVE, changes_results=False,
     )
     cluster: str | None = flag(
         None, "valuation", "train the coalitions elsewhere: local:K (K processes on this machine), slurm:K (K jobs), "
@@ -76,17 +74,17 @@ class ValuationConfig(Config):
         changes_results=False, marks="here", metavar="ADDRESS",
     )
     cluster_options: str | None = flag(
-        None, "valuation", "--cluster slurm:K: YAML file with queue, memory, walltime, job_extra_directives",
-        changes_results=False, metavar="FILE", marks="here",
+        None, "valuation", "with --cluster slurm:K: YAML file with settings of the SLURM jobs, such as queue, memory, "
+        "walltime and job_extra_directives", changes_results=False, metavar="FILE", marks="here",
     )
     feature_layer: str | None = flag(
-        None, "valuation", "ddval, knn_game, heads: layer whose outputs are the features of a sample, such as one of "
-        "densenet121 (default: the input of the last linear layer)", metavar="NAME",
+        None, "valuation", "for the methods ddval, knn_game and heads: name of the layer whose outputs are a sample's "
+        "features (default: the input of the last linear layer)", metavar="NAME",
     )
-    knn: int = flag(3, "valuation", "ddval, knn_game: number of nearest neighbours", check=POSITIVE)
+    knn: int = flag(3, "valuation", "for the methods ddval and knn_game: number of nearest neighbours", check=POSITIVE)
     feature_noise: float = flag(
-        0.0, "valuation", "ddval, knn_game, heads: standard deviation of the noise on shared features, relative to "
-        "that of each feature", check=NOT_NEGATIVE,
+        0.0, "valuation", "for the methods ddval, knn_game and heads: add noise to the features that owners share. Its "
+        "standard deviation is X times the standard deviation of each feature", check=NOT_NEGATIVE,
     )
 
     def __post_init__(self) -> None:

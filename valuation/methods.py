@@ -43,8 +43,11 @@ HEAD_STEPS, HEAD_DECAY = 200, 1e-3
 
 @dataclass
 class Study:
-    """What methods may look at. ``grand``: the model of all institutions, and the round that it is of; ``total``: what
-    it is worth more than none; ``worth``: that of every coalition, where all were trained."""
+    """Hold what a valuation method may use.
+
+    ``grand`` is the model that all owners trained together, with its round. ``total`` is how much better that model is
+    than training without data. ``worth`` has the result of every coalition, if all coalitions were trained.
+    """
 
     job: Job
     tests: list[Tensor]
@@ -60,12 +63,12 @@ class Study:
 
     @property
     def count(self) -> int:
-        """N."""
+        """Return the number of owners."""
         return len(self.job.shards)
 
     @property
     def owner_n(self) -> Tensor:
-        """The institution of each training sample, in the order of ``train_ids``."""
+        """Return the owner of each training sample, in the order of ``train_ids``."""
         owner = torch.full((len(self.job.dataset.targets_n),), -1)
         for k, shard in enumerate(self.job.shards):
             owner[shard] = k
@@ -80,9 +83,11 @@ class Study:
 
     @cached_property
     def features(self) -> tuple[tuple[Tensor, Tensor], list[tuple[Tensor, Tensor]]]:
-        """The grand model's features and targets of the training samples, with ``--feature_noise``, and of each
-        institution's test samples. (Training features are what institutions share: each can value them on a test set
-        that stays at home, since values are means over the test sets.)"""
+        """Return the grand model's features and the targets, for the training samples and each owner's test samples.
+
+        The training features include ``--feature_noise``, because owners share them. Each owner can value them on its
+        own test set without sharing that set, since values are means over the test sets.
+        """
         job, task, model = self.job, self.job.dataset.task, self.model
         targets_n, targets_m = job.dataset.targets_n, job.dataset.test_targets_m
         if isinstance(task, Regression):
@@ -101,8 +106,10 @@ class Study:
         return trajectory
 
     def of_samples(self, name: str, values_n: Tensor) -> np.ndarray:
-        """Values of the training samples (in the order of ``train_ids``) as values of institutions: scaled so that they
-        sum to what the grand model is worth."""
+        """Return the value of each owner from the values of the training samples, in the order of ``train_ids``.
+
+        The owners' values are scaled so that their sum is ``total``.
+        """
         scaled_n = rescaled(values_n, self.total)
         self.samples[name] = scaled_n
         return by_owner(scaled_n, self.owner_n, self.count).numpy()

@@ -51,7 +51,7 @@ examples:
                                                               runs that differ in the seed: mean and deviation
   python -m visualization.plot_utils results/A/seed-*/stage1 results/A/seed-*/stage2_if_0.85
                                                               a mean and deviation over seeds for each stage
-for a paper, as PDF or SVG with its text as text:
+for a paper, as PDF or SVG with editable text:
   python -m visualization.plot_utils results/NAME --loss --out loss.pdf
                                                               the loss of stage 1 and stage 2, means over seeds
                                                               with bands, in the size of a column
@@ -68,7 +68,8 @@ def main(argv: Sequence[str] | None = None) -> None:
     """Draw the named runs again."""
     parser = Parser(
         prog="python -m visualization.plot_utils",
-        description="Draw the plots of a run again, or several runs on one sheet. Prints the files it wrote.",
+        description="Draw the plots of a run again, or compare several runs in one figure (a sheet). The command "
+        "prints the names of the files that it writes.",
         epilog=EXAMPLES,
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
@@ -76,53 +77,62 @@ def main(argv: Sequence[str] | None = None) -> None:
     parser.add_argument(
         "--seeds",
         action="store_true",
-        help="the runs are seeds of one configuration: only a sheet of their mean and deviation",
+        help="treat the runs as seeds of one configuration, and draw only their mean and standard deviation",
     )
     parser.add_argument(
         "--out",
         metavar="FILE",
         type=Path,
-        help="a .pdf, .svg or .png file for the sheet of several runs or seeds, or for a figure of one run; replaced "
-        "if it is there (default for a sheet: compare_<names>.png or seeds.png in the folder that the runs share)",
+        help="write the figure to this .pdf, .svg or .png file, and replace the file if it exists (default for several "
+        "runs: compare_<names>.png or seeds.png in the folder that holds the runs)",
     )
     parser.add_argument(
         "--loss",
         action="store_true",
-        help="of one run: the loss of both stages in one panel (default file: loss.png in its folder); on a sheet of "
-        "several runs: the loss, not the metric",
+        help="for one run, draw the loss of both stages in one panel (default file: loss.png in the run's folder). For "
+        "several runs, draw the loss instead of the metric",
     )
     parser.add_argument(
         "--curves",
         nargs="+",
         choices=LOSS_KINDS,
         metavar="KIND",
-        help="as --loss, with a panel for each kind of loss: validation (of the averaged model), workers (validation "
-        "loss of the workers' own models, as their mean), training",
+        help="like --loss, with one panel for each kind of loss that you name: validation (validation loss of the "
+        "averaged model), workers (mean validation loss of the workers' own models), or training",
     )
     paper = parser.add_argument_group("figures for a paper")
     paper.add_argument(
         "--plot",
         nargs="+",
         metavar="NAME",
-        help="figures of one run, such as overview or training; an unknown name lists them all (default with --out: "
-        "overview, or training where there is none)",
+        help="which figures of one run to draw, such as overview or training. An unknown name prints all names "
+        "(default with --out: overview, or training if the run has no overview)",
     )
-    paper.add_argument("--panels", nargs="+", type=int, metavar="N", help="only these panels of a figure, from 1 on")
+    paper.add_argument(
+        "--panels", nargs="+", type=int, metavar="N", help="draw only these panels of the figure, counted from 1"
+    )
     paper.add_argument(
         "--title",
         nargs="+",
         metavar="TEXT",
         help='a title for the figure, or one for each panel; "" removes all titles',
     )
-    paper.add_argument("--names", nargs="+", metavar="TEXT", help="what the runs or stages are called, in order")
+    paper.add_argument(
+        "--names",
+        nargs="+",
+        metavar="TEXT",
+        help="names of the runs or stages in the legend, in the order in which you gave them",
+    )
     paper.add_argument(
         "--width",
         type=float,
         metavar="INCHES",
-        help=f"width: {ONE_COLUMN} is a column of many journals; up to {COLUMN} a sheet of several runs has only its "
-        "curves over epochs, unless --panels chooses",
+        help=f"width of the figure in inches; {ONE_COLUMN} fits one column of many journals. Up to a width of "
+        f"{COLUMN}, a figure of several runs shows only the curves over epochs, unless you give --panels",
     )
-    paper.add_argument("--height", type=float, metavar="INCHES", help="height (default: follows the width)")
+    paper.add_argument(
+        "--height", type=float, metavar="INCHES", help="height of the figure in inches (default: chosen from the width)"
+    )
     args = parser.parse_args(argv)
     if args.out and (args.out.suffix.lower().removeprefix(".") not in FORMATS or args.out.is_dir()):
         raise UsageError(f"--out {args.out}: give the name of a .pdf, .svg or .png file, such as figure.pdf")

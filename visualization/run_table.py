@@ -115,8 +115,11 @@ def spell_column(rows: Sequence[Row], column: str) -> Column:
 
 
 def table(rows: Sequence[Row], columns: Sequence[str] | None = None) -> str:
-    """Return the rows in columns, for a terminal. ``columns``: names as for --columns. By default they are the settings
-    that were varied, the result, and as many details as fit the terminal."""
+    """Return runs as a table for the terminal.
+
+    ``columns`` takes the names that --columns takes. The default is the settings that differ, the result, and as many
+    further columns as fit the terminal.
+    """
     if columns:
         return _align([spell_column(rows, column) for column in read_columns(rows, columns)])
     width = shutil.get_terminal_size((USUAL_WIDTH, 24)).columns

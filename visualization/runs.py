@@ -109,20 +109,32 @@ def parser() -> Parser:
         prog="python -m visualization.runs", description=__doc__, epilog=EXAMPLES,
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )  # fmt: skip
-    found.add_argument("folder", nargs="?", default="results", help="folder that holds runs [results]")
-    found.add_argument("--where", nargs="+", default=[], metavar="NAME=VALUE", help="only runs with these settings")
+    found.add_argument("folder", nargs="?", default="results", help="folder that holds the runs [results]")
     found.add_argument(
-        "--sort", metavar="COLUMN", help="a setting, the metric (the best first), rounds, bytes, seconds or LDS [name]"
+        "--where",
+        nargs="+",
+        default=[],
+        metavar="NAME=VALUE",
+        help="list only the runs with these settings, as in mode=ring lr=0.1",
     )
-    found.add_argument("--reverse", action="store_true", help="the largest first")
     found.add_argument(
-        "--columns", nargs="+", metavar="NAME", help="the columns of the terminal, --html and --table, in this order: "
-        "run (its folder), data, settings, result, seeds, rounds, bytes, seconds, LDS [varied settings, and results]",
+        "--sort",
+        metavar="COLUMN",
+        help="sort by a setting, by the test metric (best first), or by rounds, bytes, seconds or LDS [name]",
+    )
+    found.add_argument("--reverse", action="store_true", help="put the largest first")
+    found.add_argument(
+        "--columns", nargs="+", metavar="NAME", help="columns to show, in this order, also for --html and --table. "
+        "Choose from run (its folder), data, result, seeds, rounds, bytes, seconds, LDS and the names of settings [the "
+        "settings that differ, and the results]",
     )  # fmt: skip
-    found.add_argument("--csv", metavar="FILE", help="write every setting and value there, in full precision")
+    found.add_argument("--csv", metavar="FILE", help="write all settings and results to a CSV file, in full precision")
     found.add_argument("--html", metavar="FILE", help="write a sortable HTML page with links to the reports")
     found.add_argument(
-        "--table", metavar="FILE", type=Path, help="write a table for a paper there: LaTeX (FILE.tex) or Markdown (.md)"
+        "--table",
+        metavar="FILE",
+        type=Path,
+        help="write a table for a paper, as LaTeX (FILE.tex) or Markdown (FILE.md)",
     )
     return found
 

@@ -29,12 +29,12 @@ SHOWN = 20  # rows, unless asked for others
 
 EXAMPLES = """
 columns:
-  id        of the training sample: its row in the data set, the same for every seed and machine
-  score     estimate; positive: the sample improves the predictions for validation samples; negative: it harms them
-  owner     the worker that holds it, and the name of the data's owner, where the data set has one
-  label     its class; the rarest of several labels; in a regression the range that the mean of its targets is in
+  id        the sample's row in the data set, which is the same for every seed and machine
+  score     positive if the sample is estimated to improve the validation predictions, negative if it harms them
+  owner     the worker that holds the sample, with the name of its owner if the data set has owners
+  label     the sample's class; for multi-label data its rarest label; for regression the range of its mean target
   source    its file, or its place in the original files; empty where the data set has no record of it
-  text      how a text begins, or the values of a table's row
+  text      the beginning of a text, or the cells of a table's row
 In a CSV file, names that a spreadsheet would take for formulas (=, +, -, @) begin with an apostrophe.
 
 examples:
@@ -116,22 +116,25 @@ def main(argv: Sequence[str] | None = None) -> None:
 def _parse(argv: Sequence[str] | None) -> Any:
     parser = Parser(
         prog="python -m visualization.samples",
-        description="The samples with the lowest or the highest scores, with their owners, labels and sources.",
+        description="List the training samples with the lowest or the highest scores, with their owners, labels and "
+        "sources.",
         epilog=EXAMPLES,
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     parser.add_argument("run", metavar="RUN", help="folder of a run (results/NAME) or of its stage 1")
     which = parser.add_mutually_exclusive_group()
-    which.add_argument("--lowest", metavar="N", type=_count, help=f"the N lowest scores (default: {SHOWN})")
-    which.add_argument("--highest", metavar="N", type=_count, help="the N highest scores")
-    which.add_argument("--all", action="store_true", help="all samples that were scored, by sample id")
+    which.add_argument(
+        "--lowest", metavar="N", type=_count, help=f"list the N samples with the lowest scores (default: {SHOWN})"
+    )
+    which.add_argument("--highest", metavar="N", type=_count, help="list the N samples with the highest scores")
+    which.add_argument("--all", action="store_true", help="list all scored samples, in the order of their ids")
     parser.add_argument(
-        "--method", help="scoring method: cascade, dice, delete, if or your own, whose code does not run (default: the "
-        "only one, beside a random control)",
+        "--method", help="whose scores to list: cascade, dice, delete, if, or the name of your own method (its code is "
+        "not run). You can omit the flag if the run has scores of only one method other than random",
     )  # fmt: skip
     parser.add_argument(
-        "--csv", metavar="FILE", type=Path, help="write them to FILE in full precision instead of printing a table; "
-        "an existing file is replaced",
+        "--csv", metavar="FILE", type=Path, help="write the list to FILE in full precision instead of printing a "
+        "table; an existing file is replaced",
     )  # fmt: skip
     return parser.parse_args(argv)
 

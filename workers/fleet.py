@@ -139,7 +139,7 @@ class Fleet:
         return 0, 1
 
     def restack(self) -> None:
-        """See to it that the rows here are whole: before anybody but :meth:`step` reads them."""
+        """Make sure that this process's rows are complete. Call it before anything but :meth:`step` reads them."""
 
     # ---- local training -------------------------------------------------------------------------
 
@@ -278,7 +278,7 @@ class Fleet:
         return self.rows_RD
 
     def isolate(self, loss_R: Tensor) -> None:
-        """From now on nobody hears a worker whose loss or row is not finite, and it trains no more."""
+        """Isolate every worker whose loss or row is not finite. It trains no more, and the others ignore it."""
         sound_R = self.collect(loss_R.isfinite() & self.rows_RD.isfinite().all(1))
         self.isolated |= set((~sound_R).nonzero()[:, 0].tolist())
 
@@ -290,7 +290,7 @@ class Fleet:
         return self._spare(self.rows_RD)
 
     def swap(self, rows_RD: Tensor) -> None:
-        """What :meth:`spare` gave are the rows now: the two matrices take turns."""
+        """Make the matrix from :meth:`spare` the current rows. The two matrices take turns."""
         self.rows_RD, self._spare_RD = rows_RD, self.rows_RD
 
     def _mixed(self, matrix: sparse.csr_array, source: Tensor) -> Tensor:
@@ -308,10 +308,13 @@ class Fleet:
             mix_replicas(self.engine, matrix, self._block_diagonal(matrix), source, target)
 
     def divide(self, owner_A: np.ndarray) -> None:
-        """A protocol has A rows, of these workers [A], ascending: of several processes each has its workers'."""
+        """Register that an algorithm has A rows, which belong to these workers [A] in ascending order.
+
+        With several processes, each process holds the rows of its own workers.
+        """
 
     def block_of(self, rows: int) -> range:
-        """Which of a protocol's ``rows`` live here: all."""
+        """Return which of an algorithm's ``rows`` this process holds: all of them."""
         return self.owned if rows == self.num_workers else range(rows)
 
     def _block_diagonal(self, matrix: sparse.csr_array) -> sparse.csr_array:
@@ -321,7 +324,7 @@ class Fleet:
         return self.engine.kept(("blocks", self.replicas, id(matrix)), matrix, blocks)
 
     def reset_state(self, workers: list[int]) -> None:
-        """These workers' optimizers forget."""
+        """Reset the optimizer state of these workers."""
         if len(workers) == self.num_workers:
             self.state_RS.zero_()
         else:
@@ -329,12 +332,13 @@ class Fleet:
             self.state_RS.index_fill_(0, send(rows, self.device), 0.0)
 
     def zeros(self, rows: int | None = None) -> Tensor:
-        """A matrix [R, P] of a protocol's own, or of ``rows`` rows (of which those that live here)."""
+        """Return a matrix of zeros [R, P] for an algorithm's own state. With ``rows``, return this process's part of a
+        matrix with that many rows."""
         here = len(self.block_of(self.num_workers if rows is None else rows)) * self.replicas
         return torch.zeros(here, self.layout.P, device=self.device, dtype=self.dtype)
 
     def copied(self) -> State:
-        """All that the next steps depend on."""
+        """Return a copy of everything that the next steps depend on."""
         kept = ({name: tensor.clone() for name, tensor in store.items()} for store in (self.extra, self.of_round))
         return State(self.rows_RD.clone(), self.state_RS.clone(), *kept)
 
@@ -352,13 +356,14 @@ class Fleet:
     # ---- looking --------------------------------------------------------------------------------
 
     def counted(self) -> Tensor:
-        """Which workers the consensus is made of [N], bool, on the CPU: all but isolated and Byzantine ones."""
+        """Return which workers the averaged model includes [N], bool, on the CPU: all but isolated and Byzantine ones.
+        """
         counted_N = torch.ones(self.num_workers, dtype=torch.bool)
         counted_N[sorted(self.isolated | self.uncounted)] = False
         return counted_N
 
     def consensus(self) -> Tensor:
-        """The mean row of each replica [M, D]: the consensus model."""
+        """Return the averaged model: the mean row of each replica [M, D]."""
         total_MD = torch.zeros(self.replicas, self.layout.D, device=self.device, dtype=self.dtype)
         for total_D, rows_ND in zip(total_MD, self.rows_RD.view(self.replicas, self.num_workers, -1), strict=True):
             self._add_counted(total_D, rows_ND)

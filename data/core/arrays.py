@@ -27,13 +27,18 @@ else:  # as released; new options follow
 
 @dataclass(frozen=True)
 class ReadOptions(ReaderFlags, InOrder):
-    """What a reader may be asked for: the flags of ``ReaderFlags`` (utils/config/data_flags.py), of which None leaves a
-    choice to what the files say, and ``tokenizer`` is what :mod:`data.readers.tokens` takes, or 'bpe'.
+    """Hold the options that a reader of data gets.
 
-    ``seconds``: the longest audio clip (--sound_seconds). ``rules``: those that the run follows. ``language``: of a
-    text, what comes next is asked for, not a class. ``known_columns``: those of the table from which the model comes
-    that is trained further.
-    ``may_have_one_class``: other owners have the other classes, so a single folder may be a class."""
+    Most options are the flags of ``ReaderFlags`` (utils/config/data_flags.py). None means that the reader detects the
+    setting from the files.
+
+    - ``tokenizer``: a value that :mod:`data.readers.tokens` accepts, or 'bpe'.
+    - ``seconds``: the longest audio clip (--sound_seconds).
+    - ``rules``: the format that the run follows.
+    - ``language``: whether texts are for a language model, which predicts the next token instead of a class.
+    - ``known_columns``: the columns that a model knows if it is trained further.
+    - ``may_have_one_class``: whether a single class folder is allowed, because other owners have the other classes.
+    """
 
     progress: bool = True
     seconds: float = 3.0
@@ -48,9 +53,12 @@ class ReadOptions(ReaderFlags, InOrder):
 
 @dataclass(frozen=True, eq=False)
 class Owners:
-    """Who owns each train sample (a station, a speaker, an institution). ``positions_GX``: where owners are, in any
-    unit, so that straight distances say who is near; ``test_owner_m``: who owns each test sample (None: nobody
-    knows)."""
+    """Record which owner each sample belongs to. An owner is, for example, a measuring station or a speaker.
+
+    ``owner_n`` has the owner of each training sample, as an index into ``names``. ``test_owner_m`` has the owner of
+    each test sample, or is None if that is not known. ``positions_GX`` has the position of each owner in any unit.
+    Euclidean distances between positions decide which owners are near each other.
+    """
 
     owner_n: Tensor  # int64, from 0
     names: tuple[str, ...]  # G
@@ -74,8 +82,10 @@ class Copies:
 
 @dataclass(frozen=True, eq=False)
 class Arrays:
-    """A data set as a reader gives it. A train sample's id is its row in ``inputs_n``: the same for every seed, machine
-    and file system."""
+    """Hold a data set as a reader returns it.
+
+    The id of a training sample is its row in ``inputs_n``. It is the same for every seed, machine and file system.
+    """
 
     # pictures, uint8 [n, C, H, W]; sequences, float32 [n, T, F], NaN where nothing is known; or texts, int32 [n, T]
     inputs_n: Tensor

@@ -26,12 +26,12 @@ WAITING = 4  # pictures under way or done for each thread: a folder of a million
 def parser_of(module: str, text: str) -> Parser:
     """A parser with the two flags that such commands have in common. ``text``: what --help teaches."""
     parser = Parser(prog=f"python -m {module}", description=text, formatter_class=Help, allow_abbrev=False)
-    parser.add_argument("folder", metavar="FOLDER", help="folder of the images")
+    parser.add_argument("folder", metavar="FOLDER", help="folder that holds the images")
     parser.add_argument(
         "--workers", type=int, metavar="N", default=min(16, cores()),
         help="number of threads (default: one per core, at most 16)",
     )  # fmt: skip
-    parser.add_argument("--quiet", action="store_true", help="no progress bar")
+    parser.add_argument("--quiet", action="store_true", help="show no progress bar")
     return parser
 
 

@@ -17,8 +17,11 @@ from decentralized.data.tasks.task import Metric, Task, wide
 
 
 class Classification(Task):
-    """One class a sample: int64 targets [m], C logits, cross-entropy. ``weight_C``: of the samples of each class
-    (None: all weigh alike). ``is_error``: the probability of the wrong classes takes the place of cross-entropy."""
+    """Predict one class per sample, from C logits with cross-entropy. Targets are int64 [m].
+
+    ``weight_C`` is the weight of each class in the loss, or None for equal weights. With ``is_error``, the loss is the
+    probability of the wrong classes instead of cross-entropy.
+    """
 
     kind = "classification"
     metrics = (Metric("accuracy", higher_is_better=True),)
@@ -27,7 +30,7 @@ class Classification(Task):
     is_error = False
 
     def misfit(self, targets_m: Tensor) -> str | None:
-        """Whether they are classes."""
+        """Return why the targets are not class numbers, or None if they are."""
         if targets_m.dim() != 1 or targets_m.dtype != torch.int64:
             return "labels must be whole numbers, one per sample"
         if targets_m.min() < 0 or targets_m.max() >= self.num_outputs:
@@ -57,7 +60,7 @@ class Classification(Task):
         return task
 
     def to(self, device: torch.device) -> Classification:
-        """With its weights there."""
+        """Return this task with its class weights on ``device``."""
         if self.weight_C is None:
             return self
         task = copy.copy(self)
@@ -65,7 +68,7 @@ class Classification(Task):
         return task
 
     def weights(self, targets_m: Tensor) -> Tensor:
-        """Those of their classes."""
+        """Return the weight of each sample's class."""
         return super().weights(targets_m) if self.weight_C is None else self.weight_C[targets_m]
 
     def weigh(self, outputs_mC: Tensor, targets_m: Tensor) -> Tensor:
@@ -76,7 +79,7 @@ class Classification(Task):
         return weights_m * outputs_mC.softmax(1).gather(1, targets_m[:, None])[:, 0]
 
     def strata(self, targets_m: Tensor) -> Tensor:
-        """The classes."""
+        """Return the class of each sample."""
         return targets_m
 
     def stratum_names(self, targets_m: Tensor) -> list[str]:
@@ -93,11 +96,11 @@ class Classification(Task):
         return outputs.argmax(-1)
 
     def probabilities(self, outputs: Tensor) -> Tensor:
-        """Of the classes."""
+        """Return the probability of each class."""
         return wide(outputs).softmax(-1)
 
     def hits(self, predicted_m: np.ndarray, targets_m: np.ndarray) -> np.ndarray:
-        """Where the likeliest class is the true one."""
+        """Return for each sample whether the most probable class is the true class."""
         return predicted_m == targets_m
 
     def score(self, predicted_m: np.ndarray, targets_m: np.ndarray) -> float:
@@ -105,7 +108,7 @@ class Classification(Task):
         return float(self.hits(predicted_m, targets_m).mean())
 
     def sums(self, outputs_nBC: Tensor, targets_nB: Tensor) -> Tensor:
-        """Hits [n, 1]."""
+        """Return the number of correct predictions [n, 1]."""
         return (outputs_nBC.argmax(-1) == targets_nB).sum(1).double()[:, None]
 
     def of_sums(self, sums_RK: Tensor, count: int) -> dict[str, Tensor]:
@@ -122,8 +125,7 @@ class Classification(Task):
             return {"accuracy_by_class": dict(zip(self.names, (hits_C / count_C).tolist(), strict=True))}
 
     def beside(self, predicted_m: np.ndarray, targets_m: np.ndarray) -> dict[str, float]:
-        """The means over classes of their accuracy and of F1, as scikit-learn has them: in accuracy itself a rare class
-        hardly counts."""
+        """Return balanced accuracy and macro F1, as in scikit-learn. Plain accuracy hardly counts a rare class."""
         counts_CC = self.confusion(predicted_m, targets_m)
         right_C, true_C, taken_C = counts_CC.diagonal(), counts_CC.sum(1), counts_CC.sum(0)
         there_C, either_C = true_C > 0, true_C + taken_C > 0

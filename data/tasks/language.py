@@ -22,9 +22,12 @@ NOTHING = -1  # the target where a text has ended
 
 
 class Language(Task):
-    """Tokens [m, T] that come next, int32, -1 where none does; logits [m, T, V]; the mean cross-entropy of a sample's
-    tokens. Bits a byte compare across vocabularies: ``token_bytes`` says how many bytes each token [V] stands for, and
-    where nobody knows, ``bytes_a_token`` how many it is on average."""
+    """Predict the next token at each position, from logits [m, T, V] with cross-entropy.
+
+    Targets are int32 [m, T], with -1 where no token follows. The loss of a sample is the mean over its tokens. The
+    metric, bits per byte, is comparable across vocabularies. ``token_bytes`` [V] is the number of bytes that each token
+    stands for. If that is not known, ``bytes_a_token`` is the average.
+    """
 
     kind = "language"
     metrics = (Metric("bits_a_byte", higher_is_better=False), Metric("perplexity", higher_is_better=False))
@@ -39,7 +42,7 @@ class Language(Task):
 
     @property
     def num_outputs(self) -> int:
-        """At each place, one for each token."""
+        """Return the number of outputs at each position: one for each token of the vocabulary."""
         return self.vocabulary
 
     @property
@@ -52,7 +55,7 @@ class Language(Task):
         return *input_shape, self.vocabulary
 
     def record(self) -> dict[str, Any]:
-        """JSON-able."""
+        """Return the task as JSON values."""
         record = {**super().record(), "vocabulary": self.vocabulary, "bytes_a_token": self.bytes_a_token}
         if self.bytes_V is None:
             return record
@@ -67,7 +70,7 @@ class Language(Task):
         return moved
 
     def misfit(self, targets_m: Tensor) -> str | None:
-        """Whether they are tokens, one at least in each sample."""
+        """Return why the targets are not tokens, with at least one in each sample, or None if they are."""
         if targets_m.dim() != 2 or targets_m.dtype != torch.int32:
             return "targets are not tokens (int32)"
         if targets_m.min() < NOTHING or targets_m.max() >= self.vocabulary:
@@ -99,7 +102,7 @@ class Language(Task):
         return torch.stack([part.sum(1, dtype=torch.float64) for part in parts], 1)
 
     def of_sums(self, sums_RK: Tensor, count: int) -> dict[str, Tensor]:
-        """Every token counts alike, in whichever sample it is."""
+        """Return the metrics. Every token has the same weight, whichever sample it is in."""
         nats_R = sums_RK[:, 0] / sums_RK[:, 1]
         bits_R = nats_R / math.log(2) / self.bytes_a_token
         if sums_RK.shape[1] > 2:
@@ -118,11 +121,11 @@ class Language(Task):
         return float(nats / tokens / math.log(2) / self.bytes_a_token)
 
     def strata(self, targets_m: Tensor) -> Tensor:
-        """There are none."""
+        """Put all samples into one stratum."""
         return torch.zeros(len(targets_m), dtype=torch.int64)
 
     def stratum_names(self, targets_m: Tensor) -> list[str]:
-        """One for all."""
+        """Return the name of the single stratum."""
         return ["text"]
 
     def predicted(self, outputs: Tensor) -> Tensor:
@@ -130,11 +133,11 @@ class Language(Task):
         return outputs.argmax(-1)
 
     def probabilities(self, outputs: Tensor) -> Tensor:
-        """Of the next token at each place."""
+        """Return the probabilities of the next token at each position."""
         return wide(outputs).softmax(-1)
 
     def by_output(self, predicted_m: np.ndarray, targets_m: np.ndarray) -> dict[str, dict[str, float]]:
-        """Tokens are too many to be told apart."""
+        """Return no metrics by output, because there are too many tokens."""
         return {}
 
     def residuals(self, outputs_mC: Tensor, targets_m: Tensor) -> Tensor:

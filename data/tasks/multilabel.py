@@ -19,28 +19,31 @@ UNKNOWN = 255  # the label of a finding that nobody looked for
 
 
 class Multilabel(Task):
-    """Several findings a sample, each there (1), not there (0) or unknown (255): uint8 targets [m, C], C logits, the
-    mean binary cross-entropy over what is known."""
+    """Predict any number of labels per sample, from C logits with binary cross-entropy.
+
+    Targets are uint8 [m, C]. Each label is present (1), absent (0) or unknown (255). The loss of a sample is the mean
+    over its known labels.
+    """
 
     kind = "multilabel"
     metrics = (Metric("macro_auroc", higher_is_better=True), Metric("mean_average_precision", higher_is_better=True))
 
     def misfit(self, targets_m: Tensor) -> str | None:
-        """Whether they are findings."""
+        """Return why the targets are not multi-label targets, or None if they are."""
         if targets_m.dtype != torch.uint8 or targets_m.shape[1:] != (self.num_outputs,):
             return f"labels must be {self.num_outputs} bytes per sample"
         odd = targets_m[(targets_m > 1) & (targets_m != UNKNOWN)]
         return f"labels must be 0, 1 or {UNKNOWN} (unknown), not {odd[0]}" if len(odd) else None
 
     def losses(self, outputs_nBC: Tensor, targets_nB: Tensor) -> Tensor:
-        """Mean binary cross-entropy over the known findings [n, B]; 0 where none is."""
+        """Return the mean binary cross-entropy over the known labels [n, B], or 0 if no label is known."""
         outputs_nBC, known_nBC = wide(outputs_nBC), targets_nB != UNKNOWN
         targets_nBC = targets_nB.where(known_nBC, 0).to(outputs_nBC.dtype)
         entropy_nBC = F.binary_cross_entropy_with_logits(outputs_nBC, targets_nBC, reduction="none")
         return (entropy_nBC * known_nBC).sum(-1) / known_nBC.sum(-1).clamp(min=1)
 
     def strata(self, targets_m: Tensor) -> Tensor:
-        """1 + the rarest finding that is there; 0 for samples without any."""
+        """Return 1 + the number of each sample's rarest label, or 0 for a sample without labels."""
         there_mC = targets_m == 1
         rarest_first = there_mC.sum(0).argsort(stable=True)
         ranked_mC = there_mC[:, rarest_first]
@@ -48,12 +51,12 @@ class Multilabel(Task):
         return torch.where(ranked_mC.any(1), 1 + rarest_first[first_m], 0)
 
     def stratum_names(self, targets_m: Tensor) -> list[str]:
-        """'none', and the findings' names."""
+        """Return 'none' and the names of the labels."""
         return ["none", *self.names]
 
     @property
     def what(self) -> str:
-        """The number of findings."""
+        """Return the number of labels in words."""
         return f"with {self.num_outputs} labels each (multi-label)"
 
     def predicted(self, outputs: Tensor) -> Tensor:
@@ -61,7 +64,7 @@ class Multilabel(Task):
         return self.probabilities(outputs)
 
     def probabilities(self, outputs: Tensor) -> Tensor:
-        """Of the findings, each by itself."""
+        """Return the probability of each label, independently of the other labels."""
         return wide(outputs).sigmoid()
 
     def score(self, predicted_m: np.ndarray, targets_m: np.ndarray) -> float:
@@ -69,7 +72,7 @@ class Multilabel(Task):
         return _mean_of_known(self._by_finding(_area, predicted_m, targets_m))
 
     def of_outputs(self, outputs_RmC: Tensor, targets_m: Tensor) -> dict[str, Tensor]:
-        """Means over the findings that have samples of both kinds."""
+        """Return each metric as a mean over the labels that have both positive and negative samples."""
         outputs_RmC, targets_mC = outputs_RmC.double().cpu().numpy(), targets_m.cpu().numpy()
         of = {"macro_auroc": _area, "mean_average_precision": _average_precision}
         return {
@@ -79,7 +82,7 @@ class Multilabel(Task):
         }  # fmt: skip
 
     def by_output(self, predicted_m: np.ndarray, targets_m: np.ndarray) -> dict[str, dict[str, float]]:
-        """AUROC and average precision of each finding; NaN where the test set has one kind of sample only."""
+        """Return the AUROC and average precision of each label; NaN if it lacks positive or negative test samples."""
         of = {"auroc_by_class": _area, "average_precision_by_class": _average_precision}
         return {
             name: dict(zip(self.names, self._by_finding(f, predicted_m, targets_m), strict=True))
@@ -93,12 +96,12 @@ class Multilabel(Task):
         ]
 
     def residuals(self, outputs_mC: Tensor, targets_m: Tensor) -> Tensor:
-        """(sigmoid - y) over the number of known findings."""
+        """Return (sigmoid - y), divided by the number of known labels."""
         share_mC = self._shares(targets_m, outputs_mC.dtype)
         return (outputs_mC.sigmoid() - targets_m.where(targets_m != UNKNOWN, 0)) * share_mC
 
     def curvatures(self, outputs_mC: Tensor, targets_m: Tensor) -> Tensor:
-        """sigmoid (1 - sigmoid) over the number of known findings."""
+        """Return sigmoid (1 - sigmoid), divided by the number of known labels."""
         p_mC = outputs_mC.sigmoid()
         return p_mC * (1 - p_mC) * self._shares(targets_m, outputs_mC.dtype)
 

@@ -19,13 +19,15 @@ NEAR_ZERO = 3.0  # deviations: of values with a mean below this, a network predi
 
 
 class Regression(Task):
-    """Values [C] a sample (horizons, or several outputs): the mean squared error over known ones.
+    """Predict C numbers per sample, with the mean squared error over the known targets.
 
-    The data set's targets are float32 [m, 2, C] in the unit of the data: the values (NaN where unknown), and the
-    forecast to beat ('the last value stays'; the training mean where there is no last value). ``mean_C`` and
-    ``std_C`` are those of the training values; networks and losses see standardized ones. ``target``: what is
-    predicted, by its name in the user's tables. ``is_nonnegative``: predictions below 0 become 0, also in metrics;
-    losses see them as they are.
+    The data set's targets are float32 [m, 2, C], in the unit of the data. The first row holds the true targets, with
+    NaN where they are unknown. The second row holds a baseline forecast: the last observation, or the training mean if
+    there is none.
+
+    - ``mean_C`` and ``std_C`` standardize the targets for networks and losses. They come from the training samples.
+    - ``target`` is the name of the predicted column.
+    - With ``is_nonnegative``, predictions below 0 become 0, also in metrics. Losses get the unchanged outputs.
     """
 
     kind = "regression"
@@ -39,7 +41,7 @@ class Regression(Task):
 
     @classmethod
     def of(cls, names: Sequence[str], targets_m2C: Tensor, unit: str = "", target: str = "") -> Regression:
-        """The task of these training targets; values alone, [m] or [m, C], do as well."""
+        """Return the task for these training targets. Targets without a baseline, [m] or [m, C], are accepted too."""
         targets = torch.as_tensor(targets_m2C).double()
         values_mC = targets[:, 0] if targets.dim() == 3 else targets.view(len(targets), -1)
         mean_C = values_mC.nanmean(0)
@@ -54,7 +56,7 @@ class Regression(Task):
         return Regression(self.names, self.mean_C, self.std_C, self.unit, self.target, is_nonnegative)
 
     def record(self) -> dict[str, Any]:
-        """JSON-able."""
+        """Return the task as JSON values."""
         optional = {"target": self.target, "is_nonnegative": self.is_nonnegative}  # older records have neither
         named = {name: value for name, value in optional.items() if value}
         return {**super().record(), "mean_C": list(self.mean_C), "std_C": list(self.std_C), "unit": self.unit, **named}
@@ -65,7 +67,7 @@ class Regression(Task):
         return (targets - mean_C) / std_C
 
     def misfit(self, targets_m: Tensor) -> str | None:
-        """Whether they are values, one known a sample at least."""
+        """Return why the targets are not regression targets with at least one known number per sample, or None."""
         if targets_m.dtype != torch.float32 or targets_m.shape[1:] != (2, self.num_outputs):
             return f"regression targets must be float32, 2 x {self.num_outputs} per sample"
         if targets_m.isinf().any():
@@ -92,7 +94,7 @@ class Regression(Task):
 
     @property
     def what(self) -> str:
-        """The number of values, and of what."""
+        """Return the number, name and unit of the targets in words."""
         unit = f" in {self.unit}" if self.unit else ""
         of = f" of {self.target}" if self.target else ""
         return f"with {self.num_outputs} regression target{'s' if self.num_outputs > 1 else ''}{of} each{unit}"
@@ -102,7 +104,7 @@ class Regression(Task):
         return np.quantile(targets_m2C[:, 0].double().nanmean(1).numpy(), np.arange(1, BINS) / BINS)
 
     def predicted(self, outputs: Tensor) -> Tensor:
-        """Values in the unit of the data."""
+        """Return the predictions in the unit of the data."""
         outputs = wide(outputs)
         mean_C, std_C = self._scale(outputs)
         values = outputs * std_C + mean_C
@@ -138,12 +140,12 @@ class Regression(Task):
         return {"rmse_by_output": dict(zip(self.names, rmse_C.tolist(), strict=True))}
 
     def residuals(self, outputs_mC: Tensor, targets_m: Tensor) -> Tensor:
-        """2 (output - value) over the number of known values."""
+        """Return 2 (output - target), divided by the number of known targets."""
         known_mC = targets_m[:, 0].isfinite()
         error_mC = outputs_mC - targets_m[:, 0].where(known_mC, 0.0)
         return error_mC * self.curvatures(outputs_mC, targets_m)
 
     def curvatures(self, outputs_mC: Tensor, targets_m: Tensor) -> Tensor:
-        """2 over the number of known values."""
+        """Return 2, divided by the number of known targets."""
         known_mC = targets_m[:, 0].isfinite().to(outputs_mC.dtype)
         return 2 * known_mC / known_mC.sum(1, keepdim=True).clamp(min=1)

@@ -23,14 +23,15 @@ from decentralized.utils.stored.run_result import Metric
 
 
 class Task(ABC):
-    """What a model learns.
+    """Define what a model learns: its outputs, its loss and its metrics.
 
-    ``names``: of the outputs (classes, findings, horizons). ``metrics``: the first is what progress bars, tables and
-    plots show. ``summed``: metrics are sums over samples, so that no outputs need to be kept: :meth:`sums` and
-    :meth:`of_sums`; else :meth:`of_outputs`. ``one_class``: each sample is of one class, so that a worker has a mix
-    of classes.
+    - ``names``: the name of each output, such as a class, a label or a forecast step.
+    - ``metrics``: the metrics. Progress bars, tables and plots show the first one.
+    - ``summed``: whether the metrics are sums over samples, so that no outputs need to be kept. Such a task defines
+      :meth:`sums` and :meth:`of_sums`. Any other task defines :meth:`of_outputs`.
+    - ``one_class``: whether each sample has exactly one class.
 
-    Targets come from the data set; :meth:`encoded` is what losses and metrics take.
+    Targets come from the data set. Losses and metrics take them in the form that :meth:`encoded` returns.
     """
 
     kind: ClassVar[str]
@@ -45,25 +46,25 @@ class Task(ABC):
 
     @property
     def metric(self) -> Metric:
-        """The metric that is shown where there is room for one."""
+        """Return the first metric, which is shown where there is room for only one."""
         return self.metrics[0]
 
     @property
     def what(self) -> str:
-        """What is learned of samples, in words."""
+        """Return the targets in words, as in 'of 10 classes'."""
         return f"with {self.num_outputs} {self.kind} outputs"
 
     @property
     def num_outputs(self) -> int:
-        """Outputs of a network for this task."""
+        """Return the number of outputs that a network needs for this task."""
         return len(self.names)
 
     def output_shape(self, input_shape: tuple[int, ...]) -> tuple[int, ...]:
-        """Of what a network gives for a sample."""
+        """Return the shape of a network's outputs for one sample."""
         return (self.num_outputs,)
 
     def record(self) -> dict[str, Any]:
-        """JSON-able: what :func:`task_of` makes the task from."""
+        """Return the task as JSON values, from which :func:`task_of` rebuilds it."""
         return {"kind": self.kind, "names": list(self.names)}
 
     def encoded(self, targets: Tensor) -> Tensor:
@@ -72,7 +73,7 @@ class Task(ABC):
 
     @abstractmethod
     def misfit(self, targets_m: Tensor) -> str | None:
-        """What is wrong with a data set's targets, in words; None: nothing."""
+        """Return what is wrong with a data set's targets in words, or None if they fit this task."""
 
     @abstractmethod
     def losses(self, outputs_nBC: Tensor, targets_nB: Tensor) -> Tensor:
@@ -80,7 +81,7 @@ class Task(ABC):
 
     @abstractmethod
     def strata(self, targets_m: Tensor) -> Tensor:
-        """What splits and partitions balance: int64 [m], from 0."""
+        """Return the stratum of each sample, int64 [m] from 0. Splits and partitions treat strata like classes."""
 
     @abstractmethod
     def stratum_names(self, targets_m: Tensor) -> list[str]:
@@ -88,23 +89,23 @@ class Task(ABC):
 
     @abstractmethod
     def predicted(self, outputs: Tensor) -> Tensor:
-        """What a person reads: outputs [..., C] as classes [...], probabilities [..., C] or values [..., C]."""
+        """Return outputs [..., C] as predictions: classes [...], probabilities [..., C] or numbers [..., C]."""
 
     def kept(self, outputs: Tensor, targets: Tensor) -> Tensor:
-        """What a run keeps of the outputs for test samples, and :meth:`score` takes."""
+        """Return what a run stores of its outputs for test samples. :meth:`score` takes this form."""
         return self.predicted(outputs)
 
     def probabilities(self, outputs: Tensor) -> Tensor | None:
-        """Probabilities [..., C] of the names; None where names are no such thing."""
+        """Return the probability of each class or label [..., C], or None if the task has no probabilities."""
         return None
 
     def hits(self, predicted_m: np.ndarray, targets_m: np.ndarray) -> np.ndarray | None:
-        """Which samples are predicted right, bool [m], where the first metric is the share of them."""
+        """Return which samples are predicted correctly, bool [m], if the first metric is their share."""
         return None
 
     @abstractmethod
     def score(self, predicted_m: np.ndarray, targets_m: np.ndarray) -> float:
-        """The first metric of what :meth:`kept` gave and the data set's targets."""
+        """Return the first metric, from the result of :meth:`kept` and the data set's targets."""
 
     def of_outputs(self, outputs_RmC: Tensor, targets_m: Tensor) -> dict[str, Tensor]:
         """Every metric of each row [R] on the CPU, float64."""
@@ -123,12 +124,11 @@ class Task(ABC):
         """Metrics of each output by its name: {'accuracy_by_class': {'cat': 0.9, ...}}."""
 
     def beside(self, predicted_m: np.ndarray, targets_m: np.ndarray) -> dict[str, float]:
-        """Figures of the test set that the first metric must not be read without, by name."""
+        """Return further test metrics by name, which put the first metric into perspective."""
         return {}
 
     def commonest(self, targets_m: np.ndarray) -> dict[str, Any] | None:
-        """The answer that is right most often, and what always giving it reaches: {'name': 'healthy', 'share': 0.95};
-        None where there is none."""
+        """Return the best constant prediction and its result, as in {'name': 'healthy', 'share': 0.95}, or None."""
         return None
 
     def balanced(self, targets_m: Tensor) -> Task:
@@ -142,11 +142,11 @@ class Task(ABC):
         return self
 
     def to(self, device: torch.device) -> Task:
-        """This task, for samples on a device."""
+        """Return this task for samples on ``device``."""
         return self
 
     def weights(self, targets_m: Tensor) -> Tensor:
-        """What each sample's loss was multiplied by, float64 [m]."""
+        """Return the factor of each sample's loss, float64 [m]."""
         return torch.ones(len(targets_m), dtype=torch.float64, device=targets_m.device)
 
     def weigh(self, outputs_mC: Tensor, targets_m: Tensor) -> Tensor:
@@ -155,7 +155,7 @@ class Task(ABC):
         return self.weights(targets_m)
 
     def confusion(self, predicted_m: np.ndarray, targets_m: np.ndarray) -> np.ndarray | None:
-        """How many samples of each class (row) are taken for each class (column), int64 [C, C], where there are."""
+        """Return the confusion matrix, int64 [C, C], with a row for each true class, if the task has classes."""
         return None
 
     @abstractmethod
@@ -168,7 +168,7 @@ class Task(ABC):
 
 
 def wide(outputs: Tensor) -> Tensor:
-    """Half-precision outputs in float32."""
+    """Return half-precision outputs as float32."""
     return outputs if outputs.dtype == torch.float64 else outputs.float()
 
 

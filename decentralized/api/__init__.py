@@ -69,16 +69,23 @@ def train(
 ) -> Run:  # fmt: skip
     """Train a network on many workers and return the run.
 
-    ``data``: (X, y), (X, y, X_test, y_test), a DataFrame with a column of labels, a Dataset of PyTorch or Hugging Face,
-    a folder, a file, the name of a data set, or a dictionary with the data of each owner; X has numbers, texts, images
-    or paths. ``owners``: the owner of each sample. Owners become the workers. ``model``: an nn.Module, a function that
-    makes one, or a name. ``graph``: a name, a networkx graph or a matrix. ``flags``: every flag of ``main.py``, such as
-    ``epochs``, ``lr``, ``partition``, ``alpha``, ``protocol``, ``seed``, ``run_name`` and ``results_dir``.
-    ``corrections``: the file that a report has saved, or a DataFrame such as ``run.check_labels()`` returns.
+    - ``data``: the samples. Pass ``(X, y)``, ``(X, y, X_test, y_test)``, a DataFrame with a label column, a Dataset of
+      PyTorch or Hugging Face, a folder, a file, or the name of a data set. ``X`` holds numbers, texts, images or paths.
+      A dictionary gives the data of each owner under its name.
+    - ``model``: the network, as an ``nn.Module``, a function that returns one, or a name.
+    - ``workers``: the number of workers.
+    - ``graph``: the communication graph, as a name, a networkx graph or a mixing matrix.
+    - ``owners``: the owner of each sample. Each owner becomes a worker.
+    - ``flags``: any flag of ``main.py`` as a keyword, such as ``epochs``, ``lr``, ``alpha``, ``protocol`` (the
+      algorithm), ``seed`` or ``run_name``. ``corrections`` takes the file that you saved from a report, or a DataFrame
+      such as ``run.check_labels()`` returns.
 
-    A run that is there already, with the same data and settings, is continued, or returned if it has ended;
-    ``overwrite=True`` trains it again. Where the program's own code behaves otherwise than it did in that run, the new
-    one gets a folder beside it. Raises UsageError for what cannot be trained, and for other code under ``run_name``.
+    If a run with the same data and settings exists, it is continued or, if it has ended, returned. Pass
+    ``overwrite=True`` to train it again. If your own code behaves differently than it did in that run, the new run gets
+    a folder beside the old one.
+
+    Raises UsageError for data or settings that cannot be trained, and if the run ``run_name`` was trained with
+    different code.
     """
     settings: dict[str, Any] = {"plots": False, **flags}
     if "results_dir" in settings:
@@ -258,8 +265,15 @@ def open_run(
     folder: str | os.PathLike[str], *, data: Any = None, model: Any = None, label_column: Any = None,
     owners: Any = None, owner_column: Any = None, ignore_columns: Any = None, **ideas: Any,
 ) -> Run:  # fmt: skip
-    """Open a run that was trained before. ``data``, with its ``owners`` and the keywords that name its columns, and
-    ``model``: the objects that it was made from, if it was."""
+    """Open the run in ``folder``, such as results/NAME, and return it.
+
+    The folder alone is enough to look at the results. If you passed Python objects to ``train``, pass them again to
+    check labels, score, explain, prune or audit:
+
+    - ``data``: the same data, with the same ``owners``, ``label_column``, ``owner_column`` and ``ignore_columns``.
+    - ``model``: a module with the same code, or the function that built it.
+    - ``ideas``: your own algorithm or loss, as ``protocol=`` or ``loss=``.
+    """
     with restore_settings(), name_keywords(), hold_leases():
         run = Run(folder := Path(folder).expanduser())
         for stage in [seed.stage for seed in run.seeds] or [run.stage]:

@@ -86,8 +86,16 @@ def find_leases(stage: Path) -> list[Lease]:
 
 
 class Run:
-    """A run. ``folder``: results/NAME, where commands find it too, and of a pruned run its folder in there; ``seeds``:
-    its runs, where it has several."""
+    """Give access to a run: its results, models, predictions, label check and scores.
+
+    You get a run from ``dl.train`` or ``dl.open``.
+
+    - ``folder`` is the run's folder, results/NAME, which the commands also accept. A pruned run has its own folder
+      inside the folder of the original run.
+    - ``seeds`` holds one run for each seed if several seeds were trained. Otherwise it is empty.
+    - ``verdict`` is set for a run from :meth:`prune` or :meth:`clean_labels`. It says how this run compares with the
+      original run.
+    """
 
     _personal: tuple[str, TrainedModel] | None = None  # an owner, and its model
 
@@ -104,7 +112,10 @@ class Run:
 
     @property
     def stage(self) -> Path:
-        """The folder of the training. Raises UsageError for a run of several seeds."""
+        """Return the folder that holds the training's checkpoints, metrics and model, such as results/NAME/stage1.
+
+        Raises UsageError for a run with several seeds.
+        """
         if self._stage is None:
             raise UsageError(f"{self.folder} has {len(self.seeds)} seeds: choose one, for example run.seeds[0].")
         return self._stage
@@ -122,22 +133,22 @@ class Run:
 
     @cached_property
     def summary(self) -> dict[str, Any]:
-        """The results: metrics on the test set, those of each worker, costs."""
+        """Return the final results: the metrics on the test set, each worker's metrics, and the costs."""
         return read_json(RunFolder(self.folder).summary_path) if self.seeds else read_result(self.stage)
 
     @cached_property
     def record(self) -> dict[str, Any]:
-        """What the run was made with (config.json; of several seeds that of the first)."""
+        """Return the run's config.json, with its settings and versions. With several seeds, it is the first seed's."""
         return read_json(RunFolder(self._stage or self.seeds[0].stage).config_path)
 
     @property
     def config(self) -> dict[str, Any]:
-        """Every flag of the run."""
+        """Return the value of every flag of the run."""
         return self.record["config"]
 
     @cached_property
     def history(self) -> pd.DataFrame:
-        """A row for each evaluation: loss and metrics on the validation samples, costs so far."""
+        """Return a table with a row for each evaluation: the validation loss and metrics, and the costs so far."""
         if self.seeds:
             return pd.concat({run.config["seed"]: run.history for run in self.seeds}, names=["seed"])
         lines = read_metrics(self.stage)
@@ -145,12 +156,15 @@ class Run:
 
     @cached_property
     def workers(self) -> list[Worker]:
-        """The workers, each with its model, history and samples."""
+        """Return the workers, each with its own model, history and samples."""
         return [Worker(self, k) for k in range(self.config["num_workers"])]
 
     @cached_property
     def test_samples(self) -> pd.Index:
-        """The test samples, as the program calls them; :meth:`explain` takes their numbers, from 0."""
+        """Return the index of the test samples in the data that you passed.
+
+        :meth:`explain` refers to a test sample by its position in this index, counted from 0.
+        """
         data, left_out = self._data, self.record.get("left_out_tests", [])
         is_given = data is not None and len(data.rows) == len(data.index)  # and not drawn
         if data is None or is_given and data.name.startswith(("data", "table")) and data.index.names[0] != "owner":
@@ -170,12 +184,12 @@ class Run:
 
     @cached_property
     def model(self) -> Model:
-        """The model of all workers, which takes raw inputs."""
+        """Return the averaged model as an ``nn.Module``. It takes raw inputs, and scales them itself."""
         return Model(copy.deepcopy(self._trained))
 
     @property
     def classes(self) -> np.ndarray:
-        """The classes, or the findings, in the order of the columns of :meth:`predict_proba`."""
+        """Return the classes, or the labels of a multi-label run, in the column order of :meth:`predict_proba`."""
         if self.seeds:
             return self.seeds[0].classes
         task = self._trained.task
@@ -184,9 +198,14 @@ class Run:
         return read_names(task.names, self._trained.reading.get("labels") if task.one_class else "str")
 
     def predict(self, inputs: Any, owner: str | int | None = None) -> Any:
-        """Return an array with the class of each input (the value, of a regression; of findings their probabilities).
-        ``inputs``: one or several like those of the run, or files. Of tables of time series, return a DataFrame with
-        the next values of each site. ``owner``: use this owner's personal model instead of the common one."""
+        """Return an array with a prediction for each input.
+
+        A prediction is a class for classification, a number for regression, and the probability of each label for a
+        multi-label run. For a table of time series, the result is a DataFrame with the forecast for each site.
+
+        - ``inputs``: one or several inputs in the form of the training data, or the paths of files.
+        - ``owner``: use this owner's personal model instead of the averaged model.
+        """
         model = self._choose_model(owner)
         if self._trained.kind == "series" and isinstance(inputs, str | Path | pd.DataFrame | pd.Series | dict):
             return forecast_series(inputs, self._check_network())
@@ -196,15 +215,23 @@ class Run:
         return predicted[:, 0] if predicted.shape[1:] == (1,) else predicted
 
     def predict_proba(self, inputs: Any, owner: str | int | None = None) -> np.ndarray:
-        """Return the probability of each class for each input, with the columns in the order of :attr:`classes`."""
+        """Return the probability of each class for each input, with the columns in the order of :attr:`classes`.
+
+        ``inputs`` and ``owner`` mean the same as for :meth:`predict`.
+        """
         found = self._choose_model(owner).probabilities(self._store(inputs))
         if found is None:
             raise UsageError("this run has no classes, so there are no probabilities: use predict.")
         return found.numpy()
 
     def export(self, path: str | Path, adapter: bool = False, owner: str | int | None = None) -> Path:
-        """Write the model so that it stands alone, and return the path: as ONNX where that ends in .onnx, else as a
-        folder for transformers, with LoRA merged or as an ``adapter`` of peft."""
+        """Write the model in a form that runs without this project, and return its path.
+
+        - ``path``: a name that ends in .onnx gives an ONNX file. Any other name gives a folder for the transformers
+          library, with LoRA matrices merged into the weights.
+        - ``adapter``: write only the LoRA matrices, as an adapter for the peft library.
+        - ``owner``: export this owner's personal model instead of the averaged model.
+        """
         with restore_settings(), name_keywords():
             return export_model(copy.deepcopy(self._choose_model(owner)), path, adapter)
 
@@ -231,9 +258,12 @@ class Run:
     # ---- labels -----------------------------------------------------------------------------------
 
     def check_labels(self, **flags: Any) -> pd.DataFrame:
-        """Return a row for every labelled sample, the most suspicious label first. Where ``suggested`` differs from
-        ``label`` that is probably wrong; ``attrs["estimate"]`` is the estimated number of wrong labels. Edited or not,
-        the table can be passed to ``train`` as ``corrections``."""
+        """Return a table with a row for every labelled sample, the most suspicious label first.
+
+        A label is probably wrong if the column ``suggested`` differs from the column ``label``. The table's
+        ``attrs["estimate"]`` is the estimated number of wrong labels. You can edit the table, and pass it to ``train``
+        as ``corrections``.
+        """
         with self._configured(flags) as config:
             check = check_labels(open_finished_run(config))
             data = check.run.job.dataset
@@ -248,8 +278,11 @@ class Run:
         return table
 
     def clean_labels(self, action: str = "drop", **flags: Any) -> Run:
-        """Train again without the training samples whose label is probably wrong (``action``: drop), or with the
-        suggested labels (relabel), and return that run; ``verdict`` compares it with this one."""
+        """Train again without the probably wrong labels, and return the new run.
+
+        With ``action="drop"``, the training samples with such a label are left out. With ``action="relabel"``, they get
+        the suggested label. The new run's ``verdict`` compares it with this run.
+        """
         with self._configured({**flags, "wrong_labels": str(action)}) as config:
             stage1 = open_finished_run(config)
             record = retrain_cleaned(stage1, check_labels(stage1), action)
@@ -258,8 +291,11 @@ class Run:
     # ---- scores -----------------------------------------------------------------------------------
 
     def scores(self, method: Any = "cascade", **flags: Any) -> pd.Series:
-        """Return how much each training sample helped the model (NaN for others). ``method``: cascade, dice,
-        delete, if, random or your own; ``flags``: those of ``main_pruned.py``."""
+        """Return a Series with the score of each sample. A positive score means that the sample helped the model.
+
+        Samples that were not trained on get NaN. ``method`` is "cascade", "dice", "delete", "if", "random" or your own
+        method. ``flags`` are flags of ``main_pruned.py``.
+        """
         method = name_method(method)
         with self._opened(ask_for_method(method, flags)) as stage1:
             scores_n = stage1.scores(method)[0].numpy()
@@ -269,8 +305,12 @@ class Run:
         return of_rows.reindex(range(len(index))).set_axis(index).rename(method)
 
     def explain(self, inputs: Any, **flags: Any) -> pd.DataFrame:
-        """Return the training samples that helped and harmed a prediction most. ``inputs``: one input or several,
-        numbers of test samples, files, or "wrong" for all wrong predictions on the test set."""
+        """Return a table of the training samples that helped and harmed each prediction most.
+
+        ``inputs`` selects the predictions. Pass one or several new inputs, the paths of files, the positions of test
+        samples, or "wrong" for the wrong predictions on the test set. Regression and multi-label runs accept only test
+        samples.
+        """
         with self._opened(flags) as stage1:
             record = explain(stage1, self._find_queries(stage1, inputs))
         rows = [
@@ -283,9 +323,15 @@ class Run:
         return table.assign(**list_values(record), **owners)
 
     def prune(self, method: Any = "cascade", *, keep: float = 0.85, **flags: Any) -> Run:
-        """Train again on the share ``keep`` of the samples, and return that run; ``verdict`` compares it with this one
-        and with random pruning. They cover each worker's data; ``selection="grow"`` grows them from a cover, which
-        is better for small shares, and ``selection="top"`` takes the highest scores."""
+        """Train again on a share of the samples, and return the new run.
+
+        ``method`` is the scoring method, as for :meth:`scores`, and ``keep`` is the share of the samples to keep. The
+        new run's ``verdict`` compares it with this run and with random pruning.
+
+        By default the kept samples are a cover: they represent all of each worker's data. ``selection="grow"`` starts
+        from a cover and adds samples that the model gets wrong, which is better for small shares. ``selection="top"``
+        keeps the samples with the highest scores.
+        """
         method = name_method(method)
         with self._opened({**flags, "pruning_algorithm": method, "train_ratio": keep}) as stage1:
             check_ratios(stage1)
@@ -297,8 +343,11 @@ class Run:
         return Run(stage1.folder / record["runs"]["stage2"][0], self._data, record["verdict"])
 
     def audit(self, **flags: Any) -> pd.DataFrame:
-        """Return how well each method predicts retraining without some samples: the rank correlation (LDS) with its
-        95 % interval. ``audit_groups``: the number of retrainings (40)."""
+        """Return a table of how well each scoring method predicts retraining without random groups of samples.
+
+        The column ``lds`` is the rank correlation between predicted and actual changes. ``low`` and ``high`` are the
+        ends of its 95 % interval. The keyword ``audit_groups`` sets the number of retrainings (default: 40).
+        """
         with self._opened({**flags, "audit": True}) as stage1:
             record = audit(stage1)
         rows = {name: [one["lds"], *one["interval"]] for name, one in record["methods"].items()}
@@ -367,7 +416,11 @@ class Run:
     # ---- pictures ---------------------------------------------------------------------------------
 
     def plot(self, name: str = "training") -> Figure:
-        """Return a plot: training, class_mix, topology, confusion and others that the run has records of."""
+        """Return a plot of the run as a Matplotlib figure.
+
+        ``name`` is, for example, "training", "class_mix", "topology" (the graph) or "confusion". An unknown name raises
+        a UsageError that lists the plots of this run.
+        """
         from decentralized.visualization.plots.figures import draw_figures
 
         figures = draw_figures(self.stage)
@@ -378,8 +431,10 @@ class Run:
         return figure
 
     def report(self) -> Path:
-        """Write report.html, with all plots, into the folder of the run and return its path. A pruned run is on the
-        page of the first one, which compares them."""
+        """Write report.html with all plots into the run's folder, and return its path.
+
+        A pruned run appears in the report of the original run, which compares the two.
+        """
         from decentralized.visualization.plots.figures import plot_folder
         from decentralized.visualization.report import draw_run
 
@@ -418,20 +473,20 @@ class Run:
 
 
 class Worker:
-    """One worker of a run. ``index``: its number; ``name``: its owner; ``samples``: what it trained on."""
+    """Give access to one worker of a run. ``index`` is the worker's number, counted from 0."""
 
     def __init__(self, run: Run, index: int):
         self.run, self.index = run, index
 
     @property
     def name(self) -> str | None:
-        """The owner whose samples the worker has; None where workers are not owners."""
+        """Return the name of the owner that this worker stands for, or None if the workers are not owners."""
         owners = self.run.record.get("owners")
         return owners[self.index] if owners else None
 
     @cached_property
     def model(self) -> Model:
-        """The worker's own model at the end of the run, which takes raw inputs."""
+        """Return the worker's own model at the end of the run. It takes raw inputs, and scales them itself."""
         trained = copy.deepcopy(self.run._trained)
         done = read_result(self.run.stage)["rounds"]
         try:
@@ -450,13 +505,13 @@ class Worker:
 
     @cached_property
     def samples(self) -> pd.Index:
-        """The training samples of the worker, as the program calls them."""
+        """Return the index of the worker's training samples in the data that you passed."""
         ids = read_partition(self.run.stage)[self.index]
         return pd.Index([self.run._label(int(i)) for i in ids])
 
     @cached_property
     def history(self) -> pd.DataFrame:
-        """A row for each evaluation: the worker's loss and metrics on the validation samples."""
+        """Return a table with a row for each evaluation: the worker's validation loss and metrics."""
         lines = read_metrics(self.run.stage)
         names = [name for name in lines[0] if name.startswith("worker_")]
         rows = [

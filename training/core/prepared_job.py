@@ -110,7 +110,8 @@ class Job:
     corrections: Corrections | None = None
 
     def once(self, name: str, compute: Callable[[], T]) -> T:
-        """``compute()``, kept under a name: what a protocol derives from the configuration once."""
+        """Return ``compute()``, cached under ``name``. Algorithms use this for what they derive from the configuration.
+        """
         if name not in self._kept:
             self._kept[name] = compute()
         return self._kept[name]

@@ -35,23 +35,26 @@ class Watched(Protocol):
 
 
 class Observer:
-    """What a run tells. ``begin`` hands over the trainer, whose fleet may be looked at whenever it tells something;
-    ``close`` comes last, also where the run fails or is interrupted."""
+    """Receive the events of a run. Derive from this class, and override the methods that you need.
+
+    ``begin`` receives the trainer. You may look at the trainer's workers (its ``fleet``) in any later call. ``close``
+    is called last, even if the run fails or is interrupted.
+    """
 
     def begin(self, trainer: Watched) -> None:
-        """The run starts, or goes on after ``trainer.done`` rounds."""
+        """React to the start of the run. A resumed run continues after ``trainer.done`` rounds."""
 
     def round(self, event: Round) -> None:
-        """A round has ended."""
+        """React to the end of a round."""
 
     def evaluation(self, line: dict[str, Any]) -> None:
-        """The models have been measured: a line of metrics.jsonl."""
+        """React to an evaluation. ``line`` is the line that is written to metrics.jsonl."""
 
     def end(self, summary: dict[str, Any]) -> None:
-        """The run is finished: what its summary.json will say."""
+        """React to the end of the run. ``summary`` is what will be written to summary.json."""
 
     def close(self) -> None:
-        """Let go of files and screens."""
+        """Release files and other resources."""
 
 
 class MetricsLines(Observer):

@@ -21,9 +21,12 @@ from decentralized.training.prediction.trained_model import TrainedModel, avoid_
 
 
 class Model(nn.Module):
-    """The network of a run for raw inputs: images, sequences or rows of numbers in the scale of the run's data, or
-    tokens. It is a module like others: it has gradients, can be trained further, and can be saved. Its ``state_dict``
-    also holds the scaling, the columns and the names of the outputs."""
+    """Wrap a run's network, so that it takes raw inputs.
+
+    Raw inputs are images, sequences or rows of numbers in the scale of the training data, or tokens. The model is an
+    ordinary ``nn.Module``: you can compute gradients, train it further and save it. Its ``state_dict`` also holds the
+    scaling of the inputs, the columns, and the names of the outputs.
+    """
 
     mean: Tensor
     std: Tensor
@@ -46,41 +49,45 @@ class Model(nn.Module):
         self.task, self.reading = meaning.task, meaning.reading
 
     def forward(self, inputs: Tensor) -> Tensor:
-        """Return the outputs [B, C]: of classes and findings their logits, of a regression values in its unit."""
+        """Return the outputs [B, C]: logits for classes and multi-label targets, or regression predictions in the unit
+        of the data."""
         with avoid_fused_attention():
             outputs = self.network(self.normalize(inputs))
         return self.task.predicted(outputs) if self.task.kind == "regression" else outputs
 
     def normalize(self, inputs: Tensor) -> Tensor:
-        """Return raw inputs as the network takes them."""
+        """Return raw inputs scaled as the network expects them."""
         inputs = encode_given(inputs, self.reading)
         normalized = self.samples.normalize(inputs, self.mean.flatten(), self.std.flatten())
         return normalized.to(self.dtype) if normalized.is_floating_point() else normalized
 
     @property
     def dtype(self) -> torch.dtype:
-        """The floating point type of the parameters."""
+        """Return the floating-point type of the parameters."""
         return next(self.network.parameters()).dtype
 
     @property
     def samples(self) -> SampleKind:
-        """Return the kind of its samples."""
+        """Return a description of the samples that the model takes."""
         pixels = {"range": [self.low, self.high]} if (self.low, self.high) != (0.0, 1.0) else {}
         return describe_samples(self.input_shape, {**self.reading, **pixels})
 
     @property
     def meaning(self) -> Meaning:
-        """Return all of it but the weights; without a blueprint where a program has replaced layers."""
+        """Return everything that the model knows apart from its weights: scaling, task, columns and architecture.
+
+        The architecture is left out if you have replaced layers.
+        """
         mean_C, std_C = (value.flatten().float().cpu() for value in (self.mean, self.std))
         blueprint = self.blueprint if repr(self.network) == self.layers else {}
         return Meaning(self.input_shape, mean_C, std_C, self.task, self.samples.reading, blueprint)
 
     def get_extra_state(self) -> Tensor:
-        """Return the meaning of the weights, for ``state_dict``."""
+        """Return :attr:`meaning` as a tensor, which PyTorch puts into the ``state_dict``."""
         return self.meaning.encode().to(self.mean.device)
 
     def set_extra_state(self, state: Tensor) -> None:
-        """Take the meaning of weights that are loaded. The scaling of inputs is in buffers."""
+        """Restore the columns and output names from a ``state_dict``. The scaling is restored with the buffers."""
         meaning = decode_meaning(self.mean, self.std, state)
         if meaning is None:
             warnings.warn("the classes and columns of the state_dict do not fit: the model keeps its own", stacklevel=2)

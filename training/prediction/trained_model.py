@@ -28,8 +28,11 @@ BATCH = 128
 
 @dataclass
 class TrainedModel:
-    """A network in evaluation mode, and what its file says of the samples that it was trained on. ``mean_C`` and
-    ``std_C``: of pixels scaled to [0, 1] by channel, or of the features of sequences."""
+    """Hold a network in evaluation mode, with what its model file records about the training samples.
+
+    ``mean_C`` and ``std_C`` standardize the inputs. They refer to each channel of images, with pixels from 0 to 1, or
+    to each feature of sequences.
+    """
 
     network: nn.Module
     input_shape: tuple[int, ...]
@@ -42,26 +45,28 @@ class TrainedModel:
 
     @property
     def samples(self) -> SampleKind:
-        """Return the kind of its samples."""
+        """Return a description of the samples that the model takes."""
         return describe_samples(self.input_shape, self.reading)
 
     @property
     def meaning(self) -> Meaning:
-        """Return all of it but the weights."""
+        """Return everything that the model knows apart from its weights: scaling, task, columns and architecture."""
         return Meaning(self.input_shape, self.mean_C, self.std_C, self.task, self.reading, self.blueprint)
 
     @property
     def kind(self) -> str:
-        """What its samples were made from, as :data:`utils.registry.PREDICTIONS` calls it; '' where nobody knows."""
+        """Return the kind of the training data, such as 'images' or 'table', or '' if it is not known."""
         return self.reading.get("kind") or ("images" if self.samples.name == "images" else "")
 
     @torch.no_grad()
     def outputs(self, inputs: Tensor) -> Tensor:
-        """What the network says [k, K] of samples as data sets hold them: images, uint8 [k, C, H, W], sequences,
-        float32 [k, T, F] (of audio clips any number of steps), or the tokens of texts, int32 [k, T]; or in another form
-        that :mod:`data.core.user_arrays` knows.
+        """Return the network's outputs [k, K] for k samples.
 
-        Raises :class:`UsageError` for other samples than the network takes.
+        The samples have the form in which data sets hold them: uint8 images [k, C, H, W], float32 sequences [k, T, F],
+        or int32 tokens [k, T]. Audio clips may have any number of steps T. The other forms that
+        :mod:`data.core.user_arrays` converts are accepted too.
+
+        Raises :class:`UsageError` if the samples do not fit the network.
         """
         samples = self.samples
         inputs = samples.check(inputs)
@@ -72,16 +77,18 @@ class TrainedModel:
             return torch.cat([self.network(part) for part in parts])
 
     def predicted(self, inputs: Tensor) -> Tensor:
-        """What a person reads: classes [k], probabilities of findings [k, K], or values in the unit of the data."""
+        """Return classes [k], multi-label probabilities [k, K], or regression predictions in the unit of the data."""
         return self.task.predicted(self.outputs(inputs))
 
     def probabilities(self, inputs: Tensor) -> Tensor | None:
-        """Probabilities [k, K] of classes, or of findings; None of a model that gives values."""
+        """Return the probabilities [k, K] of the classes or labels, or None for regression."""
         return self.task.probabilities(self.outputs(inputs))
 
     def read_files(self, files: Sequence[str]) -> tuple[list[str], Tensor]:
-        """Return where each sample in these files lies (its file, of tables also its line), and the samples, read by
-        the rules of the training. Raise UsageError where a file cannot be read."""
+        """Read files as the training did, and return the source of each sample and the samples.
+
+        A source is a file name, for a table with a line number. Raises UsageError if a file cannot be read.
+        """
         if self.kind not in DECODERS:
             remedy = "forecast with python -m training.predict" if self.kind == "series" else "pass arrays, not files"
             raise UsageError(f"this run was trained on {self.kind or 'arrays'}: {remedy}.")
@@ -92,7 +99,7 @@ class TrainedModel:
         return self.read_files(files)[1]
 
     def of_texts(self, texts: list[str]) -> Tensor:
-        """Texts as the tokens that the network takes."""
+        """Return texts as the tokens that the network takes."""
         from decentralized.data.readers.text_dataset import encode_texts  # loads what images do without
 
         return encode_texts(texts, self.samples)
@@ -120,8 +127,11 @@ def model_file(path: str | Path) -> Path:
 
 
 def open_model(path: str | Path) -> TrainedModel:
-    """The model of a run's ``model.safetensors``, or of the run's folder. Raises :class:`UsageError` where the file is
-    missing or damaged. One of format 1 does not say what samples it takes: its run does, and its data."""
+    """Return the model in a run's ``model.safetensors``. ``path`` is that file or the run's folder.
+
+    Raises :class:`UsageError` if the file is missing or damaged. A model file of format 1 does not describe its
+    samples, so it also needs its run and the run's data.
+    """
     path = model_file(path)
     network, said = read_trained(path)
     if "format" not in said and "mean" not in said:

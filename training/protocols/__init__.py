@@ -157,10 +157,12 @@ class Round:
 
 
 class Protocol(ABC):
-    """A training algorithm. ``rounds`` and ``plan`` are pure functions of the configuration (and of
-    ``job.decisions``): resume, replay and the influence methods ask for any round in any order.
+    """Define a training algorithm.
 
-    The flags that an algorithm takes are those of the built-in one that its class derives from
+    ``rounds`` and ``plan`` must depend only on the configuration and on ``job.decisions``. Resuming, replaying and
+    scoring ask for any round in any order.
+
+    An algorithm takes the flags of the built-in algorithm that its class derives from
     (:func:`utils.config.conditions.find_built_in`).
     """
 
@@ -193,8 +195,11 @@ class Protocol(ABC):
         """Return what happens in round ``r``."""
 
     def run(self, fleet: Fleet, job: Job, first: int = 0) -> Iterator[Round]:
-        """Carry out the rounds from ``first`` on. Influence methods can differentiate them as they are here; an
-        algorithm with a ``run`` of its own says in ``not_linear`` where they cannot."""
+        """Carry out the rounds from ``first`` on.
+
+        Scoring methods can differentiate this default implementation. If you override it in a way that they cannot
+        differentiate, give the reason in ``not_linear``.
+        """
         self.start(fleet, job)
         for r in range(first, self.rounds(job)):
             self.decide(fleet, job, r)
@@ -210,8 +215,10 @@ class Protocol(ABC):
         return {}
 
     def start(self, fleet: Fleet, job: Job) -> None:
-        """Put these matrices into ``fleet.extra``, unless a checkpoint has. Raise :class:`UsageError` where it has
-        others."""
+        """Put the matrices of :meth:`states` into ``fleet.extra``, unless a checkpoint has restored them.
+
+        Raise :class:`UsageError` if the checkpoint has different matrices.
+        """
         states = self.states(fleet, job)
         if not isinstance(states, dict) or not all(isinstance(state, Tensor) for state in states.values()):
             raise UsageError(
@@ -227,8 +234,10 @@ class Protocol(ABC):
         before anything is trained."""
 
     def decide(self, fleet: Fleet, job: Job, r: int) -> None:  # noqa: B027, most algorithms have nothing to decide
-        """Put into ``job.decisions`` what the plan of round ``r`` needs to know of the state of the run, unless it is
-        there already. This comes before the round."""
+        """Before round ``r``, record in ``job.decisions`` what its plan needs to know about the state of the run.
+
+        Keep a decision that is already recorded.
+        """
 
     def workers_at_once(self, config: Config) -> int:
         """Return how many workers train at a time."""
@@ -248,11 +257,11 @@ class Protocol(ABC):
         return None
 
     def has_consensus(self, job: Job) -> bool:
-        """Return whether what workers learn reaches all others, so that one model stands for them all."""
+        """Return whether what each worker learns reaches all others, so that the run has an averaged model."""
         return self.shared or not asks_graph(job.config) or job.topology.is_connected
 
     def model(self, fleet: Fleet) -> Tensor:
-        """Return the model that the run is about, in each replica [M, D]: the mean of the rows."""
+        """Return the run's model for each replica [M, D]: the mean of the workers' rows."""
         return fleet.consensus()
 
 

@@ -34,12 +34,13 @@ from decentralized.workers.fleet import Fleet
 
 
 class Gossip(Protocol):
-    """Decentralized parallel SGD (D-PSGD; Lian et al., NeurIPS 2017): adapt, then combine.
+    """Train with decentralized parallel SGD (D-PSGD; Lian et al., NeurIPS 2017): first train, then average.
 
-        X' = X - lr M, some steps long;   X+ = W X'
+        X' = X - lr M, for each local step;   X+ = W X'
 
-    With ``--order cta``, the order of the paper, workers average what they began the round with while they compute, and
-    add what they learned: X+ = W X - lr M. Other algorithms override ``after``, for which there is no such order.
+    X has a row of parameters for each worker, M is the momentum, and W is the mixing matrix. With ``--order cta``, as
+    in the paper, workers average the parameters from the start of the round while they compute: X+ = W X - lr M. Other
+    algorithms override ``after``, and do not support that order.
     """
 
     rows_a_message = 1
@@ -51,8 +52,11 @@ class Gossip(Protocol):
         return math.ceil(job.total_steps / job.config.local_steps)
 
     def mixing(self, job: Job, r: int) -> sparse.csr_array | None:
-        """Return the matrix [N, N] by which workers average in round r (None: there are no messages). Graphs of several
-        matrices take turns by r, so an algorithm that leaves out averages counts only those that it makes."""
+        """Return the matrix [N, N] with which the workers average in round r, or None if they send no messages.
+
+        A graph with several matrices uses them in turn, by r. An algorithm that skips some averaging rounds should
+        therefore count only the rounds in which it averages.
+        """
         return job.topology.mixing(r)
 
     def after(self, job: Job, r: int, W: sparse.csr_array, lr: float) -> Lines | None:
@@ -62,7 +66,7 @@ class Gossip(Protocol):
         return (Line("rows", before=minus_identity(job, W), rows=1),)  # X' = X - lr M, so W X - lr M = (W - I) X + X'
 
     def overlaps(self, config: Config) -> bool:
-        """Return whether rows are on their way while workers compute."""
+        """Return whether parameters are sent while the workers compute."""
         return config.order == "cta" and type(self).after is Gossip.after
 
     def message_bytes(self, job: Job) -> int:
@@ -70,7 +74,7 @@ class Gossip(Protocol):
         return self.rows_a_message * job.virtual_time.row_bytes
 
     def plan(self, job: Job, r: int) -> RoundPlan:
-        """Let everybody train and combine with its neighbours of round r."""
+        """Return the plan of round r: every worker trains, and averages with its neighbours."""
         config, clock = job.config, job.virtual_time
         steps_N = torch.full((config.num_workers,), config.local_steps)
         first_N, computing = r * steps_N, float(clock.compute_N(steps_N.numpy()).max())
@@ -98,7 +102,7 @@ class Gossip(Protocol):
         )
 
     def not_linear(self, config: Config) -> str | None:
-        """Return why rounds are not linear: where bad rows are sent, or a robust rule weighs them."""
+        """Return why the rounds are not linear (an attack or a robust aggregation), or None if they are."""
         if config.aggregation != "mean" or config.byzantine is not None:
             return "--aggregation and --byzantine do not mix linearly"
         return None

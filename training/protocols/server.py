@@ -30,14 +30,15 @@ from decentralized.workers.fleet import Fleet
 
 
 class FedAvg(Protocol):
-    """Federated averaging (McMahan et al., AISTATS 2017), with server momentum (Hsu et al. 2019).
+    """Train with federated averaging (McMahan et al., AISTATS 2017), with server momentum (Hsu et al. 2019).
 
-    The server samples a share of the workers; each starts from the server's model, makes E local epochs and sends its
-    model back; the server averages them, weighted by shard size (``--server_weights equal``: all alike). Sampled
-    workers are weighed among each other, as in the paper: the fewer, the more small shards count.
+    The server samples a share of the workers. Each starts from the server's model, trains for E local epochs and sends
+    its model back. The server averages these models, weighted by shard size (or equally, with ``--server_weights
+    equal``). As in the paper, the weights are normalized over the sampled workers. The fewer workers are sampled, the
+    more small shards count.
 
-    Between rounds every row of the fleet is the server's model, so averaging is a mixing matrix with equal rows, and
-    sampling is a mask of who steps. The recursion of ``cascade`` goes through both. Other algorithms override
+    Between rounds, every worker's row holds the server's model. So averaging is a mixing matrix with equal rows, and
+    sampling is a mask of the workers that train. ``cascade`` can differentiate both. Other algorithms override
     ``before`` and ``after``.
     """
 
@@ -134,7 +135,7 @@ class FedAvg(Protocol):
         yield from super().run(fleet, job, first)
 
     def not_linear(self, config: Config) -> str | None:
-        """Return why not all of a run is linear rounds: where an average precedes them."""
+        """Return why the run is not linear (an average precedes the first round), or None if it is."""
         if config.init == "per_worker":
             return "with --init per_worker, --protocol fedavg averages the models once before the first round"
         return None

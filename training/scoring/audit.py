@@ -53,8 +53,11 @@ Detection = dict[str, dict[str, float]]  # of each method: see measure_detection
 
 
 def audit(stage1: Stage1) -> dict[str, Any]:
-    """Compare the scores of ``--methods`` with retraining, and return the record, which is also written: the LDS of
-    each method with its interval, the actual changes, and what else tells whether scores can be relied on."""
+    """Compare the scores of ``--methods`` with retraining, write the result to the run's folder, and return it.
+
+    The result has each method's LDS with its interval, the actual changes, and further signs of how reliable the scores
+    are.
+    """
     config, ids = stage1.config, stage1.job.train_ids
     scores = {stage1.label(method): stage1.scores(method)[0] for method in config.methods}
     groups_Mg = draw_groups(stage1)

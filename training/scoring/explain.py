@@ -69,9 +69,12 @@ class Queries:
 
 
 def explain(stage1: Stage1, asked: Sequence[str] | Queries) -> dict[str, Any]:
-    """Explain what ``--explain`` names, and return the record, which is also written. It has for each query its
-    ``loss``, what the model ``predicted`` with which ``probability``, the ``truth`` where it is known, the training
-    samples that ``helped`` and ``harmed`` most, and the sum of the scores of each worker's samples."""
+    """Explain the predictions that ``asked`` names, write the result to the run's folder, and return it.
+
+    ``asked`` takes the values of ``--explain``. For each explained input, the result has its ``loss``, the class that
+    was ``predicted`` with its ``probability``, and the ``truth`` if it is known. It also has the training samples that
+    ``helped`` and ``harmed`` most, and the summed scores of each worker's samples.
+    """
     queries, data = asked if isinstance(asked, Queries) else find_queries(stage1, asked), stage1.job.dataset
     losses_Q, scores_Qn = score_queries(stage1, queries)
     worker_n, ids = stage1.run.worker_of_n.cpu(), stage1.job.train_ids

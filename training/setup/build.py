@@ -67,11 +67,14 @@ NATURAL_IMAGES = ("cifar10", "cifar100", "tinyimagenet", "imagefolder")
 
 
 def build(config: Config, execution: Execution | None = None, kept_ids: Tensor | None = None) -> Job:
-    """Build a run. ``execution``: as recorded by an earlier start (default: chosen for this machine). ``kept_ids``:
-    shards keep only these samples (default: what ``--keep_samples`` says); the run is as long as with all of them.
+    """Prepare a run from its configuration, and return it as a job that is ready to train.
 
-    Raises :class:`UsageError` where the configuration does not fit the data or the machine, and where processes
-    that train together do not agree.
+    - ``execution``: the engine and device settings that an earlier start recorded (default: chosen for this machine).
+    - ``kept_ids``: train only on these samples (default: those of ``--keep_samples``). The run makes as many steps as
+      with all samples.
+
+    Raises :class:`UsageError` if the configuration does not fit the data or the machine, or if processes that train
+    together disagree.
     """
     rules = execution.rules if execution else config.rules_in_force
     config = resolve_workers(dataclasses.replace(config, rules=int(rules)))

@@ -114,10 +114,12 @@ def steps_in_passes(n: int, size: int, steps: int) -> int:
 
 @cache
 def epsilon(noise: float, rate: float, steps: int, delta: float) -> float:
-    """Of so many steps with noise of that many times the clipping norm, each on a share ``rate`` of the samples: the
-    least over the orders that Opacus's ``RDPAccountant`` looks at. Every order gives a bound that holds. They fall to
-    the least one and rise again, so a bisection finds it with a tenth of them, which matters where each of hundreds of
-    workers has a rate of its own."""
+    """Return the epsilon of DP-SGD at ``delta``, after ``steps`` steps that each use the share ``rate`` of the samples.
+
+    ``noise`` is the noise multiplier. The result is the smallest bound over the orders that Opacus's ``RDPAccountant``
+    tries. Every order gives a valid bound. The bounds first fall and then rise, so a bisection needs only a tenth of
+    the orders. That matters if each of hundreds of workers has its own rate.
+    """
     from opacus.accountants import RDPAccountant
     from opacus.accountants.analysis.rdp import compute_rdp, get_privacy_spent
 

@@ -53,7 +53,8 @@ else:
 
 @dataclass(frozen=True)
 class Config(RunFlags, TrainingFlags, AlgorithmFlags, NetworkFlags, DataFlags, InOrder):
-    """Everything a run depends on, flat: ``config.lr``. config.json holds it; ``--config`` replays it."""
+    """Hold every setting of a run as a field, such as ``config.lr``. config.json stores it, and ``--config`` reads it.
+    """
 
     def __post_init__(self) -> None:
         if self.num_workers is None and self.partition != "natural":
@@ -101,7 +102,7 @@ class Config(RunFlags, TrainingFlags, AlgorithmFlags, NetworkFlags, DataFlags, I
 
     @property
     def rules_in_force(self) -> Rules:
-        """The rules that ``--rules`` asks for, or today's."""
+        """Return the behaviour of the format that ``--rules`` names, or of the current format."""
         return Rules(self.rules or FORMAT)
 
     def training(self) -> Config:

@@ -64,50 +64,53 @@ class ProtocolFlags:
     """The algorithm, and what several or single ones take."""
 
     protocol: str = flag(
-        "gossip", help="training algorithm (docs/manual/algorithms.md)", choices=PROTOCOLS, marks="named", common=True,
+        "gossip", help="training algorithm. With 'gossip', each worker averages with its neighbours in the graph. With "
+        "'fedavg', a server averages. With 'local', workers do not communicate. docs/manual/algorithms.md describes "
+        "all algorithms", choices=PROTOCOLS, marks="named", common=True,
     )
     recipe: str | None = flag(
-        None, help="settings that go together, which are printed: skewed, for workers with different classes "
-        "(docs/manual/algorithms.md)", choices=tuple(RECIPES), changes_results=False, common=True,
+        None, help="apply a named set of flags, and print them. The recipe 'skewed' suits workers whose classes differ "
+        "widely (docs/manual/algorithms.md)", choices=tuple(RECIPES), changes_results=False, common=True,
     )
     order: str = flag(
-        "atc", help="gossip: adapt-then-combine (atc: local steps, then averaging) or combine-then-adapt (cta: "
-        "averaging during the local steps, whose updates are then added)", choices=("atc", "cta"),
-        when=only("protocol", "gossip"),
+        "atc", help="with --protocol gossip: when workers average. 'atc' (adapt, then combine) averages after the "
+        "local steps. 'cta' (combine, then adapt) averages during the local steps, and then adds their updates",
+        choices=("atc", "cta"), when=only("protocol", "gossip"),
     )
     qg_momentum: float = flag(
-        0.9, help="qg: mu, decay of the quasi-global momentum, a moving average of the changes of the averaged model",
-        check=BELOW_ONE, when=only("protocol", "qg"),
+        0.9, help="with --protocol qg: decay rate mu of the quasi-global momentum, which is a moving average of the "
+        "model's change per round", check=BELOW_ONE, when=only("protocol", "qg"),
     )
     prox: float = flag(
-        0.01, help="fedprox: mu, the weight of the proximal term (mu / 2) |x - x_server|^2 in the loss",
-        check=NOT_NEGATIVE, when=only("protocol", "fedprox"),
+        0.01, help="with --protocol fedprox: weight mu of the proximal term (mu / 2) |x - x_server|^2, which keeps a "
+        "worker's model close to the server's model", check=NOT_NEGATIVE, when=only("protocol", "fedprox"),
     )
     server_lr: float = flag(
-        1.0, help="scaffold: learning rate of the server", check=POSITIVE, when=only("protocol", "scaffold"),
+        1.0, help="with --protocol scaffold: learning rate of the server", check=POSITIVE,
+        when=only("protocol", "scaffold"),
     )
     local_epochs: float = flag(
-        1, help="fedavg, fedprox, scaffold, fedasync, chained: local epochs, or a part of one, before a worker sends "
-        "its model", check=POSITIVE, when=IN_EPOCHS,
+        1, help="with --protocol fedavg, fedprox, scaffold, fedasync or chained: number of epochs that a worker trains "
+        "before it sends its model. Fractions such as 0.5 are allowed", check=POSITIVE, when=IN_EPOCHS,
     )
     worker_weights: str = flag(
-        "equal", help="without a server: weight of a worker's loss: equal, or its number of samples, so that all "
-        "samples count alike, which is the default where workers are the owners of the data (not of time series)",
-        choices=("equal", "samples"), when=(WITHOUT_SERVER, SEVERAL),
+        "equal", help="for algorithms without a server: how much each worker's loss counts. 'equal' gives all workers "
+        "the same weight. 'samples' weights a worker by its number of samples, and is the default if the workers are "
+        "named owners (except for time series)", choices=("equal", "samples"), when=(WITHOUT_SERVER, SEVERAL),
     )
     server_momentum: float = flag(
-        0.0, help="fedavg, fedprox: momentum of the server (FedAvgM, Hsu et al. 2019)", check=BELOW_ONE,
-        when=only("protocol", "fedavg", "fedprox"),
+        0.0, help="with --protocol fedavg or fedprox: momentum of the server's update (FedAvgM, Hsu et al. 2019)",
+        check=BELOW_ONE, when=only("protocol", "fedavg", "fedprox"),
     )
     keep_momentum: bool = flag(
-        False, help="fedavg, fedprox, fedasync: workers keep the state of their optimizer when they get a new model "
-        "(default: reset)", when=(KEEPS, MOMENTUM),
+        False, help="with --protocol fedavg, fedprox or fedasync: workers keep their optimizer state when they receive "
+        "a new model (default: they reset it)", when=(KEEPS, MOMENTUM),
     )
     finetune: int = flag(
-        0, help="epochs of fine-tuning of the final model by each worker on its own samples, only as a measurement "
-        "(--personal gives each worker a model)", check=NOT_NEGATIVE,
+        0, help="after training, each worker fine-tunes the final model on its own samples for N epochs. This only "
+        "measures the gain; use --personal to get a model for each worker", check=NOT_NEGATIVE,
     )
-    finetune_head: bool = flag(False, help="--finetune: train only the last layer", when=FINETUNED)
+    finetune_head: bool = flag(False, help="with --finetune: train only the last layer", when=FINETUNED)
 
 
 @flag_group("algorithm")
@@ -115,8 +118,8 @@ class OptionFlags:
     """Hold the settings of a user's own code."""
 
     option: tuple[str, ...] = flag(
-        (), help="keyword argument of your own algorithm, network or scoring method, as in beta=0.3; may be repeated "
-        "(docs/manual/own-ideas.md)", metavar=OPTION,
+        (), help="keyword argument for your own algorithm, network or scoring method, as in beta=0.3. The flag may be "
+        "repeated (docs/manual/own-ideas.md)", metavar=OPTION,
     )
 
 
@@ -125,19 +128,21 @@ class ChocoFlags:
     """Compressed gossip."""
 
     compression: str = flag(
-        "top_k", help="choco: compression of the difference between a worker's parameters and the copy that its "
-        "neighbours have", choices=COMPRESSIONS,
+        "top_k", help="with --protocol choco: how messages are compressed. 'top_k' sends the largest entries, "
+        "'random_k' sends random entries, 'sign' sends one bit per entry, and 'quantize' sends a few bits per entry",
+        choices=COMPRESSIONS,
     )
     compression_share: float = flag(
-        0.05, help="choco with top_k or random_k: share of the entries to send", check=SHARE,
+        0.05, help="with --compression top_k or random_k: share of the entries that are sent", check=SHARE,
         when=only("compression", "top_k", "random_k"),
     )
     compression_bits: int = flag(
-        4, help="choco with quantize: bits per entry", check=BITS, when=only("compression", "quantize"),
+        4, help="with --compression quantize: number of bits per entry", check=BITS,
+        when=only("compression", "quantize"),
     )
     consensus_step: float = flag(
-        0.3, help="choco: gamma, the consensus step size: how far parameters move towards the average of the "
-        "neighbours per round", check=SHARE,
+        0.3, help="with --protocol choco: consensus step size gamma. It sets how far a worker's parameters move "
+        "towards the average of its neighbours in each round", check=SHARE,
     )
 
 
@@ -145,8 +150,10 @@ class ChocoFlags:
 class DiLoCoFlags:
     """The outer optimizer of DiLoCo."""
 
-    outer_lr: float = flag(0.7, help="diloco: learning rate of the outer optimizer", check=POSITIVE)
-    outer_momentum: float = flag(0.9, help="diloco: Nesterov momentum of the outer optimizer", check=BELOW_ONE)
+    outer_lr: float = flag(0.7, help="with --protocol diloco: learning rate of the outer optimizer", check=POSITIVE)
+    outer_momentum: float = flag(
+        0.9, help="with --protocol diloco: Nesterov momentum of the outer optimizer", check=BELOW_ONE,
+    )
 
 
 @flag_group("algorithm", when=SERVER)
@@ -154,10 +161,12 @@ class ServerFlags:
     """A server that averages."""
 
     fraction_fit: float = flag(
-        1.0, help="fedavg, fedprox, scaffold: share of the workers that the server samples per round", check=SHARE,
+        1.0, help="with --protocol fedavg, fedprox or scaffold: share of the workers that the server picks at random "
+        "for each round", check=SHARE,
     )
     server_weights: str = flag(
-        "samples", help="fedavg, fedprox, scaffold: weights in the server's average: number of samples, or equal",
+        "samples", help="with --protocol fedavg, fedprox or scaffold: weights in the server's average. 'samples' "
+        "weights each worker by its number of samples, and 'equal' gives all workers the same weight",
         choices=("samples", "equal"),
     )
 
@@ -167,13 +176,15 @@ class AsyncFlags:
     """A server that waits for nobody."""
 
     async_alpha: float = flag(
-        0.6, help="fedasync: alpha, weight of an arriving model in the server's average", check=SHARE,
+        0.6, help="with --protocol fedasync: weight alpha of an arriving model in the server's average", check=SHARE,
     )
     staleness_exponent: float = flag(
-        0.5, help="fedasync: a; a model that is s updates late gets the weight alpha (s + 1)^-a", check=NOT_NEGATIVE,
+        0.5, help="with --protocol fedasync: exponent a that lowers the weight of late models. A model that is s "
+        "updates late gets the weight alpha (s + 1)^-a", check=NOT_NEGATIVE,
     )
     buffer_size: int = flag(
-        1, help="fedasync: number of models that the server averages for one update (as in FedBuff)", check=POSITIVE,
+        1, help="with --protocol fedasync: number of models that the server collects for one update (as in FedBuff)",
+        check=POSITIVE,
     )
 
 
@@ -182,12 +193,13 @@ class ChainFlags:
     """One model that walks from worker to worker."""
 
     chain_order: str = flag(
-        "fixed", help="chained: order in which workers train the model (shortest: a short tour of the graph; policy: "
-        "decided by --policy)", choices=CHAIN_ORDERS,
+        "fixed", help="with --protocol chained: order in which the workers train the model. 'fixed' follows their "
+        "numbers, 'random' shuffles them for each cycle, 'shortest' follows a short tour of the graph, and 'policy' "
+        "asks the agent in --policy", choices=CHAIN_ORDERS,
     )
     policy: str | None = flag(
-        None, help="--chain_order policy: agent.safetensors, trained with python -m homogeneous", metavar="FILE",
-        marks="file", when=only("chain_order", "policy"),
+        None, help="with --chain_order policy: the file agent.safetensors that python -m homogeneous has trained",
+        metavar="FILE", marks="file", when=only("chain_order", "policy"),
     )
 
     def check_together(self: Any) -> None:
@@ -203,22 +215,26 @@ class GraphFlags:
     """The workers, their graph, and when they average."""
 
     mode: str = flag(
-        "ring", help="communication graph", choices=TOPOLOGIES, marks="named", common=True, when=(GRAPH, SEVERAL),
+        "ring", help="communication graph, which decides which workers are neighbours. 'all' connects every pair of "
+        "workers, and 'file' reads the graph from --topology_file", choices=TOPOLOGIES, marks="named", common=True,
+        when=(GRAPH, SEVERAL),
     )
     topology_file: str | None = flag(
-        None, help="--mode file: file with an edge list or a mixing matrix (row = receiver)", metavar="FILE",
-        marks="file", when=(GRAPH, SEVERAL, only("mode", "file")),
+        None, help="with --mode file: file that holds the graph as an edge list or as a mixing matrix. Row i of the "
+        "matrix has the weights with which worker i averages", metavar="FILE", marks="file",
+        when=(GRAPH, SEVERAL, only("mode", "file")),
     )
     num_workers: int = flag(
-        None, help="number of workers (default: 8; with --partition natural: one per owner of data)", check=POSITIVE,
+        None, help="number of workers (default: 8, or one per owner with --partition natural)", check=POSITIVE,
         marks="named", common=True,
     )
     local_steps: int = flag(
-        1, help="local SGD steps between two averaging steps (algorithms with a server use --local_epochs)",
-        check=POSITIVE, common=True, when=(IN_STEPS, STEPS),
+        1, help="number of training steps that a worker makes before it averages with others (algorithms with a server "
+        "use --local_epochs instead)", check=POSITIVE, common=True, when=(IN_STEPS, STEPS),
     )
     final_average: bool = flag(
-        False, help="average all workers after the last round, whatever the graph", when=(EXCHANGED, SEVERAL),
+        False, help="after the last round, give every worker the average of all workers' models, regardless of the "
+        "graph", when=(EXCHANGED, SEVERAL),
     )
 
     def check_together(self: Any) -> None:
@@ -236,18 +252,20 @@ class ShapeFlags:
     """The options of graphs: each gets all of them by name."""
 
     neighbors: int = flag(
-        3, help="--mode nearest: connect each worker to its N nearest ones, by position", check=POSITIVE,
+        3, help="with --mode nearest: connect each worker to the N workers whose positions are closest", check=POSITIVE,
         when=only("mode", "nearest"),
     )
     base_neighbors: int = flag(
-        1, help="--mode base: k of the Base-(k+1) graph, the maximum number of neighbours in a round", check=POSITIVE,
-        when=only("mode", "base"),
+        1, help="with --mode base: largest number of neighbours that a worker has in one round (k of the Base-(k+1) "
+        "graph)", check=POSITIVE, when=only("mode", "base"),
     )
     torus: tuple[int, ...] = flag(
-        (), help="--mode torus: size of each dimension, as in 2 4 4; the product is the number of workers",
+        (), help="with --mode torus: size of each dimension, as in 2 4 4. The product must be the number of workers",
         check=POSITIVE, when=only("mode", "torus"),
     )
-    branches: int = flag(2, help="--mode tree: children of each node", check=POSITIVE, when=only("mode", "tree"))
+    branches: int = flag(
+        2, help="with --mode tree: number of children of each worker", check=POSITIVE, when=only("mode", "tree"),
+    )
 
     def check_together(self: Any) -> None:
         """Raise :class:`UsageError` where these flags contradict each other or other flags."""
@@ -262,24 +280,26 @@ class FaultFlags:
     """Workers and messages that fail, and how the others bear it."""
 
     absent_workers: float = flag(
-        0.0, help="share of the workers that are absent in a round, drawn by the seed: they neither train nor "
-        "communicate", check=BELOW_ONE, when=EXCHANGED,
+        0.0, help="share of the workers that are absent in each round, chosen at random. An absent worker neither "
+        "trains nor communicates", check=BELOW_ONE, when=EXCHANGED,
     )
     lost_messages: float = flag(
-        0.0, help="share of the links that fail in a round, drawn by the seed, in both directions", check=BELOW_ONE,
-        when=(EXCHANGED, SEVERAL),
+        0.0, help="share of the graph's links that fail in each round, chosen at random. A link fails in both "
+        "directions", check=BELOW_ONE, when=(EXCHANGED, SEVERAL),
     )
     aggregation: str = flag(
-        "mean", help="how a worker combines its neighbours' parameters with its own; all but mean tolerate a minority "
-        "of bad neighbours, but none protects a worker between two bad ones on a ring", choices=AGGREGATIONS,
-        when=SEVERAL,
+        "mean", help="how a worker combines its neighbours' parameters with its own. 'mean' is the weighted average. "
+        "'median' and 'trimmed_mean' ignore extreme values of each parameter, and 'clipped' limits how far a neighbour "
+        "can move the model. These three tolerate a minority of bad neighbours, but cannot protect a worker between "
+        "two bad neighbours on a ring", choices=AGGREGATIONS, when=SEVERAL,
     )
     byzantine: str | None = flag(
-        None, help="COUNT workers send corrupted parameters, as in 2:sign_flip, 2:noise or 2:nan", metavar="COUNT:KIND",
+        None, help="simulate an attack in which COUNT workers send corrupted parameters, as in 2:sign_flip, 2:noise or "
+        "2:nan", metavar="COUNT:KIND",
     )
     on_bad_worker: str = flag(
-        "stop", help="if a worker's loss or parameters are no longer finite, stop the run or continue without the "
-        "worker", choices=("stop", "isolate"),
+        "stop", help="what happens if a worker's loss or parameters become NaN or infinite. 'stop' ends the run, and "
+        "'isolate' continues without that worker", choices=("stop", "isolate"),
     )
 
     def check_together(self: Any) -> None:
@@ -303,12 +323,17 @@ class ClockFlags:
     """The speeds of workers and links."""
 
     speed_spread: float = flag(
-        0.0, help="standard deviation of the logarithm of the workers' speeds (0: equal speeds)", check=NOT_NEGATIVE,
+        0.0, help="how much the simulated speeds of the workers differ, as the standard deviation of their logarithms "
+        "(0: equal speeds)", check=NOT_NEGATIVE,
     )
-    step_ms: float = flag(10.0, help="duration of a local step at speed 1, in milliseconds", check=POSITIVE)
-    latency_ms: float = flag(0.0, help="latency of a message in milliseconds", check=NOT_NEGATIVE, when=SENDS)
+    step_ms: float = flag(
+        10.0, help="simulated duration of one training step for a worker of speed 1, in milliseconds", check=POSITIVE,
+    )
+    latency_ms: float = flag(
+        0.0, help="simulated latency of a message, in milliseconds", check=NOT_NEGATIVE, when=SENDS,
+    )
     bandwidth_mbps: float | None = flag(
-        None, help="bandwidth of a link in Mbit/s (default: unlimited)", check=POSITIVE, when=SENDS,
+        None, help="simulated bandwidth of a link, in Mbit/s (default: unlimited)", check=POSITIVE, when=SENDS,
     )
 
 

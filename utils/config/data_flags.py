@@ -61,12 +61,12 @@ class FileFlags:
         common=True, when=DOWNLOADED,
     )
     image_size: int | None = flag(
-        None, help="resize images to N x N pixels (default: unchanged; if their sizes differ, the input size of a "
-        "pretrained network)", check=PIXELS, common=True,
+        None, help="resize images to N x N pixels (default: keep their size; if their sizes differ, use the input size "
+        "of the pretrained network)", check=PIXELS, common=True,
     )
     image_fit: str | None = flag(
-        None, help="--image_size: how images that are not square become square: cut off their ends (crop), add black "
-        "bars (pad) or stretch them (stretch; default)", choices=("crop", "pad", "stretch"), when=RESIZED,
+        None, help="with --image_size: how an image becomes square. 'crop' cuts off its ends, 'pad' adds black bars, "
+        "and 'stretch' distorts it (default: stretch)", choices=("crop", "pad", "stretch"), when=RESIZED,
     )
 
 
@@ -74,8 +74,8 @@ class FileFlags:
 class WindowFlags:
     """The samples of time series."""
 
-    history: int = flag(14, help="time series: length of the input, in time steps", check=POSITIVE)
-    horizon: int = flag(3, help="time series: number of time steps to forecast", check=POSITIVE)
+    history: int = flag(14, help="for time series: number of past time steps that the network sees", check=POSITIVE)
+    horizon: int = flag(3, help="for time series: number of future time steps to forecast", check=POSITIVE)
 
 
 @flag_group("data", when=OWN_SERIES)
@@ -83,14 +83,16 @@ class SeriesTableFlags:
     """How tables of time series are read."""
 
     target_column: str | None = flag(
-        None, help="timeseries: column to forecast (default: the first numeric one)", metavar="NAME",
+        None, help="for time series: column to forecast (default: the first numeric column)", metavar="NAME",
     )
     sites: str | None = flag(
-        None, help="timeseries: what a site is: a file, a column, or a value in the column NAME (default: detected)",
-        metavar="files|columns|NAME",
+        None, help="for time series: how the data are divided into sites, each with its own series. 'files' makes each "
+        "file a site, and 'columns' makes each column a site. NAME is a column that holds the site of each row "
+        "(default: detected)", metavar="files|columns|NAME",
     )
     find_missing: bool = flag(
-        True, help="timeseries: treat a value that is far from all others and occurs often (-200, 9999) as missing",
+        True, help="for time series: treat a number as missing if it occurs often and is far from all other numbers, "
+        "such as -200 or 9999",
     )
 
 
@@ -99,12 +101,12 @@ class NotationFlags:
     """What cells mean that can be read in two ways."""
 
     date_order: str | None = flag(
-        None, help="table, timeseries: order of day, month and year in dates like 03/04/05 (default: detected)",
-        choices=("ymd", "dmy", "mdy"),
+        None, help="for tables and time series: order of year (y), month (m) and day (d) in dates such as 03/04/05 "
+        "(default: detected)", choices=("ymd", "dmy", "mdy"),
     )
     decimal_mark: str | None = flag(
-        None, help="table, timeseries: decimal mark, which decides whether 1.234 is a fraction or thousands "
-        "(default: detected)", choices=("point", "comma"),
+        None, help="for tables and time series: the decimal mark. With 'point', 1.234 is a fraction; with 'comma', it "
+        "means 1234 (default: detected)", choices=("point", "comma"),
     )
 
 
@@ -113,8 +115,8 @@ class AudioFlags:
     """How audio clips are read."""
 
     sample_rate: int = flag(
-        8000, help="audio: sampling rate in Hz to which clips are converted; frequencies above half of it are lost",
-        check=HERTZ,
+        8000, help="for audio: convert all clips to this sampling rate, in Hz. Frequencies above half of this rate are "
+        "lost", check=HERTZ,
     )
 
 
@@ -123,18 +125,21 @@ class TextFlags:
     """How texts are read and become tokens."""
 
     tokenizer: str = flag(
-        "bytes", help="text: tokens are bytes, pieces of words learned from the training texts (bpe), those of a "
-        "network (the default for hf:NAME), or those of a tokenizer.json FILE", metavar="bytes|bpe|hf:NAME|FILE",
-        marks="file",
+        "bytes", help="for texts: how a text is divided into tokens. 'bytes' uses single bytes, and 'bpe' learns word "
+        "pieces from the training texts. hf:NAME uses the tokenizer of that network, and is the default with --model "
+        "hf:NAME. FILE is a tokenizer.json", metavar="bytes|bpe|hf:NAME|FILE", marks="file",
     )
     vocabulary: int = flag(
-        1024, help="--tokenizer bpe: number of tokens", check=VOCABULARY, when=only("tokenizer", "bpe"),
+        1024, help="with --tokenizer bpe: number of different tokens", check=VOCABULARY, when=only("tokenizer", "bpe"),
     )
     context: int = flag(
-        256, help="text: number of tokens per sample; longer texts are cut, or divided with --model gpt",
-        check=POSITIVE,
+        256, help="for texts: number of tokens per sample. A longer text is cut off or, with --model gpt, divided into "
+        "several samples", check=POSITIVE,
     )
-    text_column: str | None = flag(None, help="text: column with the texts (default: text, or similar)", metavar="NAME")
+    text_column: str | None = flag(
+        None, help="for texts: column that holds the texts (default: a column with a name such as text)",
+        metavar="NAME",
+    )
 
 
 @flag_group("data", when=LABELLED)
@@ -142,13 +147,14 @@ class ColumnFlags:
     """Which columns of a table hold labels and owners."""
 
     label_column: str | None = flag(
-        None, help="column of a table with the labels of texts or files, or with what is predicted from the other "
-        "columns (default: label, or similar); NAME,NAME: several columns of 1 and 0", metavar="NAME", common=True,
+        None, help="column that holds the labels: the classes or regression targets to predict (default: a column with "
+        "a name such as label). For multi-label targets, give several columns of 1 and 0 as NAME,NAME", metavar="NAME",
+        common=True,
     )
     owner_column: str | None = flag(
-        None, help="column of a table or a manifest.csv with the owner of each sample, such as an author or a "
-        "hospital, which becomes a worker (default for texts: owner, author, or similar, with --partition natural)",
-        metavar="NAME", common=True,
+        None, help="column of a table or of manifest.csv that names the owner of each sample, such as its author. Each "
+        "owner becomes a worker (default for texts with --partition natural: a column with a name such as owner or "
+        "author)", metavar="NAME", common=True,
     )
 
 
@@ -157,8 +163,9 @@ class TargetFlags:
     """What the column of labels holds."""
 
     label_kind: str | None = flag(
-        None, help="table, text: whether the label column has classes to predict, or a value (default: a value where "
-        "there are fractions or over 20 numbers)", choices=("classes", "value"), when=DESCRIBED,
+        None, help="for tables and texts: the task. 'classes' means classification, and 'value' means regression "
+        "(default: regression if the labels have fractions or more than 20 different numbers)",
+        choices=("classes", "value"), when=DESCRIBED,
     )
 
 
@@ -167,20 +174,21 @@ class DescriptionFlags:
     """What replaces the guesses about the columns of a table."""
 
     columns: str | None = flag(
-        None, help="table: file that says the kind and the notation of columns, such as an edited columns.csv of a run",
-        metavar="FILE", marks="file", when=DESCRIBED,
+        None, help="for tables: CSV file that sets the kind and the notation of each column, such as an edited copy of "
+        "a run's columns.csv", metavar="FILE", marks="file", when=DESCRIBED,
     )
-    ignore_columns: tuple[str, ...] = flag((), help="table: columns to leave out", when=DESCRIBED)
+    ignore_columns: tuple[str, ...] = flag((), help="for tables: columns to leave out", when=DESCRIBED)
     category_columns: tuple[str, ...] = flag(
-        (), help="table: columns of categories, such as postal codes", when=DESCRIBED,
+        (), help="for tables: columns to read as categories even if they hold numbers, such as postal codes",
+        when=DESCRIBED,
     )
     group_column: str | None = flag(
-        None, help="table: column that names a person or the like, whose rows stay together when test and validation "
-        "rows are drawn", metavar="NAME", when=DESCRIBED,
+        None, help="for tables: column that identifies a person or another group of rows. The rows of a group stay "
+        "together when the test and validation sets are drawn", metavar="NAME", when=DESCRIBED,
     )
     missing_values: tuple[str, ...] = flag(
-        (), help="table: what stands for a missing value, instead of ?, NA, NaN, null and the like ('': only empty "
-        "cells)", when=DESCRIBED,
+        (), help="for tables: cell contents that mean a missing value. They replace the usual list (?, NA, NaN, null "
+        "and similar). With '', only empty cells are missing", when=DESCRIBED,
     )
 
 
@@ -196,45 +204,48 @@ class SampleFlags:
     """The data set, and which of its samples are trained on."""
 
     dataset_name: str = flag(
-        "digits", help="data set; imagefolder, audiofolder, timeseries, text and table read your own files (default "
-        "with --dataset_path: detected from the files)", choices=DATASETS, marks="named", common=True,
+        "digits", help="data set to train on. 'imagefolder', 'audiofolder', 'timeseries', 'text' and 'table' read your "
+        "own files from --dataset_path. If you give only --dataset_path, the kind of data is detected",
+        choices=DATASETS, marks="named", common=True,
     )
     dataset_path: str | None = flag(
-        None, help="folder with the files of the data set, or one file (default: ./datasets/NAME)",
-        changes_results=False, metavar="FOLDER", marks="own job", common=True, when=WITH_FOLDER,
+        None, help="folder or file that holds the data (default: ./datasets/NAME)", changes_results=False,
+        metavar="FOLDER", marks="own job", common=True, when=WITH_FOLDER,
     )
-    sound_seconds: float = flag(3.0, help="audio: use the first X seconds of every clip", check=POSITIVE, when=SOUND)
+    sound_seconds: float = flag(
+        3.0, help="for audio: use only the first X seconds of every clip", check=POSITIVE, when=SOUND,
+    )
     val_fraction: float = flag(
-        0.1, help="share of the training data held out for validation, stratified by class", check=FRACTION,
+        0.1, help="share of the training data that is held out for validation, stratified by class", check=FRACTION,
     )
     max_train: int | None = flag(
-        None, help="train on N samples only, stratified by class (the validation set keeps its size)", check=POSITIVE,
+        None, help="train on only N samples, stratified by class. The validation set keeps its size", check=POSITIVE,
         common=True,
     )
     augment: str = flag(
-        "auto", help="augmentation of training samples: crop or crop_flip for images, noise or mask for sequences "
-        "(auto: crop_flip for colour photographs, otherwise none)",
-        choices=("auto", "none", "crop", "crop_flip", "noise", "mask"),
+        "auto", help="data augmentation during training. Images take 'crop' (a random crop) or 'crop_flip' (also a "
+        "horizontal flip), and sequences take 'noise' or 'mask'. 'auto' means 'crop_flip' for colour photographs, and "
+        "'none' otherwise", choices=("auto", "none", "crop", "crop_flip", "noise", "mask"),
     )
     scale: bool = flag(
-        True, help="standardize the inputs; with --no-scale the network gets them unchanged, and the pixels of image "
-        "files from 0 to 1",
+        True, help="standardize the inputs. With --no-scale, the network gets the inputs unchanged, and the pixels of "
+        "image files range from 0 to 1",
     )
     drop_samples: str | None = flag(
-        None, help="file with ids of samples whose loss gets weight 0; batches and everything else stay the same",
-        metavar="FILE", marks="file",
+        None, help="file with the ids of training samples whose loss gets the weight 0. The batches and everything "
+        "else stay the same", metavar="FILE", marks="file",
     )
     keep_samples: str | None = flag(
-        None, help="file with ids of the samples to train on; the number of steps stays the same", metavar="FILE",
-        marks="file",
+        None, help="file with the ids of the only samples to train on. The number of training steps stays the same",
+        metavar="FILE", marks="file",
     )
     new_labels: str | None = flag(
-        None, help="file with labels that replace those of training samples; a line has the id of a sample, then the "
-        "number of its class, its findings or its values", metavar="FILE", marks="file",
+        None, help="file with new labels for training samples. Each line has a sample id, followed by a class number, "
+        "by multi-label targets or by regression targets", metavar="FILE", marks="file",
     )
     corrections: str | None = flag(
-        None, help="CSV file that changes labels or leaves samples out, in all parts of the data: the one that the "
-        "report saves after check_labels, or a label_check.csv", metavar="FILE", marks="file",
+        None, help="CSV file that changes labels or leaves samples out, in the training, validation and test sets. Use "
+        "the corrections.csv that you saved from the report, or a run's label_check.csv", metavar="FILE", marks="file",
     )
 
 
@@ -243,16 +254,15 @@ class CorruptionFlags:
     """Data that are made bad on purpose."""
 
     flip_labels: float = flag(
-        0.0, help="share of the training samples that get a wrong label, to test whether scores find them",
-        check=BELOW_ONE,
+        0.0, help="share of the training samples that get a wrong label on purpose, to test whether these samples are "
+        "found", check=BELOW_ONE,
     )
     worker_flips: tuple[float, ...] = flag(
-        (), help="share of the training samples with a wrong label, for each worker, as in 0 0 0.1 0.2",
-        check=NOT_ABOVE_ONE,
+        (), help="like --flip_labels, with one share for each worker, as in 0 0 0.1 0.2", check=NOT_ABOVE_ONE,
     )
     bad_data: str | None = flag(
-        None, help="corrupt the training data of COUNT workers, as in 2:label_flip (wrong labels) or 2:noise (images "
-        "of noise)", metavar="COUNT:KIND",
+        None, help="corrupt the training data of COUNT workers on purpose, as in 2:label_flip (wrong labels) or "
+        "2:noise (images of random noise)", metavar="COUNT:KIND",
     )
 
     def check_together(self: Any) -> None:
@@ -265,16 +275,19 @@ class PartitionFlags:
     """Which partition deals out the training samples."""
 
     dirichlet: bool | None = flag(
-        None, help="split each class over the workers in proportions drawn from Dirichlet(alpha) (default)",
-        marks="named",
+        None, help="the same as --partition dirichlet, which is the default. --no-dirichlet gives an IID partition, "
+        "unless you add --nonIID", marks="named",
     )
     nonIID: bool | None = flag(
-        None, help="each worker draws its own class proportions, and all get the same number of samples; --no-nonIID: "
-        "IID split", marks="named", when=FIRST,
+        None, help="the same as --partition preference: each worker draws its own class proportions, and all workers "
+        "get the same number of samples. --no-nonIID gives an IID partition", marks="named", when=FIRST,
     )
     partition: str | None = flag(
-        None, help="how training samples are split over the workers (preference: --nonIID; natural: one worker per "
-        "owner of data)", choices=PARTITIONS, marks="named", common=True,
+        None, help="how the training samples are divided among the workers. 'dirichlet' (the default) gives each "
+        "worker a different class mix, set by --alpha, and 'dirichlet_equal' does so with equal sizes. With "
+        "'preference', each worker draws its own class mix. 'shards' gives each worker a few classes. 'iid' divides at "
+        "random, and 'sizes' does so in the proportions of --sizes. 'natural' makes each owner a worker",
+        choices=PARTITIONS, marks="named", common=True,
     )
 
     def check_together(self: Any) -> None:
@@ -293,28 +306,29 @@ class ShardFlags:
     """The options of partitions: each gets all of them by name."""
 
     alpha: float = flag(
-        0.8, help="--partition dirichlet: concentration; smaller values mean more label skew", check=POSITIVE,
-        marks="named", common=True, when=SKEWED,
+        0.8, help="with --partition dirichlet: concentration of the Dirichlet distribution. The smaller it is, the "
+        "more the workers' classes differ", check=POSITIVE, marks="named", common=True, when=SKEWED,
     )
     min_shard: int = flag(
-        10, help="--partition dirichlet: minimum number of samples per worker; for small tables the default is lower",
-        check=NOT_NEGATIVE, when=DIRICHLET,
+        10, help="with --partition dirichlet: smallest number of samples that a worker gets. For small tables, the "
+        "default is lower", check=NOT_NEGATIVE, when=DIRICHLET,
     )
     self_balancing: bool = flag(
-        False, help="--partition dirichlet: balance the sizes of shards: a worker with more than an equal share of "
-        "all samples gets none of the remaining classes", when=DIRICHLET,
+        False, help="with --partition dirichlet: make the workers' shards more equal in size. A worker that already "
+        "has more than an equal share of the samples gets nothing of the remaining classes", when=DIRICHLET,
     )
     node_datasize: int | None = flag(
-        None, help="--nonIID: number of samples per worker (default: all samples, in equal parts)", check=POSITIVE,
+        None, help="with --nonIID: number of samples per worker (default: all samples, in equal parts)", check=POSITIVE,
         when=PREFERENCE,
     )
     sizes: tuple[float, ...] = flag(
-        (), help="--partition sizes: relative number of samples of each worker, as in 1 2 4", check=POSITIVE,
+        (), help="with --partition sizes: relative number of samples of each worker, as in 1 2 4", check=POSITIVE,
         when=only("partition", "sizes"),
     )
     shards_per_worker: int = flag(
-        2, help="--partition shards: pieces of the label-sorted data per worker, which is roughly its number of "
-        "classes", check=POSITIVE, marks="named", when=only("partition", "shards"),
+        2, help="with --partition shards: the samples are sorted by label and cut into pieces, and each worker gets N "
+        "pieces. N is roughly the number of classes per worker", check=POSITIVE, marks="named",
+        when=only("partition", "shards"),
     )
 
     def check_together(self: Any) -> None:

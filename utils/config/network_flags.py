@@ -23,30 +23,34 @@ STAGED = When(lambda c: c.stages > 1, "it needs --stages 2 or more")
 class ModelFlags:
     """The network and how it begins."""
 
-    model: str = flag("cnn", help="network architecture", choices=NETWORKS, marks="named", common=True, when=TRAINS)
+    model: str = flag(
+        "cnn", help="network to train (docs/manual/networks.md)", choices=NETWORKS, marks="named", common=True,
+        when=TRAINS,
+    )
     pretrained: bool = flag(
-        False, help="start from published weights and their normalization (squeezenet, shufflenet, resnet*, "
-        "densenet121, torchvision:NAME, timm:NAME, hf:NAME)",
+        False, help="start from published weights, and normalize the inputs as these weights expect. This works for "
+        "squeezenet, shufflenet, resnet18, resnet34, resnet50, densenet121, torchvision:NAME, timm:NAME and hf:NAME",
     )
     weights: str | None = flag(
-        None, help="start from the weights in FILE, a state_dict in safetensors or torch.save format (layers of other "
-        "shapes are initialized at random)", metavar="FILE", marks="file",
+        None, help="start from the weights in FILE, a state_dict saved with safetensors or torch.save. Layers whose "
+        "shapes do not match are initialized at random", metavar="FILE", marks="file",
     )
     trainable: str = flag(
-        "all", help="what is trained: the whole network; only its last layer (head), with a frozen network that "
-        "computes the features of each sample once; or small matrices beside frozen layers (lora)",
+        "all", help="which parameters are trained. 'all' trains the whole network. 'head' trains only the last layer, "
+        "on features that are computed once. 'lora' trains small low-rank matrices beside the frozen layers",
         choices=("all", "head", "lora"), common=True,
     )
     lora_rank: int = flag(
-        8, help="--trainable lora: rank of the matrices", check=POSITIVE, when=only("trainable", "lora"),
+        8, help="with --trainable lora: rank of the trained matrices", check=POSITIVE, when=only("trainable", "lora"),
     )
     smooth_layers: bool = flag(
-        False, help="make training smoother, for more reliable influence scores: GELU for ReLU, average for "
-        "max-pooling, and larger initial weights before BatchNorm (docs/manual/influence.md)",
+        False, help="make training smoother, so that influence scores are more reliable. This replaces ReLU with GELU "
+        "and max-pooling with average pooling, and enlarges the initial weights before BatchNorm "
+        "(docs/manual/influence.md)",
     )
     init: str = flag(
-        "common", help="initial parameters: the same for all workers, or different ones (per_worker)",
-        choices=("common", "per_worker"),
+        "common", help="initial parameters. With 'common', all workers start from the same parameters. With "
+        "'per_worker', each worker draws its own", choices=("common", "per_worker"),
     )
 
 
@@ -54,10 +58,15 @@ class ModelFlags:
 class SizeFlags:
     """The sizes of networks: each gets those by name that its function takes."""
 
-    layers: int | None = flag(None, help="transformer, gpt: number of layers (default: 4)", check=POSITIVE)
-    heads: int | None = flag(None, help="transformer, gpt: attention heads (default: 4)", check=POSITIVE)
+    layers: int | None = flag(
+        None, help="with --model transformer or gpt: number of layers (default: 4)", check=POSITIVE,
+    )
+    heads: int | None = flag(
+        None, help="with --model transformer or gpt: number of attention heads (default: 4)", check=POSITIVE,
+    )
     width: int | None = flag(
-        None, help="transformer, gpt: width of a layer, a multiple of the heads (default: 128)", check=POSITIVE,
+        None, help="with --model transformer or gpt: width of each layer, a multiple of --heads (default: 128)",
+        check=POSITIVE,
     )
 
 
@@ -66,8 +75,8 @@ class SplitFlags:
     """Whether the network is cut into stages."""
 
     stages: int = flag(
-        1, help="split the network into N stages (pipeline parallelism); under torchrun each has its own process",
-        check=POSITIVE,
+        1, help="split the network into N consecutive stages (pipeline parallelism). Under torchrun, each stage has "
+        "its own process", check=POSITIVE,
     )
 
     def check_together(self: Any) -> None:
@@ -81,20 +90,22 @@ class PipelineFlags:
     """How the stages of a network work together."""
 
     microbatches: int = flag(
-        1, help="--stages: microbatches per batch, which the stages process in parallel", check=POSITIVE,
+        1, help="with --stages: cut each batch into N microbatches, so that the stages can work at the same time",
+        check=POSITIVE,
     )
     schedule: str = flag(
-        "gpipe", help="--stages: pipeline schedule: all forward passes first (gpipe), alternating forward and "
-        "backward passes (1f1b), or the same with two stages per process (interleaved)",
+        "gpipe", help="with --stages: order of the passes through the pipeline. 'gpipe' runs all forward passes first. "
+        "'1f1b' alternates forward and backward passes, and 'interleaved' does so with two stages per process",
         choices=("gpipe", "1f1b", "interleaved"),
     )
     split_labels: str = flag(
-        "last", help="--stages: which end of the network has the labels; with first, its process also computes the "
-        "last stage (U-shaped split learning)", choices=("last", "first"),
+        "last", help="with --stages: which process holds the labels. With 'last', the process of the last stage holds "
+        "them. With 'first', the process of the first stage holds them and also computes the last stage (U-shaped "
+        "split learning)", choices=("last", "first"),
     )
     split_at: tuple[str, ...] = flag(
-        (), help="--stages: names of the modules at which the second and later stages begin (default: equal numbers "
-        "of multiplications)",
+        (), help="with --stages: names of the modules at which the second and later stages begin (default: stages with "
+        "about equal numbers of multiplications)",
     )
 
 

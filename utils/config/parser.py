@@ -35,9 +35,12 @@ OPTIONS = {"option", "stage2_option"}  # flags that add to those of a record
 
 WIDEST = 100  # columns of --help
 
-EPILOG = """A switch is --flag or --flag True; --no-flag or --flag False turns it off. --no-flag also takes back a
-choice of --config FILE, as in --no-class_weights. Dashes may stand for underscores. A flag that does nothing in a
-configuration is warned about; an unknown one is an error."""
+EPILOG = (
+    "Square brackets show the default of a flag. Turn a switch on with --flag or --flag True, and off with --no-flag "
+    "or --flag False. --no-flag also removes a choice that --config FILE has set, as in --no-class_weights. You may "
+    "write dashes instead of underscores. A flag that has no effect gives a warning, and an unknown flag gives an "
+    "error."
+)
 
 
 class Help(argparse.RawDescriptionHelpFormatter):
@@ -143,7 +146,7 @@ def add_flag(group: Any, f: dataclasses.Field, hint: Any) -> None:
     """One flag. Nothing is stored unless the user gives it, so that --config can be overridden."""
     text = f.metadata["help"]
     if f.metadata["choices"]:
-        text += f": {', '.join([*f.metadata['choices'], *also_taken(f.metadata['choices'])])}"
+        text += f"; choices: {', '.join([*f.metadata['choices'], *also_taken(f.metadata['choices'])])}"
     if f.default is not None and f.default is not False and f.default != ():
         text += f" [{' '.join(f.default) if isinstance(f.default, tuple) else f.default}]"
     kinds = [k for k in typing.get_args(hint) if k is not types.NoneType] or [hint]

@@ -99,15 +99,15 @@ class StageFlags:
     """Which run is scored, and whether it is only trained."""
 
     stage: int = flag(
-        2, help="1: train a run and keep its states for scoring; 2: score, prune, retrain and compare (after stage 1, "
-        "if needed)", check=STAGE,
+        2, help="1 only trains a run, and keeps the states that scoring needs. 2 scores the samples, prunes, retrains "
+        "and compares; it runs stage 1 first if needed", check=STAGE,
     )
     model_A: str | None = flag(
-        None, help="network of stage 1, the run that is scored (default: --model)", choices=NETWORKS,
+        None, help="network of stage 1, the run whose samples are scored (default: --model)", choices=NETWORKS,
     )
     stage1_dir: str | None = flag(
-        None, help="score this finished run (results/NAME) with its settings; results are written beside it",
-        metavar="FOLDER",
+        None, help="score this finished run (results/NAME), using its settings. The results are written to the same "
+        "run folder", metavar="FOLDER",
     )
 
 
@@ -116,42 +116,46 @@ class SelectionFlags:
     """Which samples are kept, and how stage 2 is trained on them."""
 
     pruning_algorithm: str | None = flag(
-        None, help="scoring method for pruning; noprune retrains on all samples (default: cascade, or no pruning with "
+        None, help="scoring method for pruning. 'cascade' is the exact derivative through the whole run, 'dice' is "
+        "DICE, 'delete' is TracIn, and 'if' is the influence function of the last layer. 'random' keeps random "
+        "samples, and 'noprune' retrains on all samples (default: cascade; nothing is pruned if you only ask for "
         "--wrong_labels, --audit, --smoothness, --sweep, --edges or --explain)", choices=PRUNINGS,
     )
     train_ratio: float = flag(0.95, help="share of the training samples to keep", check=SHARE, when=(PRUNES, FIXED))
     choose_ratio: tuple[float, ...] = flag(
-        (), help="choose the share to keep from these by cross-validation instead of --train_ratio, as in 0.95 0.9 "
-        "0.85 0.75 0.6; all samples are kept unless a share is significantly better", check=FRACTION, when=CHOOSES,
+        (), help="instead of --train_ratio, choose the share to keep from this list by cross-validation, as in 0.95 "
+        "0.9 0.85 0.75 0.6. All samples are kept unless a share is significantly better", check=FRACTION, when=CHOOSES,
     )
     prune_steps: int = flag(
-        1, help="prune in N steps, with new scores for each step", check=POSITIVE, when=PRUNES_BY_SCORES,
+        1, help="remove the samples in N steps, and compute new scores for each step", check=POSITIVE,
+        when=PRUNES_BY_SCORES,
     )
     val_folds: int = flag(
-        1, help="compute scores for N parts of the validation set separately and prune by mean / standard error, "
-        "which keeps samples whose scores are mostly noise", check=POSITIVE, when=PRUNES_BY_SCORES,
+        1, help="compute scores separately for N parts of the validation set, and prune by their mean divided by its "
+        "standard error. This keeps samples whose scores are mostly noise", check=POSITIVE, when=PRUNES_BY_SCORES,
     )
     control: bool = flag(
-        True, help="for comparison, also retrain after random pruning of the same size and, with --stage2_epochs, on "
-        "all samples", when=CONTROLLED,
+        True, help="for comparison, also retrain on as many random samples. With --stage2_epochs, also retrain on all "
+        "samples for as many epochs", when=CONTROLLED,
     )
     prune_scope: str = flag(
-        "worker", help="prune the same share of each worker (worker), or the lowest scores of all together (global)",
-        choices=("worker", "global"), when=SCOPED,
+        "worker", help="where samples are removed. 'worker' removes the same share from each worker. 'global' removes "
+        "the samples with the lowest scores, whichever worker has them", choices=("worker", "global"), when=SCOPED,
     )
     model_B: str | None = flag(
-        None, help="network of stage 2 (default: that of stage 1)", choices=NETWORKS, when=RETRAINS,
+        None, help="network of stage 2, the training on the kept samples (default: the network of stage 1)",
+        choices=NETWORKS, when=RETRAINS,
     )
     stage2_epochs: float | None = flag(
-        None, help="epochs of stage 2, each with as many steps as in stage 1 (default: as many as in stage 1)",
-        check=POSITIVE, when=RETRAINS,
+        None, help="number of epochs of stage 2. Each has as many steps as an epoch of stage 1 (default: as many "
+        "epochs as in stage 1)", check=POSITIVE, when=RETRAINS,
     )
     sweep: tuple[float, ...] = flag(
-        (), help="prune to each of these shares, as in 0.9 0.6 0.2, with each of --methods, and plot the test metric",
-        check=SHARE,
+        (), help="prune to each of these shares, as in 0.9 0.6 0.2, with each of the --methods, and plot the test "
+        "metric", check=SHARE,
     )
     methods: tuple[str, ...] = flag(
-        tuple(INFLUENCE), help="scoring methods to compare with --audit and --sweep", choices=INFLUENCE, when=COMPARES,
+        tuple(INFLUENCE), help="scoring methods that --audit and --sweep compare", choices=INFLUENCE, when=COMPARES,
     )
 
 
@@ -160,37 +164,44 @@ class InfluenceFlags:
     """What scores refer to, and the options of their methods."""
 
     dice_hops: int = flag(
-        1, help="dice: r, number of gossip steps over which the influence of a sample is followed", check=POSITIVE,
+        1, help="for the method 'dice': number of gossip steps (r) over which the influence of a sample is followed",
+        check=POSITIVE, when=DICE,
+    )
+    dice_rounds: int = flag(
+        5, help="for the method 'dice': number of evenly spaced training steps that are scored", check=POSITIVE,
         when=DICE,
     )
-    dice_rounds: int = flag(5, help="dice: number of training steps to score, evenly spaced", check=POSITIVE, when=DICE)
     delete_checkpoints: int = flag(
-        10, help="delete: number of checkpoints for the sum of gradient products (as in TracIn), evenly spaced",
-        check=POSITIVE, when=DELETE,
+        10, help="for the method 'delete' (TracIn): number of evenly spaced checkpoints whose gradient products are "
+        "summed", check=POSITIVE, when=DELETE,
     )
     if_backend: str = flag(
-        "own", help="if: use this project's implementation (own), or EkfacInfluence of pyDVL, which needs a separate "
-        "environment ('make .venv-numpy1/done')", choices=("own", "pydvl"), when=IF,
+        "own", help="for the method 'if': which implementation to use. 'own' is part of this project. 'pydvl' is "
+        "EkfacInfluence of pyDVL, which needs a separate environment ('make .venv-numpy1/done')",
+        choices=("own", "pydvl"), when=IF,
     )
     target: str = flag(
-        "nodes", help="models that scores refer to: those of all workers (nodes), their average (consensus), or that "
-        "of one worker (worker:K); if and delete use the averaged model for nodes", when=OBJECTIVE,
+        "nodes", help="the models on which a sample's effect is measured. 'nodes' means the models of all workers, "
+        "'consensus' means the averaged model, and worker:K means the model of worker K. The methods 'if' and 'delete' "
+        "use the averaged model instead of 'nodes'", when=OBJECTIVE,
     )
     objective: str | None = flag(
-        None, help="what scores refer to on the validation samples: the loss, or the expected error, which wrong "
-        "labels among these samples hardly change (default for classes without --loss: error)",
-        choices=("loss", "error"), when=OBJECTIVE,
+        None, help="the quantity on the validation samples whose change a score estimates. 'loss' is their loss. "
+        "'error' is the mean probability of the wrong classes, which wrong validation labels hardly change (default: "
+        "error for classification without --loss, otherwise loss)", choices=("loss", "error"), when=OBJECTIVE,
     )
     explain: tuple[str, ...] = flag(
-        (), help="find the training samples with the largest effect on predictions: 'wrong' for wrong predictions on "
-        "the test set, numbers of test samples, or files", metavar="wrong|ID|FILE", common=True,
+        (), help="find the training samples with the largest effect on some predictions. Give 'wrong' for the wrong "
+        "predictions on the test set, or the numbers of test samples, or files with new inputs",
+        metavar="wrong|ID|FILE", common=True,
     )
     edges: bool = flag(
         False, help="estimate how much each edge of the graph changed the validation loss, in every round "
         "(docs/manual/influence.md)",
     )
     memory_gb: float = flag(
-        4.0, help="memory for recorded states and parallel retrainings, in gigabytes", check=POSITIVE,
+        4.0, help="memory that scoring may use for recorded training states and parallel retrainings, in gigabytes",
+        check=POSITIVE,
     )
 
 
@@ -199,19 +210,27 @@ class AuditFlags:
     """How scores are compared with retraining."""
 
     audit: bool = flag(
-        False, help="compare the scores with retraining after removing random groups of samples (linear datamodeling "
-        "score, LDS)",
+        False, help="test the scores: retrain without random groups of samples, and report how well the scores predict "
+        "the results (linear datamodeling score, LDS)",
     )
     smoothness: bool = flag(
-        False, help="estimate whether scores will predict retraining (metasmoothness) without computing them; "
-        "included in --audit", when=UNAUDITED,
+        False, help="estimate whether scores will predict retraining, without computing any scores (metasmoothness). "
+        "--audit includes this estimate", when=UNAUDITED,
     )
-    audit_groups: int = flag(40, help="number of groups, each with one retraining", check=RANKED, when=AUDITED)
-    audit_fraction: float = flag(0.05, help="share of the training samples in each group", check=FRACTION, when=MASKS)
-    audit_seed: int = flag(0, help="random seed of the groups", check=NOT_NEGATIVE, when=MASKS)
-    audit_queries: int = flag(
-        50, help="number of test samples whose losses are also compared one by one (0: none)", check=NOT_NEGATIVE,
+    audit_groups: int = flag(
+        40, help="with --audit: number of random groups of samples. Each group costs one retraining", check=RANKED,
         when=AUDITED,
+    )
+    audit_fraction: float = flag(
+        0.05, help="with --audit or --smoothness: share of the training samples in each removed group", check=FRACTION,
+        when=MASKS,
+    )
+    audit_seed: int = flag(
+        0, help="with --audit or --smoothness: random seed that draws the groups", check=NOT_NEGATIVE, when=MASKS,
+    )
+    audit_queries: int = flag(
+        50, help="with --audit: number of test samples for which the predicted and the actual change in loss are also "
+        "compared individually (0: none)", check=NOT_NEGATIVE, when=AUDITED,
     )
     cluster: str | None = flag(
         None, help="run the retrainings elsewhere: local:K (K processes on this machine), slurm:K (K jobs), "
@@ -219,8 +238,8 @@ class AuditFlags:
         metavar="ADDRESS", marks="here", when=MASKS,
     )
     cluster_options: str | None = flag(
-        None, help="--cluster slurm:K: YAML file with queue, memory, walltime, job_extra_directives", metavar="FILE",
-        marks="here", when=MASKS,
+        None, help="with --cluster slurm:K: YAML file with settings of the SLURM jobs, such as queue, memory, walltime "
+        "and job_extra_directives", metavar="FILE", marks="here", when=MASKS,
     )
 
 
@@ -229,8 +248,8 @@ class LabelFlags:
     """What becomes of the labels that seem wrong."""
 
     wrong_labels: str | None = flag(
-        None, help="check all labels, and train again without the training samples whose label seems wrong (drop), or "
-        "with the suggested labels (relabel)", choices=("drop", "relabel"),
+        None, help="check all labels and train again. 'drop' leaves out the training samples whose label seems wrong, "
+        "and 'relabel' gives them the suggested labels", choices=("drop", "relabel"),
     )
 
 
@@ -239,11 +258,11 @@ class CoverFlags:
     """Say how scores select the samples to keep."""
 
     selection: str | None = flag(
-        None, help="keep samples that cover each worker's data, with the size of their scores as weights (cover); "
-        "begin with a cover and add what a model of the kept samples gets wrong, which is better for small shares and "
-        "costs up to four trainings (grow); or keep the highest scores (top) (default: cover; top for --prune_scope "
-        "global, language models and runs of formats before 8)", choices=("cover", "grow", "top"),
-        when=PRUNES_BY_SCORES,
+        None, help="how the kept samples are chosen. 'cover' keeps samples that represent all of each worker's data, "
+        "weighted by the size of their scores. 'grow' starts from a cover, and adds samples that a model of the kept "
+        "samples gets wrong; it is better for small shares, and costs up to four trainings. 'top' keeps the samples "
+        "with the highest scores (default: cover, but top for --prune_scope global, language models and runs before "
+        "format 8)", choices=("cover", "grow", "top"), when=PRUNES_BY_SCORES,
     )
 
 
@@ -252,8 +271,8 @@ class LaterOptionFlags:
     """Hold the options that are no part of stage 1."""
 
     stage2_option: tuple[str, ...] = flag(
-        (), help="an --option only for scoring methods and --model_B; needed where stage 1 takes one of the same name",
-        metavar=OPTION,
+        (), help="like --option, but only for scoring methods and --model_B. Use it if stage 1 has an option of the "
+        "same name", metavar=OPTION,
     )
 
 
@@ -271,7 +290,7 @@ else:  # as released; new flags follow
 class PruningConfig(
     LaterOptionFlags, CoverFlags, LabelFlags, AuditFlags, InfluenceFlags, SelectionFlags, StageFlags, Config, InOrder
 ):
-    """A training configuration, and what to do with the trained run."""
+    """Hold the settings of a training, and of the scoring, pruning and auditing that follow it."""
 
     def __post_init__(self) -> None:
         """Move the options that only scoring methods or --model_B take out of the identity of the training."""
@@ -292,7 +311,7 @@ class PruningConfig(
 
     @property
     def only_explains(self) -> bool:
-        """Whether nothing is asked of the validation samples: single predictions are explained, and that is all."""
+        """Return whether explaining predictions is the only job, so that no validation samples are needed."""
         others = self.prunes_by or self.audit or self.smoothness or self.sweep or self.edges
         return bool(self.explain) and not others
 
@@ -304,11 +323,11 @@ class PruningConfig(
 
     @property
     def chooses(self) -> bool:
-        """Whether the share to keep is chosen: by scores, of one method."""
+        """Return whether ``--choose_ratio`` chooses the share to keep."""
         return bool(self.choose_ratio) and self.prunes_by not in (None, "random", "noprune")
 
     def check(self) -> None:
-        """Settings that do not go together."""
+        """Raise :class:`UsageError` if settings contradict each other."""
         super().check()
         where(self.cluster, self.cluster_options)
         own = {name for name in (self.pruning_algorithm, *self.methods) if name and is_own(name)}

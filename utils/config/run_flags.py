@@ -42,27 +42,28 @@ class FolderFlags:
     """Which run this is, and what becomes of one that is stored."""
 
     seed: int = flag(
-        0, help="random seed of the partition, initialization, batches and graph", check=NOT_NEGATIVE, marks="named",
-        common=True,
+        0, help="random seed for the partition, the initial parameters, the batches and the graph", check=NOT_NEGATIVE,
+        marks="named", common=True,
     )
     seeds: int = flag(
-        1, help="train N runs with the seeds --seed, --seed + 1, ... and report mean and standard deviation",
+        1, help="train N runs with the seeds --seed, --seed + 1, ..., and report their mean and standard deviation",
         check=SEEDS, changes_results=False, common=True,
     )
     results_dir: str = flag(
-        "results", help="folder of all runs", changes_results=False, metavar="FOLDER", common=True, when=OWN_PLACE,
+        "results", help="folder that holds all runs", changes_results=False, metavar="FOLDER", common=True,
+        when=OWN_PLACE,
     )
     run_name: str | None = flag(
-        None, help="folder of this run in --results_dir (default: named after its main settings)",
+        None, help="name of this run's folder in --results_dir (default: made from the main settings)",
         changes_results=False, marks="here", common=True, when=OWN_PLACE,
     )
     config: str | None = flag(
-        None, help="repeat a recorded run from its config.json; other flags override its settings",
+        None, help="repeat a run with the settings in its config.json. Other flags override these settings",
         changes_results=False, metavar="FILE", common=True,
     )
     resume: bool = flag(
-        False, help="continue this run from its last checkpoint, or start it if there is none", changes_results=False,
-        marks="here", common=True,
+        False, help="continue this run from its last checkpoint, or start it if it has no checkpoint",
+        changes_results=False, marks="here", common=True,
     )
     overwrite: bool = flag(
         False, help="replace this run if it exists", changes_results=False, marks="here", common=True, when=REPLACES,
@@ -81,28 +82,28 @@ class RecordFlags:
     """What a run measures, writes and shows."""
 
     checkpoint_every: int | None = flag(
-        None, help="rounds between checkpoints (default: at most one checkpoint per minute)", check=POSITIVE,
+        None, help="number of rounds between checkpoints (default: at most one checkpoint per minute)", check=POSITIVE,
         changes_results=False,
     )
     eval_every: int | None = flag(
-        None, help="rounds between evaluations (default: one epoch, or more if evaluation would take much of the time)",
-        check=POSITIVE,
+        None, help="number of rounds between evaluations on the validation set (default: one epoch, or longer if "
+        "evaluations would take much of the time)", check=POSITIVE,
     )
     plots: bool = flag(True, help="write plots and report.html at the end", changes_results=False, common=True)
     compare_alone: bool | None = flag(
-        None, help="also train each worker alone, to show what it gains from the others (default: if the run is "
-        "small and draws plots)", changes_results=False, common=True, when=SENDS,
+        None, help="also train each worker alone, to show what it gains from the others (default: on for small runs, "
+        "unless you give --no-plots)", changes_results=False, common=True, when=SENDS,
     )
     personal: bool | None = flag(
-        None, help="end with a personal model for each worker, fitted to its own samples (default: if the workers are "
-        "named owners)", changes_results=False,
+        None, help="after training, fit a personal model for each worker to its own samples (default: on if the "
+        "workers are named owners)", changes_results=False,
     )
     log: tuple[str, ...] = flag(
-        (), help="also log metrics to TensorBoard or Weights & Biases (wandb: offline)",
+        (), help="also log the metrics for TensorBoard, or for Weights & Biases in its offline mode",
         choices=("tensorboard", "wandb"), changes_results=False,
     )
     tensorboard: bool = flag(False, help="the same as --log tensorboard", changes_results=False)
-    quiet: bool = flag(False, help="no progress bars", changes_results=False, marks="own")
+    quiet: bool = flag(False, help="show no progress bars", changes_results=False, marks="own")
 
 
 @flag_group("machine")
@@ -110,34 +111,42 @@ class MachineFlags:
     """Where and how steps are computed."""
 
     device: str = flag(
-        "auto", help="device: auto, cpu, cuda or cuda:K", changes_results=False, marks="own", common=True,
+        "auto", help="where to train: cpu, cuda (a GPU), cuda:K (GPU number K), or auto (a GPU if there is one)",
+        changes_results=False, marks="own", common=True,
     )
-    amp: bool = flag(False, help="mixed precision with bfloat16", when=FLOAT32)
-    tf32: bool = flag(True, help="allow TensorFloat-32 for convolutions on a GPU", when=GPU)
+    amp: bool = flag(False, help="train in mixed precision with bfloat16", when=FLOAT32)
+    tf32: bool = flag(
+        True, help="allow TensorFloat-32 for convolutions on a GPU, which is faster and less precise than float32",
+        when=GPU,
+    )
     dtype: str = flag("float32", help="floating-point type of parameters and inputs", choices=("float32", "float64"))
     deterministic: bool = flag(
-        False, help="refuse GPU kernels whose results may differ between runs", changes_results=False, marks="job",
+        False, help="stop with an error instead of using a GPU kernel whose results may differ between runs",
+        changes_results=False, marks="job",
     )
     threads: int | None = flag(
         None, help="number of threads that train workers in parallel (default: one per core)", check=POSITIVE,
         changes_results=False, marks="own", when=THREADED,
     )
     engine: str = flag(
-        "auto", help="execution of the local steps: one worker after another in several threads (threads) or one "
-        "(loop), all in one batch (vmap), as a CUDA graph (graph), chosen by a rule for the network and device (auto) "
-        "or the fastest in a trial (measure)", changes_results=False, choices=ENGINES,
+        "auto", help="how the workers' steps are computed. 'threads' spreads the workers over several threads, and "
+        "'loop' uses one thread. 'vmap' computes all workers in one batch, and 'graph' replays a CUDA graph. 'auto' "
+        "chooses by a rule for the network and the device, and 'measure' times the engines and takes the fastest",
+        changes_results=False, choices=ENGINES,
     )
     channels_last: bool | None = flag(
         None, help="use the channels_last memory format for convolutions (default: on)", changes_results=False,
         when=CONVOLUTIONS,
     )
     batch_parts: int | None = flag(
-        None, help="cut each batch into N parts that threads compute in parallel, for runs with fewer workers than "
-        "threads (default: chosen by network and batch size)", check=POSITIVE, changes_results=False, when=UNSTAGED,
+        None, help="cut each batch into N parts that threads compute in parallel. This helps runs with fewer workers "
+        "than threads (default: chosen from the network and the batch size)", check=POSITIVE, changes_results=False,
+        when=UNSTAGED,
     )
     rules: int | None = flag(
-        None, help="reproduce runs of format N, without later corrections that changed results (default: the current "
-        "format; a replay keeps its own)", check=RULES, changes_results=False,
+        None, help="follow format N, to reproduce a run of an older version without the later corrections that changed "
+        "results (default: the current format; a repeated run keeps its own format)", check=RULES,
+        changes_results=False,
     )
 
 
@@ -150,13 +159,15 @@ class LedgerFlags:
         metavar="FOLDER",
     )
     ledger_keys: str | None = flag(
-        None, help="folder with the private keys of this machine's workers, from 'python -m ledger keys' (default: "
-        "new ones beside the ledger)", metavar="FOLDER", marks="own", when=SIGNED,
+        None, help="with --ledger: folder with the private keys of this machine's workers, made by 'python -m ledger "
+        "keys' (default: create new keys beside the ledger)", metavar="FOLDER", marks="own", when=SIGNED,
     )
-    ledger_every: int = flag(1, help="rounds between two records", check=POSITIVE, when=SIGNED)
+    ledger_every: int = flag(
+        1, help="with --ledger: number of rounds between two signed records", check=POSITIVE, when=SIGNED,
+    )
     ledger_states: int | None = flag(
-        None, help="rounds between states that are kept for replay (default: square root of the number of rounds)",
-        check=POSITIVE, when=SIGNED,
+        None, help="with --ledger: number of rounds between the stored states from which rounds can be recomputed "
+        "(default: the square root of the number of rounds)", check=POSITIVE, when=SIGNED,
     )
 
     def check_together(self: Any) -> None:

@@ -33,23 +33,32 @@ class StepFlags:
 
     batch_size: int = flag(32, help="batch size of each worker", check=POSITIVE, common=True)
     lr: float = flag(0.05, help="learning rate", check=POSITIVE, common=True)
-    optimizer: str = flag("sgd", help="optimizer of the local steps", choices=OPTIMIZERS, common=True)
+    optimizer: str = flag(
+        "sgd", help="optimizer that each worker uses; 'nesterov' is SGD with Nesterov momentum", choices=OPTIMIZERS,
+        common=True,
+    )
 
 
 @flag_group("training")
 class OptimizerFlags:
     """The loss and the optimizer's constants."""
 
-    momentum: float = flag(0.9, help="momentum of sgd and nesterov, beta1 of adam and adamw", check=BELOW_ONE)
-    beta2: float = flag(0.999, help="adam, adamw: decay of the second moment", check=BELOW_ONE, when=ADAM)
-    eps: float = flag(1e-8, help="adam, adamw: term added to the denominator", check=POSITIVE, when=ADAM)
+    momentum: float = flag(0.9, help="momentum of sgd and nesterov, or beta1 of adam and adamw", check=BELOW_ONE)
+    beta2: float = flag(
+        0.999, help="with --optimizer adam or adamw: decay rate of the average of squared gradients", check=BELOW_ONE,
+        when=ADAM,
+    )
+    eps: float = flag(
+        1e-8, help="with --optimizer adam or adamw: small number that is added to the denominator of the update",
+        check=POSITIVE, when=ADAM,
+    )
     class_weights: str | None = flag(
-        None, help="balanced: weight the loss by the inverse frequency of the class in all training data, so that "
-        "rare classes count as much as common ones", choices=("balanced",),
+        None, help="weight each sample's loss by the inverse frequency of its class in all training data, so that rare "
+        "classes count as much as frequent classes", choices=("balanced",),
     )
     loss: str | None = flag(
-        None, help="your own loss, a function (outputs, targets) that returns one for each sample (default: "
-        "cross-entropy, or the squared error of values)", metavar="FILE.py:FUNCTION", check=LOSS,
+        None, help="your own loss: a function (outputs, targets) that returns one loss per sample (default: "
+        "cross-entropy, or the squared error for regression)", metavar="FILE.py:FUNCTION", check=LOSS,
     )
     wd: float = flag(5e-4, help="weight decay", check=NOT_NEGATIVE)
 
@@ -64,31 +73,39 @@ class ScheduleFlags:
     """The length of a run, and the schedule of its learning rate."""
 
     epochs: float = flag(  # None until the data are read: training/core/data_split.py
-        40, help="passes over the training data; for tables the default follows from the number of rows",
+        40, help="number of passes over the training data. For tables, the default depends on the number of rows",
         check=POSITIVE, common=True,
     )
-    scheduler: str = flag("cosine", help="learning rate schedule", choices=SCHEDULERS, common=True)
-    gamma: float = flag(
-        0.1, help="factor by which the learning rate is multiplied, at each milestone (multistep) or every epoch "
-        "(exponential)", check=SHARE, when=DECAYS,
+    scheduler: str = flag(
+        "cosine", help="learning rate schedule. 'cosine' falls smoothly to 0. 'multistep' multiplies the rate by "
+        "--gamma at each of the --milestones, and 'exponential' does so after every epoch", choices=SCHEDULERS,
+        common=True,
     )
-    warmup_step: int = flag(0, help="rounds of linear learning rate warm-up", check=NOT_NEGATIVE)
+    gamma: float = flag(
+        0.1, help="factor that multiplies the learning rate at each milestone (--scheduler multistep) or after every "
+        "epoch (--scheduler exponential)", check=SHARE, when=DECAYS,
+    )
+    warmup_step: int = flag(
+        0, help="number of rounds at the start in which the learning rate rises linearly to --lr", check=NOT_NEGATIVE,
+    )
     milestones: tuple[float, ...] = flag(
-        (), help="multistep: epochs at which the learning rate is multiplied by gamma (default: 50 %% and 75 %% of "
-        "the run)", check=POSITIVE, when=MULTISTEP,
+        (), help="with --scheduler multistep: epochs at which the learning rate is multiplied by --gamma (default: "
+        "after 50 %% and 75 %% of the run)", check=POSITIVE, when=MULTISTEP,
     )
     restarts: tuple[float, ...] = flag(
-        (), help="epochs at which the learning rate schedule restarts, as in 10 30 (SGDR); --resume with more "
-        "--epochs adds one", check=POSITIVE,
+        (), help="epochs at which the learning rate schedule starts again, as in 10 30 (SGDR). Continuing a run with "
+        "--resume and more --epochs adds a restart", check=POSITIVE,
     )
     max_rounds: int | None = flag(
-        None, help="stop after N rounds; the learning rate schedule stays that of the whole run", check=POSITIVE,
+        None, help="stop after N rounds. The learning rate still follows the schedule of the full run", check=POSITIVE,
     )
     patience: int = flag(
-        0, help="early stopping after N evaluations without a lower validation loss (0: off)", check=NOT_NEGATIVE,
+        0, help="stop early after N evaluations without a lower validation loss (0: never stop early)",
+        check=NOT_NEGATIVE,
     )
     min_delta: float = flag(
-        0.0, help="--patience: minimum decrease of the loss that counts as lower", check=NOT_NEGATIVE, when=STOPS,
+        0.0, help="with --patience: smallest decrease of the validation loss that counts as an improvement",
+        check=NOT_NEGATIVE, when=STOPS,
     )
 
     def check_together(self: Any) -> None:
@@ -104,15 +121,16 @@ class PrivacyFlags:
     """Differential privacy."""
 
     dp_noise: float | None = flag(
-        None, help="train with differential privacy (DP-SGD): noise multiplier, the standard deviation of the noise "
-        "on the summed gradients of a batch, relative to --dp_clip (0: only clipping)", check=NOT_NEGATIVE,
+        None, help="train with differential privacy (DP-SGD), with this noise multiplier. The noise on the summed "
+        "gradients of a batch has the standard deviation X times --dp_clip. With 0, gradients are only clipped",
+        check=NOT_NEGATIVE,
     )
     dp_clip: float = flag(
-        1.0, help="--dp_noise: maximum norm of the gradient of each sample", check=POSITIVE, when=CLIPPED,
+        1.0, help="with --dp_noise: clip the gradient of each sample to this norm", check=POSITIVE, when=CLIPPED,
     )
     dp_delta: float | None = flag(
-        None, help="--dp_noise: delta for which epsilon is reported (default: 1 / (10 n) for n samples per worker)",
-        check=FRACTION, when=PRIVATE,
+        None, help="with --dp_noise: the delta for which epsilon is reported (default: 1 / (10 n) for n samples per "
+        "worker)", check=FRACTION, when=PRIVATE,
     )
 
     def check_together(self: Any) -> None:

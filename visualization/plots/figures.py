@@ -220,7 +220,7 @@ def list_figures(folder: PathLike) -> dict[str, Callable[[], Figure | None]]:
 
 
 def plot_run(run_dir: PathLike) -> list[Path]:
-    """Write the figures of a stage directory to its folder ``plots`` and return their paths."""
+    """Draw the plots of a stage, such as results/NAME/stage1, into its folder ``plots``, and return their paths."""
     with pause_garbage_collection():
         return [save(figure, Path(run_dir, "plots", f"{name}.png")) for name, figure in draw_figures(run_dir).items()]
 

@@ -30,10 +30,10 @@ def draw_run(run_dirs: Sequence[PathLike], folder: PathLike) -> Path:
 
 
 def write_report(folder: PathLike, stage1: PathLike | None = None) -> Path:
-    """Write report.html into the folder of a run (results/NAME), and into those of its seeds; returns its path.
+    """Write report.html into the folder of a run (results/NAME) and of each of its seeds, and return its path.
 
-    ``stage1``: the stage that was scored, where it lies elsewhere. Raises UsageError where there is no run, a record
-    is damaged, or the disk refuses.
+    Pass ``stage1`` if the scored stage is in another folder. Raises UsageError if there is no run, a record is damaged,
+    or the file cannot be written.
     """
     from decentralized.visualization.report.html_page import write
 
