@@ -85,6 +85,18 @@ nav:
   - Troubleshooting: docs/manual/troubleshooting.md
   - Glossary: docs/manual/glossary.md
   - Reference:
+      - Commands: docs/reference/commands.md
+      - Flags:
+          - train: docs/reference/train.md
+          - prune: docs/reference/prune.md
+          - peers: docs/reference/peers.md
+          - valuation: docs/reference/valuation.md
+          - homogeneous: docs/reference/homogeneous.md
+          - ledger: docs/reference/ledger.md
+          - Other commands: docs/reference/tools.md
+          - Commands for Flower: docs/reference/federated.md
+      - docs/reference/python.md
+      - docs/reference/building-blocks.md
       - docs/manual/recorded-values.md
   - Measurements:
       - docs/measurements/algorithms-results.md

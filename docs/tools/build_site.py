@@ -106,7 +106,7 @@ def follow_links(text: str, folder: Path, root: Path) -> tuple[str, list[Path]]:
 
 
 def build_site(root: Path) -> int:
-    """Build the site of a repository. Return the exit code, which is not 0 for a fault in the nav, a link or an anchor."""
+    """Build the site of a repository. Return the exit code: a fault in the nav, a link or an anchor fails."""
     faults = find_nav_faults(root)
     try:
         copy_pages(root)

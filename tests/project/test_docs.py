@@ -133,4 +133,5 @@ def test_pages_that_the_source_cites_exist():
 def test_the_readme_lists_every_page():
     rows = [line for line in read("README.md").partition("## Documentation")[2].splitlines() if line.startswith("|")]
     listed = {link.partition("#")[0] for link in LINK.findall("\n".join(rows))}
-    assert not set(DOCS) - listed
+    further_reference = {page for page in DOCS if page.startswith("docs/reference/")} - {"docs/reference/commands.md"}
+    assert not set(DOCS) - further_reference - listed

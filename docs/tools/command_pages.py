@@ -1,0 +1,291 @@
+"""Write the pages of the reference that list the commands and their flags."""
+
+from __future__ import annotations
+
+import ast
+import re
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from decentralized.commands import COMMANDS
+from decentralized.utils.config import Config
+from decentralized.utils.config.defaults import OF_DATA, OF_NETWORKS, RECIPES
+from decentralized.utils.config.fields import GROUPS
+from decentralized.utils.config.pruning_flags import EXCLUDING
+from docs.tools import ROOT
+from docs.tools.command_flags import Command, Flag, find_command, find_subcommands, read_flags, read_train_flags
+from docs.tools.markdown_text import (
+    capitalize,
+    fence,
+    format_line,
+    format_page,
+    format_table,
+    format_text,
+    make_anchor,
+    make_sentence,
+    quote,
+    quote_all,
+    wrap,
+)
+
+OWN_PAGES = ("train", "prune", "peers", "valuation", "homogeneous", "ledger")  # the other commands are in tools.md
+MOST_NAMED = 30  # a command that shares more flags with main.py than this does not list their names
+
+INTRODUCTION = """\
+This reference lists every command with all its flags. Use it to look up a flag. To learn how to do a job, start with
+the [tutorial](../manual/tutorial.md). For programs, see the [Python API](python.md) and its
+[building blocks](building-blocks.md).
+
+In a clone of the repository, `python -m decentralized COMMAND` runs a command. After `pip install .`, you can type
+`decentralized COMMAND` in any folder. Most commands also have a direct form, which the manual uses."""
+
+HOW_TO_READ = """\
+## How to read the tables of flags
+
+| in a table | meaning |
+| --- | --- |
+| `N`, `X`, `NAME` | The flag takes a whole number, any number, or a name. |
+| `NAME ...` | The flag takes one or more values, separated by spaces. |
+| `[NAME]` | You may leave out the value. |
+| `--flag`, `--no-flag` | The flag is a switch. The first form turns it on, and the second form turns it off. You can also write `--flag True` or `--flag False`. |
+| `--flag NAME`, `--no-flag` | The second form cancels a value that `--config` has read from a recorded run. |
+| not set | The flag has no value unless you give one. |
+| *Condition* | The flag has an effect only in some runs. If you give it in another run, the command prints a warning. |
+
+You may write dashes instead of underscores in the name of a flag. An unknown flag is an error.
+
+Every command prints its flags with `--help` or `-h`. The commands `train`, `prune`, `grid`, `valuation` and
+`homogeneous` show only their common flags there, and all flags with `--help_all`."""  # noqa: E501
+
+DEPENDENT_DEFAULTS = """\
+## Defaults that depend on other flags
+
+Some data, networks and algorithms have their own defaults. These replace the defaults in the tables above. A flag that
+you give always wins. The table shows the defaults that follow from each choice alone. A run records the values that it
+used in its `config.json`."""
+
+
+def write_command_pages() -> dict[str, str]:
+    """Return the text of each page by the name of its file."""
+    commands = {name: find_command(name) for name in COMMANDS}
+    sections = {name: describe_command(commands[name], "##") for name in OWN_PAGES if name != "train"}
+    sections["train"] = describe_train(commands["train"])
+    sections["prune"] += describe_image_defaults(commands["prune"])
+    sections["homogeneous"] += describe_paper_flags(commands["homogeneous"])
+
+    pages = {"commands.md": write_overview(), "federated.md": write_federated_page()}
+    for name in OWN_PAGES:
+        pages[f"{name}.md"] = format_page(f"Flags of {name}", [format_call(name), *sections[name]])
+
+    tools = ["This page lists the smaller commands. See also [how to read the tables](commands.md)."]
+    for name, command in commands.items():
+        if name not in OWN_PAGES:
+            tools += [f"## {name}", format_call(name), *describe_command(command, "###")]
+    pages["tools.md"] = format_page("Flags of the other commands", tools)
+    return pages
+
+
+def write_overview() -> str:
+    """Return the page that lists all commands."""
+    rows = []
+    for name, (_, job) in COMMANDS.items():
+        target = f"{name}.md" if name in OWN_PAGES else f"tools.md#{name}"
+        rows.append([f"[{quote(name)}]({target})", format_line(job), quote(format_direct_form(name))])
+    table = format_table(["command", "job", "direct form"], rows)
+    flower = "The [commands for Flower](federated.md) run in a separate environment."
+    return format_page("Commands", [INTRODUCTION, table, flower, HOW_TO_READ])
+
+
+def format_direct_form(name: str) -> str:
+    """Return how a command is typed as a script or as a module of its own, if it can be run so."""
+    module = COMMANDS[name][0]
+    source = ROOT / f"{module.replace('.', '/')}.py"
+    if not source.is_file() or '__name__ == "__main__"' not in source.read_text(encoding="utf-8"):
+        return f"python -m decentralized {name}"
+    return f"python {source.name}" if source.parent == ROOT else f"python -m {module.removesuffix('.__main__')}"
+
+
+def format_call(name: str) -> str:
+    """Return the sentence that says how to run a command."""
+    forms = dict.fromkeys([format_direct_form(name), f"python -m decentralized {name}"])
+    return wrap(f"Run this command as {' or '.join(map(quote, forms))}.")
+
+
+# ---- commands -------------------------------------------------------------------------------------------------------
+
+
+def describe_train(command: Command) -> list[str]:
+    """Return the blocks of the page on main.py."""
+    hint = (
+        "The [list of commands](commands.md#how-to-read-the-tables-of-flags) explains the tables. Some defaults "
+        "[depend on other flags](#defaults-that-depend-on-other-flags)."
+    )
+    blocks = [*format_text(command.parser.description), wrap(hint)]
+    blocks += format_groups(list(read_train_flags().values()), "##")
+    return [*blocks, DEPENDENT_DEFAULTS, format_dependent_defaults()]
+
+
+def describe_command(command: Command, level: str) -> list[str]:
+    """Return the blocks on a command and its subcommands. Flags that are the same as in main.py get no row."""
+    blocks = format_text(command.parser.description)
+    train_flags = read_train_flags()
+    flags = read_flags(command)
+    shared_flags = [flag for flag in flags if flag == train_flags.get(flag.name)]
+    own_flags = [flag for flag in flags if flag not in shared_flags]
+
+    if command.config_class is None:
+        blocks += [format_flags(own_flags)] if own_flags else []
+        blocks += describe_shared_flags(shared_flags)
+        blocks += format_text(command.parser.epilog)
+    else:
+        changed_flags = [flag for flag in own_flags if flag.name in train_flags]
+        blocks += describe_shared_flags(shared_flags)
+        blocks += format_groups([flag for flag in own_flags if flag not in changed_flags], level)
+        if changed_flags:
+            blocks += [f"{level} Flags that differ from train", format_flags(changed_flags)]
+
+    for name, subcommand in find_subcommands(command).items():
+        subcommand.parser.description = make_sentence(capitalize(subcommand.parser.description or ""))
+        blocks += [f"{level} {name}", *describe_command(subcommand, f"{level}#")]
+    return blocks
+
+
+def describe_shared_flags(flags: Sequence[Flag]) -> list[str]:
+    """Return a paragraph on the flags that a command shares with main.py, or nothing if it shares none."""
+    if not flags:
+        return []
+    if len(flags) > MOST_NAMED:
+        return ["This command also takes the [flags of `train`](train.md), as far as they apply to its job."]
+    links = [f"[{quote('--' + flag.name)}](train.md#{make_anchor(flag.group)})" for flag in flags]
+    return [wrap(f"This command also takes these flags of `train`: {', '.join(links)}.")]
+
+
+def describe_image_defaults(command: Command) -> list[str]:
+    """Return the section on the defaults that main_pruned.py has for images."""
+    assert command.config_class is not None
+    defaults = format_settings(command.config_class.choose_defaults({}))
+    excluding = quote_all(f"--{name}" for name in sorted(EXCLUDING))
+    return [
+        "## Defaults for images",
+        wrap(f"On images, this command trains with other defaults than `train`: {defaults}."),
+        wrap(f"It uses none of these defaults if you give one of the following flags: {excluding}."),
+    ]
+
+
+def describe_paper_flags(command: Command) -> list[str]:
+    """Return the section on the flags that `homogeneous --paper` adds or changes."""
+    usual_flags = read_flags(command)
+    paper_flags = [flag for flag in read_flags(find_command("homogeneous", ["--paper"])) if flag not in usual_flags]
+    return ["## Flags with the setup of the paper", "`--paper` adds or changes these flags.", format_flags(paper_flags)]
+
+
+def write_federated_page() -> str:
+    """Return the page on the two commands for Flower. They have no parser, and importing them would need Flower."""
+    demo = ast.parse((ROOT / "federated" / "demo.py").read_text(encoding="utf-8"))
+    superlink = ast.parse((ROOT / "federated" / "superlink.py").read_text(encoding="utf-8"))
+    assignments = {ast.unparse(node.targets[0]): node.value for node in demo.body if isinstance(node, ast.Assign)}
+    defaults = " ".join(ast.literal_eval(assignments["DEFAULTS"]))
+    secure = Flag("secure", ("--secure",), "not set", "use TLS, and authenticate the SuperNodes")
+    blocks = [
+        wrap("These commands need the environment that `make federated` creates. The [manual](../manual/federated.md) "
+             "shows how to use them."),
+        "## demo",
+        *format_text(ast.get_docstring(demo)),
+        format_flags([secure]),
+        "The demo takes the [flags of `train`](train.md), with these defaults:",
+        fence(f"--protocol fedavg {defaults}", "text"),
+        "## superlink",
+        *format_text(ast.get_docstring(superlink)),
+    ]  # fmt: skip
+    return format_page("Commands for Flower", blocks)
+
+
+# ---- tables ---------------------------------------------------------------------------------------------------------
+
+
+def group_flags(flags: Sequence[Flag]) -> dict[str, list[Flag]]:
+    """Return flags by their groups, in the order of --help_all."""
+    groups: dict[str, list[Flag]] = {}
+    for flag in sorted(flags, key=lambda flag: GROUPS.index(flag.group) if flag.group in GROUPS else -1):
+        groups.setdefault(flag.group, []).append(flag)
+    return groups
+
+
+def format_groups(flags: Sequence[Flag], level: str) -> list[str]:
+    """Return a heading and a table for each group of flags. A single group needs no heading."""
+    groups = group_flags(flags)
+    blocks = []
+    for group, members in groups.items():
+        if len(groups) > 1:
+            blocks.append(f"{level} {capitalize(group)}")
+        blocks.append(format_flags(members))
+    return blocks
+
+
+def format_flags(flags: Sequence[Flag]) -> str:
+    """Return a table with a row for each flag."""
+    rows = [[quote_all(flag.spellings), flag.default, describe_flag(flag)] for flag in flags]
+    return format_table(["flag", "default", "meaning"], rows)
+
+
+def describe_flag(flag: Flag) -> str:
+    """Return the meaning of a flag with its choices, its limits and its conditions."""
+    meaning = format_help(flag.meaning)
+    leading_name = re.match(r"(\w+)(?:[:,]| with)", meaning)  # as in "fedavg, fedprox: momentum of the server"
+    if not leading_name or not any(leading_name[1] in other.choices for other in read_train_flags().values()):
+        meaning = capitalize(meaning)
+    sentences = [meaning]
+    if flag.choices:
+        sentences.append(f"*Choices:* {quote_all(flag.choices)}")
+    if flag.limits:
+        subject = "Each value" if flag.spellings[0].endswith("...") else "The value"
+        sentences.append(f"{subject} {format_line(flag.limits)}")
+    if flag.conditions:
+        sentences.append(f"*Condition:* {describe_conditions(flag.conditions)}")
+    return " ".join(make_sentence(sentence) for sentence in sentences if sentence)
+
+
+def describe_conditions(warnings: Sequence[str]) -> str:
+    """Return the warnings about a flag without effect as sentences that hold for every run."""
+    sentences = []
+    exceptions = []
+    for warning in warnings:
+        text = re.sub(r", not \{\w+\}|; [^;]*\{\w+\}.*| here\b", "", warning)  # these parts speak of one run
+        text = re.sub(r"(?:--\w+ )?\{(\w+)\}", r"the chosen --\1", text)
+        if text.startswith("it "):
+            sentences.append(f"{capitalize(text)}.")
+        else:
+            exceptions.append(f"where {text}")
+    if exceptions:
+        sentences.append(f"It has no effect {', or '.join(exceptions)}.")
+    return format_help(" ".join(dict.fromkeys(sentences)))
+
+
+def format_help(text: str) -> str:
+    """Return a help text as Markdown. A flag and the value that follows it stand in one pair of backticks."""
+
+    def join_value(match: re.Match[str]) -> str:
+        name, value = match["name"], match["value"].strip("`")
+        flag = read_train_flags().get(name)
+        is_value = value.isdecimal() or value.isupper() or (flag is not None and value in flag.choices)
+        return quote(f"--{name} {value}") if is_value else match[0]
+
+    return re.sub(r"`--(?P<name>\w+)` (?P<value>`\w+`|\w+\b(?![.:]\w))", join_value, format_line(text))
+
+
+def format_dependent_defaults() -> str:
+    """Return the table of the defaults that follow from one choice of data, network, algorithm or recipe."""
+    cases: list[dict[str, Any]] = [{"dataset_name": name} for name in OF_DATA]
+    cases += [{"model": name} for name in (*OF_NETWORKS, "squeezenet", "hf:NAME")]
+    cases += [{"trainable": "lora"}, {"partition": "natural"}, {"protocol": "ridge"}]
+    cases += [{"recipe": name} for name in RECIPES]
+    rows = [[format_settings(given), format_settings(Config.choose_defaults(given))] for given in cases]
+    return format_table(["with", "the defaults are"], rows)
+
+
+def format_settings(settings: Mapping[str, Any]) -> str:
+    """Return flags with their values. The value None means that the run chooses one when it has read the data."""
+    parts = []
+    for name, value in settings.items():
+        parts.append(f"`--{name}` from the size of the data" if value is None else quote(f"--{name} {value}"))
+    return ", ".join(parts)
