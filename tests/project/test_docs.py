@@ -20,7 +20,7 @@ PAGES = ["README.md", "CONTRIBUTING.md", *DOCS, *EXAMPLES, "examples/tutorial.ip
 FOLDERS = {path.parent.name for path in ROOT.glob("*/__init__.py")} | {"docs", "examples", "requirements", "typings"}
 BLOCK = re.compile(r"^```.*?^```", re.DOTALL | re.MULTILINE)
 LINK = re.compile(r"\]\(([^)\s]+)\)")
-OF_THE_READER = {"ideas.py", "my_net.py", "model_predict.py", "FILE.py", "requirements/NAME.txt"}
+OF_THE_READER = {"ideas.py", "my.py", "my_net.py", "model_predict.py", "FILE.py", "requirements/NAME.txt"}
 
 
 @cache

@@ -22,9 +22,10 @@ def repository(tmp_path) -> Path:
     """A repository with two pages and a source file, and with the settings of the real site."""
     settings = (ROOT / "mkdocs.yml").read_text().partition("\nnav:\n")[0]
     shutil.copytree(ROOT / THEME, tmp_path / THEME)
-    (tmp_path / "mkdocs.yml").write_text(f"{settings}\nnav:\n  - Home: README.md\n  - docs/labels.md\n")
-    (tmp_path / "README.md").write_text("# Home\n\nSee [labels](docs/labels.md#x-rays---and-more).\n")
-    (tmp_path / "docs/labels.md").write_text("# Labels\n\n## X-rays - and more\n\nA multi-label [run](../run.py).\n")
+    (tmp_path / "docs/manual").mkdir()
+    (tmp_path / "mkdocs.yml").write_text(f"{settings}\nnav:\n  - Home: README.md\n  - docs/manual/data.md\n")
+    (tmp_path / "README.md").write_text("# Home\n\nSee [labels](docs/manual/data.md#x-rays---and-more).\n")
+    (tmp_path / "docs/manual/data.md").write_text("# Data\n\n## X-rays - and more\n\n[multi-label](../../run.py)\n")
     (tmp_path / "run.py").write_text("print(rows[0](1))\n")
     return tmp_path
 
@@ -34,15 +35,15 @@ def test_the_nav_lists_every_page():
 
 
 def test_a_page_outside_the_nav_fails_the_build(repository, capsys):
-    (repository / "docs/new.md").write_text("# New\n")
+    (repository / "docs/manual/api.md").write_text("# New\n")
     assert build_site(repository) == 2
-    assert capsys.readouterr().err == "error: docs/new.md is missing from the nav of mkdocs.yml: add it.\n"
+    assert capsys.readouterr().err == "error: docs/manual/api.md is missing from the nav of mkdocs.yml: add it.\n"
 
 
 def test_a_link_to_no_file_fails_the_build(repository, capsys):
     (repository / "run.py").unlink()
     assert build_site(repository) == 2
-    assert "links to ../run.py" in capsys.readouterr().err
+    assert "links to ../../run.py" in capsys.readouterr().err
 
 
 def test_linked_source_files_and_notebooks_become_pages(repository):
@@ -59,7 +60,7 @@ def test_linked_source_files_and_notebooks_become_pages(repository):
 @pytest.mark.browser
 def test_a_broken_anchor_fails_the_build(repository, capfd):
     pytest.importorskip("zensical", reason="make test-report installs it")
-    (repository / "README.md").write_text("# Home\n\nSee [labels](docs/labels.md#gone).\n")
+    (repository / "README.md").write_text("# Home\n\nSee [labels](docs/manual/data.md#gone).\n")
     assert build_site(repository) != 0
     assert "anchor does not exist" in "".join(capfd.readouterr())
 
@@ -86,5 +87,5 @@ def test_search_works_from_disk_and_asks_no_host(repository):
         page.locator(".md-search__button").click()
         page.get_by_role("combobox").fill("multi-label")
         page.locator("a", has=page.locator("mark")).first.click()
-        page.wait_for_url("**/docs/labels.html*")
+        page.wait_for_url("**/docs/manual/data.html*")
     assert not faults
