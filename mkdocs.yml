@@ -67,6 +67,7 @@ nav:
   - Distribute a run:
       - docs/manual/distributing.md
       - docs/manual/peers.md
+      - docs/manual/peers-team.md
       - docs/manual/peers-it.md
       - docs/manual/peers-next.md
       - docs/manual/clusters.md

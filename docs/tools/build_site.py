@@ -45,21 +45,27 @@ def find_nav_faults(root: Path) -> list[str]:
     return faults
 
 
-def copy_pages(root: Path) -> None:
-    """Copy the pages, the files that they link to and the theme's files into the folder that the site is built from."""
+def copy_pages(root: Path) -> list[str]:
+    """Copy the pages, the files that they link to and the theme's files. Return a line for each link to no file."""
     shutil.rmtree(root / COPY, ignore_errors=True)
     shutil.copytree(root / THEME, root / COPY / THEME)
     waiting = [root / page for page in list_pages(root)]
-    copied: set[Path] = set()
+    seen = set(waiting)
+    faults = []
     while waiting:
         source = waiting.pop()
-        if source not in copied:
-            copied.add(source)
-            waiting += copy_file(source, root)
+        for link in copy_file(source, root):
+            file = Path(os.path.normpath(source.parent / link))
+            if not file.is_file() or not file.is_relative_to(root):
+                faults.append(f"{source.relative_to(root)} links to {link}, which is not a file of the repository.")
+            elif file not in seen:
+                seen.add(file)
+                waiting.append(file)
+    return faults
 
 
-def copy_file(source: Path, root: Path) -> list[Path]:
-    """Copy one file, as a page if it is text. Return the files that it links to."""
+def copy_file(source: Path, root: Path) -> list[str]:
+    """Copy one file, as a page if it is text. Return the relative paths that it links to."""
     name = source.relative_to(root).as_posix()
     target = root / COPY / name
     target.parent.mkdir(parents=True, exist_ok=True)
@@ -71,9 +77,14 @@ def copy_file(source: Path, root: Path) -> list[Path]:
     if source.suffix != ".md":
         text = format_as_page(name, text)
         target = target.with_name(f"{target.name}.md")
-    text, linked_files = follow_links(text, source.parent, root)
-    target.write_text(text, encoding="utf-8")
-    return linked_files
+    target.write_text(BLOCK_OR_LINK.sub(redirect_link, text), encoding="utf-8")
+    return [link for link in BLOCK_OR_LINK.findall(text) if link]
+
+
+def redirect_link(match: re.Match[str]) -> str:
+    """Return a link to a source file as a link to its page. Other links and blocks of code stay as they are."""
+    is_source_file = match["path"] is not None and Path(match["path"]).suffix in LANGUAGES
+    return f"{match[0]}.md" if is_source_file else match[0]
 
 
 def format_as_page(name: str, text: str) -> str:
@@ -89,29 +100,9 @@ def format_as_page(name: str, text: str) -> str:
     return NOT_SEARCHED + "\n\n".join(parts) + "\n"
 
 
-def follow_links(text: str, folder: Path, root: Path) -> tuple[str, list[Path]]:
-    """Return a page whose links to source files lead to their pages, and all files that the page links to."""
-    linked_files = []
-
-    def follow_link(match: re.Match[str]) -> str:
-        if match["path"] is None:  # a block of code
-            return match[0]
-        file = Path(os.path.normpath(folder / match["path"]))
-        if not file.is_file() or not file.is_relative_to(root):
-            raise FileNotFoundError(f"a page in {folder} links to {match['path']}, which is no file of the repository.")
-        linked_files.append(file)
-        return f"{match[0]}.md" if file.suffix in LANGUAGES else match[0]
-
-    return BLOCK_OR_LINK.sub(follow_link, text), linked_files
-
-
 def build_site(root: Path) -> int:
     """Build the site of a repository. Return the exit code: a fault in the nav, a link or an anchor fails."""
-    faults = find_nav_faults(root)
-    try:
-        copy_pages(root)
-    except FileNotFoundError as error:
-        faults.append(str(error))
+    faults = find_nav_faults(root) + copy_pages(root)
     for fault in faults:
         print(f"error: {fault}", file=sys.stderr)
     if faults:

@@ -43,14 +43,14 @@ def test_a_page_outside_the_nav_fails_the_build(repository, capsys):
 def test_a_link_to_no_file_fails_the_build(repository, capsys):
     (repository / "run.py").unlink()
     assert build_site(repository) == 2
-    assert "links to ../../run.py" in capsys.readouterr().err
+    assert "data.md links to ../../run.py, which is not a file" in capsys.readouterr().err
 
 
 def test_linked_source_files_and_notebooks_become_pages(repository):
     cells = [{"cell_type": "markdown", "source": ["See [this](run.py)."]}, {"cell_type": "code", "source": ["f[0](x)"]}]
     (repository / "tour.ipynb").write_text(json.dumps({"cells": cells}))
     (repository / "README.md").write_text("[tour](tour.ipynb), [elsewhere](https://example.org/run.py)")
-    copy_pages(repository)
+    assert not copy_pages(repository)
     copy = repository / COPY
     assert (copy / "README.md").read_text() == "[tour](tour.ipynb.md), [elsewhere](https://example.org/run.py)"
     assert "See [this](run.py.md).\n\n```python\nf[0](x)\n```" in (copy / "tour.ipynb.md").read_text()
