@@ -45,12 +45,22 @@ markdown_extensions:
 nav:
   - Home: README.md
   - Tutorial: docs/manual/tutorial.md
+  - Data:
+      - docs/manual/data.md
+      - docs/manual/images.md
+      - docs/manual/audio.md
+      - docs/manual/text.md
+      - docs/manual/tables.md
+      - docs/manual/table-models.md
+      - docs/manual/time-series.md
+      - docs/manual/targets.md
+      - docs/manual/test-sets.md
+      - docs/manual/partitions.md
   - Train:
       - docs/manual/runs.md
-      - docs/manual/data.md
-      - docs/manual/tables.md
-      - docs/manual/time-series.md
       - docs/manual/networks.md
+      - docs/manual/pretrained.md
+      - docs/manual/own-networks.md
       - docs/manual/algorithms.md
       - docs/manual/comparing.md
       - docs/manual/personal.md
