@@ -62,6 +62,9 @@ nav:
       - docs/manual/pretrained.md
       - docs/manual/own-networks.md
       - docs/manual/algorithms.md
+      - docs/manual/algorithm-details.md
+      - docs/manual/graphs.md
+      - docs/manual/faults.md
       - docs/manual/comparing.md
       - docs/manual/personal.md
       - docs/manual/predicting.md
@@ -86,6 +89,7 @@ nav:
   - Further methods:
       - docs/manual/privacy.md
       - docs/manual/ledger.md
+      - docs/manual/payment.md
       - ledger/contracts/README.md
       - docs/manual/homogeneous.md
   - Examples:
