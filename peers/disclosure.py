@@ -65,7 +65,8 @@ def describe_leaving(config: Config, own: OwnSamples, team: Team) -> list[str]:
     lines.append(f"  to all owners, masked so that they learn only the total: {masked_items}")
     if load_protocol(config).has_steps:
         derivatives = ", and with 'score' their derivatives" if team.terms.has_scores else ""
-        lines.append(f"  to your neighbours: your parameters in every round{derivatives}")
+        receivers = "all owners, masked in the same way" if team.terms.secure_aggregation else "your neighbours"
+        lines.append(f"  to {receivers}: your parameters in every round{derivatives}")
     if len(team.cards) == 2:
         lines.append("  with only two owners, masks hide nothing: each can subtract its own part from the total")
     lines.append("  messages depend on your samples and can reveal them: this is not private (docs/manual/peers.md)")
@@ -95,7 +96,8 @@ def list_open_items(own: OwnSamples, team: Team) -> list[str]:
             "since you have few samples, also the classes and frequent categories of any label or column that larger "
             "owners read as categories"
         )
-    items.append("your final model, and which owners you left out")
+    if not team.terms.secure_aggregation:
+        items.append("your final model, and which owners you left out")
     return items
 
 
@@ -142,6 +144,10 @@ def estimate_traffic(job: TeamJob, fleet: PeerFleet, team: Team, is_scored: bool
     if load_protocol(job.config).has_steps:
         traffic = estimate_rounds(job, fleet, is_scored)
         largest_message = row_bytes
+        if team.terms.secure_aggregation:
+            largest_message = TENSORS.width * fleet.rows_RD.numel()
+            growth = largest_message / row_bytes
+            traffic = Traffic(growth * traffic.sent, growth * traffic.stored, receivers=[])
     else:
         largest_message = count_ridge_bytes(job)
         traffic = Traffic(sent=(N - 1) * largest_message, stored=2 * largest_message, receivers=[])

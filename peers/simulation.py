@@ -11,6 +11,7 @@ import dataclasses
 import itertools
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 import torch
@@ -18,6 +19,7 @@ from torch import Tensor
 
 from decentralized.peers.agreement.own_samples import KINDS
 from decentralized.peers.agreement.previous_run import name_digest_file, write_digests
+from decentralized.peers.exchange.masked_rounds import MaskedFleet
 from decentralized.peers.exchange.pools import LocalPool
 from decentralized.peers.learning.old_model import compare_with_old_model
 from decentralized.peers.learning.own_rounds import count_rounds
@@ -70,6 +72,8 @@ def simulate_team(team: Team, paths: Sequence[str], choices: Choices, folder: Pa
     )
     for note in (*skipped, *job.dataset.notes):
         say(note)
+    if team.terms.secure_aggregation:
+        job.fleet_kind = partial(MaskedFleet, pool=pool)
     fleet = job.make_fleet()
     rounds = count_rounds(job)
     with bar(rounds, f"{job.config.protocol}, simulated", "round", job.config.quiet) as ticks:

@@ -23,6 +23,7 @@ from torch import Tensor
 
 from decentralized.attribution.cascade import count_ticks, differentiate_run, warn_of_chaos
 from decentralized.attribution.trajectory import Step, StepAdjoint, Trajectory
+from decentralized.peers.exchange.masked_rounds import MaskedFleet, MaskedPeerFleet
 from decentralized.peers.exchange.masks import TENSORS
 from decentralized.peers.exchange.peer_fleet import PeerFleet
 from decentralized.peers.exchange.pools import Pool
@@ -39,6 +40,7 @@ from decentralized.workers.derivatives import Derivatives
 from decentralized.workers.fleet import Fleet
 
 WHOLE_BITS = 24  # of a scaled gradient: the words have 31 before the point, and 64 owners take 6 of them
+ADJOINT_BITS = 10  # of the gradient from which masked adjoints start; they may grow on their way back
 
 
 class JournalRun(RecordedRun):
@@ -57,6 +59,16 @@ class JournalRun(RecordedRun):
     def _train(self, step: Step) -> None:
         super()._train(step)
         self.fleet.enter_round(self.find_round(self._now), is_end=True)
+
+
+class MaskedRun(RecordedRun):
+    """Replay the simulation of a team with ``--secure_aggregation``, whose transposed products are rounded too."""
+
+    fleet: MaskedFleet
+
+    def step(self, t: int) -> Step:
+        """Return the plan of local step t."""
+        return dataclasses.replace(super().step(t), multiply_back=self.fleet.multiply_back)
 
 
 class OwnTrajectory:
@@ -108,14 +120,16 @@ def score_own_samples(
     has_steps = load_protocol(job.config).has_steps
     total_S = None if has_steps else add_sums(job, pool)
     pool.enter(SCORE)
-    value, gradient_HD = differentiate_objective(job, fleet, pool)
+    value, gradient_HD, norm_exponent = differentiate_objective(job, fleet, pool)
     if total_S is not None:  # all models are one, and each owner has the gradient of its part of F
         slopes_n = differentiate_together(job, total_S, gradient_HD[0].double() * len(pool.present))
         pool.enter(SCORE, 1)
     else:
         trajectory = open_trajectory(job, fleet, stage)
+        is_masked = isinstance(fleet, MaskedFleet | MaskedPeerFleet)  # words would round small adjoints to zero
+        scale = math.ldexp(1.0, ADJOINT_BITS - norm_exponent) if is_masked else 1.0
         with bar(count_ticks(trajectory), "scoring with cascade", "step", job.config.quiet) as ticks:
-            slopes_n = differentiate_run(trajectory, gradient_HD, ticks.update, unfinished).cpu()
+            slopes_n = differentiate_run(trajectory, scale * gradient_HD, ticks.update, unfinished).cpu() / scale
         pool.enter(SCORE, trajectory.num_steps + 1)
     scores_n = -slopes_n * job.sample_weights_n.double()
     if not bool(scores_n.isfinite().all()):
@@ -125,8 +139,9 @@ def score_own_samples(
     return scores_n
 
 
-def differentiate_objective(job: TeamJob, fleet: Fleet, pool: Pool) -> tuple[float, Tensor]:
-    """Return F, and its gradient [H, D] with respect to the final rows of the owners here."""
+def differentiate_objective(job: TeamJob, fleet: Fleet, pool: Pool) -> tuple[float, Tensor, int]:
+    """Return F, its gradient [H, D] with respect to the final rows of the owners here, and about the binary logarithm
+    of the norm of all owners' gradient."""
     rows_ND = fleet.all_rows()
     derivatives = Derivatives(fleet)
     present = list(pool.present)
@@ -139,7 +154,8 @@ def differentiate_objective(job: TeamJob, fleet: Fleet, pool: Pool) -> tuple[flo
     terms = len(present) * sum(job.outlines[k].val for k in present)
     scale = choose_scale(gradients, pool) if pool.rules.has_fine_sums else 1.0
     total_HD = pool.add_for_each([scale * gradient for gradient in gradients], TENSORS) / scale
-    return float(pool.add(values)[0]) / terms, torch.from_numpy(total_HD / terms).to(rows_ND)
+    norm_exponent = WHOLE_BITS - math.frexp(scale * terms)[1]
+    return float(pool.add(values)[0]) / terms, torch.from_numpy(total_HD / terms).to(rows_ND), norm_exponent
 
 
 def choose_scale(gradients: list[np.ndarray], pool: Pool) -> float:
@@ -152,6 +168,8 @@ def choose_scale(gradients: list[np.ndarray], pool: Pool) -> float:
 
 def open_trajectory(job: TeamJob, fleet: Fleet, stage: Path | None) -> Trajectory:
     """Return the run as the recursion sees it."""
+    if isinstance(fleet, MaskedFleet):
+        return MaskedRun(job, count_rounds(job), stage)
     if not isinstance(fleet, PeerFleet):
         return RecordedRun(job, count_rounds(job), stage)
     run = JournalRun(job, count_rounds(job), stage)
