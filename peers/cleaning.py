@@ -37,12 +37,12 @@ def clean_folder(team: Team, owner: str, folder: Path, is_forced: bool) -> list[
         state.save(folder)  # first: with a part of its journal an owner would use its masks a second time
         freed_bytes = sum(delete_folder(folder / name) for name in (JOURNAL, MAILBOXES))
     first_line = f"deleted the journal and the mailboxes in {folder}: {format_bytes(freed_bytes)}"
-    return [first_line, *describe_effects(state, run)]
+    return [first_line, *describe_effects(team, state, run)]
 
 
 def check_run_is_over(team: Team, state: OwnerState, run: RunFolder) -> None:
     """Raise UsageError while this owner or another one needs the journal or the mailboxes."""
-    if not run.stage1.is_finished:
+    if not has_ended(team, run):
         raise UsageError(
             f"the training in {run} has not ended, and cannot continue without its journal: finish it with 'train', "
             "or give the run up with --force."
@@ -53,11 +53,16 @@ def check_run_is_over(team: Team, state: OwnerState, run: RunFolder) -> None:
             f"your mailboxes hold messages that {waiting_owners} may still need: repeat '{last_command}' while they "
             "repeat it too. If they say that they have finished, add --force."
         )
-    if can_be_scored(run) and state.scored_without != state.without:
+    if team.terms.has_scores and can_be_scored(run) and state.scored_without != state.without:
         raise UsageError(
             "the run is not scored yet, and without your journal no owner can get exact scores: let all run 'score' "
             "first, or give the scores up with --force."
         )
+
+
+def has_ended(team: Team, run: RunFolder) -> bool:
+    """Return whether the training is over. A very small owner of a private team ends with the model file alone."""
+    return run.stage1.is_finished or (team.terms.privacy is not None and run.agreed_path.is_file())
 
 
 def list_waiting_owners(team: Team, state: OwnerState, folder: Path) -> list[str]:
@@ -82,8 +87,12 @@ def delete_folder(folder: Path) -> int:
     return size
 
 
-def describe_effects(state: OwnerState, run: RunFolder) -> list[str]:
+def describe_effects(team: Team, state: OwnerState, run: RunFolder) -> list[str]:
     """Return what can no longer be done, and what stays."""
+    if team.terms.privacy is not None:
+        if has_ended(team, run):
+            return ["kept: the model, your own results, and your budget"]
+        return ["no longer possible: finishing this run, for any owner", "kept: your budget, in which this run counts"]
     if not run.stage1.is_finished:
         return [
             "no longer possible: finishing this run; the others wait for you unless they go on with --without",

@@ -30,6 +30,7 @@ from decentralized.utils.user_code import allow, is_own
 
 if TYPE_CHECKING:
     from decentralized.peers.owner_run import Choices, OwnerRun
+    from decentralized.peers.private_run import Outcome
     from decentralized.visualization.reading.sample_scores import Row
 
 KEYS = Path("keys")
@@ -42,28 +43,62 @@ def write_key(asked: Namespace) -> None:
     """Make an owner's key and card."""
     key, path = make_key(asked.name, asked.address, asked.out), asked.out / asked.name
     print(f"{path}.key stays on this machine")
-    reached = f"the others reach you at {key.card.address}" if key.card.address else "you only dial out"
-    print(f"{path}.card holds no secret: send it to the owner who makes the team's file ({reached})")
+    reached = f"the others reach you at {key.card.address}" if key.card.address else "you only connect outwards"
+    print(f"{path}.card holds no secret: send it to the owner who makes the team file ({reached})")
 
 
 def write_team(asked: Namespace) -> None:
-    """Make the team's file."""
+    """Make the team file."""
     given = select_team_flags(asked)
     check_new_file(asked.out)
     cards = [read_card(find_card(path)) for path in asked.cards]
-    say_new_team(make_team(asked.out, cards, given, asked.classes, asked.skip_after, not asked.no_scores))
+    say_new_team(make_team(asked.out, cards, given, **select_terms(asked)))
 
 
 def write_next_team(asked: Namespace) -> None:
-    """Make the team's file for the run that follows an earlier one."""
+    """Make the team file for the run that follows an earlier one."""
     old = read_team(asked.team)
     path = asked.out or name_next_file(asked.team)
     check_new_file(path)
     cards = [read_card(find_card(card_path)) for card_path in asked.cards]
     given = select_team_flags(asked)
-    team = make_next_team(path, old, cards, asked.without, given, asked.classes, asked.skip_after, not asked.no_scores)
-    say_new_team(team)
+    say_new_team(make_next_team(path, old, cards, asked.without, given, **select_terms(asked)))
     print("each owner then trains with it, on its old and new data together, in the folder where it trained before")
+
+
+def select_terms(asked: Namespace) -> dict[str, Any]:
+    """Return the terms of a team file that are not flags of main.py."""
+    return {
+        "classes": asked.classes,
+        "skip_after": asked.skip_after,
+        "has_scores": not asked.no_scores,
+        "secure_aggregation": asked.secure_aggregation,
+        "epsilon": asked.epsilon,
+    }
+
+
+def write_codebook(asked: Namespace) -> None:
+    """Draft the codebook of a private team."""
+    from decentralized.peers.private.codebook_draft import draft_codebook
+
+    columns = asked.label_column, asked.group_column, asked.ignore_columns, asked.category_columns
+    print("\n".join(draft_codebook(asked.table, asked.out, *columns)))
+
+
+def manage_budget(asked: Namespace) -> None:
+    """Change an owner's privacy budget as the flags say, and print it."""
+    from decentralized.peers.private.budget import BudgetFile, describe_budget, list_runs
+
+    read_key(asked.key)  # refuses any other file
+    budget_file = BudgetFile(asked.key)
+    if asked.carry_from is not None:
+        budget_file.carry_from(asked.carry_from)
+    if asked.limit is not None:
+        budget_file.set_limit(asked.limit)
+    budget = budget_file.read()
+    print(f"{budget_file.path}: {describe_budget(budget)}")
+    for team, owners, epsilon in list_runs(budget):
+        print(f"  {team}: epsilon {epsilon}, owners {owners}")
 
 
 def name_next_file(path: Path) -> Path:
@@ -73,7 +108,7 @@ def name_next_file(path: Path) -> Path:
 
 
 def select_team_flags(asked: Namespace) -> dict[str, Any]:
-    """Return the flags of main.py for a team's file, and allow the code that they name."""
+    """Return the flags of main.py for a team file, and allow the code that they name."""
     given = select_main_flags(asked)
     if "dataset_name" in given:
         given["dataset_name"] = spell_dataset(given["dataset_name"])
@@ -83,7 +118,7 @@ def select_team_flags(asked: Namespace) -> dict[str, Any]:
 
 
 def check_new_file(path: Path) -> None:
-    """Raise UsageError where a team's file would replace another."""
+    """Raise UsageError where a team file would replace another."""
     if path.exists():
         raise UsageError(f"{path} exists, and its run cannot continue without it: choose --out, or delete it.")
 
@@ -100,6 +135,9 @@ def say_new_team(team: Team) -> None:
 def check_owner(asked: Namespace) -> None:
     """Read, greet and agree."""
     team, choices = open_team(asked)
+    if team.terms.privacy is not None:
+        check_private_owner(team, choices, asked)
+        return
     from decentralized.peers import disclosure
     from decentralized.peers.owner_run import read_owner
 
@@ -113,6 +151,66 @@ def check_owner(asked: Namespace) -> None:
     with join_privately(team, key, find_folder(team, key.name, asked), choices) as owner:
         owner.say_agreement()
         print(f"all owners agree, and nothing was trained; next: {spell_command('train', asked)}")
+
+
+def check_private_owner(team: Team, choices: Choices, asked: Namespace) -> None:
+    """Greet the owners of a private team, or write the page for a data-protection officer and read the data."""
+    from decentralized.peers import private_run
+    from decentralized.peers.officer_page import describe_guarantee, write_officer_page
+    from decentralized.peers.private.budget import BudgetFile, describe_budget
+
+    if not asked.offline:
+        join_private_team(team, choices, asked, is_trained=False)
+        print(f"all owners agree, and no budget was spent; next: {spell_command('train', asked)}")
+        return
+    say(f"privacy   {describe_guarantee(team)}")
+    try:
+        key_path, key = locate_key(team, asked.key, asked.listen)
+    except UsageError as error:
+        say(f"your budget is not known, and 'train' will hold out other test persons: {error}")
+        owner, budget, coin_secret = None, None, b""
+    else:
+        owner, budget, coin_secret = key.name, BudgetFile(key_path).read(), private_run.derive_coin_secret(key)
+        say(f"budget    {describe_budget(budget)}")
+    if choices.dataset_path is not None:
+        with stay_offline():
+            config, form = private_run.configure_private_owner(team, choices)
+            samples = private_run.read_samples(team, config, form, choices.dataset_path, coin_secret)
+        say("\n".join(private_run.describe_samples(samples, choices.dataset_path)))
+    folder = find_folder(team, owner or "owner", asked)
+    page_path = write_officer_page(team, owner, budget, folder.with_name(f"{folder.name}-privacy.html"))
+    print(f"page for your data-protection officer: {page_path}")
+
+
+def train_private_owner(team: Team, choices: Choices, asked: Namespace) -> None:
+    """Train with the owners of a private team, and print the result."""
+    from decentralized.peers.learning.own_results import digest_model
+    from decentralized.peers.page import describe_noisy_scope, describe_result
+
+    run, outcome = join_private_team(team, choices, asked, is_trained=True)
+    assert outcome is not None
+    if run.stage1.is_finished:
+        with keep_files_private():
+            print("\n".join([*describe_result(run)[0], publish_report(run, outcome.job.config)]))
+        return
+    accuracy = outcome.job.dataset.task.metric.format(outcome.test.accuracy)
+    print("you have too few samples for a result of your own, a personal model or a label check")
+    print(f"accuracy {describe_noisy_scope(round(outcome.test.persons), outcome.test.deviation)}: {accuracy}")
+    print(f"model {digest_model(run.stage1)}: {run.stage1.model_path}")
+
+
+def join_private_team(
+    team: Team, choices: Choices, asked: Namespace, is_trained: bool
+) -> tuple[RunFolder, Outcome | None]:
+    """Take part in a private run, and return the owner's folder and the team's outcome."""
+    from decentralized.peers.private.budget import BudgetFile
+    from decentralized.peers.private_run import run_private_owner
+
+    key_path, key = locate_key(team, asked.key, asked.listen)
+    folder = find_folder(team, key.name, asked)
+    make_results_folder(folder)
+    with keep_files_private(), explain_interrupt(AGAIN):
+        return RunFolder(folder), run_private_owner(team, key, BudgetFile(key_path), folder, choices, is_trained)
 
 
 def find_returning_owner(team: Team, asked: Namespace) -> str:
@@ -129,6 +227,9 @@ def find_returning_owner(team: Team, asked: Namespace) -> str:
 def train_owner(asked: Namespace) -> None:
     """Train with the others, and print the result."""
     team, choices = open_team(asked)
+    if team.terms.privacy is not None:
+        train_private_owner(team, choices, asked)
+        return
     key = find_key(team, asked.key, asked.listen)
     from decentralized.peers.page import describe_result
 
@@ -143,6 +244,8 @@ def train_owner(asked: Namespace) -> None:
 def score_owner(asked: Namespace) -> None:
     """Score the own samples with the others, and print the lowest."""
     team, choices = open_team(asked)
+    if team.terms.privacy is not None:
+        raise UsageError("a team with --epsilon has no scores: their messages would have no noise.")
     key = find_key(team, asked.key, asked.listen)
     run = RunFolder(find_folder(team, key.name, asked))
     if not team.terms.has_scores:
@@ -185,6 +288,9 @@ def simulate_owners(asked: Namespace) -> None:
         paths[team.find_owner(name, "the data of")] = path
     if len(asked.data) != len(team.names) or not all(paths.get(k) for k in range(len(team.names))):
         raise UsageError(f"give the data of each owner once: {' '.join(f'{name}=PATH' for name in team.names)}")
+    if team.terms.privacy is not None:
+        simulate_private_owners(team, [paths[k] for k in sorted(paths)], choices, find_folder(team, "", asked))
+        return
     from decentralized.peers.agreement.previous_run import name_digest_file
     from decentralized.peers.learning.own_results import digest_model
     from decentralized.peers.simulation import SCORES, simulate_team, write_all_digests, write_simulation
@@ -193,7 +299,7 @@ def simulate_owners(asked: Namespace) -> None:
     found = simulate_team(team, [paths[k] for k in sorted(paths)], choices, folder)
     old_digests = set(folder.glob(name_digest_file("*", "*")))
     if any(path.name not in (SCORES, RunFolder.model_path.name) for path in set(folder.glob("*")) - old_digests):
-        raise UsageError(f"{folder} holds something else than a simulation: choose another --run_name.")
+        raise UsageError(f"{folder} holds something other than a simulation: choose another --run_name.")
     for digest_path in old_digests:
         digest_path.unlink()
     write_simulation(team, found, folder)
@@ -206,6 +312,21 @@ def simulate_owners(asked: Namespace) -> None:
         print(line)
     if found.scores_n is not None:
         print(f"scores: {folder / SCORES}")
+
+
+def simulate_private_owners(team: Team, paths: list[str], choices: Choices, folder: Path) -> None:
+    """Train a private team in one process, to see what its epsilon costs."""
+    from decentralized.peers.page import describe_noisy_scope
+    from decentralized.peers.private_run import simulate_private_team, write_simulated_model
+
+    model_path = RunFolder(folder).model_path
+    if any(path != model_path for path in folder.glob("*")):
+        raise UsageError(f"{folder} holds something other than a simulation: choose another --run_name.")
+    outcome, _ = simulate_private_team(team, paths, choices)
+    write_simulated_model(team, outcome, model_path)
+    accuracy = outcome.job.dataset.task.metric.format(outcome.test.accuracy)
+    print(f"accuracy {describe_noisy_scope(round(outcome.test.persons), outcome.test.deviation)}: {accuracy}")
+    print(f"model {model_path} is NOT private: a simulation draws its noise from the seed")
 
 
 def show_demo(asked: Namespace) -> None:
@@ -221,7 +342,7 @@ def select_main_flags(asked: Namespace) -> dict[str, Any]:
 
 
 def open_team(asked: Namespace) -> tuple[Team, Choices]:
-    """Read the team's file, say what it says, and return it with the owner's own choices."""
+    """Read the team file, say what it says, and return it with the owner's own choices."""
     team, flags = read_team(asked.team), select_main_flags(asked)
     if odd := [word for word in asked.code if not is_own(word)]:
         raise UsageError(f"--code {odd[0]}: use FILE.py:FUNCTION.")
@@ -239,12 +360,23 @@ def join_privately(team: Team, key: Key, folder: Path, choices: Choices) -> Iter
     """Yield the run of an owner that has agreed. Files that are written meanwhile are for this user alone."""
     from decentralized.peers.owner_run import join_team
 
+    make_results_folder(folder)
+    with keep_files_private(), explain_interrupt(AGAIN), join_team(team, key, folder, choices) as owner:
+        yield owner
+
+
+def make_results_folder(folder: Path) -> None:
+    """Make the folder above a run with the usual permissions, since other users may have runs there."""
     with contextlib.suppress(OSError):  # joining will tell
-        make_flushed_folder(folder.parent)  # with the usual permissions, since other users may have runs there
+        make_flushed_folder(folder.parent)
+
+
+@contextlib.contextmanager
+def keep_files_private() -> Iterator[None]:
+    """Let only this user read the files that are written meanwhile."""
     former_mask = os.umask(OTHER_USERS)
     try:
-        with explain_interrupt(AGAIN), join_team(team, key, folder, choices) as owner:
-            yield owner
+        yield
     finally:
         os.umask(former_mask)
 
@@ -256,11 +388,18 @@ def find_card(path: Path) -> Path:
 
 
 def find_key(team: Team, path: Path | None, listen: str | None) -> Key:
-    """Return the key that a flag names, or else the only one in keys/ that is of this team. Raise UsageError where the
-    team's file would open a port that its owner has not named."""
+    """Return the key that :func:`locate_key` finds."""
+    return locate_key(team, path, listen)[1]
+
+
+def locate_key(team: Team, path: Path | None, listen: str | None) -> tuple[Path, Key]:
+    """Return the path and the key that a flag names, or else the only key in keys/ that is of this team.
+
+    Raise UsageError where the team file would open a port that its owner has not named."""
     paths = [path] if path else [file for name in team.names if (file := KEYS / f"{name}.key").exists()]
     certificates = {card.certificate for card in team.cards}
-    keys = [key for key in map(read_key, paths) if key.card.certificate in certificates]
+    keys_by_path = {file: key for file in paths if (key := read_key(file)).card.certificate in certificates}
+    keys = list(keys_by_path.values())
     if len(keys) > 1:
         raise UsageError(f"{KEYS} has the keys of {', '.join(key.name for key in keys)}: say who you are with --key.")
     if not keys and paths:
@@ -273,7 +412,7 @@ def find_key(team: Team, path: Path | None, listen: str | None) -> Key:
             f"{team.path} lets you listen at {addresses[key.name]}, which your card does not say: if that is right, "
             f"run 'key {key.name} --address' with it, or add --listen."
         )
-    return key
+    return next(iter(keys_by_path)), key
 
 
 def find_folder(team: Team, owner: str, asked: Namespace) -> Path:
@@ -308,4 +447,5 @@ def publish_report(run: RunFolder, config: Config) -> str:
 COMMANDS = {
     "key": write_key, "team": write_team, "check": check_owner, "train": train_owner, "score": score_owner,
     "clean": clean_owner, "next": write_next_team, "simulate": simulate_owners, "demo": show_demo,
+    "codebook": write_codebook, "budget": manage_budget,
 }  # fmt: skip

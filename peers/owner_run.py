@@ -19,7 +19,9 @@ from decentralized.peers import disclosure
 from decentralized.peers.agreement.own_samples import OwnSamples, read_own_samples
 from decentralized.peers.agreement.previous_run import find_old_parts, name_digest_file, store_old_parts, write_digests
 from decentralized.peers.agreement.slips import make_slip
+from decentralized.peers.exchange.greeting import compare_run_names, greet_owners
 from decentralized.peers.exchange.journal import Journal
+from decentralized.peers.exchange.masked_rounds import MaskedPeerFleet
 from decentralized.peers.exchange.peer_fleet import PeerFleet
 from decentralized.peers.exchange.pools import LARGEST_RECORD, Disagreement, LinkedPool
 from decentralized.peers.exchange.post import AGREE, FINISH, Post
@@ -35,7 +37,7 @@ from decentralized.peers.links.presence import Versions
 from decentralized.peers.links.wire import Version
 from decentralized.peers.owner_folder import JOURNAL, MAILBOXES, open_owner_folder
 from decentralized.peers.owner_state import OwnerState
-from decentralized.peers.team_file import Team, check_gossip, configure_owner, describe_team
+from decentralized.peers.team_file import NEEDS_ALL_OWNERS, Team, check_gossip, configure_owner, describe_team
 from decentralized.training.measuring.final_result import write_model
 from decentralized.training.measuring.observers import check_logs
 from decentralized.training.measuring.run_end import FinalModels
@@ -43,7 +45,6 @@ from decentralized.training.protocols import check_differentiable, find_derivati
 from decentralized.training.storage.described_columns import say_columns, write_columns
 from decentralized.training.trainer import Trainer
 from decentralized.utils.config import Config
-from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError, show_text
 from decentralized.utils.files import read_bytes, replaced
 from decentralized.utils.process.notes import NoteKind, get_fact, get_kind
@@ -69,25 +70,13 @@ class Choices:
     flags: dict[str, Any] = dataclasses.field(default_factory=dict)
 
 
-@dataclass(frozen=True)
-class Greeting:
-    """Contribute to the name of a run, from which its masks are drawn."""
-
-    nonce: str
-
-
-@dataclass(frozen=True)
-class RunName:
-    """Say what name an owner has made of the greetings."""
-
-    name: str
-
-
 def read_owner(
     team: Team, choices: Choices, owner: str = "", folder: Path | None = None
 ) -> tuple[Config, OwnSamples]:
     """Return the configuration and the samples of an owner. They keep the parts that they had in the team's previous
     run, which is looked for beside the ``folder`` of this one."""
+    if team.terms.privacy is not None:
+        raise UsageError("this team file has --epsilon, so its owners must train with noise: use the command 'train'.")
     if choices.dataset_path is None:
         raise UsageError("give your own data with --dataset_path: a folder of images, a table, or texts.")
     config = configure_owner(team, choices.code, dataset_path=choices.dataset_path, **choices.flags)
@@ -139,27 +128,46 @@ def join_team(
         state.save(folder)
         if not state.data:
             keep_choices(own, folder)
-        links = open_links(
-            team.cards, key, team.digest, folder / MAILBOXES, journal.position, listen=choices.listen,
-            skip_after=team.terms.skip_after, without=without, largest=2 * LARGEST_RECORD, tell=say,
-            versions=make_versions(team),
-        )  # fmt: skip
-        is_served = False
-        try:
-            run = OwnerRun(team, key, RunFolder(folder), state, links, journal, config, own)
-            yield run
-            is_served = True
-        except UsageError as error:  # while owners agree, the others may be about to find the same
-            is_served = journal.position.phase == AGREE and journal.position.index > 1
-            if isinstance(error, Disagreement):
-                state.begin_attempt()
-            raise
-        finally:
-            state.sent_bytes += links.sent_bytes
-            state.received_bytes += links.received_bytes
-            with contextlib.suppress(UsageError):  # of a full disk, which has been said
-                state.save(folder)
-            links.close(linger=is_served)
+        with connect_owner(team, key, folder, state, journal, choices.listen, open_links) as links:
+            yield OwnerRun(team, key, RunFolder(folder), state, links, journal, config, own)
+
+
+@contextlib.contextmanager
+def connect_owner(
+    team: Team,
+    key: Key,
+    folder: Path,
+    state: OwnerState,
+    journal: Journal,
+    listen: str | None,
+    open_links: Callable[..., Any],
+) -> Iterator[Any]:
+    """Yield the owner's links. Afterwards serve those that still need messages, and record the traffic."""
+    links = open_links(
+        team.cards, key, team.digest, folder / MAILBOXES, journal.position, listen=listen,
+        skip_after=team.terms.skip_after, without=frozenset(state.without), largest=2 * LARGEST_RECORD, tell=say,
+        versions=make_versions(team),
+    )  # fmt: skip
+    is_served = False
+    try:
+        yield links
+        is_served = True
+    except UsageError as error:  # while owners agree, the others may be about to find the same
+        is_served = journal.position.phase == AGREE and journal.position.index > 1
+        if isinstance(error, Disagreement):
+            state.begin_attempt()
+        raise
+    finally:
+        state.sent_bytes += links.sent_bytes
+        state.received_bytes += links.received_bytes
+        with contextlib.suppress(UsageError):  # of a full disk, which has been said
+            state.save(folder)
+        links.close(linger=is_served)
+
+
+def derive_mask_secret(team: Team, key: Key, other: int, run_name: str) -> bytes:
+    """Return the secret from which this owner and another one draw their masks in a run."""
+    return key.derive_secret(team.cards[other], f"masks {run_name}".encode())
 
 
 def make_versions(team: Team) -> Versions:
@@ -203,6 +211,8 @@ def find_absent(team: Team, me: int, names: Sequence[str], folder: Path) -> froz
     absent = frozenset(team.find_owner(name, "--without") for name in names)
     if not absent:
         return absent
+    if team.terms.secure_aggregation:
+        raise UsageError(f"--secure_aggregation does not allow --without: {NEEDS_ALL_OWNERS}.")
     check_gossip(team.terms, "--without")
     if not RunFolder(folder).agreed_path.is_file():
         raise UsageError("the owners have not agreed yet, so --without saves nothing: make a new team file.")
@@ -227,10 +237,7 @@ class OwnerRun:
         names = team.names
         me = names.index(key.name)
         without = frozenset(state.without)
-
-        def derive_secret(k: int, name: str) -> bytes:
-            return key.derive_secret(team.cards[k], f"masks {name}".encode())
-
+        derive_secret = partial(derive_mask_secret, team, key)
         all_owners = LinkedPool(Post(names, me, links, journal), derive_secret, team.terms.format)
         self.job = self._agree(all_owners, config, own)
         self.post = Post(names, me, links, journal, without)
@@ -240,6 +247,8 @@ class OwnerRun:
         if may_skip:
             check_undirected(self.job, "--without" if without else "--skip_after")
         self.job.fleet_kind = partial(PeerFleet, post=self.post, may_skip=may_skip)
+        if team.terms.secure_aggregation:
+            self.job.fleet_kind = partial(MaskedPeerFleet, post=self.post, pool=self.pool)
         self.fleet = cast(PeerFleet, self.job.make_fleet())
         self.has_steps = load_protocol(config).has_steps
         self.is_scored = team.terms.has_scores and find_derivative_obstacle(self.job.config) is None
@@ -251,15 +260,12 @@ class OwnerRun:
 
     def _agree(self, pool: LinkedPool, config: Config, own: OwnSamples) -> TeamJob:
         pool.enter(AGREE, self.state.attempt)
-        nonces = [greeting.nonce for greeting in pool.share([Greeting(self.state.nonce)]).values()]
-        pool.run = digest_json([self.team.digest, nonces])
+        greet_owners(pool, self.team.digest, self.state.nonce)
         if not self.state.data:
             self.state.data = own.digest
             self.state.save(self.run.path)
         if Rules(self.team.terms.format).has_seals_of_run:
-            # Messages under different names would look forged, so the names are compared first.
-            names = {k: record.name[:16] for k, record in pool.share([RunName(pool.run)]).items()}
-            pool.require_equal(names, "the run, since one has begun in a new folder", "let all repeat their command")
+            compare_run_names(pool)
             self.links.run = pool.run
         return build_team_job(config, [own], pool, self.team.terms.classes)
 

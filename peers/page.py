@@ -31,6 +31,7 @@ NEXT_STEP = (
     "to correct them, choose in the report or edit that file; then one owner makes a new team file with the command "
     "'next', all train with it, and you add --corrections FILE"
 )
+PRIVATE_NEXT_STEP = "the guarantee of a later private run does not cover edits that you make because of this check"
 NEXT_STEP_IN_REPORT = (
     "Then one owner makes a new team file (python -m peers next TEAM, with this run's team file), and all train with "
     "it. Add this to your own command:"
@@ -56,6 +57,8 @@ class TeamResult:
     lead: Estimate | None
     other_files: list[str] | None  # the owners whose model file differs; None where files were not compared
     old_model: list[str] | None = None  # the comparison with the model of the team's previous run
+    epsilon: float | None = None  # of a private run, whose ``value`` and ``test_samples`` have noise
+    value_deviation: Number | None = None  # of that noise
 
 
 def read_results(run: RunFolder) -> tuple[Result, TeamResult]:
@@ -103,14 +106,26 @@ def compare_further(own: Result, team: TeamResult) -> list[str]:
 
 def describe_scope(own: Result, team: TeamResult) -> str:
     """Return what the team's figure is of. Areas under curves do not add up over owners."""
+    if team.epsilon is not None:
+        return describe_noisy_scope(team.test_samples, team.value_deviation)
     is_sum = own.metric.name in ("accuracy", "rmse")
     return f"on the {team.test_samples:,} test samples of all owners" if is_sum else "as a weighted mean over owners"
+
+
+def describe_noisy_scope(persons: int, deviation: float | None) -> str:
+    """Return what the accuracy of a private team is of, and how much noise it has."""
+    scope = f"on about {persons:,} test persons of all owners"
+    if deviation is None or not np.isfinite(deviation):
+        return scope
+    return f"{scope}, with noise of about {min(100.0, 100 * deviation):.1f} points"
 
 
 def describe_holders(team: TeamResult) -> str:
     """Return which owners have the same model file, as far as they have compared it."""
     if not team.is_common:
         return "only you have this model: the owners have not all communicated"
+    if team.epsilon is not None:
+        return f"epsilon {team.epsilon:g}; only this file may be handed on"
     if team.other_files is None:
         return "compare this digest with the other owners"
     if team.other_files:
@@ -138,7 +153,7 @@ def describe_result(run: RunFolder) -> tuple[list[str], list[str]]:
         if check["has_wrong_labels"] and check["is_unsure"]:
             lines.append("the model is often unsure, so this estimate is rough and may accuse right labels")
         if check["has_wrong_labels"]:
-            lines.append(NEXT_STEP)
+            lines.append(NEXT_STEP if team.epsilon is None else PRIVATE_NEXT_STEP)
     return [*lines, describe_traffic(own, team), *(WARNING + slip for slip in list_slips(run))], team.absences
 
 

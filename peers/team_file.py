@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Any, get_type_hints
 
 from decentralized.peers.links.owner_keys import Card
+from decentralized.peers.private.private_terms import Privacy, check_private_terms, plan_private_run
 from decentralized.utils.config import Config
 from decentralized.utils.config.conditions import check_given
 from decentralized.utils.config.fields import marked
@@ -27,8 +28,9 @@ from decentralized.utils.config.parser import make_config
 from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import DamagedFile, UsageError, nearest, show_text
 from decentralized.utils.files import parse_json, read_bytes, replaced
+from decentralized.utils.registry import NEIGHBOURS
 from decentralized.utils.stored.checked_json import Positive, Record
-from decentralized.utils.stored.formats import FORMAT, check_format
+from decentralized.utils.stored.formats import FORMAT, Rules, check_format
 from decentralized.utils.user_code import allow, file_of, is_own, short
 
 MOST_OWNERS = 64
@@ -37,9 +39,9 @@ FIRST_FORMAT = 8
 MISSPELT = 0.7  # how alike an unknown key is to a known one, from 0 to 1, if it is a typing error
 TOGETHER = "it needs a common decision in every round"
 REFUSED = {  # flags of main.py, and why a team cannot have them
-    **dict.fromkeys(("dp_noise", "dp_clip", "dp_delta"), "all owners could compute its noise from the seed"),
+    **dict.fromkeys(("dp_noise", "dp_clip", "dp_delta"), "all owners could compute its noise; use --epsilon"),
     **dict.fromkeys(("patience", "min_delta", "on_bad_worker", "policy"), TOGETHER),
-    **dict.fromkeys(("aggregation", "byzantine"), "owners are trusted to follow the protocol"),
+    **dict.fromkeys(("aggregation", "byzantine"), "owners are trusted to follow the algorithm"),
     **dict.fromkeys(("finetune", "finetune_head"), "each owner gets a personal model instead, without a flag"),
     **dict.fromkeys(
         "num_workers partition dirichlet nonIID node_datasize alpha min_shard self_balancing sizes shards_per_worker "
@@ -55,6 +57,11 @@ REFUSED_VALUES = {
     ("tokenizer", "bpe"): "it would be learned from all owners' texts; use bytes, hf:NAME or a tokenizer.json",
     ("chain_order", "policy"): TOGETHER,
 }
+FEWEST_MASKED_OWNERS = 3
+AVERAGING_ALGORITHMS = ("gossip", "qg", "fedavg", "fedprox", "scaffold", "diloco", "ridge")  # all end a round alike
+# What the flags that can make a round average fewer than all owners must be under --secure_aggregation
+AVERAGING_FLAGS = {"order": "atc", "fraction_fit": 1.0, "absent_workers": 0.0, "lost_messages": 0.0, "recipe": None}
+NEEDS_ALL_OWNERS = "the masks of a sum cancel only with all owners, and a second sum would show the missing update"
 OF_EXECUTION = ("recipe", "channels_last", "batch_parts")  # the team's, though records do not count them as settings
 
 
@@ -70,7 +77,8 @@ class PreviousTeam:
 class Terms:
     """Hold all of a team file but the owners. ``id``: makes each file a run of its own; ``config``: the flags that were
     given; ``files``: the SHA-256 of those that they name; ``classes``: fixed ones; ``skip_after``: seconds of silence
-    after which neighbours go on; ``has_scores``: owners keep what scoring needs."""
+    after which neighbours go on; ``has_scores``: owners keep what scoring needs; ``secure_aggregation``: rounds are
+    masked sums; ``privacy``: the terms of ``--epsilon``."""
 
     format: Positive
     id: str
@@ -80,12 +88,15 @@ class Terms:
     skip_after: float | None
     has_scores: bool
     previous: PreviousTeam | None = None
+    secure_aggregation: bool = False
+    privacy: Privacy | None = None
 
     def record(self) -> dict[str, Any]:
-        """Return the terms as the file has them. A first run has no ``previous``, so older digests stay."""
+        """Return the terms as the file has them. Newer terms are left out where unused, so older digests stay."""
         record = dataclasses.asdict(self)
-        if self.previous is None:
-            del record["previous"]
+        for name in ("previous", "secure_aggregation", "privacy"):
+            if not record[name]:
+                del record[name]
         return record
 
 
@@ -122,18 +133,39 @@ class Team:
 
 def make_team(
     path: Path, cards: Sequence[Card], given: Mapping[str, Any], classes: Sequence[str] | None = None,
-    skip_after: float | None = None, has_scores: bool = True,
+    skip_after: float | None = None, has_scores: bool = True, secure_aggregation: bool = False,
+    epsilon: float | None = None,
 ) -> Team:  # fmt: skip
     """Write a team file with the ``given`` flags of main.py. Files are named without their folders."""
+    privacy = None
+    if epsilon is not None:
+        privacy, given, classes = plan_private_run(epsilon, given, classes)
+    elif secure_aggregation:
+        given = choose_complete_graph(given)
     flags, files = record_flags(given)
-    fixed = None if classes is None else list(classes)
-    terms = Terms(FORMAT, secrets.token_hex(8), flags, files, fixed, skip_after, has_scores)
+    terms = Terms(
+        format=FORMAT,
+        id=secrets.token_hex(8),
+        config=flags,
+        files=files,
+        classes=None if classes is None else list(classes),
+        skip_after=skip_after,
+        has_scores=has_scores and privacy is None,
+        secure_aggregation=secure_aggregation and privacy is None,  # whose sums are masked in any case
+        privacy=privacy,
+    )
     return write_team_file(path, cards, terms, given)
+
+
+def choose_complete_graph(flags: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the flags with ``--mode all`` as the default of an algorithm that averages with neighbours."""
+    return {"mode": "all", **flags} if flags.get("protocol", "gossip") in NEIGHBOURS else dict(flags)
 
 
 def make_next_team(
     path: Path, old: Team, cards: Sequence[Card], without: Sequence[str], given: Mapping[str, Any],
     classes: Sequence[str] | None = None, skip_after: float | None = None, has_scores: bool = True,
+    secure_aggregation: bool = False, epsilon: float | None = None,
 ) -> Team:  # fmt: skip
     """Write the team file of the run that follows ``old``. It has the same owners and flags, but for the changes.
 
@@ -148,6 +180,12 @@ def make_next_team(
         raise UsageError(f"two of the cards are of {twice[0]}: give one.")
     cards_by_name |= {card.name: card for card in cards}
 
+    if old.terms.privacy is not None:
+        return make_next_private_team(path, old, list(cards_by_name.values()), given, classes, skip_after, epsilon)
+    if epsilon is not None:
+        raise UsageError(f"{old.path} has no --epsilon, and a private run cannot follow it: use the command 'team'.")
+    if secure_aggregation and not old.terms.secure_aggregation:
+        given = choose_complete_graph({"protocol": old.terms.config.get("protocol", "gossip"), **given})
     flags, files = record_flags(given)
     kept_files = {name: digest for name, digest in old.terms.files.items() if name not in given}
     terms = dataclasses.replace(
@@ -160,6 +198,7 @@ def make_next_team(
         skip_after=old.terms.skip_after if skip_after is None else skip_after,
         has_scores=old.terms.has_scores and has_scores,
         previous=PreviousTeam(old.digest, old.names),
+        secure_aggregation=old.terms.secure_aggregation or secure_aggregation,
     )
     old_flags = recorded_fields(str(old.path), {"config": old.terms.config, "execution": {}}, Config)
     for name, value in list_files(old_flags).items():
@@ -168,6 +207,27 @@ def make_next_team(
         else:
             old_flags[name] = str(old.path.parent / value)
     return write_team_file(path, list(cards_by_name.values()), terms, {**old_flags, **given})
+
+
+def make_next_private_team(
+    path: Path,
+    old: Team,
+    cards: Sequence[Card],
+    given: Mapping[str, Any],
+    classes: Sequence[str] | None,
+    skip_after: float | None,
+    epsilon: float | None,
+) -> Team:
+    """Write the team file of the private run that follows ``old``. The owners' keys keep their test persons."""
+    assert old.terms.privacy is not None
+    codebook = old.terms.privacy.codebook
+    if classes is None and codebook is None:
+        classes = old.terms.classes
+    epsilon = old.terms.privacy.epsilon if epsilon is None else epsilon
+    privacy, given, classes = plan_private_run(epsilon, {**old.terms.config, **given}, classes, codebook)
+    flags, files = record_flags(given)
+    terms = Terms(FORMAT, secrets.token_hex(8), flags, files, classes, skip_after, has_scores=False, privacy=privacy)
+    return write_team_file(path, cards, terms, given)
 
 
 def record_flags(given: Mapping[str, Any]) -> tuple[dict[str, Any], dict[str, str]]:
@@ -182,6 +242,8 @@ def write_team_file(path: Path, cards: Sequence[Card], terms: Terms, given: Mapp
     """Check a team and write its file. ``given``: its flags, with the paths that their files have on this machine."""
     record = {**terms.record(), "owners": [card.record() for card in cards]}
     text = f"{json.dumps(record, indent=2)}\n".encode()
+    if len(text) > LARGEST_FILE:
+        raise UsageError(f"the team file would have over {LARGEST_FILE:,} bytes: list fewer classes or categories.")
     team = parse_team(path, text)
     make_config(Config, {**given, "num_workers": len(cards)}, varied=True)  # refuses bad values
     with replaced(path) as draft:
@@ -213,6 +275,8 @@ def parse_team(path: Path, text: bytes) -> Team:
     check_flags(terms.config)
     check_flag_types(path, terms.config, text)
     check_terms(terms)
+    if terms.secure_aggregation or terms.privacy:
+        check_masked_rounds(terms, len(cards))
     return Team(path, cards, terms)
 
 
@@ -293,8 +357,12 @@ def describe_team(team: Team) -> list[str]:
         words += [f"--{name}", *map(str, values)]
     if terms.skip_after:
         words += ["--skip_after", f"{terms.skip_after:g}"]
-    if not terms.has_scores:
+    if terms.privacy:
+        words += ["--epsilon", f"{terms.privacy.epsilon:g}"]
+    elif not terms.has_scores:
         words.append("--no_scores")
+    if terms.secure_aggregation:
+        words.append("--secure_aggregation")
     if terms.classes:
         words += ["--classes", *terms.classes]
     lines = [
@@ -323,7 +391,7 @@ def check_flags(flags: Mapping[str, Any]) -> None:
 
 def check_terms(terms: Terms) -> None:
     """Raise UsageError where the parts of a team file do not go together."""
-    if terms.skip_after is not None:
+    if terms.skip_after is not None and not (terms.privacy or terms.secure_aggregation):
         if not 1 <= terms.skip_after < 1e9:
             raise UsageError(f"--skip_after is {terms.skip_after:g}: it must be at least 1 second.")
         check_gossip(terms, "--skip_after")
@@ -334,6 +402,29 @@ def check_terms(terms: Terms) -> None:
     for name, value in list_files(terms.config).items():
         if name not in terms.files or value != short(value) or value in (".", ".."):
             raise UsageError(f"the team file names a file for --{name} by a path, or without a digest: make it again.")
+
+
+def check_masked_rounds(terms: Terms, owners: int) -> None:
+    """Raise UsageError unless every round of a team with --secure_aggregation or --epsilon is a sum over all owners."""
+    flag = "--epsilon" if terms.privacy else "--secure_aggregation"
+    if not Rules(terms.format).has_masked_rounds:
+        raise UsageError(f"a team file of format {terms.format} cannot have {flag}: make it again.")
+    if terms.skip_after is not None:
+        raise UsageError(f"{flag} does not allow --skip_after: {NEEDS_ALL_OWNERS}.")
+    if terms.privacy:
+        check_private_terms(terms.privacy, terms.config, terms.classes)
+        return
+    if owners < FEWEST_MASKED_OWNERS:
+        raise UsageError(f"{flag} needs three owners or more: of two, each can subtract its own update from the sum.")
+    algorithm = terms.config.get("protocol", "gossip")
+    needs_all = f"{flag} needs an algorithm that averages all owners in every round"
+    if algorithm not in AVERAGING_ALGORITHMS:
+        raise UsageError(f"{needs_all}: choose --protocol from {', '.join(AVERAGING_ALGORITHMS)}.")
+    if algorithm in NEIGHBOURS and terms.config.get("mode") != "all":
+        raise UsageError(f"{needs_all}: use --mode all.")
+    for name, needed in AVERAGING_FLAGS.items():
+        if terms.config.get(name, needed) != needed:
+            raise UsageError(f"{needs_all}: remove --{name}.")
 
 
 def check_gossip(terms: Terms, why: str) -> None:
@@ -373,7 +464,7 @@ def configure_owner(team: Team, code: Sequence[str], **own_flags: Any) -> Config
                              "and name it with --code FILE.py:FUNCTION.")  # fmt: skip
         path = Path(named[value].rpartition(":")[0]) if is_own(value) else team.path.parent / value
         if not path.is_file() or digest_file(path, name) != team.terms.files[name]:
-            raise UsageError(f"{path} is missing, or is not the team's file for --{name}: get it from its maker.")
+            raise UsageError(f"{path} is missing, or is not the team file for --{name}: get it from its maker.")
         if is_own(value):
             allow(named[value])
         flags[name] = named[value] if is_own(value) else str(path)

@@ -92,6 +92,7 @@ NETWORKS: dict[str, Any] = {  # (outputs, input shape) -> nn.Module: networks/__
     "resnet18_smooth": "decentralized.networks.architectures.smooth:resnet18_smooth",
     "cnn_group": "decentralized.networks.architectures.cnn:cnn_group",
     "cnn_20_50": "decentralized.networks.architectures.cnn:cnn_20_50",
+    "linear": "decentralized.networks.architectures.mlp:linear",
     "mlp": "decentralized.networks.architectures.mlp:mlp",
     "mlp_smooth": "decentralized.networks.architectures.mlp:mlp_smooth",
     "mlp_deep": "decentralized.networks.architectures.mlp:mlp_deep",

@@ -27,6 +27,11 @@ def mlp(
     return nn.Sequential(*layers, nn.Linear(width, num_classes))
 
 
+def linear(num_classes: int, input_shape: tuple[int, ...]) -> nn.Sequential:
+    """Return one linear layer on the flattened sample: logistic or linear regression."""
+    return mlp(num_classes, input_shape, hidden=())
+
+
 def mlp_smooth(num_classes: int, input_shape: tuple[int, ...], hidden: Sequence[int] = (64,)) -> nn.Sequential:
     """:func:`mlp` with tanh: smooth in its parameters, as influence functions assume."""
     return mlp(num_classes, input_shape, hidden, activation=nn.Tanh)
@@ -97,5 +102,5 @@ def mlp_table(num_classes: int, input_shape: tuple[int, ...]) -> TableNetwork:
     return TableNetwork(num_classes, math.prod(input_shape))
 
 
-mlp_deep.takes = mlp_smooth.takes = mlp_table.takes = "anything"
+linear.takes = mlp_deep.takes = mlp_smooth.takes = mlp_table.takes = "anything"
 mlp.takes_short = "anything"  # tables, say; stored models take longer sequences as images

@@ -13,6 +13,7 @@ import json
 import zlib
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from typing import Any, TypeVar
 
 import numpy as np
@@ -148,24 +149,46 @@ class LinkedPool(Pool):
 
     def add(self, parts: Sequence[np.ndarray], form: FixedPoint | None = None) -> np.ndarray:
         """Send the own vector to all, under one mask."""
-        return self._add_masked(parts[0][None], form or self.statistics, dict.fromkeys(self.present, 0))
+        return self.add_drawn(lambda: parts[0], len(parts[0]), form or self.statistics)
+
+    def add_drawn(
+        self,
+        draw: Callable[[], np.ndarray],
+        size: int,
+        form: FixedPoint,
+        approve: Callable[[bytes], None] | None = None,
+    ) -> np.ndarray:
+        """Add a vector of this size that is drawn at most once, however often the owner restarts.
+
+        ``approve`` gets the stored words each time before they are sent, and may raise an error."""
+
+        def fix_words() -> np.ndarray:
+            words_1X = self._fix_words(lambda: draw()[None], (1, size), form)
+            if approve is not None:
+                approve(form.pack(words_1X[0]))
+            return words_1X
+
+        return self._add_masked(fix_words, size, form, dict.fromkeys(self.present, 0))
 
     def add_for_each(self, parts: Sequence[np.ndarray], form: FixedPoint) -> np.ndarray:
         """Send each owner its row of the own matrix, under a mask for that row."""
-        return self._add_masked(parts[0], form, {k: k for k in self.present})[None]
+        [values_NX] = parts
+        fix_words = partial(self._fix_words, lambda: values_NX, values_NX.shape, form)
+        return self._add_masked(fix_words, values_NX.shape[1], form, {k: k for k in self.present})[None]
 
-    def _add_masked(self, values_RX: np.ndarray, form: FixedPoint, row_of: Mapping[int, int]) -> np.ndarray:
+    def _add_masked(
+        self, fix_words: Callable[[], np.ndarray], X: int, form: FixedPoint, row_of: Mapping[int, int]
+    ) -> np.ndarray:
         """Return the sum of the row that is for this owner. ``row_of``: the row for each owner.
 
         The post calls ``compose`` and then ``combine``, and keeps the compressed sum in its journal."""
         post = self.post
         has_check_word = self.rules.has_checked_teams
-        X = values_RX.shape[1]
         message_bytes = form.width * (X + 1 if has_check_word else X)
         masked_rows: dict[int, bytes] = {}
 
         def compose() -> dict[int, bytes]:
-            words_RX = self._fix_words(values_RX, form)
+            words_RX = fix_words()
             for row in set(row_of.values()):
                 masked_rows[row] = form.pack(self._mask_words(words_RX[row], form, row))
             return {k: masked_rows[row_of[k]] for k in post.others}
@@ -187,19 +210,21 @@ class LinkedPool(Pool):
         entry = post.exchange(compose, post.others, message_bytes, combine)
         return form.decode(form.unpack(zlib.decompress(entry.result)))
 
-    def _fix_words(self, values_RX: np.ndarray, form: FixedPoint) -> np.ndarray:
+    def _fix_words(
+        self, compute_values: Callable[[], np.ndarray], shape: Sequence[int], form: FixedPoint
+    ) -> np.ndarray:
         """Return this owner's words for the present sum, a row for each row of values. They are stored before they are
         sent, and the stored words count after a restart."""
         has_check_word = self.rules.has_checked_teams
 
         def encode_values() -> bytes:
-            rows = [form.encode(values_X, len(self.names)) for values_X in values_RX]
+            rows = [form.encode(values_X, len(self.names)) for values_X in compute_values()]
             if has_check_word:
                 rows = [form.append_check_word(words_X) for words_X in rows]
             return b"".join(map(form.pack, rows))
 
         data = self.post.journal.fix_contribution(self.post.place, encode_values)
-        R, X = values_RX.shape
+        R, X = shape
         words_a_row = X + 1 if has_check_word else X
         if len(data) == R * words_a_row * form.width:
             words_RX = form.unpack(data).reshape(R, words_a_row)

@@ -83,12 +83,17 @@ def check_own_labels(trainer: Trainer, model_1D: Tensor, pool: Pool) -> None:
         owner=pool.name_owners(pool.here),
         others=others,
     )
+    write_label_check(run, has_review=True)
+
+
+def write_label_check(run: CheckedRun, has_review: bool) -> None:
+    """Judge the labels and write the results, or say why that is not possible."""
     try:
         check = judge_labels(run)
     except UsageError as error:
         say(f"the labels are not checked: {error}")
         return
-    write_results(check, tabulate_for_review(check), job.config.plots, has_review=True)
+    write_results(check, tabulate_for_review(check), run.job.config.plots, has_review)
 
 
 def count_recognized_elsewhere(job: TeamJob, model_1D: Tensor, pool: Pool) -> OtherOwners:

@@ -46,6 +46,7 @@ class FrozenNetwork:
     place: name of the last layer in the network
     mean_F, std_F: of the features of the training data, which standardize them
     device: where features are computed. The network and the samples stay on the CPU.
+    is_one_by_one: each sample passes through the network alone, so that no other can change a bit of its features
     """
 
     body: nn.Module
@@ -54,6 +55,7 @@ class FrozenNetwork:
     mean_F: Tensor
     std_F: Tensor
     device: torch.device = CPU
+    is_one_by_one: bool = False
 
     def compute_features(self, samples: Samples, ids_m: Tensor, threads: int = 1) -> Iterator[Tensor]:
         """Yield the features [b, F] of these samples, a batch after the other, in float32 on the CPU.
@@ -66,6 +68,9 @@ class FrozenNetwork:
         def compute_batch(ids_b: Tensor) -> Tensor:
             whole = ids_b[torch.arange(BATCH) % len(ids_b)]
             with torch.no_grad():
+                if self.is_one_by_one:
+                    inputs = (samples.plain(id_1)[0].to(self.device) for id_1 in ids_b.split(1))
+                    return torch.cat([body(input_1).float().cpu() for input_1 in inputs])
                 return body(samples.plain(whole)[0].to(self.device))[: len(ids_b)].float().cpu()
 
         if self.device != CPU:  # one thread feeds it

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import itertools
 import warnings
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -215,8 +215,8 @@ def save_result(
     return summary
 
 
-def write_model(job: Job, fleet: Fleet, model_1D: Tensor, path: Path) -> None:
-    """Write the model of a run, with all that turns raw inputs into its answers."""
+def write_model(job: Job, fleet: Fleet, model_1D: Tensor, path: Path, notes: Mapping[str, Any] | None = None) -> None:
+    """Write the model of a run, with all that turns raw inputs into its answers. ``notes``: further metadata."""
     data, samples = job.dataset, job.samples if job.frozen is None else job.frozen.samples
     reading = {**data.reading, **({"size": job.config.image_size} if job.config.image_size else {})}
     metadata = Meaning(samples.shape, samples.mean_C, samples.std_C, data.task, reading, job.blueprint).record()
@@ -228,4 +228,4 @@ def write_model(job: Job, fleet: Fleet, model_1D: Tensor, path: Path) -> None:
         metadata["features"] = {"mean": job.frozen.mean_F.tolist(), "std": job.frozen.std_F.tolist()}
         state = job.frozen.join(state)
         frozen = state.keys() & job.frozen.body.state_dict().keys()
-    save_model(state, path, metadata, frozen)
+    save_model(state, path, {**metadata, **(notes or {})}, frozen)

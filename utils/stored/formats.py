@@ -179,6 +179,8 @@ class Rules(int):
     has_small_owners = Since(9)
     # with --group_column an owner names a category that five groups have; before, five rows sufficed
     has_categories_of_groups = Since(9)
+    # a team file may ask for --secure_aggregation or --epsilon
+    has_masked_rounds = Since(9)
     # the rows of real owners are the same on every device; before, a GPU padded them
     has_portable_rows = Since(9)
     # owners compare defaults, the answers of their networks, their model files and a check word in every masked sum

@@ -1,0 +1,197 @@
+"""Write the page of a private team for a data-protection officer. It depends on no sample, so it may be handed on."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from decentralized.peers.private.accounting import DELTA, add_epsilons, find_epsilons, find_hit_rate, format_epsilon
+from decentralized.peers.private.budget import Budget, describe_budget, list_runs
+from decentralized.peers.private.codebook import Codebook
+from decentralized.peers.private.noisy_rounds import FEWEST_ROUNDS, MOST_ROUNDS
+from decentralized.peers.private.noisy_scaling import SCALING_SHARE
+from decentralized.peers.team_file import Team
+from decentralized.utils.errors import show_text
+from decentralized.visualization.report.html_page import Headline, Report, Section, Table, Text, write
+
+FALSE_ALARMS = 0.01
+NO_DATA = "No."
+
+NOT_COVERED = (
+    "Owners that break the rules. An owner that adds no noise weakens the guarantee as if it had shared its noise with "
+    "the observer. An owner that sends false sums can spoil the model unnoticed.",
+    "Edits of the data that depended on other persons. Examples are labels that were corrected after an earlier label "
+    "check, duplicates that were removed, and missing cells that were filled with a column's mean.",
+    "A codebook, a list of classes or a choice of network that was made by looking at the real data.",
+    "A published network that was itself trained on these persons.",
+    "Everything else that is published about the same persons. A team without --epsilon has no guarantee, and the "
+    "budget does not count it.",
+    "The run's folder on the owner's machine. It holds rows, file names, the owner's own results, the label check "
+    "and the personal model, all without noise. Only stage1/model.safetensors may be handed on.",
+    "The times at which an owner answers, which hint at the amount of its data. The others also see whether an owner "
+    "takes part at all, and it cannot if none of its samples is usable.",
+    "Facts about a whole population. The model is meant to reveal, for example, that a disease is more common with age.",
+    "A budget file that was deleted, or restored from a backup. If the run's folder is restored with it, one "
+    "noisy sum can leave a second time before the other owners stop the run.",
+)
+
+
+def name_unit(team: Team) -> tuple[str, bool]:
+    """Return what the guarantee protects, and whether that is a person with several samples."""
+    assert team.terms.privacy is not None
+    codebook = team.terms.privacy.codebook
+    group = codebook.group if codebook else team.terms.config.get("group_column")
+    if group:
+        return f"person (all samples with the same {show_text(group)})", True
+    return {"table": "row", "text": "text", "imagefolder": "image"}[team.terms.config["dataset_name"]], False
+
+
+def describe_guarantee(team: Team) -> str:
+    """Return the guarantee in one line."""
+    assert team.terms.privacy is not None
+    unit, _ = name_unit(team)
+    return f"epsilon {team.terms.privacy.epsilon:g} (delta {DELTA:g}) for each {unit}, against any one other owner"
+
+
+def write_officer_page(team: Team, owner: str | None, budget: Budget | None, path: Path) -> Path:
+    """Write the page. ``owner`` and ``budget`` are None where the owner's key was not found."""
+    assert team.terms.privacy is not None
+    epsilon = team.terms.privacy.epsilon
+    unit, _ = name_unit(team)
+    summary = [
+        Text(
+            f"The owners {', '.join(team.names)} train one model together, with differential privacy. No sample leaves "
+            "an owner's machine. Every number that depends on samples leaves only as part of a sum with random noise."
+        ),
+        Text(f"The guarantee hides whether any one {unit} took part, and so also what it holds."),
+        Text(
+            f"Suppose that another owner tests whether someone took part, and its test wrongly accuses "
+            f"{FALSE_ALARMS:.0%} of those who did not. Then the test finds at most {format_hit_rate(epsilon)} of those "
+            f"who did. Guessing finds {FALSE_ALARMS:.0%}."
+        ),
+        Text("This page describes a technical guarantee. It does not say that the model is anonymous in law.", "note"),
+    ]
+    headlines = [Headline("epsilon", f"{epsilon:g}", "against any one other owner"), Headline("delta", f"{DELTA:g}")]
+    sections = [
+        Section("Who is protected against whom", describe_observers(team)),
+        Section("Every message", describe_messages(team)),
+        Section("The budget so far", describe_spending(team, owner, budget)),
+        Section("What is not covered", [Text(line) for line in NOT_COVERED]),
+        Section("What is public", describe_public_terms(team)),
+    ]
+    return write(Report(f"Privacy of team-{team.digest[:8]}", summary, sections, headlines=headlines), path)
+
+
+def format_hit_rate(epsilon: float) -> str:
+    """Return the share of participants that a test can find, rounded up."""
+    tenths_of_percent = -(-1000 * find_hit_rate(epsilon, FALSE_ALARMS) // 1)
+    return f"{tenths_of_percent / 10:.1f}%"
+
+
+def describe_observers(team: Team) -> list[Text | Table]:
+    """Return the unit of the guarantee, and its epsilon against each observer."""
+    assert team.terms.privacy is not None
+    epsilons = find_epsilons(team.terms.privacy.epsilon, len(team.names))
+    observers = {
+        "outsiders who get the model": epsilons.outsider,
+        "any one other owner, who reads all that it receives": epsilons.one_owner,
+        "all other owners together": epsilons.all_other_owners,
+    }
+    rows = [(observer, format_epsilon(epsilon), format_hit_rate(epsilon)) for observer, epsilon in observers.items()]
+    unit, has_groups = name_unit(team)
+    twice = format_epsilon(add_epsilons([epsilons.one_owner] * 4))  # two shares double mu, as four runs do
+    unit_sentence = f"Protected is one {unit} at one owner. A person with data at two owners has epsilon {twice}."
+    if not has_groups:
+        unit_sentence = (
+            f"Protected is one {unit}. A person with two of them has epsilon {twice}, and a person with more has a "
+            "larger epsilon. If persons have several samples, the team must name their identifier with --group_column."
+        )
+    hits = f"participants found at most, with {FALSE_ALARMS:.0%} false accusations"
+    return [
+        Text(unit_sentence),
+        Text(
+            "Epsilon bounds how much one person's data can change what an observer sees. Smaller is safer. With the "
+            "same noise, observers who know more have a larger epsilon, because owners can subtract their own noise. "
+            "Delta is the probability that this bound may fail."
+        ),
+        Table("Epsilon of this run", ["observer", "epsilon", hits], rows),
+    ]
+
+
+def describe_messages(team: Team) -> list[Text | Table]:
+    """Return everything that leaves an owner's machine."""
+    is_table = team.terms.config["dataset_name"] == "table"
+    scaling = (
+        "The number of persons, the mean and spread of each number, and how often each category or missing cell occurs"
+        if is_table
+        else "The number of persons, and the mean direction and size of the network's features"
+    )
+    rows = [
+        ("Connection", "The owner's certificate, its version, its progress, and the sizes of messages", NO_DATA),
+        ("Greeting", "A random number, and the name of the run that is made of these numbers", NO_DATA),
+        ("Settings", "The version, the kind of data, and the flags with their defaults", NO_DATA),
+        ("Network", "The version of PyTorch, and checksums of the starting network on made-up inputs", NO_DATA),
+        ("Scaling", scaling, f"Yes. Noisy masked sums, for {SCALING_SHARE:.0%} of the budget."),
+        (
+            "Rounds",
+            f"The clipped gradients of the last layer, in {FEWEST_ROUNDS} to {MOST_ROUNDS} rounds",
+            f"Yes. Noisy masked sums, for {1 - SCALING_SHARE:.0%} of the budget.",
+        ),
+        (
+            "Test",
+            "The numbers of right and wrong predictions for the test persons",
+            "Yes. One noisy masked sum. Test persons are in no other sum, so they have the same epsilon.",
+        ),
+    ]
+    explanation = (
+        "All messages go to all other owners, encrypted. In a masked sum they can read only the total of all owners. "
+        "The noise is drawn by the library OpenDP from the system's secure generator. The model file is made of the "
+        "noisy totals and the public terms below, and no message carries it."
+    )
+    if not is_table:
+        explanation += " A published network is downloaded once from its publisher, who receives no data."
+    return [Text(explanation), Table("Messages, in their order", ["message", "content", "depends on samples"], rows)]
+
+
+def describe_spending(team: Team, owner: str | None, budget: Budget | None) -> list[Text | Table]:
+    """Return the owner's runs so far, and whether this run fits its limit."""
+    assert team.terms.privacy is not None
+    if budget is None:
+        return [
+            Text("No key of this team was found, so the budget is not known: repeat the command with --key.", "bad")
+        ]
+    epsilon = team.terms.privacy.epsilon
+    parts: list[Text | Table] = [Text(f"At {owner}, {describe_budget(budget)}. Runs that were given up count too.")]
+    if any(run.team == team.digest for run in budget.runs):
+        parts.append(Text("This team file is among those runs. Continuing its run costs nothing more."))
+    elif budget.has_room_for(epsilon):
+        parts.append(Text(f"With this run the total will be {format_epsilon(budget.add_up_with(epsilon))}.", "good"))
+    else:
+        total = format_epsilon(budget.add_up_with(epsilon))
+        parts.append(Text(f"This run would raise the total to {total}, so it will be refused.", "bad"))
+    if budget.runs:
+        parts.append(Table("Private runs of this owner", ["team", "owners", "epsilon"], list_runs(budget)))
+    return parts
+
+
+def describe_public_terms(team: Team) -> list[Table]:
+    """Return what all owners know without any noise."""
+    assert team.terms.privacy is not None
+    facts = [
+        ("fingerprint of the team file", team.fingerprint),
+        ("owners", ", ".join(team.names)),
+        ("network", show_text(team.terms.config["model"], 200)),
+        ("classes", show_text(", ".join(team.terms.classes or ()), 2000)),
+    ]
+    tables = [Table("The team file", ["term", "value"], facts)]
+    if codebook := team.terms.privacy.codebook:
+        tables.append(Table("The codebook", ["column", "range or categories"], list_columns(codebook)))
+    return tables
+
+
+def list_columns(codebook: Codebook) -> list[tuple[str, str]]:
+    """Return each column with its range or its categories."""
+    rows = []
+    for column in codebook.columns:
+        content = ", ".join(column.values) if column.kind == "category" else f"{column.low:g} to {column.high:g}"
+        rows.append((show_text(column.name, 200), show_text(content, 2000)))
+    return rows
