@@ -38,7 +38,7 @@ TYPED = sorted({in_one_line(found) for page in PAGES for found in COMMAND.findal
 NAMES = "NAME|IMAGES|REVIEWS|TEXTS|PATIENTS|PICTURES|SERIES|SOUND|CIFAR|FASHION|TABLES|HOST|FILE|FOLDER"
 PLACEHOLDERS = re.compile(rf"\b({NAMES})\b")
 # What a user's folder holds, or a recorded run: these flags name something that is not here.
-ELSEWHERE = ("--config", "--corrections", "--resume", "--stage1_dir")
+ELSEWHERE = ("--config", "--corrections", "--dataset_path", "--resume", "--stage1_dir", "--weights")
 
 
 @pytest.fixture
@@ -74,6 +74,7 @@ def test_every_command_is_understood_and_every_flag_counts(typed, place_ideas):
         pytest.skip("stands for flags of the user's own, or names a run")
     kinds = {"IMAGES": "imagefolder", "REVIEWS": "text", "TEXTS": "text", "PATIENTS.csv": "table"}
     kinds["TABLES/heart.csv"] = "table"
+    kinds["flowers.csv"] = "table"
     if "--dataset_name" not in words:  # which a command recognizes in a folder that is there
         words += [word for path, kind in kinds.items() if path in words for word in ("--dataset_name", kind)]
     with warnings.catch_warnings():
@@ -119,7 +120,7 @@ FEWER = ("--audit_groups", "3", "--audit_queries", "2", "--methods", "cascade", 
 def test_commands_on_the_digits_run(typed, tmp_path: Path, place_ideas):
     """Each with fewer epochs, samples and groups."""
     program, *words = place_ideas(shlex.split(typed)[1:])
-    network = re.search(r"```python\n(# my_net\.py\n.*?)```", (ROOT / "docs/manual/networks.md").read_text(), re.S)
+    network = re.search(r"```python\n(# my_net\.py\n.*?)```", (ROOT / "docs/manual/own-networks.md").read_text(), re.S)
     (tmp_path / "my_net.py").write_text(network[1])
     words = [word.replace("my_net.py", str(tmp_path / "my_net.py")) for word in words]
     words += ["--results_dir", str(tmp_path), *SHORTER]
