@@ -175,8 +175,8 @@ def compute_objective(trajectory: Trajectory, rows_ND: Tensor, target: str) -> t
         return value_1[0], q_N[:, None] * gradient_1D
     worker = int(target[7:])
     value_1, gradient_1D = trajectory.validation_gradient(rows_ND[worker : worker + 1])
-    gradient_ND = torch.zeros_like(rows_ND)
-    gradient_ND[worker] = gradient_1D[0]
+    gradient_ND = rows_ND.new_zeros(*gradient_1D.shape[:-2], *rows_ND.shape)  # [Q, N, D] for Q objectives at once
+    gradient_ND[..., worker, :] = gradient_1D[..., 0, :]
     return value_1[0], gradient_ND
 
 

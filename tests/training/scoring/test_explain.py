@@ -87,6 +87,20 @@ def test_scores_of_queries_add_up(folder, method):
     torch.testing.assert_close(each_Qn.mean(0), all_n, rtol=1e-3, atol=1e-4 * float(all_n.abs().max()))
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("method", ["dice", "delete"])
+def test_scores_of_queries_for_the_model_of_one_worker(tmp_path, method):
+    """Workers that never communicate have no averaged model, so an audit judges the model of one worker."""
+    words = "--model mlp --protocol local --num_workers 3 --epochs 2 --max_train 150 --objective loss --quiet".split()
+    config = parse(PruningConfig, [*words, "--no-plots", "--results_dir", str(tmp_path)], "")
+    stage1, ids_Q = open_stage1(config), torch.tensor([3, 14, 15])
+    each_Qn = score_test_samples(stage1, method, ids_Q)
+    one_by_one_Qn = torch.cat([score_test_samples(stage1, method, id_1) for id_1 in ids_Q.split(1)])
+    assert stage1.model_of_worker is not None
+    assert each_Qn.abs().max() > 0
+    torch.testing.assert_close(each_Qn, one_by_one_Qn, rtol=1e-3, atol=1e-4 * float(each_Qn.abs().max()))
+
+
 @pytest.fixture
 def folder(copy_run, pruned_run):
     """The results folder with a copy of a run that has not been compared."""
