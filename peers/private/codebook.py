@@ -8,6 +8,7 @@ PyTorch.
 from __future__ import annotations
 
 import math
+import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -32,6 +33,7 @@ REFUSED_KINDS = {
 }
 MOST_FEATURES = 2000  # a number has two, and a category one for each value
 MOST_CLASSES = 1000
+CONTROL = re.compile("[\0-\x08\x0b-\x1f\x7f-\x9f\ud800-\udfff]")  # what a terminal would obey, or cannot print
 NARROWEST_RANGE = 1e-12  # features are divided by their range in float32
 
 
@@ -235,7 +237,7 @@ def _check_words(words: Sequence[str], spell: Callable[[str], str], where: str, 
         spelling = spell(word)
         if not spelling:
             raise UsageError(f"{where}: a {noun} has no name")
-        if not " ".join(word.split()).isprintable():
+        if CONTROL.search(word):
             raise UsageError(f"{where}: the {noun} {shortened(word)} contains a control character: remove it")
         if spelling in seen:
             raise UsageError(f"{where}: the {noun} {shortened(word)} is listed twice: delete one")

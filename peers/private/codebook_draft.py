@@ -33,7 +33,8 @@ from decentralized.utils.files import protect_cell, replaced
 from decentralized.utils.wording import count_noun
 
 FEW_ROWS = 30  # in so few rows, values that differ do not show that a column is an identifier
-MARGIN = 0.25  # of the span of the rows, added at both ends of a range
+MARGIN, WIDE_MARGIN = 0.1, 1.0  # of the span of the values, added at both ends of a range; the wide one for few rows
+PAIRS = (("False", "True"), ("no", "yes"), ("0", "1"))  # a column with one of these values surely has the other too
 ADVICE = (
     "Check every range, and add the values and classes that these rows lack. Training cuts a number to its range, "
     "reads an unlisted value as missing, and leaves out a row of an unlisted class.",
@@ -112,7 +113,8 @@ def _draft_row(column: Column, tables: Sequence[Table]) -> dict[str, str]:
         values_R = _read_numbers(column, tables)
         if not len(values_R):
             return row | {"kind": LEFT_OUT, "remark": guesses.EMPTY}
-        low, high = round_range(float(values_R.min()), float(values_R.max()))
+        margin = WIDE_MARGIN if len(values_R) <= FEW_ROWS else MARGIN
+        low, high = round_range(float(values_R.min()), float(values_R.max()), margin)
         remark = "codes? then make it a category" if column.remark else ""
         return row | {"low": f"{low:.12g}", "high": f"{high:.12g}", "unit": column.unit, "remark": remark}
     if column.kind == "group":
@@ -145,18 +147,21 @@ def _list_values(column: Column, tables: Sequence[Table]) -> dict[str, str]:
     """Return the cell that lists the values of a column, each in its commonest spelling, and a remark."""
     spelled_R, _ = name_alike(join_cells(tables, column))
     values = sorted(set(spelled_R) - {""}, key=lambda value: (len(value) if value.isdigit() else math.inf, value))
+    for pair in PAIRS:
+        if len(values) == 1 and values[0].lower() in map(str.lower, pair):
+            values = list(pair)
     listable_values = [value for value in values if BETWEEN not in value]
     remark = f"values that contain {BETWEEN} cannot be listed" if len(listable_values) < len(values) else ""
     return {"values": BETWEEN.join(listable_values), "remark": remark}
 
 
-def round_range(least: float, largest: float) -> tuple[float, float]:
+def round_range(least: float, largest: float, margin: float) -> tuple[float, float]:
     """Return round numbers well outside the least and the largest value. The margin does not cross 0, and shares stay
     between 0 and 1."""
-    span = (largest - least) or abs(largest) or 1.0
+    span = max(largest - least, abs(largest) / 1e5) if least < largest else abs(largest) or 1.0  # float32 has 7 digits
     step = 10.0 ** math.floor(math.log10(span))
-    low = math.floor((least - MARGIN * span) / step) * step
-    high = math.ceil((largest + MARGIN * span) / step) * step
+    low = math.floor((least - margin * span) / step) * step
+    high = math.ceil((largest + margin * span) / step) * step
     if least >= 0:
         low = max(low, 0.0)
     if least >= 0 and largest <= 1:

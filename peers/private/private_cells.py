@@ -7,6 +7,7 @@ Legend: R rows, F features.
 from __future__ import annotations
 
 import math
+import re
 from collections.abc import Sequence
 from functools import cache, partial
 from typing import Any
@@ -22,6 +23,7 @@ from decentralized.peers.private.codebook import Codebook, CodedColumn, parse_nu
 from decentralized.peers.private.private_rows import Cell, Row, Tally
 from decentralized.utils.stored.formats import FORMAT, record_rules
 
+PLAIN_NUMBER = re.compile(r"-?[0-9]{1,15}(\.[0-9]{1,20})?")
 LARGEST_SHARE = 1.5  # a range up to this holds shares, so that 15% is 0.15
 PLAUSIBLE = 3  # a number is plausible if its size is within this factor of its range
 
@@ -67,7 +69,7 @@ def _read_categories(rows: Sequence[Row], place: int, column: CodedColumn, tally
     missing_words = set(map(spell_category, column.missing))
     values_R = _spell_cells([row.cells[place] for row in rows])
     values_R[[value in missing_words for value in values_R]] = ""
-    for r in np.flatnonzero(place_categories(describe_column(column), values_R) < 0):
+    for r in np.flatnonzero(place_categories(describe_column(column), values_R) < 0).tolist():
         if values_R[r] and values_R[r] not in UNKNOWN:
             what = f"cells of {column.name} read as missing because the codebook does not list them"
             tally.count(what, _quote_cell(rows[r], place))
@@ -105,6 +107,8 @@ def read_number(cell: Cell, separator: str, column: CodedColumn, missing_words: 
 
 def _parse_amount(text: str, separator: str, column: CodedColumn) -> tuple[float, str]:
     """Return the number that a text such as '<1,5 kg' gives, or NaN, and a remark."""
+    if PLAIN_NUMBER.fullmatch(text) and not EITHER.fullmatch(text):  # most cells, and several times as fast
+        return float(text), ""
     amount = split_amount(text)
     divisor = 1
     if amount.unit == "%" and not column.unit:

@@ -14,6 +14,7 @@ import hashlib
 import hmac
 import os
 import posixpath
+import unicodedata
 import warnings
 from collections import Counter
 from collections.abc import Sequence
@@ -30,7 +31,6 @@ from decentralized.data.core.file_search import displayable
 from decentralized.data.labelling.manifest_table import MANIFEST
 from decentralized.data.labelling.sample_list import LABEL_COLUMNS, PARTS
 from decentralized.data.readers.image_files import Reading, check_memory, fitted, picture_suffixes, read_picture
-from decentralized.data.readers.text_dataset import beginnings
 from decentralized.data.readers.text_files import TEXT_COLUMNS
 from decentralized.data.readers.tokens import LEARNED, Tokenizer, rules_of
 from decentralized.data.tables.notation import UNKNOWN
@@ -54,7 +54,6 @@ from decentralized.utils.process.machine import cores
 from decentralized.utils.stored.formats import FORMAT, record_rules
 
 TEST_SHARE = 0.2
-DEFAULT_CONTEXT = 128  # tokens: the --context of a private team that names none
 SPARE_POSITIONS = 4  # a network puts up to two tokens around a text, and RoBERTa skips two positions
 LETTERS_PER_TOKEN = 200  # more than any token has: the rest of a longer text is not tokenized
 LARGEST_TEXT, LARGEST_IMAGE = 10**7, 5 * 10**8  # bytes of a file
@@ -204,7 +203,7 @@ def _name_persons(entries: Sequence[Entry], has_groups: bool) -> list[str]:
     A row is not named by its line, which moves when another row is removed. Identical rows are numbered. They give
     identical samples, so removing any of them has the same effect as removing the last."""
     if has_groups:
-        return [f"group {entry.row.cells[1]}" for entry in entries]
+        return [f"group {_spell_group(entry)}" for entry in entries]
     names = []
     occurrences: Counter[str] = Counter()
     for row, file in entries:
@@ -215,6 +214,13 @@ def _name_persons(entries: Sequence[Entry], has_groups: bool) -> list[str]:
         occurrences[content] += 1
         names.append(f"row {content} {occurrences[content]}")
     return names
+
+
+def _spell_group(entry: Entry) -> str:
+    """Return the group of an entry. 17.0 is 17, because pandas writes all ids so as soon as one is missing."""
+    group = unicodedata.normalize("NFC", str(entry.row.cells[1]))
+    whole_part = group.removesuffix(".0")
+    return whole_part if whole_part.isdigit() else group
 
 
 def _keep_labelled(entries: Sequence[Entry], classes: Sequence[str], tally: Tally) -> list[Entry]:
@@ -232,18 +238,23 @@ def _keep_labelled(entries: Sequence[Entry], classes: Sequence[str], tally: Tall
 def _keep_grouped(entries: Sequence[Entry], group_column: str, tally: Tally) -> list[Entry]:
     """Return the entries that name their person. A word such as NA would merge different persons, so it names none."""
     kept = []
+    first_spellings: dict[str, str] = {}
     for entry in entries:
-        group = str(entry.row.cells[1])
-        if group and group.lower() not in UNKNOWN:
-            kept.append(entry)
-        else:
+        group = _spell_group(entry)
+        if not group or group.lower() in UNKNOWN:
             tally.count(f"samples left out because they name no person in {group_column}", entry.row.source)
+            continue
+        kept.append(entry)
+        first_spelling = first_spellings.setdefault(group.casefold().lstrip("0"), group)
+        if first_spelling != group:
+            example = f"{shortened(group)} beside {shortened(first_spelling)} ({entry.row.source})"
+            tally.count(f"samples counted as another person, although {group_column} is spelled almost alike", example)
     return kept
 
 
 def _check_any_left(entries: Sequence[Entry], path: Path, tally: Tally) -> None:
     if not entries:
-        causes = "; ".join(tally.list_notes()[:3]) or "it has no rows and no files"
+        causes = "; ".join(tally.list_notes()[:3]) or "it is empty"
         raise UsageError(f"{path} has no usable sample: {causes}")
 
 
@@ -386,9 +397,8 @@ def _encode_texts(
     """Return the entries that have a text, and the first tokens [n, T] of these texts."""
     [T] = form.shape
     tokenizer = Tokenizer(form.reading["tokenizer"])
-    tokenizer.encoded([])  # a fault of the tokenizer itself is an error, and not a fault of each text
-    kept = []
-    tokens = []
+    kept: list[Entry] = []
+    inputs_nT = np.full((len(entries), T), tokenizer.size - 1, np.int32)  # the last token fills up a short text
     for entry in entries:
         text = _read_text(entry, folder)
         if text is None:
@@ -398,15 +408,15 @@ def _encode_texts(
             tally.count("samples left out because their text is empty", entry.row.source)
             continue
         try:
-            [tokens_T], [length] = beginnings(tokenizer, [text[: LETTERS_PER_TOKEN * T]], T)
+            [tokens] = tokenizer.encoded([text[: LETTERS_PER_TOKEN * T]])
         except Exception:  # the library raises nothing narrower
             tally.count("texts left out because the tokenizer refuses them", entry.row.source)
             continue
-        if length > T:
+        if len(tokens) > T:
             tally.count(f"texts cut after {T:,} tokens (see --context)", entry.row.source)
+        inputs_nT[len(kept), : len(tokens)] = tokens[:T]
         kept.append(entry)
-        tokens.append(tokens_T)
-    return kept, np.array(tokens, dtype=np.int32)
+    return kept, inputs_nT[: len(kept)]
 
 
 def _decode_images(
