@@ -126,9 +126,9 @@ def test_a_damaged_line_changes_no_other_person(tmp_path, kind, has_groups, suff
 
 
 def test_removing_a_row_changes_no_other_even_among_identical_rows(tmp_path):
-    lines = ["dose,city,label", *["1,NA,no"] * 12, "2,1,yes", "3,1,no"]
+    lines = ["dose,city,label", *["1,NA,no"] * 12, *(f"{dose},1,yes" for dose in range(20))]
     whole = read(write_table(tmp_path, "\n".join(lines)), codebook=ROWS)
-    assert len(set(whole.person_n)) == 14 and 0 < whole.is_test_n[:12].sum() < 12
+    assert len(set(whole.person_n)) == 32 and 0 < whole.is_test_n[:12].sum() < 12
     for place in (1, 6, 12, 13):
         fewer = read(write_table(tmp_path, "\n".join(lines[:place] + lines[place + 1 :])), codebook=ROWS)
         check_neighbours(fewer, whole)
