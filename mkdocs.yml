@@ -18,7 +18,9 @@ theme:
       scheme: slate
 
 plugins:
-  - search
+  - search:
+      # A single hyphen or an underscore does not end a word, so "multi-label" and "outer_lr" are searched whole.
+      separator: '[\s,;:!=\[\]()"`/]+|--|\.(?!\d)'
   - offline  # the site also works without a server
 
 extra:

@@ -11,7 +11,7 @@ from decentralized.commands import COMMANDS
 from decentralized.utils.config import Config
 from decentralized.utils.config.defaults import OF_DATA, OF_NETWORKS, RECIPES
 from decentralized.utils.config.fields import GROUPS
-from decentralized.utils.config.pruning_flags import EXCLUDING
+from decentralized.utils.config.pruning_flags import EXCLUDING, PruningConfig
 from docs.tools import ROOT
 from docs.tools.command_flags import Command, Flag, find_command, find_subcommands, read_flags, read_train_flags
 from docs.tools.markdown_text import (
@@ -30,6 +30,7 @@ from docs.tools.markdown_text import (
 
 OWN_PAGES = ("train", "prune", "peers", "valuation", "homogeneous", "ledger")  # the other commands are in tools.md
 MOST_NAMED = 30  # a command that shares more flags with main.py than this does not list their names
+FLAG_AND_WORD = re.compile(r"`--(?P<name>\w+)` (?P<value>`\w+`|\w+(?:[.:]\w+)*)")
 
 INTRODUCTION = """\
 This reference lists every command with all its flags. Use it to look up a flag. To learn how to do a job, start with
@@ -120,14 +121,14 @@ def describe_train(command: Command) -> list[str]:
         "The [list of commands](commands.md#how-to-read-the-tables-of-flags) explains the tables. Some defaults "
         "[depend on other flags](#defaults-that-depend-on-other-flags)."
     )
-    blocks = [*format_text(command.parser.description), wrap(hint)]
+    blocks = [*format_description(command.parser.description), wrap(hint)]
     blocks += format_groups(list(read_train_flags().values()), "##")
     return [*blocks, DEPENDENT_DEFAULTS, format_dependent_defaults()]
 
 
 def describe_command(command: Command, level: str) -> list[str]:
     """Return the blocks on a command and its subcommands. Flags that are the same as in main.py get no row."""
-    blocks = format_text(command.parser.description)
+    blocks = format_description(command.parser.description)
     train_flags = read_train_flags()
     flags = read_flags(command)
     shared_flags = [flag for flag in flags if flag == train_flags.get(flag.name)]
@@ -136,7 +137,7 @@ def describe_command(command: Command, level: str) -> list[str]:
     if command.config_class is None:
         blocks += [format_flags(own_flags)] if own_flags else []
         blocks += describe_shared_flags(shared_flags)
-        blocks += format_text(command.parser.epilog)
+        blocks += format_description(command.parser.epilog)
     else:
         changed_flags = [flag for flag in own_flags if flag.name in train_flags]
         blocks += describe_shared_flags(shared_flags)
@@ -190,12 +191,12 @@ def write_federated_page() -> str:
         wrap("These commands need the environment that `make federated` creates. The [manual](../manual/federated.md) "
              "shows how to use them."),
         "## demo",
-        *format_text(ast.get_docstring(demo)),
+        *format_description(ast.get_docstring(demo)),
         format_flags([secure]),
         "The demo takes the [flags of `train`](train.md), with these defaults:",
         fence(f"--protocol fedavg {defaults}", "text"),
         "## superlink",
-        *format_text(ast.get_docstring(superlink)),
+        *format_description(ast.get_docstring(superlink)),
     ]  # fmt: skip
     return format_page("Commands for Flower", blocks)
 
@@ -262,15 +263,27 @@ def describe_conditions(warnings: Sequence[str]) -> str:
 
 
 def format_help(text: str) -> str:
-    """Return a help text as Markdown. A flag and the value that follows it stand in one pair of backticks."""
+    """Return the help text of a flag as Markdown."""
+    return join_values(format_line(text))
+
+
+def format_description(text: str | None) -> list[str]:
+    """Return the description of a command as blocks of Markdown."""
+    return [join_values(block) for block in format_text(text)]
+
+
+def join_values(markdown: str) -> str:
+    """Put each flag and the value that follows it into one pair of backticks."""
 
     def join_value(match: re.Match[str]) -> str:
-        name, value = match["name"], match["value"].strip("`")
-        flag = read_train_flags().get(name)
-        is_value = value.isdecimal() or value.isupper() or (flag is not None and value in flag.choices)
+        name = match["name"]
+        value = match["value"].strip("`")
+        field = PruningConfig.__dataclass_fields__.get(name)
+        is_choice = field is not None and value in (field.metadata["choices"] or ())
+        is_value = is_choice or value[0].isdecimal() or value.isupper()
         return quote(f"--{name} {value}") if is_value else match[0]
 
-    return re.sub(r"`--(?P<name>\w+)` (?P<value>`\w+`|\w+\b(?![.:]\w))", join_value, format_line(text))
+    return FLAG_AND_WORD.sub(join_value, markdown)
 
 
 def format_dependent_defaults() -> str:

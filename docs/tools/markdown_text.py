@@ -14,7 +14,7 @@ ROLE = re.compile(r":(?:class|func|meth|mod|data|attr):`[.~]?")  # of Sphinx, as
 MARKED = re.compile(
     r"(?P<code>`[^`]+`)"
     r"|(?<![\w/])docs/(?P<page>[\w/-]+\.md)"
-    r"|(?<![\w-])(?P<name>--[a-zA-Z][\w-]*|[\w./:]*\w_\w(?:[\w./]*\w)?)"
+    r"|(?<![\w-])(?P<name>--[a-zA-Z][\w-]*|[\w./:-]*\w_\w(?:[\w./-]*\w)?)"
 )
 SPECIAL = re.compile(r"[\\*\[\]_]")
 BLOCK_START = re.compile(r"[-+>#=]+( |$)|\d+[.)]( |$)")  # at the start of a line, these end a paragraph

@@ -257,7 +257,7 @@ def is_setter(method: Function) -> bool:
 
 def format_class(kind: type, node: ast.ClassDef, constructor: Function | None, attributes: list[str]) -> str:
     """Return the head of a class with its attributes and the signature of its constructor."""
-    bases = ", ".join(map(ast.unparse, node.bases)) if kind is not Config else ""
+    bases = ", ".join(map(ast.unparse, node.bases)) if not issubclass(kind, Config) else ""
     lines = [f"@{ast.unparse(decorator)}" for decorator in node.decorator_list]
     lines.append(f"class {node.name}({bases})" if bases else f"class {node.name}")
     members = list(attributes)
