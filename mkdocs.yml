@@ -47,30 +47,32 @@ markdown_extensions:
 nav:
   - Home: README.md
   - Tutorial: docs/manual/tutorial.md
+  - Train and predict:
+      - docs/manual/runs.md
+      - docs/manual/comparing.md
+      - docs/manual/predicting.md
+      - docs/manual/personal.md
+      - docs/manual/export.md
   - Data:
       - docs/manual/data.md
       - docs/manual/images.md
-      - docs/manual/audio.md
-      - docs/manual/text.md
       - docs/manual/tables.md
       - docs/manual/table-models.md
+      - docs/manual/text.md
+      - docs/manual/audio.md
       - docs/manual/time-series.md
       - docs/manual/targets.md
       - docs/manual/test-sets.md
       - docs/manual/partitions.md
-  - Train:
-      - docs/manual/runs.md
+  - Networks:
       - docs/manual/networks.md
       - docs/manual/pretrained.md
       - docs/manual/own-networks.md
+  - Algorithms and graphs:
       - docs/manual/algorithms.md
-      - docs/manual/algorithm-details.md
       - docs/manual/graphs.md
       - docs/manual/faults.md
-      - docs/manual/comparing.md
-      - docs/manual/personal.md
-      - docs/manual/predicting.md
-      - docs/manual/export.md
+      - docs/manual/algorithm-details.md
   - Check and score data:
       - docs/manual/wrong-labels.md
       - docs/manual/influence.md

@@ -82,7 +82,7 @@ def format_text(text: str | None) -> list[str]:
     # Python 3.13 removes the indentation of docstrings. After cleandoc every version has the same text.
     blocks: list[str] = []
     laid_out: list[str] = []
-    for block in filter(None, inspect.cleandoc(text or "").split("\n\n")):
+    for block in filter(None, inspect.cleandoc(text or "").rstrip().split("\n\n")):
         if block.startswith("- "):
             items = re.split(r"^- ", block, flags=re.MULTILINE)[1:]
             formatted = "\n".join(f"- {format_line(item)}" for item in items)
