@@ -1,4 +1,4 @@
-"""The Python of docs/manual/api.md, of that page as it was released, and of the notebook, run as it stands."""
+"""Run the Python of the manual's pages on the API, of the released api.md and of the notebook, as it stands."""
 
 from __future__ import annotations
 
@@ -15,7 +15,8 @@ from decentralized.utils.errors import UsageError
 from tests import ROOT
 from tests.pages import list_versions, read_blocks
 
-PAGES = list_versions("api")
+RELEASED = list_versions("api")[1:]  # these had the building blocks on the same page
+PAGES = ["docs/manual/api-advanced.md", *RELEASED]
 TUTORIAL = ROOT / "examples" / "tutorial.ipynb"
 
 
@@ -28,16 +29,40 @@ def registries():
         yield
 
 
-@pytest.mark.usefixtures("blank_pictures")
+@pytest.fixture
+def run_page(tmp_path, monkeypatch, registries, blank_pictures):
+    """Return a function that runs the Python blocks of a page in an empty folder, and returns their variables."""
+    monkeypatch.chdir(tmp_path)
+
+    def run_blocks(page):
+        namespace: dict = {"__name__": "page"}
+        for block in read_blocks(page):
+            exec(compile(block, page, "exec"), namespace)  # noqa: S102
+        return namespace
+
+    return run_blocks
+
+
+@pytest.mark.slow
+def test_the_first_page_trains_scores_and_prunes(run_page):
+    page = run_page("docs/manual/api.md")
+    assert page["run"].summary["test_accuracy"] > 0.8
+    assert len(page["table"]) == len(page["scores"]) == len(page["X"])
+    assert "95 %" in page["pruned"].verdict
+
+
+@pytest.mark.slow
+def test_the_page_on_data_trains_on_a_table_and_on_owners(run_page):
+    page = run_page("docs/manual/api-data.md")
+    assert list(page["run"].classes) == ["setosa", "versicolor", "virginica"]
+    assert [worker.name for worker in page["owned"].workers] == ["bonn", "graz"]
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("page", PAGES)
-def test_the_page_runs_from_top_to_bottom(tmp_path, monkeypatch, registries, capsys, page):
-    blocks = read_blocks(page)
-    monkeypatch.chdir(tmp_path)
-    namespace: dict = {"__name__": "page"}
-    for block in blocks:
-        exec(compile(block, page, "exec"), namespace)  # noqa: S102
-    assert len(blocks) >= 6 and namespace["summary"]["test_accuracy"] > 0.8
+def test_the_page_runs_from_top_to_bottom(tmp_path, run_page, page):
+    namespace = run_page(page)
+    assert namespace["summary"]["test_accuracy"] > 0.8
     assert namespace["callback"].best >= namespace["summary"]["test_accuracy"] - 0.2
     assert (tmp_path / "runs" / "api" / "report.html").is_file()
     assert namespace["record"]["algorithm"] == "cascade" and "95 %" in namespace["record"]["verdict"]
