@@ -75,11 +75,16 @@ nav:
       - docs/manual/algorithm-details.md
   - Check and score data:
       - docs/manual/wrong-labels.md
+      - docs/manual/label-check.md
       - docs/manual/influence.md
+      - docs/manual/audits.md
       - docs/manual/pruning.md
+      - docs/manual/pruning-methods.md
       - docs/manual/valuation.md
   - Use Python:
       - docs/manual/api.md
+      - docs/manual/api-data.md
+      - docs/manual/api-advanced.md
       - docs/manual/own-ideas.md
   - Distribute a run:
       - docs/manual/distributing.md

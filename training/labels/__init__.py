@@ -11,5 +11,5 @@
     label_results.py    the files that hold the ranking
 
 Only the first of these steps reads inputs, and an owner needs its own samples and the models for it. The others fit a
-few numbers by sums over samples. docs/manual/wrong-labels.md describes the method.
+few numbers by sums over samples. docs/manual/label-check.md describes the method.
 """
