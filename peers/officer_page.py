@@ -21,6 +21,8 @@ NOT_COVERED = (
     "the observer. An owner that sends false sums can spoil the model unnoticed.",
     "Edits of the data that depended on other persons. Examples are labels that were corrected after an earlier label "
     "check, duplicates that were removed, and missing cells that were filled with a column's mean.",
+    "Files that do not say rightly whose a sample is. One example is a person with two identifiers. Another is a CSV "
+    "cell with line breaks, if one of its lines looks like a whole row.",
     "A codebook, a list of classes or a choice of network that was made by looking at the real data.",
     "A published network that was itself trained on these persons.",
     "Everything else that is published about the same persons. A team without --epsilon has no guarantee, and the "
@@ -29,7 +31,7 @@ NOT_COVERED = (
     "and the personal model, all without noise. Only stage1/model.safetensors may be handed on.",
     "The times at which an owner answers, which hint at the amount of its data. The others also see whether an owner "
     "takes part at all, and it cannot if none of its samples is usable.",
-    "Facts about a whole population. The model is meant to reveal, for example, that a disease is more common with age.",
+    "Facts about a whole population. The model is meant to show, for example, that a disease comes with age.",
     "A budget file that was deleted, or restored from a backup. If the run's folder is restored with it, one "
     "noisy sum can leave a second time before the other owners stop the run.",
 )

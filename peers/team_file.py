@@ -471,5 +471,7 @@ def configure_owner(team: Team, code: Sequence[str], **own_flags: Any) -> Config
     fixed = {"num_workers": len(team.cards), "partition": "natural", "engine": "threads", "rules": team.terms.format}
     own = {name: value for name, value in own_flags.items() if value is not None}
     config = make_config(Config, {"batch_parts": 1, **flags, **fixed, **own}, varied=True)
+    if team.terms.privacy is not None:
+        flags.pop("group_column", None)  # which private teams also read for images and texts
     check_given(config, {name: value for name, value in flags.items() if value is not None})
     return config

@@ -56,6 +56,7 @@ def plan_private_run(
     """Return the privacy terms, the complete flags of main.py, and the classes. Raise UsageError if any is missing.
 
     ``codebook``: that of the team's previous run, which counts unless ``given`` names another."""
+    check_epsilon(epsilon)
     flags = dict(given)
     if flags.get("label_kind") == "classes":
         del flags["label_kind"]
@@ -97,8 +98,7 @@ def complete_frozen_flags(flags: dict[str, Any], has_classes: bool) -> None:
 
 def check_private_terms(privacy: Privacy, flags: Mapping[str, Any], classes: Sequence[str] | None) -> None:
     """Raise UsageError unless the guarantee covers a team file with these terms."""
-    if not SMALLEST_EPSILON <= privacy.epsilon <= LARGEST_EPSILON:
-        raise UsageError(f"--epsilon is {privacy.epsilon:g}: choose from {SMALLEST_EPSILON:g} to {LARGEST_EPSILON:g}.")
+    check_epsilon(privacy.epsilon)
     kind = str(flags.get("dataset_name"))
     if kind not in ALLOWED_FLAGS or (kind == "table") != (privacy.codebook is not None):
         raise UsageError("--epsilon trains on a table with a codebook, or on images or texts without one.")
@@ -117,6 +117,12 @@ def check_private_terms(privacy: Privacy, flags: Mapping[str, Any], classes: Seq
             raise UsageError("--epsilon trains a linear model on a table: remove --model.")
         if list(classes) != privacy.codebook.classes:
             raise UsageError("the classes in the team file differ from those in its codebook: make the file again.")
+
+
+def check_epsilon(epsilon: float) -> None:
+    """Raise UsageError of an epsilon outside the supported range."""
+    if not SMALLEST_EPSILON <= epsilon <= LARGEST_EPSILON:
+        raise UsageError(f"--epsilon is {epsilon:g}: choose from {SMALLEST_EPSILON:g} to {LARGEST_EPSILON:g}.")
 
 
 def check_public_weights(model: str) -> None:
