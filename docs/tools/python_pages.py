@@ -214,7 +214,8 @@ def describe_class(kind: type, level: str, classes: list[type]) -> list[str]:
         if not base.__module__.startswith("decentralized.") or is_listed_elsewhere or is_group_of_flags:
             continue
         definitions, lines = read_source(base.__module__)
-        for member in getattr(definitions[base.__name__], "body", []):
+        base_node = definitions.get(base.__name__)  # a class that a function has made has no source
+        for member in getattr(base_node, "body", []):
             name = find_defined_name(member)
             if name is None or (name.startswith("_") and name not in ("__init__", "__call__")):
                 continue

@@ -132,10 +132,8 @@ def test_docstrings_come_out_alike_with_and_without_their_indentation():
 
 
 ELSEWHERE = """
-import json, os, sys
+import json, sys
 
-os.cpu_count = lambda: 13
-os.sched_getaffinity = lambda _: set(range(13))
 for name in sys.argv[1:]:
     sys.modules[name] = None  # so that importing it fails
 
@@ -150,8 +148,8 @@ OPTIONAL = """
 
 @pytest.mark.slow
 def test_the_pages_are_the_same_on_another_machine(pages):
-    """It has more cores, a narrow terminal, another order of sets and no optional packages."""
-    environment = {**os.environ, "COLUMNS": "40", "PYTHONHASHSEED": "7"}
+    """It has one core, a narrow terminal, another order of sets and no optional packages."""
+    environment = {**os.environ, "LOKY_MAX_CPU_COUNT": "1", "COLUMNS": "40", "PYTHONHASHSEED": "7"}
     words = [sys.executable, "-c", ELSEWHERE, *OPTIONAL]
     process = subprocess.run(words, cwd=ROOT, env=environment, capture_output=True, text=True)
     assert process.returncode == 0, process.stderr
