@@ -68,8 +68,8 @@ def main(argv: Sequence[str] | None = None) -> None:
     """Draw the named runs again."""
     parser = Parser(
         prog="python -m visualization.plot_utils",
-        description="Draw the plots of a run again, or compare several runs in one figure (a sheet). The command "
-        "prints the names of the files that it writes.",
+        description="Draw the plots of a run again, or compare several runs in one figure (a sheet).\n"
+        "The command prints the names of the files that it writes.",
         epilog=EXAMPLES,
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
@@ -234,7 +234,7 @@ def _draw_chosen(args: argparse.Namespace, given: Sequence[str], write: Callable
         drawn["overview"] = figure
     for name in dict.fromkeys(args.plot or ["training"] * (not drawn)):
         if name not in figures:
-            hint = f" Figures of a training are those of a seed, such as {of_seeds[0]}." if of_seeds else ""
+            hint = f" To plot one training, name a seed, such as {of_seeds[0]}." if of_seeds else ""
             raise UsageError(f"{unknown_name('plot', name, figures)}{hint}")
         if (figure := figures[name]()) is None:
             raise UsageError(f"{folder} has nothing to show in '{name}'")
