@@ -66,7 +66,10 @@ def parser_of(command: str) -> argparse.ArgumentParser:
         changed.enter_context(warnings.catch_warnings(action="ignore"))
         try:
             if command.startswith("python "):
-                runpy.run_module(command.split()[-1].removesuffix(".py"), run_name="__main__")
+                module = command.split()[-1].removesuffix(".py")
+                if module in sys.modules:  # another test has imported it, and runpy cannot run it under a former name
+                    changed.callback(sys.modules.__setitem__, module, sys.modules.pop(module))
+                runpy.run_module(module, run_name="__main__")
             else:
                 place = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["scripts"][words[0]]
                 module, _, function = place.partition(":")
