@@ -225,7 +225,7 @@ def format_groups(flags: Sequence[Flag], level: str) -> list[str]:
 
 def format_flags(flags: Sequence[Flag]) -> str:
     """Return a table with a row for each flag."""
-    rows = [[quote_all(flag.spellings), flag.default, describe_flag(flag)] for flag in flags]
+    rows = [[quote_all(flag.spellings), join_values(flag.default), describe_flag(flag)] for flag in flags]
     return format_table(["flag", "default", "meaning"], rows)
 
 
@@ -263,7 +263,8 @@ def describe_conditions(warnings: Sequence[str]) -> str:
 
 
 def format_help(text: str) -> str:
-    """Return the help text of a flag as Markdown."""
+    """Return the help text of a flag as Markdown. A word in single quotes is a value."""
+    text = re.sub(r"(?<![\w'])'([\w:.-]+)'(?!\w)", r"`\1`", text)
     return join_values(format_line(text))
 
 
