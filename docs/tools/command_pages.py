@@ -231,11 +231,7 @@ def format_flags(flags: Sequence[Flag]) -> str:
 
 def describe_flag(flag: Flag) -> str:
     """Return the meaning of a flag with its choices, its limits and its conditions."""
-    meaning = format_help(flag.meaning)
-    leading_name = re.match(r"(\w+)(?:[:,]| with)", meaning)  # as in "fedavg, fedprox: momentum of the server"
-    if not leading_name or not any(leading_name[1] in other.choices for other in read_train_flags().values()):
-        meaning = capitalize(meaning)
-    sentences = [meaning]
+    sentences = [capitalize(format_help(flag.meaning))]
     if flag.choices:
         sentences.append(f"*Choices:* {quote_all(flag.choices)}")
     if flag.limits:
