@@ -90,6 +90,8 @@ nav:
       - docs/manual/distributing.md
       - docs/manual/peers.md
       - docs/manual/peers-team.md
+      - docs/manual/peers-private.md
+      - docs/manual/peers-codebook.md
       - docs/manual/peers-it.md
       - docs/manual/peers-next.md
       - docs/manual/clusters.md

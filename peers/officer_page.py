@@ -16,25 +16,40 @@ from decentralized.visualization.report.html_page import Headline, Report, Secti
 FALSE_ALARMS = 0.01
 NO_DATA = "No."
 
-NOT_COVERED = (
-    "Owners that break the rules. An owner that adds no noise weakens the guarantee as if it had shared its noise with "
-    "the observer. An owner that sends false sums can spoil the model unnoticed.",
-    "Edits of the data that depended on other persons. Examples are labels that were corrected after an earlier label "
-    "check, duplicates that were removed, and missing cells that were filled with a column's mean.",
-    "Files that do not say rightly whose a sample is. One example is a person with two identifiers. Another is a CSV "
-    "cell with line breaks, if one of its lines looks like a whole row.",
-    "A codebook, a list of classes or a choice of network that was made by looking at the real data.",
-    "A published network that was itself trained on these persons.",
-    "Everything else that is published about the same persons. A team without --epsilon has no guarantee, and the "
-    "budget does not count it.",
-    "The run's folder on the owner's machine. It holds rows, file names, the owner's own results, the label check "
-    "and the personal model, all without noise. Only stage1/model.safetensors may be handed on.",
-    "The times at which an owner answers, which hint at the amount of its data. The others also see whether an owner "
-    "takes part at all, and it cannot if none of its samples is usable.",
-    "Facts about a whole population. The model is meant to show, for example, that a disease comes with age.",
-    "A budget file that was deleted, or restored from a backup. If the run's folder is restored with it, one "
-    "noisy sum can leave a second time before the other owners stop the run.",
-)
+NOT_COVERED = {
+    "Dishonest owners": (
+        "The guarantee assumes that every owner runs the program unchanged. An owner that leaves out its noise weakens "
+        "the guarantee. An owner that sends false sums can spoil the model unnoticed."
+    ),
+    "Edits that depend on other persons": (
+        "The guarantee does not cover edits of the data that an earlier label check suggested. The same holds for "
+        "removing duplicates, and for filling missing cells with a column's mean."
+    ),
+    "Samples that are not tied to their person": (
+        "A person with two identifiers counts as two persons. In a CSV cell with line breaks, a line that looks like a "
+        "complete row counts as a further sample."
+    ),
+    "Choices made from real data": (
+        "The codebook, the classes and the choice of the network are public. They reveal whatever went into them."
+    ),
+    "The pretrained network": "A published network may itself have been trained on data of the same persons.",
+    "Other publications": (
+        "The budget counts only private runs. It does not count teams without --epsilon, or any other use of the data."
+    ),
+    "The owner's own results": (
+        "The run's folder holds rows, file names, the owner's test results, the label check and the personal model. "
+        "None of these has noise. Only the file stage1/model.safetensors may be handed on."
+    ),
+    "Timing and attendance": (
+        "The time that an owner needs hints at the amount of its data. The others also see whether an owner takes part "
+        "at all. It cannot take part if its file cannot be opened, or if none of its samples is usable."
+    ),
+    "Facts about a population": "The model is meant to show general facts, such as that a disease comes with age.",
+    "A lost or outdated budget file": (
+        "Runs that are missing from the budget file are not counted. If both that file and the run's folder are "
+        "restored from a backup, a noisy sum can leave a second time before the other owners stop the run."
+    ),
+}
 
 
 def name_unit(team: Team) -> tuple[str, bool]:
@@ -64,7 +79,7 @@ def write_officer_page(team: Team, owner: str | None, budget: Budget | None, pat
             f"The owners {', '.join(team.names)} train one model together, with differential privacy. No sample leaves "
             "an owner's machine. Every number that depends on samples leaves only as part of a sum with random noise."
         ),
-        Text(f"The guarantee hides whether any one {unit} took part, and so also what it holds."),
+        Text(f"The noise hides whether any one {unit} was used in the training."),
         Text(
             f"Suppose that another owner tests whether someone took part, and its test wrongly accuses "
             f"{FALSE_ALARMS:.0%} of those who did not. Then the test finds at most {format_hit_rate(epsilon)} of those "
@@ -72,12 +87,15 @@ def write_officer_page(team: Team, owner: str | None, budget: Budget | None, pat
         ),
         Text("This page describes a technical guarantee. It does not say that the model is anonymous in law.", "note"),
     ]
-    headlines = [Headline("epsilon", f"{epsilon:g}", "against any one other owner"), Headline("delta", f"{DELTA:g}")]
+    headlines = [
+        Headline("epsilon", f"{epsilon:g}", "against any one other owner"),
+        Headline("delta", f"1 in {1 / DELTA:,.0f}"),
+    ]
     sections = [
         Section("Who is protected against whom", describe_observers(team)),
         Section("Every message", describe_messages(team)),
         Section("The budget so far", describe_spending(team, owner, budget)),
-        Section("What is not covered", [Text(line) for line in NOT_COVERED]),
+        Section("What is not covered", [Table("Limits of the guarantee", ["case", "why"], list(NOT_COVERED.items()))]),
         Section("What is public", describe_public_terms(team)),
     ]
     return write(Report(f"Privacy of team-{team.digest[:8]}", summary, sections, headlines=headlines), path)
@@ -101,19 +119,21 @@ def describe_observers(team: Team) -> list[Text | Table]:
     rows = [(observer, format_epsilon(epsilon), format_hit_rate(epsilon)) for observer, epsilon in observers.items()]
     unit, has_groups = name_unit(team)
     twice = format_epsilon(add_epsilons([epsilons.one_owner] * 4))  # two shares double mu, as four runs do
-    unit_sentence = f"Protected is one {unit} at one owner. A person with data at two owners has epsilon {twice}."
+    unit_sentence = (
+        f"The guarantee protects one {unit} at one owner. A person with data at two owners has epsilon {twice}."
+    )
     if not has_groups:
         unit_sentence = (
-            f"Protected is one {unit}. A person with two of them has epsilon {twice}, and a person with more has a "
-            "larger epsilon. If persons have several samples, the team must name their identifier with --group_column."
+            f"The guarantee protects one {unit}. A person with two {unit}s has epsilon {twice}, and more {unit}s give "
+            "a larger epsilon. If persons have several samples, the team must name them with --group_column."
         )
     hits = f"participants found at most, with {FALSE_ALARMS:.0%} false accusations"
     return [
         Text(unit_sentence),
         Text(
-            "Epsilon bounds how much one person's data can change what an observer sees. Smaller is safer. With the "
-            "same noise, observers who know more have a larger epsilon, because owners can subtract their own noise. "
-            "Delta is the probability that this bound may fail."
+            "Epsilon bounds how much one person's data can change what an observer sees. Smaller is safer. Delta is "
+            "roughly the probability that this bound fails. Each owner adds a share of the noise and can subtract that "
+            "share again. So the epsilon is larger against owners than against outsiders."
         ),
         Table("Epsilon of this run", ["observer", "epsilon", hits], rows),
     ]
@@ -162,11 +182,14 @@ def describe_spending(team: Team, owner: str | None, budget: Budget | None) -> l
             Text("No key of this team was found, so the budget is not known: repeat the command with --key.", "bad")
         ]
     epsilon = team.terms.privacy.epsilon
-    parts: list[Text | Table] = [Text(f"At {owner}, {describe_budget(budget)}. Runs that were given up count too.")]
+    parts: list[Text | Table] = [
+        Text("Each private run on the same persons weakens their protection, even if the run is given up."),
+        Text(f"The budget of {owner}: {describe_budget(budget)}."),
+    ]
     if any(run.team == team.digest for run in budget.runs):
         parts.append(Text("This team file is among those runs. Continuing its run costs nothing more."))
     elif budget.has_room_for(epsilon):
-        parts.append(Text(f"With this run the total will be {format_epsilon(budget.add_up_with(epsilon))}.", "good"))
+        parts.append(Text(f"With this run, the total epsilon will be {format_epsilon(budget.add_up_with(epsilon))}."))
     else:
         total = format_epsilon(budget.add_up_with(epsilon))
         parts.append(Text(f"This run would raise the total to {total}, so it will be refused.", "bad"))

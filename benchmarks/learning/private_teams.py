@@ -3,11 +3,11 @@
     python -m benchmarks.learning.private_teams                       the digits, as a table
     python -m benchmarks.learning.private_teams --tables TABLES/heart.csv:disease --banking BANKING77 --cifar CIFAR10
 
-Each seed deals the samples to the owners at random, and holds out a fifth of them. The team runs the product's code with
-simulated noise. A table's codebook is drafted from the table itself, which is right only because these tables are public.
+Each seed deals the samples to the owners at random, and holds out a fifth of them. The team runs the product's code
+with simulated noise. A table's codebook is drafted from the table itself, which is right only for public tables.
 
-Both comparisons are favoured. Opacus trains the same layer on all data, gets the exact scaling for free, and counts with
-the best of three learning rates. Owners alone have no privacy, and count with the best of their models.
+Both comparisons are favoured. Opacus trains the same layer on all data, gets the exact scaling for free, and counts
+with the best of three learning rates. Owners alone have no privacy, and count with the best of their models.
 
 Legend: n samples, G inputs of the trained layer.
 """
