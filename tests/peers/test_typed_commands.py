@@ -1,6 +1,7 @@
 """The commands for real owners in README and the manual, as typed: each owner in a folder and a process of its own."""
 
 import contextlib
+import itertools
 import multiprocessing
 import os
 import re
@@ -17,6 +18,7 @@ from tests.released.interrupted_team import PATIENCE, find_free_address
 OWNERS = NAMES[:3]
 COMMAND = re.compile(r"^python -m peers (.*?)(?: +#.*)?$", re.MULTILINE)
 MANUAL = "docs/manual/peers.md"
+PRIVATE_MANUAL = "docs/manual/peers-private.md"
 
 
 def read_section(page, heading):
@@ -28,9 +30,9 @@ def read_commands(page, heading):
     return COMMAND.findall(read_section(page, heading))
 
 
-def write_example_tables(folder):
+def write_example_tables(folder, page=MANUAL):
     """Run the program of the manual that writes a table for each owner."""
-    [program] = re.findall(r"```python\n(.*?)```", read_section(MANUAL, "Try it on one machine"), re.DOTALL)
+    [program] = re.findall(r"```python\n(.*?)```", read_section(page, "Try it on one machine"), re.DOTALL)
     with contextlib.chdir(folder):
         exec(program, {})
 
@@ -43,17 +45,22 @@ def type_command(folder, words):
 
 
 def run_side_by_side(folders, words):
-    """Run a command in each folder. The processes are forked from one that has loaded PyTorch."""
+    """Run a command in each folder."""
+    run_processes([(folder, words) for folder in folders])
+
+
+def run_processes(commands):
+    """Run commands at once, each in its folder. The processes are forked from one that has loaded PyTorch."""
     context = multiprocessing.get_context("forkserver")
     context.set_forkserver_preload([__name__, "decentralized.peers.page"])
     with contextlib.ExitStack() as running:
-        processes = [context.Process(target=type_command, args=(folder, words)) for folder in folders]
+        processes = [context.Process(target=type_command, args=command) for command in commands]
         for process in processes:
             process.start()
             running.callback(process.kill)
         for process in processes:
             process.join(PATIENCE)
-        assert [process.exitcode for process in processes] == [0] * len(folders), words
+        assert [process.exitcode for process in processes] == [0] * len(commands), commands
 
 
 def test_the_commands_of_readme_are_steps_of_the_manual():
@@ -61,6 +68,24 @@ def test_the_commands_of_readme_are_steps_of_the_manual():
     in_manual = read_commands(MANUAL, "Train on separate machines")
     assert [line.split()[0] for line in in_manual] == ["key", "key", "key", "team", "train", "score", "clean"]
     assert set(in_readme) <= {*in_manual, "demo"}
+
+
+@pytest.mark.slow
+@pytest.mark.skipif("forkserver" not in multiprocessing.get_all_start_methods(), reason="processes are forked")
+def test_the_commands_of_a_private_team_work_as_typed(tmp_path):
+    """Only Bonn's address is replaced. The three commands that train run side by side."""
+    address = find_free_address()
+    write_example_tables(tmp_path, PRIVATE_MANUAL)
+    headings = "Try it on one machine", "The budget", "When a private team pays", "Secure aggregation"
+    lines = [line for heading in headings for line in read_commands(PRIVATE_MANUAL, heading)]
+    commands = [shlex.split(line.replace("127.0.0.1:7400", address)) for line in lines if "old-keys" not in line]
+    for is_training, group in itertools.groupby(commands, key=lambda words: words[0] == "train"):
+        for together in [list(group)] if is_training else [[words] for words in group]:
+            run_processes([(tmp_path, words) for words in together])
+
+    models = list(tmp_path.glob("results/team-*/stage1/model.safetensors"))
+    assert len(models) == 3 and len({path.read_bytes() for path in models}) == 1
+    assert len(list(tmp_path.glob("results/*/report.html"))) == len(list(tmp_path.glob("keys/*.budget"))) == 3
 
 
 @pytest.mark.slow
