@@ -164,13 +164,17 @@ def check_private_owner(team: Team, choices: Choices, asked: Namespace) -> None:
         print(f"all owners agree, and no budget was spent; next: {spell_command('train', asked)}")
         return
     say(f"privacy   {describe_guarantee(team)}")
+    owner = None
+    budget = None
+    coin_secret = b""
     try:
         key_path, key = locate_key(team, asked.key, asked.listen)
     except UsageError as error:
         say(f"your budget is not known, and 'train' will hold out other test persons: {error}")
-        owner, budget, coin_secret = None, None, b""
     else:
-        owner, budget, coin_secret = key.name, BudgetFile(key_path).read(), private_run.derive_coin_secret(key)
+        owner = key.name
+        budget = BudgetFile(key_path).read()
+        coin_secret = private_run.derive_coin_secret(key)
         say(f"budget    {describe_budget(budget)}")
     if choices.dataset_path is not None:
         with stay_offline():

@@ -115,7 +115,7 @@ def check_private_terms(privacy: Privacy, flags: Mapping[str, Any], classes: Seq
         check_codebook(privacy.codebook)
         if flags.get("model") != TABLE_NETWORK:
             raise UsageError("--epsilon trains a linear model on a table: remove --model.")
-        if list(classes) != privacy.codebook.classes:
+        if list(classes or ()) != privacy.codebook.classes:
             raise UsageError("the classes in the team file differ from those in its codebook: make the file again.")
 
 
