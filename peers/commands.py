@@ -41,7 +41,14 @@ SHOWN_LETTERS = 80  # of their texts
 
 def write_key(asked: Namespace) -> None:
     """Make an owner's key and card."""
-    key, path = make_key(asked.name, asked.address, asked.out), asked.out / asked.name
+    from decentralized.peers.private.budget import BudgetFile
+
+    path = asked.out / asked.name
+    key_path = asked.out / f"{asked.name}.key"
+    is_new = not os.path.lexists(key_path)
+    key = make_key(asked.name, asked.address, asked.out)
+    if is_new:  # so a key without a budget file has been parted from it
+        BudgetFile(key_path).begin()
     print(f"{path}.key stays on this machine")
     reached = f"the others reach you at {key.card.address}" if key.card.address else "you only connect outwards"
     print(f"{path}.card holds no secret: send it to the owner who makes the team file ({reached})")
@@ -63,6 +70,10 @@ def write_next_team(asked: Namespace) -> None:
     cards = [read_card(find_card(card_path)) for card_path in asked.cards]
     given = select_team_flags(asked)
     say_new_team(make_next_team(path, old, cards, asked.without, given, **select_terms(asked)))
+    old_certificates = {card.name: card.certificate for card in old.cards}
+    for card in cards:
+        if old.terms.privacy and old_certificates.get(card.name, card.certificate) != card.certificate:
+            print(f"{card.name} has a new key, and must carry its privacy budget over: see 'budget --carry_from'")
     print("each owner then trains with it, on its old and new data together, in the folder where it trained before")
 
 
@@ -189,7 +200,7 @@ def check_private_owner(team: Team, choices: Choices, asked: Namespace) -> None:
 def train_private_owner(team: Team, choices: Choices, asked: Namespace) -> None:
     """Train with the owners of a private team, and print the result."""
     from decentralized.peers.learning.own_results import digest_model
-    from decentralized.peers.page import describe_noisy_scope, describe_result
+    from decentralized.peers.page import describe_noisy_accuracy, describe_result
 
     run, outcome = join_private_team(team, choices, asked, is_trained=True)
     assert outcome is not None
@@ -197,9 +208,8 @@ def train_private_owner(team: Team, choices: Choices, asked: Namespace) -> None:
         with keep_files_private():
             print("\n".join([*describe_result(run)[0], publish_report(run, outcome.job.config)]))
         return
-    accuracy = outcome.job.dataset.task.metric.format(outcome.test.accuracy)
     print("you have too few samples for a result of your own, a personal model or a label check")
-    print(f"accuracy {describe_noisy_scope(round(outcome.test.persons), outcome.test.deviation)}: {accuracy}")
+    print(describe_noisy_accuracy(outcome.test.accuracy, round(outcome.test.persons), outcome.test.deviation))
     print(f"model {digest_model(run.stage1)}: {run.stage1.model_path}")
 
 
@@ -320,7 +330,7 @@ def simulate_owners(asked: Namespace) -> None:
 
 def simulate_private_owners(team: Team, paths: list[str], choices: Choices, folder: Path) -> None:
     """Train a private team in one process, to see what its epsilon costs."""
-    from decentralized.peers.page import describe_noisy_scope
+    from decentralized.peers.page import describe_noisy_accuracy
     from decentralized.peers.private_run import simulate_private_team, write_simulated_model
 
     model_path = RunFolder(folder).model_path
@@ -328,8 +338,7 @@ def simulate_private_owners(team: Team, paths: list[str], choices: Choices, fold
         raise UsageError(f"{folder} holds something other than a simulation: choose another --run_name.")
     outcome, _ = simulate_private_team(team, paths, choices)
     write_simulated_model(team, outcome, model_path)
-    accuracy = outcome.job.dataset.task.metric.format(outcome.test.accuracy)
-    print(f"accuracy {describe_noisy_scope(round(outcome.test.persons), outcome.test.deviation)}: {accuracy}")
+    print(describe_noisy_accuracy(outcome.test.accuracy, round(outcome.test.persons), outcome.test.deviation))
     print(f"model {model_path} is NOT private: a simulation draws its noise from the seed")
 
 

@@ -33,6 +33,7 @@ from decentralized.workers.engines.row_layout import constants_of
 
 PLANNED = 200  # rounds that are counted; the others are taken to be like them
 SHOWN = 100  # names of classes or columns
+DOMINANT_SHARE = 0.8  # of the samples in a masked sum
 BLOCK = 4096  # bytes that a small file takes
 RECORDS = 500_000  # bytes of the report, its pictures and the small files
 SAMPLE_RECORDS = 500  # bytes for each sample: its source and text, its score, and the check of its label
@@ -240,6 +241,22 @@ def describe_membership_risk(job: TeamJob) -> list[str]:
     ]
 
 
+def describe_dominance(job: TeamJob, team: Team) -> list[str]:
+    """Return a line if secure aggregation hardly hides this owner, because the remaining owners weigh so little."""
+    if not team.terms.secure_aggregation:
+        return []
+    sizes = {k: outline.train for k, outline in job.outlines.items()}
+    own_size = sizes.pop(job.shares[0].owner)
+    observer = max(sizes, key=lambda k: sizes[k])
+    share = own_size / (own_size + sum(sizes.values()) - sizes[observer])
+    if share <= DOMINANT_SHARE:
+        return []
+    return [
+        f"privacy   masks hide little of your update: if {team.names[observer]} subtracts its own part from a sum, "
+        f"{100 * share:.0f} % of the remaining samples are yours"
+    ]
+
+
 def describe_agreement(job: TeamJob, team: Team, traffic: Traffic) -> list[str]:
     """Return the sizes of all owners, the labels, the training, and the bytes that it takes."""
     task = job.dataset.task
@@ -260,4 +277,5 @@ def describe_agreement(job: TeamJob, team: Team, traffic: Traffic) -> list[str]:
         model_line,
         traffic_line,
         *describe_membership_risk(job),
+        *describe_dominance(job, team),
     ]

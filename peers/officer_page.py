@@ -26,7 +26,8 @@ NOT_COVERED = {
         "removing duplicates, and for filling missing cells with a column's mean."
     ),
     "Samples that are not tied to their person": (
-        "A person with two identifiers counts as two persons. In a CSV cell with line breaks, a line that looks like a "
+        "A person with two identifiers counts twice. So does a repeated row or file without an identifier. "
+        "In a CSV cell with line breaks, a line that looks like a "
         "complete row counts as a further sample."
     ),
     "Choices made from real data": (
@@ -38,7 +39,8 @@ NOT_COVERED = {
     ),
     "The owner's own results": (
         "The run's folder holds rows, file names, the owner's test results, the label check and the personal model. "
-        "None of these has noise. Only the file stage1/model.safetensors may be handed on."
+        "The user's cache holds the features of images and texts. None of these has noise. Only the file "
+        "stage1/model.safetensors may be handed on."
     ),
     "Timing and attendance": (
         "The time that an owner needs hints at the amount of its data. The others also see whether an owner takes part "
@@ -46,8 +48,9 @@ NOT_COVERED = {
     ),
     "Facts about a population": "The model is meant to show general facts, such as that a disease comes with age.",
     "A lost or outdated budget file": (
-        "Runs that are missing from the budget file are not counted. If both that file and the run's folder are "
-        "restored from a backup, a noisy sum can leave a second time before the other owners stop the run."
+        "Runs that are missing from the budget file are not counted, such as runs with another key or another copy of "
+        "the file. If both the file and the run's folder are restored from a backup, noisy sums can leave a second "
+        "time. The other owners then stop the run, unless they were restored too."
     ),
 }
 
@@ -79,7 +82,7 @@ def write_officer_page(team: Team, owner: str | None, budget: Budget | None, pat
             f"The owners {', '.join(team.names)} train one model together, with differential privacy. No sample leaves "
             "an owner's machine. Every number that depends on samples leaves only as part of a sum with random noise."
         ),
-        Text(f"The noise hides whether any one {unit} was used in the training."),
+        Text(f"The noise limits what anyone can learn about whether one {unit} was used."),
         Text(
             f"Suppose that another owner tests whether someone took part, and its test wrongly accuses "
             f"{FALSE_ALARMS:.0%} of those who did not. Then the test finds at most {format_hit_rate(epsilon)} of those "
@@ -132,7 +135,7 @@ def describe_observers(team: Team) -> list[Text | Table]:
         Text(unit_sentence),
         Text(
             "Epsilon bounds how much one person's data can change what an observer sees. Smaller is safer. Delta is "
-            "roughly the probability that this bound fails. Each owner adds a share of the noise and can subtract that "
+            "a small allowance on top of that bound. Each owner adds a share of the noise and can subtract that "
             "share again. So the epsilon is larger against owners than against outsiders."
         ),
         Table("Epsilon of this run", ["observer", "epsilon", hits], rows),

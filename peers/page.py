@@ -114,10 +114,17 @@ def describe_scope(own: Result, team: TeamResult) -> str:
 
 def describe_noisy_scope(persons: int, deviation: float | None) -> str:
     """Return what the accuracy of a private team is of, and how much noise it has."""
-    scope = f"on about {persons:,} test persons of all owners"
+    scope = f"on about {count_noun(persons, 'test person')} of all owners"
     if deviation is None or not np.isfinite(deviation):
         return scope
     return f"{scope}, with noise of about {min(100.0, 100 * deviation):.1f} points"
+
+
+def describe_noisy_accuracy(accuracy: float | None, persons: int, deviation: float | None) -> str:
+    """Return the test result of a private team."""
+    if accuracy is None or np.isnan(accuracy):
+        return "the accuracy of the team is not known: the noise hides so few test persons"
+    return f"accuracy {describe_noisy_scope(persons, deviation)}: {100 * accuracy:.1f} %"
 
 
 def describe_holders(team: TeamResult) -> str:
@@ -135,10 +142,10 @@ def describe_holders(team: TeamResult) -> str:
 
 def describe_model(run: RunFolder, own: Result, team: TeamResult) -> list[str]:
     """Return the result of the whole team, and the digest of the model."""
-    return [
-        f"{own.metric.words} {describe_scope(own, team)}: {own.metric.format(team.value)}",
-        f"model {digest_model(run.stage1)} ({describe_holders(team)}): {run.stage1.model_path}",
-    ]
+    result = f"{own.metric.words} {describe_scope(own, team)}: {own.metric.format(team.value)}"
+    if team.epsilon is not None:
+        result = describe_noisy_accuracy(team.value, team.test_samples, team.value_deviation)
+    return [result, f"model {digest_model(run.stage1)} ({describe_holders(team)}): {run.stage1.model_path}"]
 
 
 def describe_result(run: RunFolder) -> tuple[list[str], list[str]]:

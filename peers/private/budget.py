@@ -12,6 +12,7 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import hashlib
+import shlex
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -29,6 +30,7 @@ from decentralized.utils.wording import count_noun
 
 ROUNDING = 1e-6  # of an epsilon that was converted to mu and back
 LARGEST_LIMIT = 1000.0
+LARGEST_FIRST_RUN = 10.0  # of an owner who has set no limit; a larger epsilon protects little
 
 
 @dataclass
@@ -71,7 +73,8 @@ class Budget:
 
     def has_room_for(self, epsilon: float) -> bool:
         """Return whether one more run stays within the limit."""
-        return self.limit is None or self.add_up_with(epsilon) <= self.limit + ROUNDING
+        limit = LARGEST_FIRST_RUN if self.limit is None else self.limit
+        return self.add_up_with(epsilon) <= limit + ROUNDING
 
 
 class BudgetFile:
@@ -83,14 +86,24 @@ class BudgetFile:
         self.path = real_path.with_suffix(".budget")
 
     def read(self) -> Budget:
-        """Return the budget. It is empty where the file does not exist."""
-        return read_budget(self.path) if self.path.exists() else Budget(None, [])
+        """Return the budget. Raise UsageError without its file: the key may have been copied or renamed without it."""
+        if not self.path.exists():
+            raise UsageError(
+                f"{self.path} is missing, so it is not known what your private runs have spent: put the budget file "
+                f"beside its key. If this key has never trained privately, begin a budget: {self._spell_limit()}"
+            )
+        return read_budget(self.path)
+
+    def begin(self) -> None:
+        """Write an empty budget, unless there is one."""
+        with self._change(may_be_missing=True):
+            pass
 
     def set_limit(self, limit: float) -> None:
         """Set the limit on the epsilon of all runs together."""
         if not 0 <= limit <= LARGEST_LIMIT:
             raise UsageError(f"--limit is {limit:g}: give an epsilon from 0 to {LARGEST_LIMIT:g}.")
-        with self._change() as budget:
+        with self._change(may_be_missing=True) as budget:
             budget.limit = limit
 
     def carry_from(self, path: Path) -> None:
@@ -98,7 +111,7 @@ class BudgetFile:
         if not path.is_file() or path.suffix != ".budget":
             raise UsageError(f"--carry_from {path} is not a budget file: give the NAME.budget beside your old key.")
         old_budget = read_budget(path)
-        with self._change() as budget:
+        with self._change(may_be_missing=True) as budget:
             for old_run in old_budget.runs:
                 run = budget.find_run(old_run)
                 if run is None:
@@ -139,16 +152,29 @@ class BudgetFile:
                 "trained with beside your key."
             )
         if not budget.has_room_for(run.epsilon):
-            total = format_epsilon(budget.add_up_with(run.epsilon))
-            raise UsageError(
-                f"this run would raise your epsilon from {format_epsilon(budget.spent)} to {total}, above your limit "
-                f"of {budget.limit:g}, so it was not started. To allow it: python -m decentralized peers budget "
-                f"{self.key_path} --limit {total}"
-            )
+            raise self._refuse_run(budget, run)
         if budget.limit is None:
             budget.limit = run.epsilon
         budget.runs.append(dataclasses.replace(run))
         return budget.runs[-1]
+
+    def _refuse_run(self, budget: Budget, run: Expense) -> UsageError:
+        """Return the error for a new run that exceeds the limit."""
+        total = format_epsilon(budget.add_up_with(run.epsilon))
+        if budget.limit is None:
+            cause = f"an epsilon of {total} protects little, so you must allow it yourself"
+        else:
+            spent = format_epsilon(budget.spent)
+            cause = f"this run would raise your epsilon from {spent} to {total}, above your limit of {budget.limit:g}"
+        if any(entry.team == run.team for entry in budget.runs):
+            return UsageError(
+                "you have begun a run of this team file in another folder, and a second one would exceed your limit "
+                f"of {budget.limit:g}: continue with the --results_dir and --run_name of the first."
+            )
+        return UsageError(f"{cause}. To allow the run: {self._spell_limit(total)}")
+
+    def _spell_limit(self, limit: str = "EPSILON") -> str:
+        return f"python -m decentralized peers budget {shlex.quote(str(self.key_path))} --limit {limit}"
 
     def _refuse_restored_folder(self) -> UsageError:
         return UsageError(
@@ -157,10 +183,10 @@ class BudgetFile:
         )
 
     @contextlib.contextmanager
-    def _change(self) -> Iterator[Budget]:
+    def _change(self, may_be_missing: bool = False) -> Iterator[Budget]:
         """Yield the budget, and write it to the disk if the block ends without an error."""
         with self._lock():
-            budget = self.read()
+            budget = Budget(None, []) if may_be_missing and not self.path.exists() else self.read()
             yield budget
             write_json(self.path, {"format": FORMAT, **dataclasses.asdict(budget)})
             flush_folder(self.path.parent)

@@ -13,7 +13,6 @@ import json
 import math
 import os
 import re
-import warnings
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from decimal import Decimal
@@ -31,8 +30,7 @@ Cell = str | float  # a float is a fraction that the file stores as a number, so
 Wanted = Sequence[Sequence[str]]  # for each column that is read, the names that it may have, the preferred one first
 
 SEPARATED = (".csv", ".tsv")
-SHEETS = (".xlsx", ".xlsm")
-TABLE_SUFFIXES = (*SEPARATED, *LINES, ".parquet", *SHEETS)
+TABLE_SUFFIXES = (*SEPARATED, *LINES, ".parquet")  # not Excel: one bad cell can make a whole workbook unreadable
 SEPARATORS = ",;\t|"
 HEADER_LINES = 20  # the header is among so many first lines that are not empty
 SPLIT_NOTE = "the column split is not obeyed: a secret coin for each person decides between training and test"
@@ -124,7 +122,7 @@ def read_rows(file: Path, name: str, wanted: Wanted, tally: Tally) -> list[Row]:
 
     Raise UsageError if the file as a whole cannot be read, or if its header lacks a wanted column."""
     if not has_suffix(file.name, TABLE_SUFFIXES):
-        raise UsageError(f"private training cannot read {file}: give a table that ends in {', '.join(TABLE_SUFFIXES)}")
+        raise UsageError(f"private training cannot read {file}: save it as CSV, JSON Lines or Parquet")
     data = read_bytes(file, limit=math.inf)  # one long row must not push the file over a limit
     reader = _TableReader(displayable(name), wanted, tally)
     if has_suffix(file.name, SEPARATED):
@@ -133,17 +131,12 @@ def read_rows(file: Path, name: str, wanted: Wanted, tally: Tally) -> list[Row]:
     if has_suffix(file.name, LINES):
         return list(reader.read_objects(data))
 
-    is_sheet = has_suffix(file.name, SHEETS)
-    if not is_sheet:
-        check_installed(["pyarrow"], "text", f"reading {file}")
+    check_installed(["pyarrow"], "text", f"reading {file}")
     try:
-        with warnings.catch_warnings(action="ignore"):  # openpyxl warns of single cells
-            return list(reader.read_sheet(data) if is_sheet else reader.read_parquet(data))
-    except ImportError as error:
-        raise UsageError(f"reading {file} needs a package: pip install openpyxl; or save the table as CSV") from error
+        return list(reader.read_parquet(data))
     except UsageError:
         raise
-    except Exception as error:  # these libraries raise what they like for damaged files
+    except Exception as error:  # pyarrow raises what it likes for a damaged file
         raise UsageError(f"{file} cannot be read ({in_short(error, 200)}): save the table as CSV") from error
 
 
@@ -196,13 +189,6 @@ def convert_cell(value: Any) -> Cell:
         return float(value) if is_fraction else text
     except (ValueError, ArithmeticError, RecursionError):
         return ""
-
-
-def _convert_sheet_cell(cell: Any) -> Cell:
-    """Return a cell of a spreadsheet. A percentage is read as it is shown."""
-    if type(cell.value) in (int, float) and str(cell.number_format).endswith("%"):
-        return f"{Decimal(str(cell.value)) * 100:.10f}%"
-    return convert_cell(cell.value)
 
 
 def _list_arrow_values(column: Any) -> list[Any]:
@@ -349,24 +335,3 @@ class _TableReader:
             columns.append([classes.get(cell, cell) for cell in cells])
         for number, row in enumerate(zip(*columns, strict=True), start=1):
             yield Row(self.name_line(number), [row[place] for place in places], ascii(list(row)))
-
-    def read_sheet(self, data: bytes) -> Iterator[Row]:
-        """Yield the rows of the first sheet of an Excel file that has the header."""
-        import openpyxl
-
-        sheets = openpyxl.load_workbook(io.BytesIO(data), read_only=True, data_only=True).worksheets
-        for sheet in sheets:
-            sheet.reset_dimensions()  # some programs record a wrong size
-            converted = ([_convert_sheet_cell(cell) for cell in row] for row in sheet.iter_rows())
-            rows = ((number, cells) for number, cells in enumerate(converted, start=1) if any(cells))
-            headers = (self.match_header(list(map(str, cells))) for _, cells in islice(rows, HEADER_LINES))
-            places = next(filter(None, headers), None)
-            if places is None:
-                continue
-            if len(sheets) > 1:
-                self.tally.remark(f"{self.name}: only the sheet {sheet.title!r} is read")
-            for number, cells in rows:
-                filled = {place: cell for place, cell in enumerate(cells) if cell != ""}
-                yield Row(self.name_line(number), [filled.get(place, "") for place in places], ascii(filled))
-            return
-        raise self.refuse_header()

@@ -175,6 +175,8 @@ def read_private_samples(
     _check_any_left(entries, path, tally)
 
     # 3. Toss the coin of each person.
+    if group_column is None:
+        _count_repeated_rows(entries, tally)
     names = _name_persons(entries, has_groups=group_column is not None)
     numbers = {name: number for number, name in enumerate(dict.fromkeys(names))}
     person_n = np.array([numbers[name] for name in names], dtype=np.int64)
@@ -200,8 +202,9 @@ def is_test_person(name: str, coin_secret: bytes) -> bool:
 def _name_persons(entries: Sequence[Entry], has_groups: bool) -> list[str]:
     """Return the name of each entry's person: its group, else its file, else its content.
 
-    A row is not named by its line, which moves when another row is removed. Identical rows are numbered. They give
-    identical samples, so removing any of them has the same effect as removing the last."""
+    A row is named only by the cells that are read. Its line, or a column with a running number, moves when another
+    row is removed. Rows with the same cells are numbered. They give identical samples, so removing any of them has the
+    same effect as removing the last."""
     if has_groups:
         return [f"group {_spell_group(entry)}" for entry in entries]
     names = []
@@ -210,7 +213,7 @@ def _name_persons(entries: Sequence[Entry], has_groups: bool) -> list[str]:
         if file:
             names.append(f"file {file}")
             continue
-        content = hashlib.sha256(f"{row.cells!a} {row.separator!a} {row.whole}".encode()).hexdigest()
+        content = hashlib.sha256(f"{row.cells!a} {row.separator!a}".encode()).hexdigest()
         occurrences[content] += 1
         names.append(f"row {content} {occurrences[content]}")
     return names
@@ -221,6 +224,15 @@ def _spell_group(entry: Entry) -> str:
     group = unicodedata.normalize("NFC", str(entry.row.cells[1]))
     whole_part = group.removesuffix(".0")
     return whole_part if whole_part.isdigit() else group
+
+
+def _count_repeated_rows(entries: Sequence[Entry], tally: Tally) -> None:
+    """Note rows that equal an earlier row in all cells. A copy of a table would weaken the guarantee for everybody."""
+    seen = set()
+    for row, file in entries:
+        if not file and row.whole in seen:
+            tally.count("rows that repeat another row, and are protected as if they were another person's", row.source)
+        seen.add(row.whole)
 
 
 def _keep_labelled(entries: Sequence[Entry], classes: Sequence[str], tally: Tally) -> list[Entry]:

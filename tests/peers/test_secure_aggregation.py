@@ -103,6 +103,12 @@ def test_no_owner_can_be_left_out_and_the_next_run_stays_masked(tmp_path):
         make_next_team(tmp_path / "two.json", team.team, [], ["lyon"], {})
 
 
+def test_an_owner_that_dominates_the_sum_is_told(tmp_path, capsys):
+    tables = [make_patients(0, 300), make_patients(1, 300), make_patients(2, 20)]
+    SmallTeam(tmp_path, tables, f"{SGD} --protocol fedavg", secure_aggregation=True).finish()
+    assert capsys.readouterr().err.count("masks hide little of your update") == 2
+
+
 def test_any_other_matrix_is_refused_before_it_is_used():
     from scipy import sparse
 

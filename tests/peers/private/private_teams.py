@@ -42,6 +42,8 @@ class PrivateTeam(SmallTeam):
     def __init__(self, *arguments, **terms):
         super().__init__(*arguments, **terms)
         self.budgets = [BudgetFile(self.folder / "keys" / f"{name}.key") for name in self.names]
+        for budget in self.budgets:
+            budget.begin()
         self.sent = defaultdict(set)
 
     def run(self, watch=None, owners=None, is_trained=True, flags=None):
@@ -95,6 +97,7 @@ class PrivateTeam(SmallTeam):
         self.sent = defaultdict(set)
         for budget in self.budgets:
             budget.path.unlink()
+            budget.begin()
 
     def make_next_run(self):
         """Give the same owners a new team file."""

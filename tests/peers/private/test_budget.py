@@ -21,8 +21,9 @@ SUMS = 6  # two for the scaling, three rounds and the test
 
 
 @pytest.fixture
-def budget_file(tmp_path):
-    make_key("bonn", None, tmp_path)
+def budget_file(tmp_path, capsys):
+    assert main(["key", "bonn", "--out", str(tmp_path)]) == 0
+    capsys.readouterr()
     return BudgetFile(tmp_path / "bonn.key")
 
 
@@ -35,7 +36,7 @@ def make_expense(team="a", epsilon=3.0):
 
 def test_the_first_run_sets_the_limit_unless_the_owner_has(budget_file, capsys):
     budget_file.record_sum(make_expense("a"), 0, b"words")
-    with pytest.raises(UsageError, match=r"from 3 to 4.47, above your limit of 3, .* --limit 4.47$"):
+    with pytest.raises(UsageError, match=r"from 3 to 4.47, above your limit of 3. .* --limit 4.47$"):
         budget_file.check_run(make_expense("b"), finished_sums=0)
     assert main(["budget", str(budget_file.key_path), "--limit", "4.47"]) == 0
     budget_file.record_sum(make_expense("b"), 0, b"words")
@@ -68,8 +69,23 @@ def test_the_budget_is_carried_to_a_new_key(budget_file, tmp_path):
     assert new_file.read() == budget_file.read() and len(new_file.read().runs) == 1
 
     budget_file.key_path.unlink()  # a new key of the same name in the same folder keeps it too
-    make_key("bonn", None, tmp_path)
+    assert main(["key", "bonn", "--out", str(tmp_path)]) == 0
     assert budget_file.read().spent == pytest.approx(3)
+
+
+def test_a_key_that_was_copied_without_its_budget_is_refused(budget_file, tmp_path):
+    (tmp_path / "usb").mkdir()
+    copy = BudgetFile(shutil.copy(budget_file.key_path, tmp_path / "usb" / "bonn.key"))
+    assert main(["key", "bonn", "--out", str(tmp_path / "usb")]) == 0  # which keeps the key, and writes its card
+    with pytest.raises(UsageError, match="is missing, so it is not known"):
+        copy.check_run(make_expense(), finished_sums=0)
+    copy.set_limit(3)
+    copy.check_run(make_expense(), finished_sums=0)
+
+
+def test_a_team_file_cannot_set_a_limit_that_protects_little(budget_file):
+    with pytest.raises(UsageError, match="must allow it yourself"):
+        budget_file.check_run(make_expense(epsilon=50), finished_sums=0)
 
 
 def test_a_link_to_the_key_has_the_same_budget(budget_file, tmp_path):
@@ -107,7 +123,7 @@ def test_bad_flags_are_refused(budget_file, capsys, flags):
 def test_a_run_beyond_the_limit_sends_nothing_and_a_check_spends_nothing(tmp_path):
     team = make_table_team(tmp_path)
     team.finish(is_trained=False)
-    assert not any(budget.path.exists() for budget in team.budgets)
+    assert not any(budget.read().runs for budget in team.budgets)
     assert all(place.phase != TRAIN for _, place, _ in team.sent)
     team.finish()
     team.finish()  # a finished run costs nothing more
@@ -123,7 +139,7 @@ def test_the_same_team_file_in_new_folders_is_charged_again(tmp_path):
     team = make_table_team(tmp_path)
     team.finish()
     team.begin_anew()
-    assert all("above your limit" in str(error) for error in team.run())
+    assert all("in another folder, and a second one would exceed" in str(error) for error in team.run())
 
 
 @pytest.mark.slow
@@ -185,6 +201,7 @@ def test_a_begun_run_needs_its_budget_file_and_its_data(tmp_path):
     team.finish()
     team.write(0, make_visits(0)[3:])
     team.budgets[1].path.unlink()
+    team.budgets[1].begin()
     changed, without_budget = team.run(owners=[0, 1])
     assert "have changed since this run began" in str(changed)
     assert "does not list this run" in str(without_budget)

@@ -13,6 +13,7 @@ from decentralized.peers.__main__ import main
 from decentralized.peers.links.owner_keys import make_key
 from decentralized.peers.owner_run import Choices
 from decentralized.peers.page import describe_result
+from decentralized.peers.private.budget import BudgetFile
 from decentralized.peers.private_run import simulate_private_team
 from decentralized.peers.team_file import read_team
 from decentralized.training import predict
@@ -35,6 +36,7 @@ def folder(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     for k, name in enumerate(NAMES[:3]):
         make_key(name, None if k else "127.0.0.1:7400", Path("keys"))
+        BudgetFile(Path(f"keys/{name}.key")).begin()
     make_visits(0).to_csv("bonn.csv", index=False)
     Path("codebook.csv").write_text(CODEBOOK)
     return tmp_path
@@ -166,8 +168,8 @@ def test_an_owner_has_its_own_results_and_a_model_file_to_hand_on(tmp_path, caps
 @pytest.mark.filterwarnings("ignore:.*stays frozen")
 def test_the_model_file_of_images_predicts_as_the_noisy_test_says(tmp_path):
     classes = ["cat", "dog", "eel"]
-    folders = [write_images(tmp_path / f"images-{k}", classes, count=25, seed=k) for k in range(2)]
-    team = PrivateTeam(tmp_path, folders, "--model linear --image_size 8", classes=classes, epsilon=20)
+    folders = [write_images(tmp_path / f"images-{k}", classes, count=40, seed=k) for k in range(2)]
+    team = PrivateTeam(tmp_path, folders, "--model linear --image_size 8", classes=classes, epsilon=10)
     outcome, _ = team.finish(flags={"compare_alone": True, "personal": True})
     model = open_model(team.runs[0].path)
     files = sorted(write_images(tmp_path / "new", classes, count=10, seed=9).glob("*/*.png"))
@@ -183,7 +185,7 @@ def test_a_simulation_is_repeatable_spends_nothing_and_is_marked(tmp_path, capsy
     assert main(["simulate", str(team.team.path), *data, "--results_dir", str(tmp_path), "--run_name", "trial"]) == 0
     assert "NOT private" in capsys.readouterr().out
     assert read_model_file(tmp_path / "trial" / "model.safetensors")[1]["privacy"]["is_private"] is False
-    assert not any(budget.path.exists() for budget in team.budgets)
+    assert not any(budget.read().runs for budget in team.budgets)
     with restore_settings():
         models = [simulate_private_team(team.team, team.paths, Choices(flags=QUIET))[0].model_1D for _ in range(2)]
     assert np.array_equal(*models)

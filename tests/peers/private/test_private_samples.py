@@ -135,8 +135,18 @@ def test_removing_a_row_changes_no_other_even_among_identical_rows(tmp_path):
         assert fewer.digest != whole.digest
 
 
+def test_a_running_number_does_not_decide_the_part_and_a_repeated_row_is_noted(tmp_path):
+    def read_doses(doses):
+        lines = [f"{number},{dose},1,yes" for number, dose in enumerate(doses)]
+        return read(write_table(tmp_path, "\n".join(["number,dose,city,label", *lines])), codebook=ROWS)
+
+    assert read_doses(range(1, 40)).is_test_n.tolist() == read_doses(range(40)).is_test_n[1:].tolist()
+    twice = read(write_table(tmp_path, "dose,city,label\n1,1,yes\n1,1,yes"), codebook=ROWS)
+    assert any("rows that repeat another row" in note for note in twice.notes)
+
+
 @pytest.mark.slow
-@pytest.mark.parametrize("suffix", [".parquet", ".xlsx", ".jsonl"])
+@pytest.mark.parametrize("suffix", [".parquet", ".jsonl"])
 def test_a_row_with_types_changes_no_other_person(tmp_path, suffix):
     rows = [[k // 2, [1.234, 2500, None][k % 3], ["Köln", "1"][k % 2], CLASSES[k % 2]] for k in range(20)]
     odd_rows = [[None, 1, "NA", "no"], [77, math.inf, None, "yes"], [0.5, 1e300, "x", "no"], [77, 2, "1", None]]
@@ -149,7 +159,7 @@ def test_a_row_with_types_changes_no_other_person(tmp_path, suffix):
         if suffix == ".jsonl":
             frame.to_json(file, orient="records", lines=True)
         else:
-            (frame.to_parquet if suffix == ".parquet" else frame.to_excel)(file, index=False)
+            frame.to_parquet(file, index=False)
         return read(file, codebook=replace(PERSONS, columns=[replace(DOSE, mark=","), CITY]))
 
     without = read_rows(rows)
@@ -286,8 +296,9 @@ def test_notes_count_all_that_was_changed(tmp_path):
     ("a.csv", "dose,city,dose,label\n", "has the column 'dose' twice"),
     ("a.csv", "", "has no column label, dose, city"),
     ("a.csv", "dose,city,label\n1,NA,ill\n", "no usable sample: .* not one of the classes: 1, such as 'ill'"),
-    ("a.arff", "", "give a table that ends in .csv"),
-    ("a.xlsx", "broken", "cannot be read"),
+    ("a.arff", "", "save it as CSV, JSON Lines or Parquet"),
+    ("a.xlsx", "", "save it as CSV, JSON Lines or Parquet"),
+    ("a.parquet", "broken", "cannot be read"),
 ])  # fmt: skip
 def test_errors_come_from_the_header_or_the_whole_file(tmp_path, name, text, message):
     with pytest.raises(UsageError, match=message):
