@@ -99,7 +99,8 @@ def _name_originals(arrays: Arrays, is_copied_n: Tensor) -> str:
     """Return the first names of these training samples, in brackets; nothing where samples have no names."""
     if not arrays.sources:
         return ""
-    return f" ({listed([arrays.sources[i] for i in is_copied_n.nonzero().flatten().tolist()], most=3)})"
+    names = [arrays.sources[i] for i in is_copied_n.nonzero().flatten().tolist()]
+    return f" ({listed(names, most=3, separator='; ')})"  # the name of a table's row has a comma
 
 
 def _say_crowds(arrays: Arrays) -> list[str]:

@@ -43,9 +43,7 @@ def check_ledger(arguments: argparse.Namespace) -> int:
     known = read_public(Path(arguments.keys))[0] if arguments.keys else None
     try:
         checked = verify(folder, known, anchors)
-        said = [
-            f"{len(checked.rounds)} rounds of {checked.workers} workers: signatures, hash chains and roots are valid"
-        ]
+        said = [f"{checked.describe_size()}: signatures, hash chains and roots are valid"]
         said.append(f"all {check_store(folder)} stored objects are intact")
         job = job_of(checked, arguments.dataset_path) if arguments.replay or arguments.private else None
         if job is not None and arguments.private:

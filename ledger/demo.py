@@ -48,7 +48,7 @@ def demo(results_dir: str, overwrite: bool, quiet: bool) -> dict[str, Any]:
         checked = verify(Path(config.ledger))
         rounds = chosen("sample:3", checked)
         compared = Replay(checked, job_of(checked)).check(rounds)
-        print(f"the ledger is valid: {len(checked.rounds)} rounds of {checked.workers} workers; rounds "
+        print(f"the ledger is valid: {checked.describe_size()}; rounds "
               f"{', '.join(map(str, rounds))} recomputed: {compared} records are bitwise identical")  # fmt: skip
         stage1 = open_stage1(dataclasses.replace(config, overwrite=False, resume=True))
         print(describe_audit(audit(stage1)))

@@ -73,9 +73,10 @@ def warn_of_exposed_workers(job: Job) -> None:
     rule = job.config.aggregation
     workers = {k for matrix in job.topology.matrices for k in exposed(rule, matrix, job.byzantine)}
     if workers:
+        remedy = "use a robust --aggregation, such as median" if rule == "mean" else "use a denser --mode"
         warnings.warn(
             f"--aggregation {rule} cannot protect workers {sorted(workers)}, because too many of their neighbours "
-            "are bad: use a denser --mode",
+            f"are bad: {remedy}",
             stacklevel=2,
         )
 

@@ -73,9 +73,9 @@ def say_skipped(files: list[str], one: str, many: str, folder: Path | None = Non
     return (f"{len(names):,} {many} ({listed(names, most=2)})",)
 
 
-def listed(names: list[str], most: int) -> str:
+def listed(names: list[str], most: int, separator: str = ", ") -> str:
     """The first ``most`` of these names in a row, with dots if there are more."""
-    return ", ".join(map(displayable, names[:most])) + (", ..." if len(names) > most else "")
+    return separator.join(map(displayable, names[:most])) + (f"{separator}..." if len(names) > most else "")
 
 
 def displayable(name: str) -> str:

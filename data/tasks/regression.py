@@ -13,6 +13,7 @@ import torch
 from torch import Tensor
 
 from decentralized.data.tasks.task import Metric, Task, wide
+from decentralized.utils.wording import count_noun
 
 BINS = 10  # quantiles of the targets that splits and partitions take for classes
 NEAR_ZERO = 3.0  # deviations: of values with a mean below this, a network predicts some below 0
@@ -95,9 +96,10 @@ class Regression(Task):
     @property
     def what(self) -> str:
         """Return the number, name and unit of the targets in words."""
-        unit = f" in {self.unit}" if self.unit else ""
-        of = f" of {self.target}" if self.target else ""
-        return f"with {self.num_outputs} regression target{'s' if self.num_outputs > 1 else ''}{of} each{unit}"
+        text = f"with {count_noun(self.num_outputs, 'regression target')} each"
+        unit = f"in {self.unit}" if self.unit else ""
+        details = " ".join(filter(None, (self.target, unit)))
+        return f"{text} ({details})" if details else text
 
     @staticmethod
     def _ends(targets_m2C: Tensor) -> np.ndarray:

@@ -32,6 +32,7 @@ from decentralized.ledger.signing.signed_records import (
 from decentralized.ledger.signing.store import Store
 from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.wording import count_noun
 
 
 class Wrong(Exception):
@@ -57,6 +58,11 @@ class Checked:
     def workers(self) -> int:
         """N."""
         return len(self.records[0])
+
+    def describe_size(self) -> str:
+        """Return the numbers of recorded rounds and of workers. The first and the closing record are no rounds."""
+        rounds = sum(line["kind"] == "round" for line in self.rounds)
+        return f"{count_noun(rounds, 'recorded round')} of {count_noun(self.workers, 'worker')}"
 
     def after(self, r: int) -> dict[int, dict[str, str]]:
         """Digests of all workers' states after round r, which must be a recorded one."""

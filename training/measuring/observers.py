@@ -16,6 +16,7 @@ from decentralized.utils.process.progress import bar
 from decentralized.utils.registry import OBSERVERS, load
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import MetricsLog
+from decentralized.utils.wording import count_noun
 from decentralized.workers.fleet import Fleet
 
 
@@ -72,8 +73,8 @@ class Bar(Observer):
     """The progress bar: rounds, and how good the run's model is."""
 
     def begin(self, trainer: Watched) -> None:
-        noun = "workers" if trainer.sees_all_workers else "owners"
-        what = f"{trainer.config.protocol} {trainer.config.num_workers} {noun}"
+        noun = "worker" if trainer.sees_all_workers else "owner"
+        what = f"{trainer.config.protocol} {count_noun(trainer.config.num_workers, noun)}"
         self._metric = trainer.job.dataset.task.metric.name
         self._ticks = bar(trainer.stop_after, what, "round", initial=trainer.done)
 

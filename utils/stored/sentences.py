@@ -419,7 +419,11 @@ def describe_comparison(record: Mapping[str, Any], has_advice: bool = True) -> s
     """Return a comparison of trainings on all samples, on those that a method keeps and on random ones, of one run or
     over seeds. ``has_advice``: also explain the selection, and suggest what to try next."""
     share = format_share(record["ratio"])
-    others = {"drop": f"{share} without wrong labels", "relabel": "with suggested labels", "noprune": "retrained"}
+    others = {
+        "drop": f"without wrong labels ({share} kept)",
+        "relabel": "with suggested labels",
+        "noprune": "retrained",
+    }
     kept = others.get(record["algorithm"], f"{share} kept by {name_pruning(record)}")
     metric = Metric.of(record if "metric" in record else record["stage1"])
     key, values = f"test_{metric.name}", []
