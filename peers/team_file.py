@@ -39,7 +39,7 @@ FIRST_FORMAT = 8
 MISSPELT = 0.7  # how alike an unknown key is to a known one, from 0 to 1, if it is a typing error
 TOGETHER = "it needs a common decision in every round"
 REFUSED = {  # flags of main.py, and why a team cannot have them
-    **dict.fromkeys(("dp_noise", "dp_clip", "dp_delta"), "all owners could compute its noise; use --epsilon"),
+    **dict.fromkeys(("dp_noise", "dp_clip", "dp_delta"), "owners could compute its noise from the seed; use --epsilon"),
     **dict.fromkeys(("patience", "min_delta", "on_bad_worker", "policy"), TOGETHER),
     **dict.fromkeys(("aggregation", "byzantine"), "owners are trusted to follow the algorithm"),
     **dict.fromkeys(("finetune", "finetune_head"), "each owner gets a personal model instead, without a flag"),
@@ -464,7 +464,7 @@ def configure_owner(team: Team, code: Sequence[str], **own_flags: Any) -> Config
                              "and name it with --code FILE.py:FUNCTION.")  # fmt: skip
         path = Path(named[value].rpartition(":")[0]) if is_own(value) else team.path.parent / value
         if not path.is_file() or digest_file(path, name) != team.terms.files[name]:
-            raise UsageError(f"{path} is missing, or is not the team file for --{name}: get it from its maker.")
+            raise UsageError(f"{path} is missing, or is not the file that the team agreed on for --{name}: get it from its maker.")
         if is_own(value):
             allow(named[value])
         flags[name] = named[value] if is_own(value) else str(path)

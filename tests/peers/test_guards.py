@@ -105,7 +105,7 @@ def test_the_file_runs_no_code_and_names_no_place(cards, tmp_path):
     (tmp_path / "other" / "net.py").write_text("open('ran', 'w').close()\n")
     with pytest.raises(UsageError, match="runs only if you allow it"):
         configure_owner(read_team(path), [])
-    with pytest.raises(UsageError, match="is not the team's file for --model"):
+    with pytest.raises(UsageError, match="is not the file that the team agreed on for --model"):
         configure_owner(read_team(path), ["other/net.py:build"])
     for flags in ({"results_dir": "elsewhere"}, {"columns": "../secret.csv"}, {"config": "x.json"}, {"epochs": "3"}):
         path.write_text(json.dumps(record | {"config": flags, "files": {"columns": "0"}}))
