@@ -464,7 +464,9 @@ def configure_owner(team: Team, code: Sequence[str], **own_flags: Any) -> Config
                              "and name it with --code FILE.py:FUNCTION.")  # fmt: skip
         path = Path(named[value].rpartition(":")[0]) if is_own(value) else team.path.parent / value
         if not path.is_file() or digest_file(path, name) != team.terms.files[name]:
-            raise UsageError(f"{path} is missing, or is not the file that the team agreed on for --{name}: get it from its maker.")
+            raise UsageError(
+                f"{path} is missing, or is not the file that the team agreed on for --{name}: get it from its maker."
+            )
         if is_own(value):
             allow(named[value])
         flags[name] = named[value] if is_own(value) else str(path)
