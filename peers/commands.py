@@ -168,7 +168,7 @@ def check_private_owner(team: Team, choices: Choices, asked: Namespace) -> None:
     """Greet the owners of a private team, or write the page for a data-protection officer and read the data."""
     from decentralized.peers import private_run
     from decentralized.peers.officer_page import describe_guarantee, write_officer_page
-    from decentralized.peers.private.budget import BudgetFile, describe_budget
+    from decentralized.peers.private.budget import BudgetFile, describe_budget, describe_next_run
 
     if not asked.offline:
         join_private_team(team, choices, asked, is_trained=False)
@@ -187,6 +187,8 @@ def check_private_owner(team: Team, choices: Choices, asked: Namespace) -> None:
         budget = BudgetFile(key_path).read()
         coin_secret = private_run.derive_coin_secret(key)
         say(f"budget    {describe_budget(budget)}")
+        if all(run.team != team.digest for run in budget.runs):
+            say(f"          {describe_next_run(budget, private_run.get_privacy(team).epsilon)}")
     if choices.dataset_path is not None:
         with stay_offline():
             config, form = private_run.configure_private_owner(team, choices)

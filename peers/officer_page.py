@@ -5,12 +5,13 @@ from __future__ import annotations
 from pathlib import Path
 
 from decentralized.peers.private.accounting import DELTA, add_epsilons, find_epsilons, find_hit_rate, format_epsilon
-from decentralized.peers.private.budget import Budget, describe_budget, list_runs
+from decentralized.peers.private.budget import Budget, describe_budget, describe_next_run, list_runs
 from decentralized.peers.private.codebook import Codebook
 from decentralized.peers.private.noisy_rounds import FEWEST_ROUNDS, MOST_ROUNDS
 from decentralized.peers.private.noisy_scaling import SCALING_SHARE
 from decentralized.peers.team_file import Team
 from decentralized.utils.errors import show_text
+from decentralized.visualization.report.checked_labels import make_sentence
 from decentralized.visualization.report.html_page import Headline, Report, Section, Table, Text, write
 
 FALSE_ALARMS = 0.01
@@ -191,11 +192,10 @@ def describe_spending(team: Team, owner: str | None, budget: Budget | None) -> l
     ]
     if any(run.team == team.digest for run in budget.runs):
         parts.append(Text("This team file is among those runs. Continuing its run costs nothing more."))
-    elif budget.has_room_for(epsilon):
-        parts.append(Text(f"With this run, the total epsilon will be {format_epsilon(budget.add_up_with(epsilon))}."))
     else:
-        total = format_epsilon(budget.add_up_with(epsilon))
-        parts.append(Text(f"This run would raise the total to {total}, so it will be refused.", "bad"))
+        parts.append(
+            Text(make_sentence(describe_next_run(budget, epsilon)), "" if budget.has_room_for(epsilon) else "bad")
+        )
     if budget.runs:
         parts.append(Table("Private runs of this owner", ["team", "owners", "epsilon"], list_runs(budget)))
     return parts

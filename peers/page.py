@@ -17,6 +17,7 @@ from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_metrics
 from decentralized.utils.stored.run_result import Result, spell_metric
 from decentralized.utils.stored.score_files import read_scores
+from decentralized.utils.stored.sentences import describe_model_difference
 from decentralized.utils.wording import count_noun, format_bytes
 from decentralized.visualization.reading.own_table import compare_own_models, describe_own_table
 from decentralized.visualization.reading.sample_scores import Row, load_rows
@@ -171,6 +172,11 @@ def list_slips(run: RunFolder) -> list[str]:
     return [show_text(slip, 1000) for slip in slips]
 
 
+def list_model_faults(run: RunFolder, own: Result) -> list[str]:
+    """Return a line if the model file does not predict as the model that was tested."""
+    return [describe_model_difference(read_json(run.stage1.summary_path))] if own.model_difference else []
+
+
 def describe_traffic(own: Result, team: TeamResult) -> str:
     """Return the rounds and the bytes of the training."""
     sent, received = map(format_bytes, (team.sent_bytes, team.received_bytes))
@@ -209,7 +215,7 @@ def make_report(folder: Path) -> Report:
         *(summarize_own_table(own_table) if own_table else [Text(make_sentence(compared.text), compared.kind)]),
         *(Text(make_sentence(line)) for line in compare_further(own, team)),
         *([Text(f"{line}.", "bad") for line in team.absences] or [Text("No owner was left out of any round.", "good")]),
-        *(Text(make_sentence(line), "bad") for line in list_slips(run)),
+        *(Text(make_sentence(line), "bad") for line in (*list_slips(run), *list_model_faults(run, own))),
         *(Text(make_sentence(line)) for line in team.old_model or []),
         *summarize_check(check),
         *(Text(make_sentence(line)) for line in (describe_model(run, own, team)[1], describe_traffic(own, team))),

@@ -34,7 +34,7 @@ from decentralized.peers.owner_run import Choices, connect_owner, derive_mask_se
 from decentralized.peers.owner_state import OwnerState
 from decentralized.peers.private import noisy_rounds
 from decentralized.peers.private.accounting import DELTA
-from decentralized.peers.private.budget import BudgetFile, Expense, describe_budget
+from decentralized.peers.private.budget import BudgetFile, Expense, describe_budget, describe_next_run
 from decentralized.peers.private.local_results import OwnFeatures, compute_own_features, write_local_results
 from decentralized.peers.private.noisy_scaling import Scaling, measure_features, measure_table
 from decentralized.peers.private.private_pool import OwnerPool, Persons, PrivatePool, SimulatedPool
@@ -168,11 +168,17 @@ def run_private_owner(
         finished_sums = len(journal.list_places(TRAIN))
         budget_file.check_run(expense, finished_sums)
         say(f"privacy   {describe_guarantee(team)}")
-        say(f"budget    {describe_budget(budget_file.read())}")
+        budget = budget_file.read()
+        is_charged = budget.find_run(expense) is not None
+        say(f"budget    {describe_budget(budget)}")
+        if RunFolder(folder).agreed_path.is_file():
+            say("this run has finished, so its results are shown again; the command 'next' makes a new run's team file")
+        elif not is_charged:
+            say(f"          {describe_next_run(budget, epsilon)}")
 
         path = choices.dataset_path or state.dataset_path or None
         samples = read_samples(team, config, form, path, derive_coin_secret(key))
-        note_data(state, samples, str(path), has_begun=budget_file.read().find_run(expense) is not None)
+        note_data(state, samples, str(path), has_begun=is_charged)
         job = build_public_job(config, form, team.terms.classes or ())
         own = compute_own_features(job, samples) if is_trained else None
         say("\n".join(describe_samples(own.samples if own else samples, path)))

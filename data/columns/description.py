@@ -29,7 +29,7 @@ class Column:
     ``is_stated``: the user has said its mark.
 
     The training rows add its categories (``values``), whether a feature says that it is missing (``has_gaps``), and a
-    scale for each of its quantities."""
+    scale for each of its quantities. ``is_cut``: a number beyond the ends of its scale counts as the nearer end."""
 
     name: str
     kind: str
@@ -42,6 +42,7 @@ class Column:
     values: tuple[str, ...] = ()
     has_gaps: bool = False
     scales: tuple[Scale, ...] = ()
+    is_cut: bool = False
 
     @property
     def quantities(self) -> list[str]:
@@ -66,6 +67,8 @@ class Column:
             record["absent"] = list(self.absent)
         if self.kind == "category":
             return record | {"values": list(self.values)}
+        if self.is_cut:
+            record["cut"] = True
         return record | {"missing": self.has_gaps, "scales": [list(scale) for scale in self.scales]}
 
 
@@ -77,7 +80,7 @@ def read_column(record: Mapping[str, Any] | str) -> Column:
     return Column(
         record["name"], record["kind"], **notation, absent=tuple(record["absent"]) if "absent" in record else None,
         values=tuple(record.get("values", ())), has_gaps=record.get("missing", False),
-        scales=tuple(Scale(*scale) for scale in record.get("scales", ())),
+        scales=tuple(Scale(*scale) for scale in record.get("scales", ())), is_cut=record.get("cut", False),
     )  # fmt: skip
 
 

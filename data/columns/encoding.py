@@ -285,6 +285,8 @@ def encode_values(values: Values, columns: Sequence[Column]) -> np.ndarray:
             place_R = place_categories(column, values_R)
             features_RF[place_R >= 0, start + place_R[place_R >= 0]] = 1
             continue
+        if column.is_cut:
+            values_R = values_R.clip(column.scales[0].low, column.scales[0].high)
         column_features = split_quantities(column, values_R)[: len(column.quantities)]
         if column.has_gaps:
             column_features.append(np.isnan(values_R))

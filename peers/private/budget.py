@@ -229,6 +229,14 @@ def describe_budget(budget: Budget) -> str:
     return f"epsilon {format_epsilon(budget.spent)} is spent in {count_noun(len(budget.runs), 'run')}; {limit}"
 
 
+def describe_next_run(budget: Budget, epsilon: float) -> str:
+    """Return the total after one more run, and whether the limit allows it."""
+    total = format_epsilon(budget.add_up_with(epsilon))
+    if budget.has_room_for(epsilon):
+        return f"with this run, the total epsilon will be {total}"
+    return f"this run would raise the total epsilon to {total}, so it will be refused until the limit is raised"
+
+
 def list_runs(budget: Budget) -> list[tuple[str, str, str]]:
     """Return the team, the owners and the epsilon of each run."""
     return [

@@ -183,6 +183,7 @@ def attach_samples(public_job: Job, own: OwnFeatures, post: Post) -> TeamJob:
         targets_n=samples.labels_n[~is_test_n],
         test_inputs_m=samples.inputs_n[is_test_n],
         test_targets_m=samples.labels_n[is_test_n],
+        raw_test_inputs=samples.inputs_n[is_test_n],  # for the check of the model file, whose reader numbers rows anew
         sources=tuple(sources_n[~samples.is_test_n]),
         test_sources=tuple(sources_n[samples.is_test_n]),
     )

@@ -34,7 +34,8 @@ def describe_column(column: CodedColumn) -> Column:
     if column.kind == "category":
         return Column(column.name, "category", absent=missing_words, values=tuple(map(spell_category, column.values)))
     scale = Scale((column.low + column.high) / 2, (column.high - column.low) / 2, column.low, column.high)
-    return Column(column.name, "number", column.mark, column.unit, absent=missing_words, has_gaps=True, scales=(scale,))
+    notation = column.mark, column.unit
+    return Column(column.name, "number", *notation, absent=missing_words, has_gaps=True, scales=(scale,), is_cut=True)
 
 
 def record_reading(codebook: Codebook) -> dict[str, Any]:
