@@ -20,6 +20,7 @@ from decentralized import main as main_command
 from decentralized.benchmarks.harness import POSITIVE, FurtherOptions, Report, benchmark, loop_seeds, option
 from decentralized.benchmarks.settings import run_quietly
 from decentralized.benchmarks.tables import Table
+from decentralized.utils.config import Config
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_json
 
@@ -60,6 +61,7 @@ def measure_accuracy(file: Path, weights: str, seed: int, options: Options) -> f
 @benchmark(Options, __doc__)
 def main(options: Options) -> Report:
     """Train with each weighting and each seed."""
+    options.parse_further(Config, *FLAGS)
     file = options.folder / "owners.csv"
     write_table(file, options.small_owners)
     yield Table(["--worker_weights", "mean test accuracy", "lowest", "highest"])
