@@ -53,7 +53,7 @@ from decentralized.utils.wording import count_noun
 
 REFUSED_CHOICES = {
     "corrections": "they come from a label check, in which one person's data change the labels of others",
-    "log": "a private run has no curves, and a dashboard would take your own results off this machine",
+    "log": "a private run measures nothing between its rounds",
 }
 
 

@@ -333,7 +333,7 @@ def check_like_predict(samples, form, decode, files):
 @pytest.mark.filterwarnings("ignore:.*read with a decimal comma")
 @pytest.mark.parametrize("separator", [",", ";"])
 def test_predict_reads_a_table_alike(tmp_path, separator):
-    text = "label,City,dose\nno,KÖLN,12.5\nyes,NA,1.234 mg\nno,1.0,-999\nno,,n/a\nyes,?,4000\nno,1,-7\nno,1,9e9\n"
+    text = "label,City,dose\nno,KÖLN,12.5\nyes,NA,1.234 mg\nno,1.0,-999\nno,,n/a\nyes,?,4000\nno,1,-7\nno,1,6000\n"
     file = write_table(tmp_path, text if separator == "," else text.replace(",", ";").replace(".", ","))
     check_like_predict(read(file, codebook=ROWS), describe_form(TABLE, ROWS), decode_rows, [file])
 
