@@ -27,9 +27,12 @@ NOT_COVERED = {
         "removing duplicates, and for filling missing cells with a column's mean."
     ),
     "Samples that are not tied to their person": (
-        "A person with two identifiers counts twice. So does a repeated row or file without an identifier. "
-        "In a CSV cell with line breaks, a line that looks like a "
-        "complete row counts as a further sample."
+        "A person with two identifiers counts twice. So does a repeated row or file without an identifier. Long "
+        "numeric identifiers must be exported as text, because rounding can merge persons."
+    ),
+    "An export that breaks the rules of its format": (
+        "In a valid file, no cell can affect another row. If a program writes line breaks or quotation marks into a "
+        "CSV file without the proper quoting, it may be impossible to tell which lines belong to which person."
     ),
     "Choices made from real data": (
         "The codebook, the classes and the choice of the network are public. They reveal whatever went into them."
@@ -44,8 +47,9 @@ NOT_COVERED = {
         "stage1/model.safetensors may be handed on."
     ),
     "Timing and attendance": (
-        "The time that an owner needs hints at the amount of its data. The others also see whether an owner takes part "
-        "at all. It cannot take part if its file cannot be opened, or if none of its samples is usable."
+        "The time that an owner needs hints at the size of its data. The others also see whether an owner takes part "
+        "at all. It cannot take part if its file cannot be opened, if its data do not fit into its memory, or if "
+        "none of its samples is usable."
     ),
     "Facts about a population": "The model is meant to show general facts, such as that a disease comes with age.",
     "A lost or outdated budget file": (

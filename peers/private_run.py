@@ -26,6 +26,7 @@ from decentralized.peers.exchange.journal import Journal
 from decentralized.peers.exchange.pools import LinkedPool, LocalPool
 from decentralized.peers.exchange.post import AGREE, TRAIN, Post
 from decentralized.peers.learning.team_checks import compare_networks, compare_settings
+from decentralized.peers.links.messages import Place
 from decentralized.peers.links.network_links import NetworkLinks, describe_routes
 from decentralized.peers.links.owner_keys import Key
 from decentralized.peers.officer_page import describe_guarantee
@@ -178,7 +179,8 @@ def run_private_owner(
 
         path = choices.dataset_path or state.dataset_path or None
         samples = read_samples(team, config, form, path, derive_coin_secret(key))
-        note_data(state, samples, str(path), has_begun=is_charged)
+        has_begun = is_charged or journal.has_contribution(Place(TRAIN, 0, 0))
+        note_data(state, samples, str(path), has_begun)
         job = build_public_job(config, form, team.terms.classes or ())
         own = compute_own_features(job, samples) if is_trained else None
         say("\n".join(describe_samples(own.samples if own else samples, path)))

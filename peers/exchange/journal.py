@@ -64,6 +64,10 @@ class Journal:
             self._write(path, compute())
         return path.read_bytes()
 
+    def has_contribution(self, place: Place) -> bool:
+        """Return whether this owner has fixed its part of a sum that is not complete yet."""
+        return self._locate(place).with_suffix(".own").is_file()
+
     def delete_before(self, place: Place) -> None:
         """Delete the earlier entries of a phase. The last of all stays, because it is the position."""
         for earlier in self.list_places(place.phase):

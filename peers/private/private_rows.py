@@ -1,7 +1,7 @@
 """List files, and read the rows of tables, so that no row or file changes how another is read.
 
 The ordinary reader looks at many rows to find the encoding, the separator and the meaning of quotes. Here only the
-header and the byte-order mark decide, and each line is decoded and split alone. A bad line is left out and counted.
+header and the byte-order mark decide, and each record is decoded and split alone. A bad one is left out and counted.
 """
 
 from __future__ import annotations
@@ -44,6 +44,14 @@ class Row(NamedTuple):
     cells: list[Cell]
     whole: str
     separator: str = ""
+
+
+class Line(NamedTuple):
+    """A line of a file: its number from 1, the place of its first byte, and its bytes."""
+
+    number: int
+    start: int
+    content: bytes
 
 
 class Tally:
@@ -143,24 +151,57 @@ def read_rows(file: Path, name: str, wanted: Wanted, tally: Tally) -> list[Row]:
 # ---- lines and cells ---------------------------------------------------------------------------------------------
 
 
-def remove_byte_order_mark(data: bytes) -> tuple[bytes, str]:
-    """Return a text without its byte-order mark, and the encoding that the mark names. Without one it is UTF-8."""
-    encoding = {codecs.BOM_UTF16_LE: "utf-16-le", codecs.BOM_UTF16_BE: "utf-16-be"}.get(data[:2], "utf-8")
-    return data.removeprefix("\ufeff".encode(encoding)), encoding
+def convert_to_utf8(data: bytes) -> bytes:
+    """Return a text without its byte-order mark, and UTF-16 as UTF-8. In the bytes of UTF-16, the halves of two
+    neighbouring letters could look like the end of a line."""
+    if data[:2] in (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE):
+        return data.decode("utf-16", errors="replace").encode()
+    return data.removeprefix(codecs.BOM_UTF8)
 
 
-def find_line_end(data: bytes, encoding: str) -> bytes:
+def find_line_end(data: bytes) -> bytes:
     """Return what ends the first line: a line feed, or a carriage return alone, as Excel for macOS writes it."""
-    feed, carriage = "\n".encode(encoding), "\r".encode(encoding)
-    first_end = re.search(b"(?:%b){0,2}%b|%b" % (carriage, feed, carriage), data)
-    return carriage if first_end is not None and first_end[0] == carriage else feed
+    first_end = re.search(rb"\r{0,2}\n|\r", data)
+    return b"\r" if first_end is not None and first_end[0] == b"\r" else b"\n"
 
 
-def decode_line(line: bytes, encoding: str) -> str:
+def split_lines(data: bytes, line_end: bytes) -> Iterator[Line]:
+    """Yield the lines that are not empty."""
+    start = 0
+    for number, content in enumerate(data.split(line_end), start=1):
+        if content.strip(b"\r\0"):
+            yield Line(number, start, content)
+        start += len(content) + len(line_end)
+
+
+def join_quoted_lines(lines: Iterable[Line], data: bytes, record: re.Pattern[bytes]) -> Iterator[Line]:
+    """Yield the records of a CSV file. Lines are joined only where they form a valid ``record``.
+
+    So in a valid file no cell can pose as further rows, and a stray quotation mark costs only its own line."""
+    end_of_record = 0
+    for line in lines:
+        if line.start < end_of_record:
+            continue
+        if line.content.count(b'"') % 2 and (match := record.match(data, line.start)):
+            end_of_record = match.end()
+            yield line._replace(content=match[0])
+        else:
+            yield line
+
+
+def compile_record(separator: str, line_end: bytes, fewest_cells: int, most_cells: int) -> re.Pattern[bytes]:
+    """Return the pattern of a valid CSV record, whose quoted cells may have line breaks."""
+    between = re.escape(separator).encode()
+    cell = rb'(?: *"(?:[^"]|"")*+" *|[^"%b\r\n]*+)' % between
+    further_cells = b"(?:%b%b){%d,%d}" % (between, cell, fewest_cells - 1, most_cells - 1)
+    return re.compile(cell + further_cells + rb"(?=\r*(?:%b|\Z))" % line_end)
+
+
+def decode_line(line: bytes) -> str:
     """Return the text of a line without its end. A line that is not UTF-8 is read as Windows-1252."""
-    for candidate in (encoding, "cp1252") if encoding == "utf-8" else (encoding,):
+    for encoding in ("utf-8", "cp1252"):
         try:
-            text = line.decode(candidate)
+            text = line.decode(encoding)
         except UnicodeDecodeError:
             continue
         if "\0" not in text:
@@ -171,7 +212,7 @@ def decode_line(line: bytes, encoding: str) -> str:
 def split_cells(text: str, separator: str) -> list[str]:
     """Return the trimmed cells of a line."""
     if text.count('"') % 2:
-        raise BadLine("a quotation mark is not closed (save texts of several lines as JSON Lines or Parquet)")
+        raise BadLine("a quotation mark is not closed")
     if '"' not in text:
         return [cell.strip() for cell in text.split(separator)]
     try:
@@ -249,14 +290,12 @@ class _TableReader:
         """Return the source of a row."""
         return f"{self.name}, line {number}"
 
-    def parse_lines(
-        self, lines: Iterable[tuple[int, bytes]], encoding: str, parse: Callable[[str, str], Row | None]
-    ) -> Iterator[Row]:
+    def parse_lines(self, lines: Iterable[Line], parse: Callable[[str, str], Row | None]) -> Iterator[Row]:
         """Yield the row that ``parse`` makes of the source and the text of each line, and count the bad lines."""
-        for number, line in lines:
-            source = self.name_line(number)
+        for line in lines:
+            source = self.name_line(line.number)
             try:
-                text = decode_line(line, encoding)
+                text = decode_line(line.content)
                 row = parse(source, text) if text.strip() else None
             except BadLine as cause:
                 self.tally.count(f"lines left out because {cause}", source)
@@ -266,10 +305,10 @@ class _TableReader:
 
     def read_separated(self, data: bytes) -> Iterator[Row]:
         """Yield the rows of a CSV or TSV file."""
-        data, encoding = remove_byte_order_mark(data)
-        lines = data.split(find_line_end(data, encoding))
-        numbered_lines = ((number, line) for number, line in enumerate(lines, start=1) if line.strip(b"\r\0"))
-        names, places, separator = self.find_header(numbered_lines, encoding)
+        data = convert_to_utf8(data)
+        line_end = find_line_end(data)
+        lines = split_lines(data, line_end)
+        names, places, separator = self.find_header(lines)
         named_width = max(place + 1 for place, name in enumerate(names) if name)
 
         def parse(source: str, text: str) -> Row | None:
@@ -280,15 +319,16 @@ class _TableReader:
                 raise BadLine("they have more or fewer cells than the header")
             return Row(source, [cells[place] for place in places], ascii(cells[:named_width]), separator)
 
-        return self.parse_lines(numbered_lines, encoding, parse)
+        record = compile_record(separator, line_end, named_width, len(names))
+        return self.parse_lines(join_quoted_lines(lines, data, record), parse)
 
-    def find_header(self, lines: Iterator[tuple[int, bytes]], encoding: str) -> tuple[list[str], list[int], str]:
+    def find_header(self, lines: Iterator[Line]) -> tuple[list[str], list[int], str]:
         """Consume lines up to the first one that names all wanted columns. Return its names, the places of the wanted
         ones, and its separator."""
-        for _, line in islice(lines, HEADER_LINES):
+        for line in islice(lines, HEADER_LINES):
             for separator in SEPARATORS:
                 try:
-                    names = split_cells(decode_line(line, encoding), separator)
+                    names = split_cells(decode_line(line.content), separator)
                 except BadLine:
                     continue
                 places = self.match_header(names)
@@ -315,9 +355,7 @@ class _TableReader:
                 cells.append(values[places[0]] if places else "")
             return Row(source, cells, ascii(values))
 
-        data, encoding = remove_byte_order_mark(data)
-        lines = data.split("\n".encode(encoding))
-        return self.parse_lines(enumerate(lines, start=1), encoding, parse)
+        return self.parse_lines(split_lines(convert_to_utf8(data), b"\n"), parse)
 
     def read_parquet(self, data: bytes) -> Iterator[Row]:
         """Yield the rows of a Parquet file. Classes that Hugging Face has numbered get their names."""

@@ -14,6 +14,7 @@ import hashlib
 import hmac
 import os
 import posixpath
+import re
 import unicodedata
 import warnings
 from collections import Counter
@@ -54,6 +55,8 @@ from decentralized.utils.process.machine import cores
 from decentralized.utils.stored.formats import FORMAT, record_rules
 
 TEST_SHARE = 0.2
+LONGEST_CELL = 1000  # letters of a label, a group or a feature
+ROUNDED_NUMBER = re.compile(r"\d{16,}\.0|\d(\.\d+)?[eE]\+\d+")  # a long whole number that has passed through a float
 SPARE_POSITIONS = 4  # a network puts up to two tokens around a text, and RoBERTa skips two positions
 LETTERS_PER_TOKEN = 200  # more than any token has: the rest of a longer text is not tokenized
 LARGEST_TEXT, LARGEST_IMAGE = 10**7, 5 * 10**8  # bytes of a file
@@ -160,6 +163,7 @@ def read_private_samples(
         entries = _list_text_entries(path, config, classes, tally)
     else:
         entries = _list_image_entries(path, config, classes, tally)
+    _empty_long_cells(entries, has_features=codebook is not None, tally=tally)
     entries = _keep_labelled(entries, classes, tally)
     if group_column is not None:
         entries = _keep_grouped(entries, group_column, tally)
@@ -235,6 +239,15 @@ def _count_repeated_rows(entries: Sequence[Entry], tally: Tally) -> None:
         seen.add(row.whole)
 
 
+def _empty_long_cells(entries: Sequence[Entry], has_features: bool, tally: Tally) -> None:
+    """Empty the overlong labels, groups and features, since comparing them could take hours. Texts stay."""
+    for row, _ in entries:
+        for place, cell in enumerate(row.cells if has_features else row.cells[:2]):
+            if isinstance(cell, str) and len(cell) > LONGEST_CELL:
+                row.cells[place] = ""
+                tally.count(f"cells read as empty because they have over {LONGEST_CELL:,} letters", row.source)
+
+
 def _keep_labelled(entries: Sequence[Entry], classes: Sequence[str], tally: Tally) -> list[Entry]:
     """Return the entries whose label is one of the classes."""
     kept = []
@@ -257,6 +270,9 @@ def _keep_grouped(entries: Sequence[Entry], group_column: str, tally: Tally) -> 
             tally.count(f"samples left out because they name no person in {group_column}", entry.row.source)
             continue
         kept.append(entry)
+        if ROUNDED_NUMBER.fullmatch(str(entry.row.cells[1])):
+            what = f"samples whose {group_column} may be rounded, which merges persons (export that column as text)"
+            tally.count(what, entry.row.source)
         first_spelling = first_spellings.setdefault(group.casefold().lstrip("0"), group)
         if first_spelling != group:
             example = f"{shortened(group)} beside {shortened(first_spelling)} ({entry.row.source})"

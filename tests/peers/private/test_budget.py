@@ -196,6 +196,21 @@ def test_a_folder_from_a_backup_sends_no_sum_again(tmp_path, restored_after):
 
 
 @pytest.mark.slow
+def test_data_cannot_change_once_the_first_sum_is_stored(tmp_path, monkeypatch):
+    team = make_table_team(tmp_path)
+    record_sum = BudgetFile.record_sum
+
+    def change_data_and_die(budget_file, *arguments):
+        if OWNER.number == 1:
+            team.write(1, make_visits(1)[30:])
+            raise Killed
+        record_sum(budget_file, *arguments)
+
+    monkeypatch.setattr(BudgetFile, "record_sum", change_data_and_die)
+    assert "have changed since this run began" in str(team.run()[1])
+
+
+@pytest.mark.slow
 def test_a_begun_run_needs_its_budget_file_and_its_data(tmp_path):
     team = make_table_team(tmp_path)
     team.finish()

@@ -1,5 +1,6 @@
 """One person changes no other person's sample, no row or file causes an error, and predict reads files alike."""
 
+import csv
 import io
 import json
 import math
@@ -120,7 +121,8 @@ def test_a_damaged_line_changes_no_other_person(tmp_path, kind, has_groups, suff
         for _ in range(3 if has_groups else 1):
             line = encode(make_odd_row(rng))
             if rng.random() < 0.3:
-                line = line[:-8] + rng.choice(ODD_BYTES) + line[-8:]
+                damage = rng.choice(ODD_BYTES) * (2 if "16" in encoding else 1)  # UTF-16 has pairs of bytes
+                line = line[:-8] + damage + line[-8:]
             changed_lines.insert(rng.choice([0, 15, len(changed_lines)]), line)
         check_neighbours(without, read_lines(changed_lines))
 
@@ -133,6 +135,34 @@ def test_removing_a_row_changes_no_other_even_among_identical_rows(tmp_path):
         fewer = read(write_table(tmp_path, "\n".join(lines[:place] + lines[place + 1 :])), codebook=ROWS)
         check_neighbours(fewer, whole)
         assert fewer.digest != whole.digest
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16"])
+@pytest.mark.parametrize("end", ["\n", "\r\n"])
+def test_no_cell_of_a_valid_file_poses_as_further_rows(tmp_path, encoding, end):
+    rows = [["patient", "dose", "city", "label", "note"], *([f"p{k}", k, "1", "yes", 'a "note"'] for k in range(9))]
+
+    def read_rows(table_rows):
+        text = io.StringIO()
+        csv.writer(text, lineterminator=end).writerows(table_rows)
+        return read(write_table(tmp_path, text.getvalue().encode(encoding)), codebook=PERSONS)
+
+    fake_lines = "".join(f"{end}p{k},5,1,no,x" for k in range(20)) + end
+    shifted_by_a_byte = "".join(chr(ord(letter) << 8) for letter in fake_lines)
+    without = read_rows(rows)
+    for note in (fake_lines, f'"{fake_lines}"', f'",{fake_lines},"', shifted_by_a_byte):
+        samples = read_rows([rows[0], ["new", 1, "1", "no", note], *rows[1:]])
+        assert len(samples.sources) == 10
+        check_neighbours(without, samples)
+
+
+def test_an_overlong_cell_is_empty_and_a_rounded_identifier_is_noted(tmp_path):
+    marks = "a" + "\u0301" * 100_000 + "\u0316" * 100_000  # normalizing these would take minutes
+    lines = ["patient,dose,city,label", f"p1,1,{marks},yes", f"{marks},1,1,yes", "1.2345678901234568e+17,1,1,no"]
+    samples = read(write_table(tmp_path, "\n".join(lines)), codebook=PERSONS)
+    assert len(samples.sources) == 2
+    assert any("over 1,000 letters: 2" in note for note in samples.notes)
+    assert any("may be rounded" in note for note in samples.notes)
 
 
 def test_a_running_number_does_not_decide_the_part_and_a_repeated_row_is_noted(tmp_path):
@@ -272,14 +302,14 @@ def test_a_number_is_read_from_its_cell_alone(cell, separator, changes, expected
 def test_notes_count_all_that_was_changed(tmp_path):
     text = (
         "An export\n\nLabel;other;CITY;Dose;patient\n YES ;;köln;1.200; a\n1,0;;Bonn;9000;a\nno;;;much;b\n"
-        'maybe;;1;1;c\nno;;1;1;NA\nno;"two\nlines";1;1;d\nno;1\n'
+        'maybe;;1;1;c\nno;;1;1;NA\nno;"two\nlines;1;1;d\nno;1\n'
     )
     samples = read(write_table(tmp_path, text.encode("cp1252")), codebook=PERSONS)
     assert samples.inputs_n[:, 0].nan_to_num(-1).tolist() == [[1200, 0, 1, 0, 0], [5000, 0, 0, 0, 0], [-1, 1, 0, 0, 0]]
     assert samples.labels_n.tolist() == [1, 1, 0] and samples.person_n.tolist() == [0, 0, 1]
     expected_notes = [
-        "JSON Lines or Parquet): 2, such as rows.csv, line 9",
-        "more or fewer cells than the header: 1, such as rows.csv, line 11",
+        "a quotation mark is not closed: 1, such as rows.csv, line 9",
+        "more or fewer cells than the header: 2, such as rows.csv, line 10",
         "not one of the classes: 1, such as 'maybe' (rows.csv, line 7)",
         "no person in patient: 1, such as rows.csv, line 8",
         "read as thousands because the codebook gives no notation: 1, such as '1.200'",
