@@ -308,8 +308,8 @@ def test_notes_count_all_that_was_changed(tmp_path):
     assert samples.inputs_n[:, 0].nan_to_num(-1).tolist() == [[1200, 0, 1, 0, 0], [5000, 0, 0, 0, 0], [-1, 1, 0, 0, 0]]
     assert samples.labels_n.tolist() == [1, 1, 0] and samples.person_n.tolist() == [0, 0, 1]
     expected_notes = [
-        "a quotation mark is not closed: 1, such as rows.csv, line 9",
         "more or fewer cells than the header: 2, such as rows.csv, line 10",
+        "a quotation mark is not closed: 1, such as rows.csv, line 9",
         "not one of the classes: 1, such as 'maybe' (rows.csv, line 7)",
         "no person in patient: 1, such as rows.csv, line 8",
         "read as thousands because the codebook gives no notation: 1, such as '1.200'",
