@@ -38,7 +38,7 @@ TYPED = sorted({in_one_line(found) for page in PAGES for found in COMMAND.findal
 NAMES = "NAME|IMAGES|REVIEWS|TEXTS|PATIENTS|PICTURES|SERIES|SOUND|CIFAR|FASHION|TABLES|HOST|FILE|FOLDER"
 PLACEHOLDERS = re.compile(rf"\b({NAMES})\b")
 # What a user's folder holds, or a recorded run: these flags name something that is not here.
-ELSEWHERE = ("--config", "--corrections", "--dataset_path", "--resume", "--stage1_dir", "--weights")
+ELSEWHERE = ("--config", "--corrections", "--dataset_path", "--keep_samples", "--resume", "--stage1_dir", "--weights")
 
 
 @pytest.fixture
