@@ -74,7 +74,10 @@ def write_next_team(asked: Namespace) -> None:
     for card in cards:
         if old.terms.privacy and old_certificates.get(card.name, card.certificate) != card.certificate:
             print(f"{card.name} has a new key, and must carry its privacy budget over: see 'budget --carry_from'")
-    print("each owner then trains with it, on its old and new data together, in the folder where it trained before")
+    if old.terms.privacy is None:
+        print("each owner then trains with it, on its old and new data together, in the folder where it trained before")
+    else:
+        print("another private run costs privacy budget, so each owner may first have to raise its 'budget --limit'")
 
 
 def select_terms(asked: Namespace) -> dict[str, Any]:
