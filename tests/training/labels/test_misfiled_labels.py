@@ -85,7 +85,8 @@ def test_the_verdict_counts_the_contradicted_labels_where_the_check_cannot_tell(
     contradicted = check.judgement.is_contradicted_m.sum()
     assert 0 < contradicted <= (check.judgement.probability_m < 0.5).sum() and not check.judgement.batches
     clean = record_check(check, tabulate_labels(check))
-    assert summarize_check(clean)[0].kind == "good" and f"contradicts {contradicted}," in clean["lines"][0]
+    assert summarize_check(clean)[0].kind == "good"
+    assert f"contradicts {contradicted} of them," in clean["lines"][0]
 
     possible = Batch(label=8, suggested=1, places_k=np.arange(9), confidence=0.6, is_clear=False)
     for change in ({"is_unsure": True}, {"batches": (possible,)}):
