@@ -180,23 +180,21 @@ def check_private_owner(team: Team, choices: Choices, asked: Namespace) -> None:
     say(f"privacy   {describe_guarantee(team)}")
     owner = None
     budget = None
-    coin_secret = b""
     try:
         key_path, key = locate_key(team, asked.key, asked.listen)
     except UsageError as error:
-        say(f"your budget is not known, and 'train' will hold out other test persons: {error}")
+        say(f"your budget is not known: {error}")
     else:
         owner = key.name
         budget = BudgetFile(key_path).read()
-        coin_secret = private_run.derive_coin_secret(key)
         say(f"budget    {describe_budget(budget)}")
         if all(run.team != team.digest for run in budget.runs):
             say(f"          {describe_next_run(budget, private_run.get_privacy(team).epsilon)}")
     if choices.dataset_path is not None:
         with stay_offline():
             config, form = private_run.configure_private_owner(team, choices)
-            samples = private_run.read_samples(team, config, form, choices.dataset_path, coin_secret)
-        say("\n".join(private_run.describe_samples(samples, choices.dataset_path)))
+            samples = private_run.read_samples(team, config, form, choices.dataset_path, secret=b"")
+        say("\n".join(private_run.describe_samples(samples, choices.dataset_path, has_coins=False)))
     folder = find_folder(team, owner or "owner", asked)
     page_path = write_officer_page(team, owner, budget, folder.with_name(f"{folder.name}-privacy.html"))
     print(f"page for your data-protection officer: {page_path}")

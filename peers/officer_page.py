@@ -47,9 +47,9 @@ NOT_COVERED = {
         "stage1/model.safetensors may be handed on."
     ),
     "Timing and attendance": (
-        "The time that an owner needs hints at the size of its data. The others also see whether an owner takes part "
-        "at all. It cannot take part if its file cannot be opened, if its data do not fit into its memory, or if "
-        "none of its samples is usable."
+        "The time that an owner needs hints at the size and form of its data. The others also see whether an owner "
+        "takes part at all. It cannot take part if its file cannot be opened, if its data do not fit into its memory, "
+        "or if none of its samples is usable. It cannot continue an interrupted run if its data have changed."
     ),
     "Facts about a population": "The model is meant to show general facts, such as that a disease comes with age.",
     "A lost or outdated budget file": (

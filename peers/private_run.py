@@ -96,18 +96,24 @@ def read_samples(team: Team, config: Config, form: SampleForm, path: str | None,
     return read_private_samples(config, Path(path).expanduser(), form, codebook, team.terms.classes or (), secret)
 
 
-def derive_coin_secret(key: Key) -> bytes:
-    """Return the secret of an owner's coins. It is the same in all runs of a key, so test persons stay test persons."""
-    return key.derive_secret(key.card, b"coins for the test set")
+def derive_coin_secret(key: Key, nonce: str) -> bytes:
+    """Return the secret of an owner's coins in one run.
+
+    Each run has its own coins. With the same coins in two runs, it would show whether a person has changed the names
+    of the others in between, as when an export renumbers them."""
+    return key.derive_secret(key.card, f"coins for the test set {nonce}".encode())
 
 
-def describe_samples(samples: PrivateSamples, path: str | None) -> list[str]:
-    """Return what was read and what was left out."""
-    counts = [len(np.unique(samples.person_n[is_chosen_n])) for is_chosen_n in (~samples.is_test_n, samples.is_test_n)]
-    line = (
-        f"read      {path}: {count_noun(len(samples.person_n), 'sample')}; {count_noun(counts[0], 'person')} for "
-        f"training and {counts[1]:,} for the test, by a secret coin for each"
-    )
+def describe_samples(samples: PrivateSamples, path: str | None, has_coins: bool = True) -> list[str]:
+    """Return what was read and what was left out. ``has_coins``: the test persons are those of a run."""
+    persons = len(np.unique(samples.person_n))
+    test_persons = len(np.unique(samples.person_n[samples.is_test_n]))
+    line = f"read      {path}: {count_noun(len(samples.person_n), 'sample')}"
+    if has_coins:
+        training = count_noun(persons - test_persons, "person")
+        line += f"; {training} for training and {test_persons:,} for the test, by a secret coin for each"
+    else:
+        line += f" of {count_noun(persons, 'person')}"
     return [line, *(show_text(note, 1000) for note in samples.notes)]
 
 
@@ -178,7 +184,7 @@ def run_private_owner(
             say(f"          {describe_next_run(budget, epsilon)}")
 
         path = choices.dataset_path or state.dataset_path or None
-        samples = read_samples(team, config, form, path, derive_coin_secret(key))
+        samples = read_samples(team, config, form, path, derive_coin_secret(key, state.nonce))
         has_begun = is_charged or journal.has_contribution(Place(TRAIN, 0, 0))
         note_data(state, samples, str(path), has_begun)
         job = build_public_job(config, form, team.terms.classes or ())

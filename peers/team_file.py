@@ -218,7 +218,7 @@ def make_next_private_team(
     skip_after: float | None,
     epsilon: float | None,
 ) -> Team:
-    """Write the team file of the private run that follows ``old``. The owners' keys keep their test persons."""
+    """Write the team file of the private run that follows ``old``."""
     assert old.terms.privacy is not None
     codebook = old.terms.privacy.codebook
     if classes is None and codebook is None:

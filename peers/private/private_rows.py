@@ -29,9 +29,10 @@ from decentralized.utils.files import read_bytes
 Cell = str | float  # a float is a fraction that the file stores as a number, so that its decimal mark is not in doubt
 Wanted = Sequence[Sequence[str]]  # for each column that is read, the names that it may have, the preferred one first
 
-SEPARATED = (".csv", ".tsv")
+SEPARATED = (".csv",)  # not TSV, of which nobody can tell whether a quotation mark is a letter
 TABLE_SUFFIXES = (*SEPARATED, *LINES, ".parquet")  # not Excel: one bad cell can make a whole workbook unreadable
-SEPARATORS = ",;\t|"
+SEPARATORS = ",;"
+LONGEST_KEY = 1000  # letters; comparing a far longer key could take hours
 HEADER_LINES = 20  # the header is among so many first lines that are not empty
 SPLIT_NOTE = "the column split is not obeyed: a secret coin for each person decides between training and test"
 
@@ -284,7 +285,10 @@ class _TableReader:
 
     def refuse_header(self) -> UsageError:
         """Return the error for a file without a header."""
-        return UsageError(f"{self.name} has no column {listed(self.lacking, most=5)}: add or rename it in the header")
+        return UsageError(
+            f"{self.name} has no column {listed(self.lacking, most=5)}: add or rename it in the header. In a CSV file, "
+            "commas or semicolons must separate the columns."
+        )
 
     def name_line(self, number: int) -> str:
         """Return the source of a row."""
@@ -304,7 +308,7 @@ class _TableReader:
                 yield row
 
     def read_separated(self, data: bytes) -> Iterator[Row]:
-        """Yield the rows of a CSV or TSV file."""
+        """Yield the rows of a CSV file."""
         data = convert_to_utf8(data)
         line_end = find_line_end(data)
         lines = split_lines(data, line_end)
@@ -347,6 +351,8 @@ class _TableReader:
                 raise BadLine("they are not JSON objects") from error
             if not isinstance(record, dict):
                 raise BadLine("they are not JSON objects")
+            if any(len(key) > LONGEST_KEY for key in record):
+                raise BadLine(f"they have a key of over {LONGEST_KEY:,} letters")
             values = [convert_cell(value) for value in record.values()]
             cells = []
             for choices, places in zip(self.wanted, place_keys(tuple(record)), strict=True):
@@ -355,7 +361,8 @@ class _TableReader:
                 cells.append(values[places[0]] if places else "")
             return Row(source, cells, ascii(values))
 
-        return self.parse_lines(split_lines(convert_to_utf8(data), b"\n"), parse)
+        # No UTF-16: without a header, the first bytes are a person's, and must not decide how the others are read.
+        return self.parse_lines(split_lines(data.removeprefix(codecs.BOM_UTF8), b"\n"), parse)
 
     def read_parquet(self, data: bytes) -> Iterator[Row]:
         """Yield the rows of a Parquet file. Classes that Hugging Face has numbered get their names."""

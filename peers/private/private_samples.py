@@ -181,11 +181,14 @@ def read_private_samples(
     # 3. Toss the coin of each person.
     if group_column is None:
         _count_repeated_rows(entries, tally)
-    names = _name_persons(entries, has_groups=group_column is not None)
+    labels_n = place_labels([entry.row.cells[0] for entry in entries], classes).copy()
+    if group_column is None:
+        names = _name_samples(entries, inputs_n, labels_n)
+    else:
+        names = [f"group {_spell_group(entry)}" for entry in entries]
     numbers = {name: number for number, name in enumerate(dict.fromkeys(names))}
     person_n = np.array([numbers[name] for name in names], dtype=np.int64)
     is_test_n = np.array([is_test_person(name, coin_secret) for name in numbers], dtype=bool)[person_n]
-    labels_n = place_labels([entry.row.cells[0] for entry in entries], classes).copy()
     return PrivateSamples(
         inputs_n=torch.from_numpy(inputs_n),
         labels_n=torch.from_numpy(labels_n),
@@ -203,21 +206,18 @@ def is_test_person(name: str, coin_secret: bytes) -> bool:
     return int.from_bytes(toss[:8], "big") < TEST_SHARE * 2**64
 
 
-def _name_persons(entries: Sequence[Entry], has_groups: bool) -> list[str]:
-    """Return the name of each entry's person: its group, else its file, else its content.
+def _name_samples(entries: Sequence[Entry], inputs_n: np.ndarray, labels_n: np.ndarray) -> list[str]:
+    """Return a name for each sample that is a person by itself: its file, or else its input and its label.
 
-    A row is named only by the cells that are read. Its line, or a column with a running number, moves when another
-    row is removed. Rows with the same cells are numbered. They give identical samples, so removing any of them has the
-    same effect as removing the last."""
-    if has_groups:
-        return [f"group {_spell_group(entry)}" for entry in entries]
+    The line of a row, a running number and the spelling of its cells may all change when another row is removed.
+    Identical samples are numbered, so removing any of them has the same effect as removing the last."""
     names = []
     occurrences: Counter[str] = Counter()
-    for row, file in entries:
-        if file:
-            names.append(f"file {file}")
+    for entry, sample_input, label in zip(entries, inputs_n, labels_n.tolist(), strict=True):
+        if entry.file:
+            names.append(f"file {entry.file}")
             continue
-        content = hashlib.sha256(f"{row.cells!a} {row.separator!a}".encode()).hexdigest()
+        content = f"{hashlib.sha256(sample_input.tobytes()).hexdigest()} {label}"
         occurrences[content] += 1
         names.append(f"row {content} {occurrences[content]}")
     return names

@@ -11,6 +11,7 @@ from decentralized.peers.exchange.post import TRAIN
 from decentralized.peers.links.owner_keys import make_key
 from decentralized.peers.private import private_pool
 from decentralized.peers.private.budget import BudgetFile, Expense
+from decentralized.peers.private_run import derive_coin_secret
 from decentralized.utils.errors import UsageError
 from tests.command import refused
 from tests.peers.private.private_teams import OWNER, make_table_team, make_visits
@@ -132,6 +133,11 @@ def test_a_run_beyond_the_limit_sends_nothing_and_a_check_spends_nothing(tmp_pat
     team.make_next_run()
     assert all("above your limit" in str(error) for error in team.run())
     assert not team.sent
+
+
+def test_each_run_has_its_own_secret_coins(tmp_path):
+    keys = [make_key(name, None, tmp_path) for name in ("bonn", "graz")]
+    assert len({derive_coin_secret(key, nonce) for key in keys for nonce in ("first", "second", "first")}) == 4
 
 
 @pytest.mark.slow

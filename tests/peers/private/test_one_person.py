@@ -44,7 +44,7 @@ def compare_runs(monkeypatch):
     noise = HeldNoise()
     monkeypatch.setattr(private_pool, "add_secret_noise", noise)
     monkeypatch.setattr("decentralized.peers.owner_state.secrets.token_hex", lambda count: "ab" * count)
-    monkeypatch.setattr("decentralized.peers.private_run.derive_coin_secret", lambda key: key.name.encode())
+    monkeypatch.setattr("decentralized.peers.private_run.derive_coin_secret", lambda key, nonce: key.name.encode())
 
     def run(team):
         noise.sums = defaultdict(list)

@@ -96,7 +96,7 @@ def write_table(folder, content, name="rows.csv"):
 @pytest.mark.parametrize("has_groups", [False, True])
 @pytest.mark.parametrize("kind", ["table", "text"])
 @pytest.mark.parametrize(("suffix", "separator", "encoding", "end"), [
-    (".csv", ",", "utf-8", "\n"), (".csv", ";", "cp1252", "\r\n"), (".tsv", "\t", "utf-16-le", "\r\n"),
+    (".csv", ",", "utf-8", "\n"), (".csv", ";", "cp1252", "\r\n"), (".csv", ";", "utf-16-le", "\r\n"),
     (".csv", ",", "utf-16-be", "\r"), (".jsonl", "", "utf-8", "\n"),
 ])  # fmt: skip
 def test_a_damaged_line_changes_no_other_person(tmp_path, kind, has_groups, suffix, separator, encoding, end):
@@ -165,12 +165,20 @@ def test_an_overlong_cell_is_empty_and_a_rounded_identifier_is_noted(tmp_path):
     assert any("may be rounded" in note for note in samples.notes)
 
 
+def test_the_first_line_of_json_lines_decides_nothing(tmp_path):
+    good_line = b'{"dose": 1, "city": "1", "label": "yes"}\n'
+    for first_line in (b"\xff\xfe{}\n", json.dumps({"\u0301" * 100_000 + "\u0316" * 100_000: 1}).encode() + b"\n"):
+        assert len(read(write_table(tmp_path, first_line + 3 * good_line, "rows.jsonl"), codebook=ROWS).sources) == 3
+
+
 def test_a_running_number_does_not_decide_the_part_and_a_repeated_row_is_noted(tmp_path):
     def read_doses(doses):
         lines = [f"{number},{dose},1,yes" for number, dose in enumerate(doses)]
         return read(write_table(tmp_path, "\n".join(["number,dose,city,label", *lines])), codebook=ROWS)
 
     assert read_doses(range(1, 40)).is_test_n.tolist() == read_doses(range(40)).is_test_n[1:].tolist()
+    with_gap = read_doses([*map(float, range(40)), ""])  # as pandas writes whole numbers once one is missing
+    assert with_gap.is_test_n[:40].tolist() == read_doses(range(40)).is_test_n.tolist()
     twice = read(write_table(tmp_path, "dose,city,label\n1,1,yes\n1,1,yes"), codebook=ROWS)
     assert any("rows that repeat another row" in note for note in twice.notes)
 
@@ -328,6 +336,8 @@ def test_notes_count_all_that_was_changed(tmp_path):
     ("a.csv", "dose,city,label\n1,NA,ill\n", "no usable sample: .* not one of the classes: 1, such as 'ill'"),
     ("a.arff", "", "save it as CSV, JSON Lines or Parquet"),
     ("a.xlsx", "", "save it as CSV, JSON Lines or Parquet"),
+    ("a.tsv", "", "save it as CSV, JSON Lines or Parquet"),
+    ("a.csv", "dose\tcity\tlabel\n1\t1\tno\n", "commas or semicolons"),
     ("a.parquet", "broken", "cannot be read"),
 ])  # fmt: skip
 def test_errors_come_from_the_header_or_the_whole_file(tmp_path, name, text, message):
