@@ -27,8 +27,8 @@ NOT_COVERED = {
         "removing duplicates, and for filling missing cells with a column's mean."
     ),
     "Samples that are not tied to their person": (
-        "A person with two identifiers counts twice. So does a repeated row or file without an identifier. Long "
-        "numeric identifiers must be exported as text, because rounding can merge persons."
+        "A person with two identifiers counts twice. So does a repeated row or file without an identifier. Numeric "
+        "identifiers should be exported as text, because a program that rewrites numbers can merge or split persons."
     ),
     "An export that breaks the rules of its format": (
         "In a valid file, no cell can affect another row. If a program writes line breaks or quotation marks into a "

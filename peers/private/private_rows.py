@@ -32,6 +32,7 @@ Wanted = Sequence[Sequence[str]]  # for each column that is read, the names that
 SEPARATED = (".csv",)  # not TSV, of which nobody can tell whether a quotation mark is a letter
 TABLE_SUFFIXES = (*SEPARATED, *LINES, ".parquet")  # not Excel: one bad cell can make a whole workbook unreadable
 SEPARATORS = ",;"
+KEPT_BYTE = re.compile("[\udc80-\udcff]")  # what a byte becomes that is not UTF-8
 LONGEST_KEY = 1000  # letters; comparing a far longer key could take hours
 HEADER_LINES = 20  # the header is among so many first lines that are not empty
 SPLIT_NOTE = "the column split is not obeyed: a secret coin for each person decides between training and test"
@@ -193,21 +194,24 @@ def join_quoted_lines(lines: Iterable[Line], data: bytes, record: re.Pattern[byt
 def compile_record(separator: str, line_end: bytes, fewest_cells: int, most_cells: int) -> re.Pattern[bytes]:
     """Return the pattern of a valid CSV record, whose quoted cells may have line breaks."""
     between = re.escape(separator).encode()
-    cell = rb'(?: *"(?:[^"]|"")*+" *|[^"%b\r\n]*+)' % between
+    cell = rb'(?: *"(?:[^"]|"")*+" *|[^"%b%b]*+)' % (between, line_end)
     further_cells = b"(?:%b%b){%d,%d}" % (between, cell, fewest_cells - 1, most_cells - 1)
     return re.compile(cell + further_cells + rb"(?=\r*(?:%b|\Z))" % line_end)
 
 
 def decode_line(line: bytes) -> str:
-    """Return the text of a line without its end. A line that is not UTF-8 is read as Windows-1252."""
-    for encoding in ("utf-8", "cp1252"):
-        try:
-            text = line.decode(encoding)
-        except UnicodeDecodeError:
-            continue
-        if "\0" not in text:
-            return text.strip("\r\n")
-    raise BadLine("they contain bytes that are not text")
+    """Return the text of a line without its end. Bytes that are not UTF-8 are kept for :func:`decode_cell`."""
+    if b"\0" in line:
+        raise BadLine("they contain bytes that are not text")
+    return line.decode(errors="surrogateescape").strip("\r\n")
+
+
+def decode_cell(cell: str) -> str:
+    """Return a trimmed cell, read as Windows-1252 if it is not UTF-8. Each cell decides alone, so that a bad byte in
+    one cell does not change the identifier in another."""
+    if not cell.isascii() and KEPT_BYTE.search(cell):
+        cell = cell.encode(errors="surrogateescape").decode("cp1252", errors="replace")
+    return cell.strip()
 
 
 def split_cells(text: str, separator: str) -> list[str]:
@@ -215,12 +219,12 @@ def split_cells(text: str, separator: str) -> list[str]:
     if text.count('"') % 2:
         raise BadLine("a quotation mark is not closed")
     if '"' not in text:
-        return [cell.strip() for cell in text.split(separator)]
+        return [decode_cell(cell) for cell in text.split(separator)]
     try:
         cells = next(csv.reader([text], delimiter=separator, skipinitialspace=True))
     except csv.Error as error:
         raise BadLine("they cannot be divided into cells") from error
-    return [cell.strip() for cell in cells]
+    return [decode_cell(cell) for cell in cells]
 
 
 def convert_cell(value: Any) -> Cell:
@@ -345,6 +349,8 @@ class _TableReader:
         place_keys = lru_cache(maxsize=64)(self.place_columns)
 
         def parse(source: str, text: str) -> Row:
+            if KEPT_BYTE.search(text):
+                raise BadLine("they are not UTF-8")
             try:
                 record = json.loads(text)
             except (ValueError, RecursionError) as error:

@@ -56,7 +56,8 @@ from decentralized.utils.stored.formats import FORMAT, record_rules
 
 TEST_SHARE = 0.2
 LONGEST_CELL = 1000  # letters of a label, a group or a feature
-ROUNDED_NUMBER = re.compile(r"\d{16,}\.0|\d(\.\d+)?[eE]\+\d+")  # a long whole number that has passed through a float
+WHOLE_AS_FLOAT = re.compile(r"(-?\d+)[.,]0+")
+ROUNDED_NUMBER = re.compile(r"-?\d{16,}[.,]0+|-?\d([.,]\d+)?[eE]\+\d+")  # a long whole number, written as a float
 SPARE_POSITIONS = 4  # a network puts up to two tokens around a text, and RoBERTa skips two positions
 LETTERS_PER_TOKEN = 200  # more than any token has: the rest of a longer text is not tokenized
 LARGEST_TEXT, LARGEST_IMAGE = 10**7, 5 * 10**8  # bytes of a file
@@ -226,8 +227,8 @@ def _name_samples(entries: Sequence[Entry], inputs_n: np.ndarray, labels_n: np.n
 def _spell_group(entry: Entry) -> str:
     """Return the group of an entry. 17.0 is 17, because pandas writes all ids so as soon as one is missing."""
     group = unicodedata.normalize("NFC", str(entry.row.cells[1]))
-    whole_part = group.removesuffix(".0")
-    return whole_part if whole_part.isdigit() else group
+    whole_number = WHOLE_AS_FLOAT.fullmatch(group)
+    return whole_number[1] if whole_number else group
 
 
 def _count_repeated_rows(entries: Sequence[Entry], tally: Tally) -> None:

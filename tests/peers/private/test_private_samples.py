@@ -165,6 +165,24 @@ def test_an_overlong_cell_is_empty_and_a_rounded_identifier_is_noted(tmp_path):
     assert any("may be rounded" in note for note in samples.notes)
 
 
+@pytest.mark.parametrize(
+    ("first", "second"),
+    [
+        (b"17;1;1;no;", b"17,0;1;1;no;"),
+        (b"-17;1;1;no;", b"-17.00;1;1;no;"),
+        (b"M\xc3\xbc;1;1;no;", b"M\xc3\xbc;1;1;no;\xc3"),
+    ],
+)
+def test_other_cells_do_not_split_a_person(tmp_path, first, second):
+    content = b"\n".join([b"patient;dose;city;label;note", first, second])
+    assert read(write_table(tmp_path, content), codebook=PERSONS).person_n.tolist() == [0, 0]
+
+
+def test_an_unquoted_carriage_return_does_not_split_a_record(tmp_path):
+    text = 'patient,dose,city,label,note,more\np1,1,1,no,a\rb,"\np2,1,1,no,,\np3,1,1,no,,\n"\np4,1,1,no,,\n'
+    assert read(write_table(tmp_path, text.encode()), codebook=PERSONS).sources == ("rows.csv, line 6",)
+
+
 def test_the_first_line_of_json_lines_decides_nothing(tmp_path):
     good_line = b'{"dose": 1, "city": "1", "label": "yes"}\n'
     for first_line in (b"\xff\xfe{}\n", json.dumps({"\u0301" * 100_000 + "\u0316" * 100_000: 1}).encode() + b"\n"):
