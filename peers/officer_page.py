@@ -32,7 +32,8 @@ NOT_COVERED = {
     ),
     "An export that breaks the rules of its format": (
         "In a valid file, no cell can affect another row. If a program writes line breaks or quotation marks into a "
-        "CSV file without the proper quoting, it may be impossible to tell which lines belong to which person."
+        "CSV file without the proper quoting, it may be impossible to tell which lines belong to which person. "
+        "An invalid cell in a Parquet file can stop the owner before it connects."
     ),
     "Choices made from real data": (
         "The codebook, the classes and the choice of the network are public. They reveal whatever went into them."

@@ -80,6 +80,10 @@ class Tally:
         return notes + self.remarks
 
 
+class BrokenTable(UsageError):
+    """A library cannot read a table. One cell can cause that, so the table must not simply be left out of a folder."""
+
+
 class BadLine(Exception):
     """A line is no row. The message completes 'lines left out because ...'."""
 
@@ -147,7 +151,7 @@ def read_rows(file: Path, name: str, wanted: Wanted, tally: Tally) -> list[Row]:
     except UsageError:
         raise
     except Exception as error:  # pyarrow raises what it likes for a damaged file
-        raise UsageError(f"{file} cannot be read ({in_short(error, 200)}): save the table as CSV") from error
+        raise BrokenTable(f"{file} cannot be read ({in_short(error, 200)}): save the table as CSV") from error
 
 
 # ---- lines and cells ---------------------------------------------------------------------------------------------
@@ -210,7 +214,7 @@ def decode_cell(cell: str) -> str:
     """Return a trimmed cell, read as Windows-1252 if it is not UTF-8. Each cell decides alone, so that a bad byte in
     one cell does not change the identifier in another."""
     if not cell.isascii() and KEPT_BYTE.search(cell):
-        cell = cell.encode(errors="surrogateescape").decode("cp1252", errors="replace")
+        cell = cell.encode(errors="surrogateescape").decode("cp1252", errors="backslashreplace")
     return cell.strip()
 
 
@@ -228,8 +232,14 @@ def split_cells(text: str, separator: str) -> list[str]:
 
 
 def convert_cell(value: Any) -> Cell:
-    """Return a value of a file with types as a cell. A value that cannot be written is empty."""
+    """Return a value of a file with types as a cell. A value that cannot be written is empty.
+
+    Bytes and exact whole numbers lose nothing, since they may be identifiers."""
+    if isinstance(value, bytes):
+        return value.decode(errors="backslashreplace")
     try:
+        if isinstance(value, Decimal) and value == value.to_integral_value():
+            return str(int(value))
         text = write_cell(value)
         is_fraction = isinstance(value, float | Decimal) and "." in text
         return float(value) if is_fraction else text
@@ -352,7 +362,7 @@ class _TableReader:
             if KEPT_BYTE.search(text):
                 raise BadLine("they are not UTF-8")
             try:
-                record = json.loads(text)
+                record = json.loads(text.removeprefix("\ufeff"))
             except (ValueError, RecursionError) as error:
                 raise BadLine("they are not JSON objects") from error
             if not isinstance(record, dict):
@@ -368,7 +378,7 @@ class _TableReader:
             return Row(source, cells, ascii(values))
 
         # No UTF-16: without a header, the first bytes are a person's, and must not decide how the others are read.
-        return self.parse_lines(split_lines(data.removeprefix(codecs.BOM_UTF8), b"\n"), parse)
+        return self.parse_lines(split_lines(data, b"\n"), parse)
 
     def read_parquet(self, data: bytes) -> Iterator[Row]:
         """Yield the rows of a Parquet file. Classes that Hugging Face has numbered get their names."""

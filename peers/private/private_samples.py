@@ -41,6 +41,7 @@ from decentralized.peers.private.codebook import Codebook, count_features
 from decentralized.peers.private.private_cells import encode_rows, place_labels, record_reading
 from decentralized.peers.private.private_rows import (
     TABLE_SUFFIXES,
+    BrokenTable,
     Row,
     Tally,
     Wanted,
@@ -56,7 +57,7 @@ from decentralized.utils.stored.formats import FORMAT, record_rules
 
 TEST_SHARE = 0.2
 LONGEST_CELL = 1000  # letters of a label, a group or a feature
-WHOLE_AS_FLOAT = re.compile(r"(-?\d+)[.,]0+")
+WHOLE_AS_FLOAT = re.compile(r"(-?\d+)[.,](?!000$)0+")  # 1,000 may be a thousand
 ROUNDED_NUMBER = re.compile(r"-?\d{16,}[.,]0+|-?\d([.,]\d+)?[eE]\+\d+")  # a long whole number, written as a float
 SPARE_POSITIONS = 4  # a network puts up to two tokens around a text, and RoBERTa skips two positions
 LETTERS_PER_TOKEN = 200  # more than any token has: the rest of a longer text is not tokenized
@@ -320,7 +321,7 @@ def _list_table_entries(
 ) -> list[Entry]:
     """Return the rows of a table, or of the tables among the ``files`` of a folder (default: all its files).
 
-    A table in a folder may be one person's, so its faults are no errors."""
+    A table in a folder may be one person's, so a wrong header is no error."""
     if not path.is_dir():
         return _read_entries(path, path.name, label_names, group_column, input_names, tally)
     entries = []
@@ -332,6 +333,8 @@ def _list_table_entries(
             tally.remark(PART_FOLDER_NOTE)
         try:
             entries += _read_entries(path / file, file, label_names, group_column, input_names, tally)
+        except BrokenTable:
+            raise
         except UsageError as error:
             tally.count("tables left out because they cannot be read", f"{displayable(file)} ({error})")
     return entries

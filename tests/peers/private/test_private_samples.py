@@ -8,6 +8,7 @@ import os
 import random
 from collections import Counter
 from dataclasses import replace
+from decimal import Decimal
 
 import numpy as np
 import pandas as pd
@@ -178,6 +179,24 @@ def test_other_cells_do_not_split_a_person(tmp_path, first, second):
     assert read(write_table(tmp_path, content), codebook=PERSONS).person_n.tolist() == [0, 0]
 
 
+@pytest.mark.parametrize(("first", "second"), [(b"1", b"1,000"), (b"1", b"1.000"), (b"\x8da", b"\x8fa")])
+def test_different_identifiers_stay_different_persons(tmp_path, first, second):
+    content = b"patient;dose;city;label\n%b;1;1;no\n%b;1;1;no" % (first, second)
+    assert read(write_table(tmp_path, content), codebook=PERSONS).person_n.tolist() == [0, 1]
+
+
+@pytest.mark.slow
+def test_identifiers_of_parquet_lose_nothing_and_a_broken_table_is_not_left_out(tmp_path):
+    binary_ids = [number.to_bytes(16) for number in range(300)]
+    decimal_ids = [Decimal(f"{10**17 + number}.0000") for number in range(300)]
+    for ids in (binary_ids, decimal_ids):
+        pd.DataFrame({"patient": ids, "dose": 1, "city": "1", "label": "no"}).to_parquet(tmp_path / "a.parquet")
+        assert len(set(read(tmp_path, codebook=PERSONS).person_n)) == 300
+    (tmp_path / "b.parquet").write_bytes(b"broken")
+    with pytest.raises(UsageError, match="b.parquet cannot be read"):
+        read(tmp_path, codebook=PERSONS)
+
+
 def test_an_unquoted_carriage_return_does_not_split_a_record(tmp_path):
     text = 'patient,dose,city,label,note,more\np1,1,1,no,a\rb,"\np2,1,1,no,,\np3,1,1,no,,\n"\np4,1,1,no,,\n'
     assert read(write_table(tmp_path, text.encode()), codebook=PERSONS).sources == ("rows.csv, line 6",)
@@ -186,7 +205,8 @@ def test_an_unquoted_carriage_return_does_not_split_a_record(tmp_path):
 def test_the_first_line_of_json_lines_decides_nothing(tmp_path):
     good_line = b'{"dose": 1, "city": "1", "label": "yes"}\n'
     for first_line in (b"\xff\xfe{}\n", json.dumps({"\u0301" * 100_000 + "\u0316" * 100_000: 1}).encode() + b"\n"):
-        assert len(read(write_table(tmp_path, first_line + 3 * good_line, "rows.jsonl"), codebook=ROWS).sources) == 3
+        content = first_line + 3 * (b"\xef\xbb\xbf" + good_line)
+        assert len(read(write_table(tmp_path, content, "rows.jsonl"), codebook=ROWS).sources) == 3
 
 
 def test_a_running_number_does_not_decide_the_part_and_a_repeated_row_is_noted(tmp_path):
@@ -290,10 +310,10 @@ def test_a_table_in_a_folder_changes_no_other(tmp_path):
     write_files(tmp_path, {"train.csv": "dose,city,label\n1,NA,no\n", "b/2.csv": "label;city;dose\nyes;1;2,5\n"})
     without = read(tmp_path, codebook=ROWS)
     assert without.sources == ("b/2.csv, line 2", "train.csv, line 2") and "not obeyed" in without.notes[0]
-    write_files(tmp_path, {"a.csv": "dose,label\n1,no\n", "a.parquet": "broken", "a.pdf": ""})
+    write_files(tmp_path, {"a.csv": "dose,label\n1,no\n", "a.pdf": ""})
     samples = read(tmp_path, codebook=ROWS)
     assert samples.digest == without.digest
-    assert "cannot be read: 2, such as a.csv (a.csv has no column city" in samples.notes[0]
+    assert any("cannot be read: 1, such as a.csv (a.csv has no column city" in note for note in samples.notes)
 
 
 def test_persons_are_told_apart_by_their_spelling(tmp_path):
