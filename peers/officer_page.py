@@ -27,13 +27,17 @@ NOT_COVERED = {
         "removing duplicates, and for filling missing cells with a column's mean."
     ),
     "Samples that are not tied to their person": (
-        "A person with two identifiers counts twice. So does a repeated row or file without an identifier. Numeric "
-        "identifiers should be exported as text, because a program that rewrites numbers can merge or split persons."
+        "Each person needs exactly one identifier, and no two persons may share one. A person with two identifiers "
+        "counts twice. So does a repeated row or file without an identifier."
     ),
-    "An export that breaks the rules of its format": (
-        "In a valid file, no cell can affect another row. If a program writes line breaks or quotation marks into a "
-        "CSV file without the proper quoting, it may be impossible to tell which lines belong to which person. "
-        "An invalid cell in a Parquet file can stop the owner before it connects."
+    "Exports in which one row changes another": (
+        "The guarantee is about the rows as they stand in the owner's file. Some programs choose the format of a whole "
+        "column from all of its cells, so that one missing cell changes how every number is written. The common cases "
+        "are handled, but it is safest to export identifiers as text and to give decimal marks in the codebook."
+    ),
+    "Invalid files": (
+        "If a CSV file has line breaks or quotation marks without the proper quoting, it may be impossible to tell "
+        "which lines belong to which person. Any damaged Parquet file stops the owner before it connects."
     ),
     "Choices made from real data": (
         "The codebook, the classes and the choice of the network are public. They reveal whatever went into them."

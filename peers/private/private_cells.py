@@ -24,6 +24,7 @@ from decentralized.peers.private.private_rows import Cell, Row, Tally
 from decentralized.utils.stored.formats import FORMAT, record_rules
 
 PLAIN_NUMBER = re.compile(r"-?[0-9]{1,15}(\.[0-9]{1,20})?")
+THREE_ZEROS = re.compile(r"(-?[0-9]+)[.,]000")
 LARGEST_SHARE = 1.5  # a range up to this holds shares, so that 15% is 0.15
 PLAUSIBLE = 3  # a number is plausible if its size is within this factor of its range
 
@@ -57,18 +58,29 @@ def encode_rows(rows: Sequence[Row], codebook: Codebook, tally: Tally) -> np.nda
 def place_labels(cells: Sequence[Cell], classes: Sequence[str]) -> np.ndarray:
     """Return the place [R] of each label among the classes, or -1."""
     column = Column("label", "category", values=tuple(classes))
-    return place_categories(column, _spell_cells(cells))
+    return place_categories(column, _spell_cells(cells, classes))
 
 
-def _spell_cells(cells: Sequence[Cell]) -> np.ndarray:
-    spell = cache(spell_category)
+def _spell_cells(cells: Sequence[Cell], listed_values: Sequence[str]) -> np.ndarray:
+    """Return cells as they are compared. 1.000 is 1 unless a thousand is listed too: exports with three decimals write
+    a whole column so as soon as one of its cells is missing."""
+    listed_words = set(map(spell_category, listed_values))
+
+    @cache
+    def spell(cell: str) -> str:
+        word = spell_category(cell)
+        whole = THREE_ZEROS.fullmatch(word)
+        if whole and not listed_words & {word, f"{whole[1]}000"}:
+            return spell_category(whole[1])
+        return word
+
     return np.array([spell(str(cell)) for cell in cells], dtype=object)
 
 
 def _read_categories(rows: Sequence[Row], place: int, column: CodedColumn, tally: Tally) -> np.ndarray:
     """Return the categories [R] as they are compared, and count those that the codebook does not list."""
     missing_words = set(map(spell_category, column.missing))
-    values_R = _spell_cells([row.cells[place] for row in rows])
+    values_R = _spell_cells([row.cells[place] for row in rows], column.values)
     values_R[[value in missing_words for value in values_R]] = ""
     for r in np.flatnonzero(place_categories(describe_column(column), values_R) < 0).tolist():
         if values_R[r] and values_R[r] not in UNKNOWN:

@@ -56,6 +56,7 @@ from decentralized.utils.process.machine import cores
 from decentralized.utils.stored.formats import FORMAT, record_rules
 
 TEST_SHARE = 0.2
+NO_PERSON = {*UNKNOWN, "none", "unknown", "-"}  # placeholders, which would merge different persons
 LONGEST_CELL = 1000  # letters of a label, a group or a feature
 WHOLE_AS_FLOAT = re.compile(r"(-?\d+)[.,](?!000$)0+")  # 1,000 may be a thousand
 ROUNDED_NUMBER = re.compile(r"-?\d{16,}[.,]0+|-?\d([.,]\d+)?[eE]\+\d+")  # a long whole number, written as a float
@@ -268,7 +269,7 @@ def _keep_grouped(entries: Sequence[Entry], group_column: str, tally: Tally) -> 
     first_spellings: dict[str, str] = {}
     for entry in entries:
         group = _spell_group(entry)
-        if not group or group.lower() in UNKNOWN:
+        if not group or group.lower() in NO_PERSON:
             tally.count(f"samples left out because they name no person in {group_column}", entry.row.source)
             continue
         kept.append(entry)
@@ -393,7 +394,7 @@ def _list_manifest_entries(manifest: Path, config: Config, tally: Tally) -> list
     for row, _ in _read_entries(manifest, manifest.name, label_names, config.group_column, [FILE_COLUMNS], tally):
         label, group, written_file = row.cells
         file = posixpath.normpath(str(written_file).replace("\\", "/"))
-        if file == "." or os.path.isabs(file) or file.split("/")[0] == "..":
+        if not _is_inner_path(file):
             tally.count("rows left out because they name no file inside the folder", row.source)
         elif (label, group, file) in seen:
             tally.count("rows left out because they repeat an earlier row", row.source)
@@ -401,6 +402,15 @@ def _list_manifest_entries(manifest: Path, config: Config, tally: Tally) -> list
             seen.add((label, group, file))
             entries.append(Entry(row._replace(source=displayable(file)), file))
     return entries
+
+
+def _is_inner_path(file: str) -> bool:
+    """Return whether a normalized path lies inside its folder, and has only letters that file names can have here."""
+    try:
+        os.fsencode(file)
+    except UnicodeEncodeError:
+        return False
+    return file != "." and not os.path.isabs(file) and file.split("/")[0] != ".."
 
 
 # ---- texts and images --------------------------------------------------------------------------------------------

@@ -197,6 +197,16 @@ def test_identifiers_of_parquet_lose_nothing_and_a_broken_table_is_not_left_out(
         read(tmp_path, codebook=PERSONS)
 
 
+def test_three_decimals_change_no_label_and_no_category(tmp_path):
+    plain, with_decimals = (f"dose,city,label\n5,{one},{one}\n" for one in ("1", "1.000"))
+    assert len({read(write_table(tmp_path, text), codebook=ROWS).digest for text in (plain, with_decimals)}) == 1
+
+
+def test_a_placeholder_names_no_person(tmp_path):
+    lines = ["patient,dose,city,label", *(f"{patient},1,1,no" for patient in ("p1", "None", "-", "unknown"))]
+    assert read(write_table(tmp_path, "\n".join(lines)), codebook=PERSONS).sources == ("rows.csv, line 2",)
+
+
 def test_an_unquoted_carriage_return_does_not_split_a_record(tmp_path):
     text = 'patient,dose,city,label,note,more\np1,1,1,no,a\rb,"\np2,1,1,no,,\np3,1,1,no,,\n"\np4,1,1,no,,\n'
     assert read(write_table(tmp_path, text.encode()), codebook=PERSONS).sources == ("rows.csv, line 6",)
