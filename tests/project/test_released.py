@@ -44,6 +44,7 @@ RUNS = [
     *(f"23af286/{name}" for name in (*KINDS, "text", "stopped")), "f8c450e/frozen", "f8c450e/table",
     "05e8e03/local", "05e8e03/d2", *(f"5cf48c2/{name}" for name in ("table", "hub", "weighted", "ridge", "averaged")),
     *(f"5c3ca8e/{name}" for name in ("digits", "table", "hub")),
+    *(f"88569aa/{name}" for name in ("digits", "table", "text", "series", "pictures")),
 ]  # fmt: skip
 KILLED = [name for name in RUNS if len([*(STORED / name / "stage1" / "checkpoints").iterdir()]) > 1]
 

@@ -9,7 +9,7 @@
     6  (commit ebb0c73)
     7  (commit 1046402)
     8  (commit 5c3ca8e)
-    9  (not released yet: its rules may still change)
+    9  (commit 88569aa)
 
 What an older version stored opens in every later one, and a run continues by the rules that it began with
 (``Execution.rules``), as does its replay. :class:`Rules` says from which format on a rule holds, and other files ask
