@@ -6,6 +6,7 @@ from pathlib import Path
 import numpy as np
 import pandas as pd
 import pytest
+import safetensors.torch
 import torch
 
 from decentralized.networks.model_files import read_model_file
@@ -65,6 +66,21 @@ def folder(tmp_path, monkeypatch):
 )
 def test_a_team_file_that_the_guarantee_does_not_cover_is_not_made(folder, capsys, flags, cause):
     assert cause in refused(capsys, main([*TEAM, *flags.split()]))
+    assert not Path("team.json").exists()
+
+
+@pytest.mark.parametrize(
+    "flags, cause",
+    [
+        ("--weights old.safetensors", "trained on the same persons"),
+        ("--model old.safetensors", "local file or folder"),
+        ("--model net.py:build", "local file or folder"),
+    ],
+)
+def test_training_starts_only_from_published_or_seeded_weights(folder, capsys, flags, cause):
+    safetensors.torch.save_file({"weight": torch.zeros(1)}, "old.safetensors")
+    Path("net.py").write_text("def build(outputs, shape): ...\n")
+    assert cause in refused(capsys, main([*TEAM, *IMAGES.split(), *flags.split()]))
     assert not Path("team.json").exists()
 
 
