@@ -27,6 +27,7 @@ from decentralized.utils.wording import count_noun
 from decentralized.workers.robust import exposed
 
 LONGEST_TEXT = 200  # letters of each sample that a run records
+PRODUCTS_AN_HOUR = 8e13  # multiplications by a CPU core that trains a ResNet (docs/manual/networks.md)
 
 
 def write_record(job: Job, run_dir: Path, shards: Sequence[Tensor], notes: Mapping[str, Any]) -> None:
@@ -63,7 +64,27 @@ def introduce_run(job: Job, rounds: int, run_dir: Path) -> None:
         say_once(note)
     if RunFolder(run_dir).is_stage1:
         say_copy_groups(job)
+    if slowness := describe_slow_training(job, rounds):
+        say_once(slowness)
     warn_of_exposed_workers(job)
+
+
+def describe_slow_training(job: Job, rounds: int) -> str | None:
+    """Return that a network for images will train for an hour or more on this CPU, or None."""
+    config = job.config
+    if job.execution.device != "cpu" or len(job.samples.shape) != 3 or config.model == "cnn_quick":
+        return None
+    epochs = config.epochs * min(1, (config.max_rounds or rounds) / rounds)
+    products = 3 * epochs * int(job.whole_N.sum()) * job.sample_products  # a step costs three forward passes
+    threads = min(job.execution.threads, config.num_workers)
+    hours = products / threads / PRODUCTS_AN_HOUR
+    if hours < 1:
+        return None
+    flags = "--model cnn_quick" if max(job.samples.shape[1:]) <= 64 else "--model cnn_quick --image_size 64"
+    return (
+        f"one training of {config.model} takes roughly {count_noun(round(hours), 'hour')} on "
+        f"{count_noun(threads, 'CPU core')}: {flags} is made for a CPU, and learns CIFAR-10 in minutes"
+    )
 
 
 def warn_of_exposed_workers(job: Job) -> None:

@@ -83,6 +83,7 @@ NETWORKS: dict[str, Any] = {  # (outputs, input shape) -> nn.Module: networks/__
     "densenet121": "decentralized.networks.architectures.torchvision_models:densenet121",
     "vgg11": "decentralized.networks.architectures.torchvision_models:vgg11",
     "cnn": "decentralized.networks.architectures.cnn:cnn",
+    "cnn_quick": "decentralized.networks.architectures.cnn:cnn_quick",
     "cnn_smooth": "decentralized.networks.architectures.cnn:cnn_smooth",
     "cnn_smooth_group": "decentralized.networks.architectures.cnn:cnn_smooth_group",
     "cnn_smooth_direct": "decentralized.networks.architectures.cnn:cnn_smooth_direct",

@@ -141,10 +141,10 @@ class Samples:
     """The data set on the device, decoded once; batches are gathered from it.
 
     ``inputs_n``: pictures, uint8 [n, C, H, W] (for others see :class:`SequenceSamples`); ``targets_n``: as the task
-    encodes them. ``augmentation``: 'none', 'crop' or 'crop_flip'.
+    encodes them. ``augmentation``: 'none', 'crop', 'flip' or 'crop_flip'.
     """
 
-    augmentations: ClassVar = ("none", "crop", "crop_flip")
+    augmentations: ClassVar = ("none", "crop", "flip", "crop_flip")
 
     inputs_n: Tensor
     targets_n: Tensor
@@ -187,7 +187,8 @@ class Samples:
         ``keys_nB``: 64-bit hashes that determine each sample's crop and flip."""
         images = self._gather(ids_nB)
         if self.augmentation != "none" and keys_nB is not None:
-            flat = augment(images.flatten(0, -4), keys_nB.flatten(), flip=self.augmentation == "crop_flip")
+            pad = 0 if self.augmentation == "flip" else 4
+            flat = augment(images.flatten(0, -4), keys_nB.flatten(), pad, flip=self.augmentation != "crop")
             images = flat.unflatten(0, ids_nB.shape)
         return scale_and_shift(images, *self._affine, self.dtype), self.targets_n[ids_nB]
 

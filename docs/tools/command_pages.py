@@ -286,7 +286,7 @@ def join_values(markdown: str) -> str:
 def format_dependent_defaults() -> str:
     """Return the table of the defaults that follow from one choice of data, network, algorithm or recipe."""
     cases: list[dict[str, Any]] = [{"dataset_name": name} for name in OF_DATA]
-    cases += [{"model": name} for name in (*OF_NETWORKS, "squeezenet", "hf:NAME")]
+    cases += [{"model": name} for name in (*OF_NETWORKS, "cnn_quick", "squeezenet", "hf:NAME")]
     cases += [{"trainable": "lora"}, {"partition": "natural"}, {"protocol": "ridge"}]
     cases += [{"recipe": name} for name in RECIPES]
     rows = [[format_settings(given), format_settings(Config.choose_defaults(given))] for given in cases]

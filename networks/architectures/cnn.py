@@ -1,10 +1,20 @@
-"""Small convolutional networks: 282k and 57k parameters on 3 x 32 x 32 with 10 classes, and 34k on 28 x 28."""
+"""Small convolutional networks: 282k and 57k parameters on 3 x 32 x 32 with 10 classes, and 34k on 28 x 28.
+
+Legend: B batch, C channels, H height, W width, K filters, F features.
+"""
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 
-from torch import nn
+import torch
+from torch import Tensor, nn
+from torch.nn import functional as F
+
+WAVES = ((1, 1, 1, 1), (2, 1, -1, -2), (1, -1, -1, 1), (1, -2, 2, -1))  # a cosine transform in whole numbers
+COLOURS = ((1, 1, 1), (1, 0, -1), (1, -2, 1))  # brightness, red against blue, and green against both
+SMALLEST_HALVED = 20  # pixels a side; the first layer keeps the resolution of smaller images
 
 
 def cnn(num_classes: int, image_shape: tuple[int, int, int]) -> nn.Sequential:
@@ -121,3 +131,89 @@ def cnn_20_50(num_classes: int, image_shape: tuple[int, int, int]) -> nn.Sequent
         nn.init.xavier_uniform_(layer.weight)
         nn.init.zeros_(layer.bias)
     return network
+
+
+def cnn_quick(num_classes: int, image_shape: tuple[int, int, int]) -> nn.Sequential:
+    """Return a fixed whitening layer, four convolutions, and a head that reads the four quarters of the image.
+
+    It learns photographs in a few epochs on a CPU, by three ideas of airbench (Jordan 2024, arXiv 2404.00498): the
+    first layer whitens patches, convolutions start as the identity, and the head gets small inputs. Here the whitening
+    is a fixed frequency transform with BatchNorm, so that no worker needs another's data to build the network."""
+    channels, *sides = image_shape
+    stride = 2 if min(sides) >= SMALLEST_HALVED else 1
+    whitening = Whitening(channels, stride)
+    whitened_sides = [(side - 2) // stride + 1 for side in sides]
+    quarter_height, quarter_width = (math.ceil(side / 8) for side in whitened_sides)  # after two poolings
+    head = nn.Linear(4 * 96, num_classes)
+    nn.init.uniform_(head.weight, -0.25, 0.25)  # large enough to pass gradients on from the first step
+    return nn.Sequential(
+        whitening,
+        Block(whitening.norm.num_features, 48, is_pooled=True),
+        Block(48, 64),
+        Block(64, 96, is_pooled=True),
+        Block(96, 96),
+        nn.MaxPool2d((quarter_height, quarter_width), ceil_mode=True),
+        nn.Flatten(),
+        SmallFeatures(),
+        head,
+    )
+
+
+class Whitening(nn.Module):
+    """Describe each patch of 4 x 4 pixels by its low frequencies, and give all of them the same variance."""
+
+    filters_KC44: Tensor
+
+    def __init__(self, channels: int, stride: int):
+        super().__init__()
+        self.stride = stride
+        # A buffer of whole numbers is a constant, which the workers neither train nor send.
+        self.register_buffer("filters_KC44", make_filters(channels))
+        self.norm = nn.BatchNorm2d(len(self.filters_KC44), eps=0.05, momentum=0.2, affine=False)
+
+    def forward(self, images_BCHW: Tensor) -> Tensor:
+        """Return a channel for each filter."""
+        filters_KC44 = self.filters_KC44.to(images_BCHW.dtype)
+        return self.norm(F.conv2d(images_BCHW, filters_KC44, stride=self.stride, padding=1))
+
+
+def make_filters(channels: int) -> Tensor:
+    """Return filters [K, C, 4, 4]: ten frequencies of the brightness, and three of each hue, which has less detail."""
+    has_colours = channels == len(COLOURS)
+    mixes_CC = torch.tensor(COLOURS) if has_colours else torch.eye(channels, dtype=torch.int64)
+    waves_44 = torch.tensor(WAVES)
+    filters = []
+    for index, mix_C in enumerate(mixes_CC):
+        frequencies = 2 if has_colours and index > 0 else 4
+        for down in range(frequencies):
+            for across in range(frequencies - down):
+                filters.append(mix_C[:, None, None] * torch.outer(waves_44[down], waves_44[across]))
+    return torch.stack(filters)
+
+
+class Block(nn.Module):
+    """Apply a convolution, BatchNorm and GELU. A block that keeps the shape of its input is residual."""
+
+    def __init__(self, inputs: int, outputs: int, is_pooled: bool = False):
+        super().__init__()
+        self.is_residual = inputs == outputs and not is_pooled
+        self.conv = nn.Conv2d(inputs, outputs, kernel_size=3, padding=1, bias=False)
+        self.pool = nn.MaxPool2d(2, ceil_mode=True) if is_pooled else nn.Identity()
+        self.norm = nn.BatchNorm2d(outputs, momentum=0.2)
+        with torch.no_grad():
+            if not self.is_residual:
+                nn.init.dirac_(self.conv.weight[:inputs])
+            self.conv.weight.mul_(0.5)  # before BatchNorm, smaller weights learn faster
+
+    def forward(self, inputs_BCHW: Tensor) -> Tensor:
+        """Return the next feature map."""
+        outputs_BCHW = F.gelu(self.norm(self.pool(self.conv(inputs_BCHW))))
+        return inputs_BCHW + outputs_BCHW if self.is_residual else outputs_BCHW
+
+
+class SmallFeatures(nn.Module):
+    """Give each sample's features mean 0 and deviation 0.1, so that the head bears the convolutions' learning rate."""
+
+    def forward(self, features_BF: Tensor) -> Tensor:
+        """Return the inputs of the head."""
+        return 0.1 * F.layer_norm(features_BF, features_BF.shape[-1:])

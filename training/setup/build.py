@@ -221,7 +221,8 @@ def make_samples(config: Config, split: DataSplit, scaling: Sequence[Tensor] | N
     augmentation = config.augment
     if augmentation == "auto":
         natural = dataset.pictures and dataset.channels == 3 and get_reader_name(config.dataset_name) in NATURAL_IMAGES
-        augmentation = "crop_flip" if natural and config.trainable != "head" else "none"
+        of_photographs = "flip" if config.model == "cnn_quick" else "crop_flip"  # crops pay only in long trainings
+        augmentation = of_photographs if natural and config.trainable != "head" else "none"
     if augmentation not in kind.augmentations:
         raise UsageError(f"--augment {augmentation} does not fit {what}. Choose from: {', '.join(kind.augmentations)}.")
     mean_C, std_C = scaling or (dataset.mean_C, dataset.std_C)

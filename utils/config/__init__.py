@@ -127,6 +127,7 @@ def may_weigh_owners(flags: Mapping[str, Any]) -> bool:
     """Return whether workers are the owners of the data under these flags, and can be weighted by their samples. Noise
     and robust rules are made for steps of equal size, and of a user's optimizer nothing is known."""
     is_wanted = flags.get("partition") == "natural" or flags.get("model") == "mlp_table"  # else it learns other shares
+    is_wanted |= (flags.get("model_A") or flags.get("model")) == "cnn_quick"
     if not is_wanted or not Rules(flags.get("rules") or FORMAT).has_weighted_owners:
         return False
     if get_reader_name(flags.get("dataset_name")) in ("air", "timeseries"):

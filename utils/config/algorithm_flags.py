@@ -96,8 +96,8 @@ class ProtocolFlags:
     worker_weights: str = flag(
         "equal", help="for algorithms without a server: how much each worker's loss counts. 'equal' gives all workers "
         "the same weight. 'samples' weights a worker by its number of samples. It is the default with --model "
-        "mlp_table and if the workers are named owners (except for time series)", choices=("equal", "samples"),
-        when=(WITHOUT_SERVER, SEVERAL),
+        "mlp_table or cnn_quick, and if the workers are named owners (except for time series)",
+        choices=("equal", "samples"), when=(WITHOUT_SERVER, SEVERAL),
     )
     server_momentum: float = flag(
         0.0, help="with --protocol fedavg or fedprox: momentum of the server's update (FedAvgM, Hsu et al. 2019)",

@@ -223,9 +223,10 @@ class SampleFlags:
         common=True,
     )
     augment: str = flag(
-        "auto", help="data augmentation during training. Images take 'crop' (a random crop) or 'crop_flip' (also a "
-        "horizontal flip), and sequences take 'noise' or 'mask'. 'auto' means 'crop_flip' for colour photographs, and "
-        "'none' otherwise", choices=("auto", "none", "crop", "crop_flip", "noise", "mask"),
+        "auto", help="data augmentation during training. Images take 'crop' (a random crop), 'flip' (a horizontal "
+        "flip) or 'crop_flip', and sequences take 'noise' or 'mask'. 'auto' means 'crop_flip' for colour photographs "
+        "('flip' with --model cnn_quick), and 'none' otherwise",
+        choices=("auto", "none", "crop", "flip", "crop_flip", "noise", "mask"),
     )
     scale: bool = flag(
         True, help="standardize the inputs. With --no-scale, the network gets the inputs unchanged, and the pixels of "

@@ -30,6 +30,8 @@ OF_NETWORKS: dict[str, dict[str, Any]] = {  # with which scores predict retraini
     "gpt_smooth": {"optimizer": "adamw", "lr": 0.02, "eps": 0.01},
 }
 SQUEEZENET = {"optimizer": "adamw", "lr": 0.002, "batch_size": 8}  # without BatchNorm it stays near chance under SGD
+QUICK_LENGTH = {"epochs": 10, "batch_size": 16}  # of cnn_quick, measured in docs/measurements/networks-results.md
+QUICK_SGD = {"optimizer": "nesterov", "lr": 0.5, "momentum": 0.6, "wd": 4e-4}  # more momentum drives workers apart
 TABLE_ADAM = {"optimizer": "adamw", "lr": 0.03, "eps": 0.03}  # of mlp_table; with this eps scores predict retraining
 TABLE_DECAY, TABLE_SGD_RATE = 0.03, 0.005  # of mlp_table, under AdamW and under SGD
 TABLE_EPOCHS, FEWEST_STEPS, MOST_STEPS = 100, 150, 2000  # measured in docs/measurements/networks-results.md
@@ -83,9 +85,21 @@ def find_defaults(given: Mapping[str, Any]) -> tuple[dict[str, Any], dict[str, A
     suitable |= OF_NETWORKS.get(resolve_network(scored or model, rules), {})
     if (scored or model) == "squeezenet" and rules.has_adam_for_squeezenet and may_use_adam({**needed, **given}):
         suitable |= SQUEEZENET
+    if (scored or model) == "cnn_quick":
+        suitable |= choose_quick_training({**needed, **given})
     if {**suitable, **needed, **given}.get("trainable") == "lora":  # --lr alone means the usual AdamW
         suitable |= {"optimizer": "adamw"} if "lr" in given else LORA
     return needed, suitable
+
+
+def choose_quick_training(flags: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the defaults of ``cnn_quick``. Its large learning rate suits only gossip SGD with its own momentum."""
+    is_sgd = flags.get("optimizer", "sgd") in ("sgd", "nesterov")
+    has_own_momentum = flags.get("momentum", QUICK_SGD["momentum"]) == QUICK_SGD["momentum"]
+    is_gossip = flags.get("protocol", "gossip") in ("gossip", "local")
+    if is_sgd and has_own_momentum and is_gossip and flags.get("trainable", "all") == "all":
+        return QUICK_LENGTH | QUICK_SGD
+    return QUICK_LENGTH
 
 
 def may_use_adam(flags: Mapping[str, Any]) -> bool:
@@ -149,7 +163,7 @@ def describe_recipe(given: Mapping[str, Any]) -> str | None:
 def describe_chosen_optimizer(settings: Mapping[str, Any]) -> str | None:
     """Return a line for the start of a run whose network or data have another default optimizer than SGD, with the
     other defaults that come with it. Return None where the run does not use such a default."""
-    if settings["optimizer"] == "sgd" or settings["protocol"] == "ridge":
+    if settings["optimizer"] in ("sgd", "nesterov") or settings["protocol"] == "ridge":
         return None
     leading = ("dataset_name", "model", "protocol", "trainable", "rules")
     _, suitable = find_defaults({name: settings[name] for name in leading})
