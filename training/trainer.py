@@ -26,7 +26,12 @@ from decentralized.training.measuring.best_round import (
     repeat_round,
     restore_state_before,
 )
-from decentralized.training.measuring.evaluation_plan import FEWEST_TIMES, evenly_spread, plan_evaluations
+from decentralized.training.measuring.evaluation_plan import (
+    FEWEST_TIMES,
+    choose_curve_samples,
+    evenly_spread,
+    plan_evaluations,
+)
 from decentralized.training.measuring.final_result import save_result
 from decentralized.training.measuring.observers import Observer, observers_of
 from decentralized.training.measuring.own_tests import save_alone_tests, save_personal_tests
@@ -132,7 +137,11 @@ class Trainer:
         every = self.config.eval_every or self.protocol.evaluate_every
         workers = self.config.num_workers if self.sees_all_workers and not self.shared else 0
         fewest = FEWEST_TIMES if self.config.rules_in_force.has_curves_of_short_runs else 1
-        self.evaluations = plan_evaluations(job, self.rounds, workers, every, self.has_consensus, fewest)
+        has_test_curve = self.config.rules_in_force.has_test_curve and self.sees_all_workers and self.has_consensus
+        self._curve_ids = choose_curve_samples(job) if has_test_curve else torch.arange(0)
+        self.evaluations = plan_evaluations(
+            job, self.rounds, workers, every, self.has_consensus, fewest, curve_samples=len(self._curve_ids)
+        )
         self.task = job.dataset.task
         if self.sees_all_workers:
             self.model_rounds = kept_models.plan_kept_rounds(job, run_dir, self.stop_after)
@@ -281,6 +290,9 @@ class Trainer:
         self.fleet.restack()
         validate = self._validate_all_models if self.sees_all_workers else self._validate_own_model
         loss, results = validate()
+        if len(self._curve_ids):  # only for figures: the test samples decide nothing
+            tested = self.fleet.evaluate(self.job.test_samples, self._curve_ids, self.model())
+            results["consensus_test_loss"] = tested["loss"].item()
         line = {
             "round": self.done,
             "epoch": self.config.epochs * self.done / self.rounds,

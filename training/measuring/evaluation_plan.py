@@ -13,10 +13,12 @@ import torch
 from torch import Tensor
 
 from decentralized.training.core.prepared_job import Job
+from decentralized.utils.random import uniform
 
 LEAST_SAMPLES = 128  # of each worker, an evaluation; all, where there are fewer
 LEAST_TIMES = 10  # a run is evaluated, where that costs no more than it may
 FEWEST_TIMES = 5  # it is evaluated after its start, whatever that costs: two points are not a curve
+MOST_IN_CURVE = 1000  # test samples whose loss each evaluation records
 SHARE = 0.04  # of the training that evaluating and the test may cost together
 TEST_SHARE = 0.25  # of that, the test's; but the run's own model sees all of the test set, and each worker its least
 SHARE_OF_SHORT_RUNS = 0.5  # where the time is a few seconds points matter more
@@ -36,27 +38,48 @@ class EvaluationPlan:
 
 
 def plan_evaluations(
-    job: Job, rounds: int, workers: int, every: int | None, has_consensus: bool = True, fewest: int = 1
+    job: Job,
+    rounds: int,
+    workers: int,
+    every: int | None,
+    has_consensus: bool = True,
+    fewest: int = 1,
+    curve_samples: int = 0,
 ) -> EvaluationPlan:
     """The plan of a run of ``rounds`` rounds whose evaluation measures one model and ``workers`` more (0: they are
     all the same). ``every``: the number of rounds that a user or a protocol asks for. Without a consensus the
     workers' own models are the result, so they are tested on all samples, whatever that costs.
 
     Unasked it is an epoch, or a tenth of a shorter run; where that would cost more than its share of the training,
-    first workers see fewer samples, then there are fewer evaluations, down to about ``fewest``.
+    first workers see fewer samples, then there are fewer evaluations, down to about ``fewest``. Each evaluation also
+    pays for the ``curve_samples`` of :func:`choose_curve_samples`.
     """
     val, test, epochs = len(job.val_ids), len(job.test_samples.targets_n), job.config.epochs
-    allowed = allowed_passes(3 * epochs * len(job.train_ids), job.sample_products)
+    # A pruned run makes as many steps as the whole one, so it gets the same plan.
+    trained = int(job.whole_N.sum()) if job.config.rules_in_force.has_test_curve else len(job.train_ids)
+    allowed = allowed_passes(3 * epochs * trained, job.sample_products)
     of_workers_test = _part(TEST_SHARE * allowed - test, workers, test) if has_consensus else test
     allowed -= min(test + workers * of_workers_test, allowed / 2)
     few = min(val, LEAST_SAMPLES)
     if every is None:
         wanted = min(rounds, max(epochs, LEAST_TIMES))
-        affordable = allowed / (val + workers * few)
+        affordable = allowed / (val + curve_samples + workers * few)
         every = min(rounds, max(1, math.ceil(rounds / min(wanted, max(fewest, affordable)))))
     times = math.ceil(rounds / every)
-    of_workers = _part(allowed / times - val, workers, val)
+    of_workers = _part(allowed / times - val - curve_samples, workers, val)
     return EvaluationPlan(every, of_workers, of_workers_test)
+
+
+def choose_curve_samples(job: Job) -> Tensor:
+    """Return the ids of the test samples whose loss each evaluation records. All stages and seeds draw alike."""
+    count = min(MOST_IN_CURVE, max(LEAST_SAMPLES, int(job.whole_N.sum()) // 3))  # a ninth of the cost of an epoch
+    draws_m = uniform("test curve", torch.arange(len(job.test_samples.targets_n)))
+    return draws_m.argsort(stable=True)[:count].sort().values
+
+
+def is_large_run(job: Job) -> bool:
+    """Return whether a pass over the training samples takes so long that scoring should make few of them."""
+    return job.execution.rules.has_cheaper_scores and len(job.train_ids) * job.sample_products > SHORT_PRODUCTS
 
 
 def allowed_passes(training: float, products: int) -> float:

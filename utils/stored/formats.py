@@ -10,6 +10,7 @@
     7  (commit 1046402)
     8  (commit 5c3ca8e)
     9  (commit 88569aa)
+    10 (not released yet)
 
 What an older version stored opens in every later one, and a run continues by the rules that it began with
 (``Execution.rules``), as does its replay. :class:`Rules` says from which format on a rule holds, and other files ask
@@ -25,7 +26,7 @@ from typing import Any
 
 from decentralized.utils.errors import UsageError
 
-FORMAT = 9
+FORMAT = 10
 
 
 class Since:
@@ -187,6 +188,13 @@ class Rules(int):
     has_checked_teams = Since(9)
     # masked sums keep tiny statistics and gradients; before, these were rounded to zero
     has_fine_sums = Since(9)
+
+    # evaluations record the loss on some test samples, and both stages of a pruning are evaluated at the same rounds
+    has_test_curve = Since(10)
+    # pruning removes the samples of least influence where it keeps a large share; before, it kept a cover
+    has_influence_selection = Since(10)
+    # in a large run, dice, delete and the label check of a pruning make fewer passes over the samples
+    has_cheaper_scores = Since(10)
 
 
 def record_rules(rules: int) -> dict[str, int]:

@@ -261,7 +261,7 @@ def convert_evaluations(lines: list[Record], metric: str) -> list[Evaluation]:
     evaluations, workers = [], None
     for line in lines:
         found: Evaluation = {"round": float(line.get("round", float))}
-        for key in filter(line.has, (*CURVES, f"val_{metric}", f"consensus_val_{metric}")):
+        for key in filter(line.has, (*CURVES, "consensus_test_loss", f"val_{metric}", f"consensus_val_{metric}")):
             found[key] = None if math.isnan(value := line.get(key, Number)) else float(value)
         for key in filter(line.has, ("worker_val_loss", f"worker_val_{metric}")):
             found[key] = line.get(key, Numbers).tolist()
