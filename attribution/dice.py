@@ -15,12 +15,14 @@ Legend: N workers, P trainable floats, D floats a row, n samples, T local steps,
 
 from __future__ import annotations
 
+import contextlib
+
 import torch
 from torch import Tensor
 
 from decentralized.attribution.adjoint import Adjoint, backpropagate_step, compute_gradient_adjoint
 from decentralized.attribution.method import Method, Options, compute_objective
-from decentralized.attribution.trajectory import Trajectory
+from decentralized.attribution.trajectory import SamplingTrajectory, Trajectory
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import Progress, ignored
 
@@ -46,7 +48,13 @@ def weigh_samples(trajectory: Trajectory, num_steps: float) -> Tensor:
 def replay_states(trajectory: Trajectory, t: int, hops: int, target: str) -> tuple[list[Tensor], list[Tensor]]:
     """Return the rows [N, D] before steps t .. t + hops, and the gradients of the objective there."""
     states = [rows_ND.clone() for _, rows_ND in trajectory.forwards(range(t, t + hops + 1))]
-    return states, [compute_objective(trajectory, rows_ND, target)[1] for rows_ND in states]
+    with allow_sampling(trajectory, t):
+        return states, [compute_objective(trajectory, rows_ND, target)[1] for rows_ND in states]
+
+
+def allow_sampling(trajectory: Trajectory, t: int) -> contextlib.AbstractContextManager[None]:
+    """Allow estimated gradients at step t. Their errors average out over the workers and the scored steps."""
+    return trajectory.draw_samples(t) if isinstance(trajectory, SamplingTrajectory) else contextlib.nullcontext()
 
 
 def compute_direction(trajectory: Trajectory, t: int, states: list[Tensor], gradients: list[Tensor]) -> Tensor:
@@ -104,7 +112,8 @@ def score_worker_pairs(trajectory: Trajectory, hops: int = 1, rounds: int = 5, p
     share_N = 1.0 / trajectory.shard_sizes_N.double()
     for t, num_steps in select_steps(trajectory.num_steps, hops, rounds):
         states, gradients = replay_states(trajectory, t, hops, "nodes")
-        data_NP = trajectory.shard_gradient(states[0])
+        with allow_sampling(trajectory, t):
+            data_NP = trajectory.shard_gradient(states[0])
         for k in range(N):
             only_k = [torch.zeros_like(gradient_ND) for gradient_ND in gradients]
             for only_ND, gradient_ND in zip(only_k, gradients, strict=True):

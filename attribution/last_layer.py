@@ -89,8 +89,8 @@ def score_by_last_layer(trajectory: Trajectory, options: Options, progress: Prog
     scores_n *= trajectory.sample_weights_n > 0
     if doubt := doubt_convergence(layer, trajectory.weight_decay):
         warnings.warn(
-            f"scores of 'if' may be unreliable: {doubt}. This does no harm to a cover, but it matters for --selection "
-            "top and for single scores: train longer, average more often, or use 'cascade' (docs/manual/influence.md)",
+            f"scores of 'if' may be unreliable: {doubt}. This matters only for --selection top "
+            "and for single scores: train longer, average more often, or use 'cascade' (docs/manual/influence.md)",
             stacklevel=2,
         )
     progress(1)

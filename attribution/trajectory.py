@@ -10,8 +10,9 @@ n samples of the data set, T local steps of the run, Q objectives, R models, C o
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
-from typing import Protocol
+from typing import Protocol, runtime_checkable
 
 from scipy import sparse
 from torch import Tensor, nn
@@ -197,3 +198,11 @@ class Trajectory(Protocol):
 
     def shard_gradient(self, rows_ND: Tensor) -> Tensor:
         """Return the sum of w_i grad loss_i(rows_j) over the samples i of worker j, in evaluation mode: [N, P]."""
+
+
+@runtime_checkable
+class SamplingTrajectory(Protocol):
+    """Mark a trajectory that can estimate the workers' mean gradients from a part of the samples."""
+
+    def draw_samples(self, t: int) -> AbstractContextManager[None]:
+        """Let ``validation_gradient`` and ``shard_gradient`` read only some samples for each worker, drawn by t."""

@@ -49,9 +49,11 @@ class CheckedRun:
     others: OtherOwners | None = None
 
 
-def prepare_check(run: FinishedRun) -> CheckedRun:
-    """Return what the check needs of a simulated run."""
+def prepare_check(run: FinishedRun, is_quick: bool = False) -> CheckedRun:
+    """Return what the check needs of a simulated run. ``is_quick``: only every third model judges, up to the last."""
     rounds = choose_rounds(run.summary["rounds"])
+    if is_quick:
+        rounds = sorted(rounds[::-3])
     return CheckedRun(run.job, run.folder, run.job.shards, len(rounds), partial(find_models, run, rounds))
 
 

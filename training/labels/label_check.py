@@ -80,9 +80,9 @@ class LabelCheck:
         return torch.stack([of_part[self.part_m[i]][self.ids_m[i]] for i in places_k])
 
 
-def check_labels(run: FinishedRun, has_test: bool = True) -> LabelCheck:
-    """Judge every label of a simulated run."""
-    return judge_labels(prepare_check(run), has_test)
+def check_labels(run: FinishedRun, has_test: bool = True, is_quick: bool = False) -> LabelCheck:
+    """Judge every label of a simulated run. ``is_quick``: by three of its models instead of eight."""
+    return judge_labels(prepare_check(run, is_quick), has_test)
 
 
 def judge_labels(run: CheckedRun, has_test: bool = True) -> LabelCheck:

@@ -25,11 +25,13 @@ from decentralized.attribution.trajectory import AdamStep, LastLayer, Sent, Step
 from decentralized.data.core.batches import Samples
 from decentralized.networks import head
 from decentralized.training.core.prepared_job import Job
+from decentralized.training.measuring.evaluation_plan import is_large_run
 from decentralized.training.protocols import check_differentiable, load_protocol
 from decentralized.training.storage import checkpoint
 from decentralized.utils.errors import UsageError
-from decentralized.utils.process.devices import send
+from decentralized.utils.process.devices import is_accelerator, send
 from decentralized.utils.process.progress import Progress, ignored
+from decentralized.utils.random import uniform
 from decentralized.utils.stored.tensor_files import Unfinished
 from decentralized.workers.derivatives import Derivatives, piece_size
 from decentralized.workers.evaluation import compute_outputs, losses_of_each
@@ -38,6 +40,8 @@ from decentralized.workers.optimizers import Adam, moments_of
 from decentralized.workers.rounds import begin_round, end_round, sent
 
 PLANS = 8  # rounds whose plans are held: a matrix of many workers takes as much as their models
+DRAWN = 1000  # samples from which a large run estimates a worker's mean gradient
+NUDGE = 1e-4  # the step of a central difference, relative to the norm of a worker's parameters
 
 
 class RecordedRun:
@@ -52,6 +56,8 @@ class RecordedRun:
         self.val_ids, self.judges = job.val_ids, job.judges  # the samples that judge, and of what they are
         self.unfinished: Unfinished | None = None
         self._each = False
+        self._draw: int | None = None  # the key of the samples that stand for all
+        self._embedded: dict[tuple[float, ...], tuple[Tensor, Tensor, Tensor]] = {}  # by the weights of the workers
         self.fleet = job.make_fleet(job.sample_weights_n[None])  # whole: stages change no number
         self.derivatives = Derivatives(self.fleet)
         self.num_workers, self.P = self.fleet.num_workers, self.fleet.layout.P
@@ -193,9 +199,23 @@ class RecordedRun:
         finally:
             self.val_ids, self.judges, self._each, self.unfinished = whole
 
+    @contextlib.contextmanager
+    def draw_samples(self, t: int) -> Iterator[None]:
+        """Within it a large run estimates each worker's mean gradients from DRAWN samples, which t draws."""
+        self._draw = t if is_large_run(self.job) else None
+        try:
+            yield
+        finally:
+            self._draw = None
+
+    def _draw_from(self, ids: Tensor, worker: int) -> Tensor:
+        """Return the samples that stand for these at a worker."""
+        return ids[uniform(self.job.config.seed, "drawn samples", self._draw, worker, ids).argsort(stable=True)[:DRAWN]]
+
     def set_final(self, tensors: dict[str, Tensor]) -> None:
         """Take the end of the run from its last checkpoint instead of replaying to it."""
         self._final = self.fleet.layout.from_canonical(tensors["rows"].to(self.fleet.device)).clone()
+        self._embedded = {}
 
     def forwards(self, steps: Iterable[int]) -> Iterator[tuple[int, Tensor]]:
         """Rows before each of these steps, ascending; valid until the next one is asked for."""
@@ -326,7 +346,15 @@ class RecordedRun:
         if self._each:
             losses_Q, gradient_QD = self.derivatives.gradients_of(rows_RD, self.judges, self.val_ids)
             return losses_Q[None], gradient_QD[:, None]
-        return self.derivatives.validation_gradient(rows_RD, self.judges, self.val_ids)
+        if self._draw is None or len(rows_RD) == 1 or len(self.val_ids) <= DRAWN:
+            return self.derivatives.validation_gradient(rows_RD, self.judges, self.val_ids)
+        loss_R = torch.empty_like(rows_RD[:, 0])
+        gradient_RD = torch.empty_like(rows_RD)
+        for k in range(len(rows_RD)):
+            row = slice(k, k + 1)
+            ids = self._draw_from(self.val_ids, k)
+            loss_R[row], gradient_RD[row] = self.derivatives.validation_gradient(rows_RD[row], self.judges, ids)
+        return loss_R, gradient_RD
 
     def step_adjoint(self, t: int, rows_ND: Tensor, rho_NP: Tensor, statistics_NS: Tensor) -> StepAdjoint:
         """The transposed derivative of local step t."""
@@ -339,11 +367,32 @@ class RecordedRun:
         """<direction_j, grad loss_i(rows_j)> for every training sample [n]."""
         if direction_NP.dim() == 3:
             return self.derivatives.products_of_each(rows_ND, direction_NP, self.job.samples, self.job.shards)
+        has_all_digits = not is_accelerator(self.fleet.device) and self.job.engine.autocast is None
+        # A user's loss may stop gradients, which a difference would not notice.
+        if has_all_digits and not self.job.samples.task.has_own_loss and is_large_run(self.job):
+            return self._differentiate_losses(rows_ND, direction_NP)
         return self.derivatives.sample_products(rows_ND, direction_NP, self.job.samples, self.job.shards, batch_size)
+
+    def _differentiate_losses(self, rows_ND: Tensor, direction_NP: Tensor) -> Tensor:
+        """Return :meth:`sample_products` by a central difference. Two plain passes cost half as much as one pass in
+        forward mode."""
+        lengths_N = direction_NP.norm(dim=1)
+        step_N = NUDGE * rows_ND[:, : self.P].norm(dim=1).clamp(min=1.0) / lengths_N.where(lengths_N > 0, 1.0)
+        losses = []
+        for sign in (1, -1):
+            moved_ND = rows_ND.clone()
+            moved_ND[:, : self.P].addcmul_(direction_NP, step_N[:, None], value=sign)
+            losses.append(self.sample_losses(moved_ND))
+        return ((losses[0] - losses[1]) / (2 * step_N[self.worker_of_n])).to(rows_ND.dtype)
 
     def shard_gradient(self, rows_ND: Tensor) -> Tensor:
         """The weighted sum of the gradients of worker j's own samples at its own parameters [N, P]."""
-        return self.derivatives.shard_gradient(rows_ND, self.job.samples, self.job.shards, self.fleet.weights_Mn[0])
+        samples, weights_n = self.job.samples, self.fleet.weights_Mn[0]
+        if self._draw is None:
+            return self.derivatives.shard_gradient(rows_ND, samples, self.job.shards, weights_n)
+        drawn = [self._draw_from(shard, k) for k, shard in enumerate(self.job.shards)]
+        factor_N = send((self.shard_sizes_N / DRAWN).clamp(min=1), rows_ND.device)
+        return self.derivatives.shard_gradient(rows_ND, samples, drawn, weights_n).mul_(factor_N[:, None])
 
     def last_layer(self, weights_N: Tensor) -> LastLayer:
         """The last linear layer of the model that is this average of the final rows."""
@@ -367,7 +416,10 @@ class RecordedRun:
             features_mF, outputs_mC = (torch.cat(part) for part in zip(*parts, strict=True))
             return features_mF, outputs_mC, samples.targets_n[ids_m]
 
-        train_mF, train_mC, targets_m = of(samples, self.job.train_ids)
+        key = tuple(weights_N.tolist())
+        if key not in self._embedded:  # the scores of each fold and the verdict all ask for it
+            self._embedded = {key: of(samples, self.job.train_ids)}
+        train_mF, train_mC, targets_m = (tensor.clone() for tensor in self._embedded[key])
         val_vF, val_vC, targets_v = of(self.judges, self.val_ids)
         hook.remove()
         train_mC, val_vC = train_mC.double(), val_vC.double()
