@@ -1,5 +1,5 @@
 """Train N workers without a server (stage 1), score each training sample by its effect on the trained models, keep
-samples that cover the data, retrain (stage 2) and compare. An audit checks the scores against actual retraining.
+a share of the samples, retrain (stage 2) and compare. An audit checks the scores against actual retraining.
 
     python main_pruned.py --train_ratio 0.2             keep 20 % of the samples, retrain, compare
     python main_pruned.py --wrong_labels drop           retrain without the labels that seem wrong (or: relabel)
@@ -71,7 +71,7 @@ def run(config: PruningConfig) -> dict[str, Any]:
         return clean_labels(config, config.wrong_labels)
     prune.check_stage2(config)
     explain.check_queries(config.explain)
-    stage1, results = open_stage1(config), {}
+    stage1, results = open_stage1(config, is_to_prune=True), {}
     prune.check_ratios(stage1)
     if config.compare_alone:
         train_baselines(config, stage1.summary, [stage1.run_dir])

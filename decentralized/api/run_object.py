@@ -40,6 +40,7 @@ from decentralized.training.prediction.model_object import Model
 from decentralized.training.prediction.trained_model import TrainedModel, open_model
 from decentralized.training.scoring.audit import audit
 from decentralized.training.scoring.explain import Queries, cut_texts, explain, find_queries, list_values
+from decentralized.training.scoring.selections import announce_selections
 from decentralized.training.scoring.stage1 import Stage1, find_pruning_folder, open_finished_run, open_stage1
 from decentralized.training.stage2.cleaned_run import retrain_cleaned
 from decentralized.training.stage2.prune import check_ratios, prune
@@ -328,13 +329,14 @@ class Run:
         ``method`` is the scoring method, as for :meth:`scores`, and ``keep`` is the share of the samples to keep. The
         new run's ``verdict`` compares it with this run and with random pruning.
 
-        By default the kept samples are a cover: they represent all of each worker's data. ``selection="grow"`` starts
-        from a cover and adds samples that the model gets wrong, which is better for small shares. ``selection="top"``
-        keeps the samples with the highest scores.
+        ``selection="influence"`` removes samples of little influence, and is the default if a classifier keeps 60 % or
+        more. Otherwise the default is ``"cover"``: the kept samples represent all of each worker's data. ``"grow"``
+        adds samples that the model gets wrong, which is better for small shares. ``"top"`` keeps the highest scores.
         """
         method = name_method(method)
         with self._opened({**flags, "pruning_algorithm": method, "train_ratio": keep}) as stage1:
             check_ratios(stage1)
+            announce_selections(stage1.config, stage1.job)
             record = prune(stage1, method, keep, reuse=True)
             if not stage1.config.quiet:
                 advice = suggest_pruning(record, keep) if keep <= SMALL_SHARE else []

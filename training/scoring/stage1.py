@@ -39,6 +39,7 @@ from decentralized.training.scoring.own_methods import (
     list_own_options,
 )
 from decentralized.training.scoring.recorded_run import RecordedRun
+from decentralized.training.scoring.selections import announce_selections, choose_selection
 from decentralized.training.setup.build import build
 from decentralized.training.storage import checkpoint
 from decentralized.training.storage.legacy import use_stored_defaults
@@ -99,14 +100,17 @@ class Stage1:
 
     @property
     def default_selection(self) -> str:
-        """Return how scores select the samples to keep where no flag says it: ``cover`` or ``top``."""
-        can_cover = self.config.prune_scope == "worker" and self.job.dataset.task.kind in KINDS
-        return "cover" if can_cover and self.job.execution.rules.has_cover else "top"
+        """Return how scores select ``--train_ratio`` of the samples where no flag says it."""
+        return choose_selection(self.config, self.job, self.config.train_ratio, asked=None)
 
     @property
     def selection(self) -> str:
-        """Return how scores select the samples to keep."""
-        return self.config.selection or self.default_selection
+        """Return how scores select ``--train_ratio`` of the samples."""
+        return self.choose_selection(self.config.train_ratio)
+
+    def choose_selection(self, ratio: float) -> str:
+        """Return how scores select this share of the samples."""
+        return choose_selection(self.config, self.job, ratio, self.config.selection)
 
     def scores(self, method: str) -> tuple[Tensor, Path]:
         """Return the scores [n] of a method and the path where they are stored."""
@@ -150,14 +154,15 @@ class Stage1:
 # ---- open and train -------------------------------------------------------------------------------------------------
 
 
-def open_stage1(config: PruningConfig) -> Stage1:
+def open_stage1(config: PruningConfig, is_to_prune: bool = False) -> Stage1:
     """Open the finished stage 1 of a configuration for scoring. Where there is none, it is trained first.
+    With ``is_to_prune``, the selection is named before any training.
 
     Raises :class:`UsageError` where it is half finished, of another configuration, or, with ``--stage1_dir``, missing.
     """
     config = select_methods(use_model_a(config))
     check_scorable(config)
-    found = open_finished_run(config)
+    found = open_finished_run(config, is_to_prune)
     folder, run_dir, summary, final = found.folder, found.run_dir, found.summary, found.final
     if summary.get("isolated"):
         raise UsageError(
@@ -166,6 +171,8 @@ def open_stage1(config: PruningConfig) -> Stage1:
     objective = choose_objective(found.config, found.job)
     config = dataclasses.replace(select_methods(found.config), objective=objective)
     job = dataclasses.replace(found.job, objective=objective)
+    if is_to_prune:
+        announce_selections(config, job)
     if len(job.val_ids) < FEW_VALIDATION_SAMPLES and not config.only_explains:
         warnings.warn(
             f"only {len(job.val_ids)} validation samples: scores overfit them; raise --val_fraction", stacklevel=2
@@ -176,13 +183,13 @@ def open_stage1(config: PruningConfig) -> Stage1:
     return Stage1(config, folder, run_dir, job, run, summary, found.final_state)
 
 
-def open_finished_run(config: PruningConfig) -> FinishedRun:
+def open_finished_run(config: PruningConfig, is_to_prune: bool = False) -> FinishedRun:
     """Open stage 1 as :func:`open_stage1` does, whether or not its samples can be scored."""
     config = use_model_a(config)
     check_packages(config)
     folder = find_pruning_folder(config)
     run_dir = RunFolder(folder).stage1.path if config.stage1_dir is None else stage1_at(config.stage1_dir)
-    stored = finish_stage1(config, run_dir)
+    stored = finish_stage1(config, run_dir, is_to_prune)
     config, summary = cast(PruningConfig, stored.config), read_result(run_dir)
     job = build(config, stored.execution)
     check_same_run(run_dir, job)
@@ -201,7 +208,7 @@ def read_final_state(run_dir: Path, job: Job, summary: dict[str, Any]) -> checkp
         ) from error
 
 
-def finish_stage1(config: PruningConfig, run_dir: Path) -> StoredRun:
+def finish_stage1(config: PruningConfig, run_dir: Path, is_to_prune: bool = False) -> StoredRun:
     """Return the finished run in ``run_dir``. Train it where there is none; with ``--resume`` also finish it, or train
     it for more epochs."""
     if config.stage1_dir is not None and not RunFolder(run_dir).has_run:
@@ -224,7 +231,7 @@ def finish_stage1(config: PruningConfig, run_dir: Path) -> StoredRun:
         say(f"finishing the model to be scored (stage 1) in {run_dir}")
     else:
         raise UsageError(f"stage 1 in {run_dir} is incomplete: finish it with --resume.")
-    run_stage1(dataclasses.replace(config, overwrite=False), run_dir)
+    run_stage1(dataclasses.replace(config, overwrite=False), run_dir, is_to_prune)
     stored = read_stage1(config, run_dir)
     assert stored is not None
     return stored
@@ -244,7 +251,7 @@ def read_stage1(config: PruningConfig, run_dir: Path) -> StoredRun | None:
     return dataclasses.replace(stored, config=as_asked)
 
 
-def run_stage1(config: PruningConfig, run_dir: Path | None = None) -> dict[str, Any]:
+def run_stage1(config: PruningConfig, run_dir: Path | None = None, is_to_prune: bool = False) -> dict[str, Any]:
     """Train stage 1 with the states that scoring replays from, and return its summary."""
     config = use_model_a(config)
     if not config.wrong_labels:
@@ -253,6 +260,8 @@ def run_stage1(config: PruningConfig, run_dir: Path | None = None) -> dict[str, 
     job = prepare_run(config, run_dir)
     if job is None:
         return read_result(run_dir)
+    if is_to_prune:
+        announce_selections(config, job)
     with within("stage 1"):
         return train(job, run_dir, snapshots=not config.wrong_labels and has_room_for_states(job, run_dir))
 

@@ -1,7 +1,7 @@
 """Train a finished run again on fewer or better samples (stage 2), and measure what that was worth.
 
     prune.py             prune by scores: one method, or a sweep of methods and shares
-    kept_samples.py      which samples are kept: the highest scores, or a cover (cover.py)
+    kept_samples.py      which samples are kept: by influence (balanced_removal.py), a cover (cover.py), top scores
     growth.py            kept samples that grow from a cover; additions.py: which ones a worker adds
     ratio_choice.py      how many are kept, where held-out samples choose it
     cleaned_run.py       without the wrong labels, or with the suggested ones

@@ -1,13 +1,15 @@
-"""Choose the samples that stage 2 keeps: those with the highest scores, a cover of each worker's data (cover.py), or
-samples that grow from a cover (growth.py).
+"""Choose the samples that stage 2 keeps: the influential ones (balanced_removal.py), those with the highest scores, a
+cover of each worker's data (cover.py), or samples that grow from a cover (growth.py).
 
-Legend: n samples of the data set, k samples of a worker, N workers, F features, C classes or outputs.
+Legend: n samples of the data set, m training samples, k samples of a worker, N workers, F features, C classes.
 """
 
 from __future__ import annotations
 
 import contextlib
 import warnings
+from collections.abc import Callable
+from pathlib import Path
 from typing import NamedTuple
 
 import numpy as np
@@ -19,7 +21,16 @@ from decentralized.data.tasks.task import Task
 from decentralized.training.core.new_labels import view_labels
 from decentralized.training.labels.label_check import TRAIN, check_labels
 from decentralized.training.labels.value_outliers import NORMAL
+from decentralized.training.measuring.evaluation_plan import is_large_run
 from decentralized.training.scoring.stage1 import Stage1, load_pruning_scores
+from decentralized.training.stage2.balanced_removal import (
+    PROTECTED,
+    Influences,
+    order_group,
+    remove_balanced,
+    shorten_features,
+    whiten_gradients,
+)
 from decentralized.training.stage2.cover import (
     Candidates,
     choose_evenness,
@@ -38,6 +49,7 @@ from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.tensor_files import read_tensors, write_tensors
 
 TAIL = 3.0  # robust deviations from the median, from which a value is extreme
+LONG_TRAINING = 25  # epochs, beside which the whole label check costs little
 
 
 class LabelDoubts(NamedTuple):
@@ -53,35 +65,97 @@ def select_kept_samples(stage1: Stage1, method: str, ratio: float) -> Tensor:
     step keeps the same share of what the step before has left."""
     if method == "noprune" or ratio == 1:
         return stage1.job.train_ids
-    config, worker_n = stage1.config, stage1.run.worker_of_n.cpu()
-    ranks_n = load_pruning_scores(stage1, method)
-    if method != "random":
-        ranks_n = rank_samples(stage1, ranks_n)
-    if method != "random" and stage1.selection == "grow":
-        return grow_samples(stage1, ranks_n, ratio, lambda: describe_pool(stage1))
-    steps = count_steps_and_folds(config, method)["steps"]
+    scores_n = load_pruning_scores(stage1, method)
+    selection = "top" if method == "random" else stage1.choose_selection(ratio)
+    if selection == "grow":
+        return grow_samples(stage1, rank_samples(stage1, scores_n), ratio, lambda: describe_pool(stage1))
+    steps = count_steps_and_folds(stage1.config, method)["steps"]
+    pruned = None
     for step in range(1, steps):
         with within(f"pruning step {step + 1} of {steps}"):
-            pruned = stage1.retrain_on(select_best(ranks_n, worker_n, ratio ** (step / steps), config.prune_scope))
-            ranks_n = rank_samples(stage1, load_pruning_scores(pruned, method), pruned)
-    return select_best(ranks_n, worker_n, ratio, config.prune_scope)
+            pruned = stage1.retrain_on(keep_share(stage1, scores_n, ratio ** (step / steps), selection, pruned))
+            scores_n = load_pruning_scores(pruned, method)
+    return keep_share(stage1, scores_n, ratio, selection, pruned)
+
+
+def keep_share(stage1: Stage1, scores_n: Tensor, ratio: float, selection: str, pruned: Stage1 | None = None) -> Tensor:
+    """Return the ids of the samples that a selection keeps by these scores; ``grow`` stands for its cover.
+    ``pruned``: the run on what earlier steps have left, where the scores are of that one."""
+    scored = pruned or stage1
+    if selection == "influence":
+        digest = digest_json([scored.final_state, digest_tensors({"scores": scores_n}), ratio])
+        path = RunFolder(stage1.folder).locate_choice(digest[:12])
+        return load_tensor(path, "ids", lambda: keep_influential(stage1, scored, scores_n.numpy(), ratio))
+    if selection == "top":
+        ranks_n = scores_n.where(scored.run.worker_of_n.cpu() >= 0, -torch.inf)
+    else:
+        ranks_n = rank_samples(stage1, scores_n, pruned)
+    return select_best(ranks_n, stage1.run.worker_of_n.cpu(), ratio, stage1.config.prune_scope)
 
 
 def rank_samples(stage1: Stage1, scores_n: Tensor, pruned: Stage1 | None = None) -> Tensor:
-    """Return numbers [n] whose highest are kept: the scores, or by a cover, which is stored; -inf outside training.
-    ``pruned``: the run on what earlier steps have left, where the scores are of that one."""
+    """Return numbers [n] whose highest are kept: the scores, or by a cover, which is stored; -inf outside training."""
     scored = pruned or stage1
     if stage1.selection == "top":
         return scores_n.where(scored.run.worker_of_n.cpu() >= 0, -torch.inf)
+
+    def rank_by_cover() -> Tensor:
+        return torch.from_numpy(-place_in_covers(scored, scores_n.numpy(), suspect_labels(stage1)))
+
     digest = digest_json([scored.final_state, digest_tensors({"scores": scores_n})])
-    path = RunFolder(stage1.folder).locate_cover(digest[:12])
-    with contextlib.suppress(OSError, ValueError, KeyError):  # it is missing or damaged
-        return read_tensors(path)["ranks"]
-    suspicion_n = suspect_labels(stage1)
-    ranks_n = torch.from_numpy(-place_in_covers(scored, scores_n.numpy(), suspicion_n))
+    return load_tensor(RunFolder(stage1.folder).locate_cover(digest[:12]), "ranks", rank_by_cover)
+
+
+def load_tensor(path: Path, name: str, compute: Callable[[], Tensor]) -> Tensor:
+    """Return a stored tensor. Compute and store it where it is missing or damaged."""
+    with contextlib.suppress(OSError, ValueError, KeyError):
+        return read_tensors(path)[name]
+    tensor = compute()
     path.parent.mkdir(parents=True, exist_ok=True)
-    write_tensors(path, {"ranks": ranks_n})
-    return ranks_n
+    write_tensors(path, {name: tensor})
+    return tensor
+
+
+def keep_influential(stage1: Stage1, scored: Stage1, scores_n: np.ndarray, ratio: float) -> Tensor:
+    """Return the ids that ``--selection influence`` keeps of the ``scored`` run: this share of stage 1's samples."""
+    shares_n = place_useless_samples(scored, suspect_labels(stage1))
+    classes_n, _, offsets_NC = group_samples(scored, shares_n == 1)
+    influences, is_misclassified_m = scored.job.once("influences", lambda: measure_influences(scored))
+    ids_m = torch.cat(scored.job.shards).numpy()
+    group_m = np.ravel_multi_index((scored.run.worker_of_n.numpy()[ids_m], classes_n[ids_m]), offsets_NC.shape)
+    share = ratio * len(stage1.job.train_ids) / len(ids_m)
+
+    # The order within each class of each worker says which samples are safe, and how many of the others go.
+    sound = np.flatnonzero(shares_n[ids_m] == 1)
+    sound = sound[np.argsort(group_m[sound], kind="stable")]
+    groups, starts = np.unique(group_m[sound], return_index=True)
+    for group, own in zip(groups, np.split(sound, starts)[1:], strict=True):
+        ranks_k = order_group(scores_n[ids_m[own]], is_misclassified_m[own], share)
+        shares_n[ids_m[own]] = (ranks_k + offsets_NC.flat[group]) / len(own)
+    is_kept_m = np.isin(ids_m, select_best(torch.from_numpy(-shares_n), stage1.run.worker_of_n.cpu(), ratio).numpy())
+
+    unsafe = sound[shares_n[ids_m[sound]] >= PROTECTED * share]
+    of_unsafe = Influences(influences.residuals_mC[unsafe], influences.features_mF[unsafe])
+    is_kept_m[unsafe] = ~remove_balanced(of_unsafe, group_m[unsafe], ~is_kept_m[unsafe])
+    return torch.from_numpy(np.sort(ids_m[is_kept_m]))
+
+
+def measure_influences(stage1: Stage1) -> tuple[Influences, np.ndarray]:
+    """Return the influence of each training sample on the averaged model, shard by shard, and which samples [m] that
+    model misclassifies."""
+    job, final_ND = stage1.job, stage1.run.final()
+    features, outputs = [], []
+    with bar(len(job.train_ids), "measuring influences", "sample", stage1.config.quiet) as ticks:
+        for features_kF, outputs_kC in stage1.run.embed_shards(final_ND.mean(0).expand_as(final_ND)):
+            features.append(shorten_features(features_kF))
+            outputs.append(outputs_kC)
+            ticks.update(len(outputs_kC))
+    features_mF, outputs_mC = torch.cat(features), torch.cat(outputs)
+    if not (features_mF.isfinite().all() and outputs_mC.isfinite().all()):
+        raise UsageError("the outputs of the model are not finite, so no samples are chosen: use a smaller --lr.")
+    labels_m = job.dataset.targets_n[torch.cat(job.shards)]
+    influences = whiten_gradients(features_mF, outputs_mC.softmax(1), job.dataset.task.residuals(outputs_mC, labels_m))
+    return influences, (outputs_mC.argmax(1) != labels_m).numpy()
 
 
 def suspect_labels(stage1: Stage1) -> np.ndarray:
@@ -95,27 +169,33 @@ def judge_labels(stage1: Stage1) -> LabelDoubts:
     n = len(stage1.job.dataset.targets_n)
     doubts = LabelDoubts(np.zeros(n), np.zeros(n, bool))
     run = stage1.read_finished_run()
+    is_quick = is_large_run(stage1.job) and stage1.summary["epochs"] < LONG_TRAINING
     try:
-        check = check_labels(run, has_test=False)
+        check = check_labels(run, has_test=False, is_quick=is_quick)
     except UsageError as error:
-        warnings.warn(f"the cover is chosen without a check of the labels: {error}", stacklevel=2)
+        warnings.warn(f"the samples are chosen without a check of the labels: {error}", stacklevel=2)
         return doubts
     wrong = [i for i in check.order_m if check.judgement.is_wrong_m[i] and check.part_m[i] == TRAIN]
     doubts.suspicion_n[check.ids_m[wrong]] = np.linspace(1, 0, len(wrong), endpoint=False)
     if check.judgement.is_contradicted_m is not None:
         doubts.is_contradicted_n[check.ids_m[check.judgement.is_contradicted_m & (check.part_m == TRAIN)]] = True
     if wrong:
-        say(f"the cover first removes the samples whose label seems wrong: {len(wrong):,}")
+        say(f"the pruning first removes the samples whose label seems wrong: {len(wrong):,}")
     return doubts
 
 
+def place_useless_samples(stage1: Stage1, suspicion_n: np.ndarray) -> np.ndarray:
+    """Return 1 for sound samples [n], more for wrong labels, 3 for samples without weight, and inf outside training."""
+    shares_n = np.where(stage1.job.sample_weights_n.numpy() > 0, 1 + suspicion_n, 3.0)
+    shares_n[stage1.run.worker_of_n.numpy() < 0] = np.inf
+    return shares_n
+
+
 def place_in_covers(stage1: Stage1, scores_n: np.ndarray, suspicion_n: np.ndarray) -> np.ndarray:
-    """Return the share [n] of its worker's samples from which on each one is kept. It is above 1 for wrong labels, 3
-    for samples without weight, and inf outside training."""
+    """Return the share [n] of its worker's samples from which on each one is kept."""
     job, task = stage1.job, stage1.job.dataset.task
     targets_n = task.encoded(job.dataset.targets_n)
-    shares_n = np.where(job.sample_weights_n.numpy() > 0, 1 + suspicion_n, 3.0)
-    shares_n[stage1.run.worker_of_n.numpy() < 0] = np.inf
+    shares_n = place_useless_samples(stage1, suspicion_n)
     shards = [shard.numpy() for shard in job.shards]
     sound = [np.flatnonzero(shares_n[shard] == 1) for shard in shards]
     classes_n, quota_C, offsets_NC = group_samples(stage1, shares_n == 1)

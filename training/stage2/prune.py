@@ -15,6 +15,7 @@ import torch
 
 from decentralized.attribution.dice import score_worker_pairs, select_steps
 from decentralized.training.scoring.own_methods import digest_method
+from decentralized.training.scoring.selections import choose_selection
 from decentralized.training.scoring.stage1 import (
     Stage1,
     find_pruning_folder,
@@ -88,7 +89,7 @@ def sweep(stage1: Stage1) -> dict[str, Any]:
         **describe_training_change(stage1),
     }
     for method in config.methods:
-        record |= describe_selection(stage1, method)
+        record |= describe_selection(stage1, method, *config.sweep)
     write_json(RunFolder(stage1.folder).sweep_path, record)
     return record
 
@@ -100,8 +101,9 @@ def run_stage2(stage1: Stage1, method: str, ratio: float, reuse: bool = False) -
     made under the same settings without asking (the sweep does). One that was trained as a control is taken the first
     time that it is asked for, and said to be there.
     """
-    how, selection = count_steps_and_folds(stage1.config, method), describe_selection(stage1, method)
-    suffix = stage1.selection if selection and stage1.selection != stage1.default_selection else ""
+    how, selection = count_steps_and_folds(stage1.config, method), describe_selection(stage1, method, ratio)
+    default = choose_selection(stage1.config, stage1.job, ratio, asked=None)
+    suffix = "" if selection.get("selection", default) == default else selection["selection"]
     code = stage1.describe_code(method)
     name, run_dir = locate_pruning(stage1.config, stage1.folder, method, ratio, code.get("code"), suffix)
     if name != stage1.label(method) and not RunFolder(run_dir).has_run:

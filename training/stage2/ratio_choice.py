@@ -26,7 +26,7 @@ from decentralized.training.scoring.stage1 import (
     load_scores_by_fold,
     select_fold,
 )
-from decentralized.training.stage2.kept_samples import rank_samples, select_best
+from decentralized.training.stage2.kept_samples import keep_share
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.digest import digest_tensors
 from decentralized.utils.process.progress import bar, say
@@ -45,7 +45,6 @@ def choose_ratio(stage1: Stage1, method: str) -> tuple[float, dict[str, Any]]:
     cross-fitting.
     """
     config = stage1.config
-    worker_n = stage1.run.worker_of_n.cpu()
     ids = stage1.job.train_ids
     F, ratios = count_choosing_folds(config), sorted(set(config.choose_ratio), reverse=True)
     scores_Fn = load_scores_by_fold(stage1, method, F)
@@ -53,8 +52,8 @@ def choose_ratio(stage1: Stage1, method: str) -> tuple[float, dict[str, Any]]:
     for f in range(F):
         others_Fn = torch.cat([scores_Fn[:f], scores_Fn[f + 1 :]])
         by_n = others_Fn.mean(0) if config.val_folds == 1 else compute_t_statistics(others_Fn)
-        proposals.append(rank_samples(stage1, by_n))
-    kept = [select_best(by_n, worker_n, ratio, config.prune_scope) for ratio in ratios for by_n in proposals]
+        proposals.append(by_n)
+    kept = [keep_share(stage1, by_n, ratio, stage1.choose_selection(ratio)) for ratio in ratios for by_n in proposals]
     removed = [ids[~torch.isin(ids, kept_ids)] for kept_ids in (ids, *kept)]
     losses_TF = measure_losses_by_fold(stage1, removed, F)
     with np.errstate(invalid="ignore"):

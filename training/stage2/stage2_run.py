@@ -163,14 +163,18 @@ def locate_pruning(
     return name, find_stage2(folder, name, ratio, steps, folds, suffix)
 
 
-def describe_selection(stage1: Stage1 | FinishedRun, method: str) -> dict[str, Any]:
+def describe_selection(stage1: Stage1 | FinishedRun, method: str, *ratios: float) -> dict[str, Any]:
     """Return what records say of the selection: nothing where no scores select, or ``top`` goes without saying.
-    ``grow`` also states what a share costs at most, in ``trainings`` like stage 1."""
+    ``grow`` also states what a share costs at most, in ``trainings`` like stage 1. The ``ratios`` of a sweep may have
+    different defaults, which are all named."""
     if method in ("random", *WITHOUT_SHARE) or not isinstance(stage1, Stage1):
         return {}
     if stage1.selection == "grow":
         return {"selection": "grow", "trainings": plan_growth(stage1).trainings}
-    return {} if stage1.selection == stage1.default_selection == "top" else {"selection": stage1.selection}
+    if stage1.selection == stage1.default_selection == "top":
+        return {}
+    pruning_ratios = [ratio for ratio in ratios if ratio < 1] or ratios or [stage1.config.train_ratio]
+    return {"selection": " or ".join(sorted(set(map(stage1.choose_selection, pruning_ratios))))}
 
 
 def count_steps_and_folds(config: PruningConfig, method: str) -> dict[str, int]:

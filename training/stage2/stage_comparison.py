@@ -58,7 +58,7 @@ def compare_stages(
         "algorithm": method,
         "ratio": 1.0 if method == "noprune" else ratio,
         **count_steps_and_folds(stage1.config, method),
-        **describe_selection(stage1, method),
+        **describe_selection(stage1, method, ratio),
         **describe_training_change(stage1),
         "seed": stage1.config.seed,
         "shares": shares,

@@ -258,11 +258,13 @@ class CoverFlags:
     """Say how scores select the samples to keep."""
 
     selection: str | None = flag(
-        None, help="how the kept samples are chosen. 'cover' keeps samples that represent all of each worker's data, "
+        None, help="how the kept samples are chosen. 'influence' removes samples with small absolute scores from each "
+        "class, so that their influences cancel. 'cover' keeps samples that represent all of each worker's data, "
         "weighted by the size of their scores. 'grow' starts from a cover, and adds samples that a model of the kept "
         "samples gets wrong; it is better for small shares, and costs up to four trainings. 'top' keeps the samples "
-        "with the highest scores (default: cover, but top for --prune_scope global, language models and runs before "
-        "format 8)", choices=("cover", "grow", "top"), when=PRUNES_BY_SCORES,
+        "with the highest scores (default: influence if a classifier keeps 60 %% or more, otherwise cover; top for "
+        "--prune_scope global and language models; older runs keep their default)",
+        choices=("influence", "cover", "grow", "top"), when=PRUNES_BY_SCORES,
     )
 
 
@@ -351,7 +353,7 @@ class PruningConfig(
 
     def _check_selection(self) -> None:
         """Refuse the flags that a selection cannot follow."""
-        if self.selection in ("cover", "grow") and self.prune_scope == "global":
+        if self.selection not in (None, "top") and self.prune_scope == "global":
             raise UsageError(
                 f"--selection {self.selection}, by which each worker chooses among its own samples, contradicts "
                 "--prune_scope global: remove one of them."

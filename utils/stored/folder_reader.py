@@ -100,6 +100,10 @@ class RunFolder:
         """Return the path of the order in which a cover keeps samples, by the digest of its run and scores."""
         return self.influence_path / f"cover-{digest}.safetensors"
 
+    def locate_choice(self, digest: str) -> Path:
+        """Return the path of the samples that ``--selection influence`` keeps, by the digest of what chose them."""
+        return self.influence_path / f"choice-{digest}.safetensors"
+
     def locate_node_view(self, method: str) -> Path:
         """Return the path of the influence of each worker's data by a method."""
         return self.path / f"node_view_{method}.json"

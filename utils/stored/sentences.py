@@ -175,12 +175,17 @@ SHORT_METHODS = {
     "drop": "wrong labels dropped",
     "relabel": "wrong labels replaced",
 }
-SELECTIONS = {"cover": "cover", "grow": "grown", "top": "top"}  # by the value of --selection
+SELECTIONS = {"influence": "influence", "cover": "cover", "grow": "grown", "top": "top"}  # by the value of --selection
 UNSCORED = ("random", "noprune", *CLEANINGS)  # prunings in which no score has a say
 SUBJECTS = {"random": "random pruning", "noprune": "retraining without pruning", **CLEANINGS}  # of their verdicts
-MEANINGS = {  # of the selections that are not those of the papers
-    "cover": "each worker keeps samples that represent all its data, so all methods keep nearly the same ones",
-    "grow": "each worker starts from a cover, and adds the samples that its model still gets wrong",
+MEANINGS = {  # what the scores decide in each selection
+    "influence": "the absolute scores decide which samples of each class are safe, and others are removed so that "
+    "their influences cancel",
+    "cover": "each worker keeps samples that represent all its data; the scores only weight them, so all methods keep "
+    "nearly the same ones",
+    "grow": "each worker starts from a cover, which the scores only weight, and adds the samples that its model still "
+    "gets wrong",
+    "top": "the samples with the highest scores are kept",
 }
 RANDOM_CONTROL, ALL_SAMPLES = "random pruning of the same size", "training on all samples"
 TOO_FEW_SEEDS = "two seeds are too few to tell"
@@ -292,7 +297,7 @@ def _list_caveats(record: Mapping[str, Any]) -> list[str]:
         caveats.append(caveat)
     if doubt := record.get("doubt"):
         caveats.append(f"the scores may be unreliable: {doubt}")
-        if get_selection(record) != "top":
+        if get_selection(record) in ("cover", "grow"):
             caveats[-1] += "; this does no harm to a cover"
     return caveats
 
@@ -364,7 +369,8 @@ def title_comparison(record: Mapping[str, Any]) -> str:
 
 def explain_selections(selections: Sequence[str | None]) -> list[str]:
     """Return what these selections do, and that the papers use ``top``, unless that is among them."""
-    lines = [f"{spell_selection(name)}: {meaning}" for name, meaning in MEANINGS.items() if name in selections]
+    names = [name for name in MEANINGS if name in selections and name != "top"]
+    lines = [f"{spell_selection(name)}: {MEANINGS[name]}" for name in names]
     if lines and "top" not in selections:
         lines.append("to remove the samples with the lowest scores, as in the papers, add --selection top")
     return lines
@@ -379,7 +385,7 @@ def suggest_pruning(record: Mapping[str, Any], share: float) -> list[str]:
     if LARGE_SHARE <= share < 1 and not is_chosen:
         flags = "--train_ratio 0.7" if get_selection(record) == "top" else "--train_ratio 0.2"
         return [f"keeping {format_share(share)} removes little: {flags} shows more of a difference"]
-    if share <= SMALL_SHARE and selection in ("cover", "top"):
+    if share <= SMALL_SHARE and selection not in (None, "grow"):
         return [
             "with a third of the samples or less, --selection grow often keeps better samples, at the cost of up to 4 "
             "trainings"
@@ -417,7 +423,7 @@ def describe_relation(change: Interval, metric: Metric) -> str:
 
 def describe_comparison(record: Mapping[str, Any], has_advice: bool = True) -> str:
     """Return a comparison of trainings on all samples, on those that a method keeps and on random ones, of one run or
-    over seeds. ``has_advice``: also explain the selection, and suggest what to try next."""
+    over seeds. ``has_advice``: also suggest what to try next."""
     share = format_share(record["ratio"])
     others = {
         "drop": f"without wrong labels ({share} kept)",
@@ -438,7 +444,6 @@ def describe_comparison(record: Mapping[str, Any], has_advice: bool = True) -> s
         lines.append(describe_savings(record["saved"]))
     lines.append(describe_growing_cost(record, record["ratio"]))
     if has_advice:
-        lines += explain_selections([get_selection(record)])
         lines += suggest_pruning(record, record["ratio"])
     return "\n".join(filter(None, lines))
 
@@ -473,7 +478,7 @@ def list_sweep_notes(record: Mapping[str, Any], has_advice: bool = True) -> list
     if cost := describe_growing_cost(record, smallest):
         lines.append(cost)
     if has_advice:
-        lines += explain_selections([record.get("selection")])
+        lines += explain_selections(str(record.get("selection")).split(" or "))
     if has_advice and smallest <= SMALL_SHARE:
         lines += suggest_pruning(record, smallest)
     return lines

@@ -1,0 +1,51 @@
+"""Decide by which ``--selection`` scores choose the kept samples, and say so before anything is trained."""
+
+from __future__ import annotations
+
+from decentralized.training.core.new_labels import KINDS
+from decentralized.training.core.prepared_job import Job
+from decentralized.training.protocols import load_protocol
+from decentralized.utils.config.pruning_flags import PruningConfig
+from decentralized.utils.process.progress import say_once
+from decentralized.utils.stored.sentences import MEANINGS, UNSCORED, format_share
+
+SMALLEST_BY_INFLUENCE = 0.6  # below this share the cover is the default (docs/measurements/pruning-results.md)
+
+
+def choose_selection(config: PruningConfig, job: Job, ratio: float, asked: str | None) -> str:
+    """Return the selection that keeps this share of the samples: the ``asked`` one if it applies, or the default."""
+    if asked == "influence" and find_obstacle(job):
+        return "cover"
+    if asked:
+        return asked
+    rules = job.execution.rules
+    if config.prune_scope == "global" or job.dataset.task.kind not in KINDS or not rules.has_cover:
+        return "top"
+    if rules.has_influence_selection and ratio >= SMALLEST_BY_INFLUENCE and not find_obstacle(job):
+        return "influence"
+    return "cover"
+
+
+def find_obstacle(job: Job) -> str | None:
+    """Return what ``--selection influence`` needs and this run lacks, or None."""
+    if not job.dataset.task.one_class:
+        return "one class per sample"
+    if not load_protocol(job.config).has_consensus(job):
+        return "workers that average their models"
+    return None
+
+
+def announce_selections(config: PruningConfig, job: Job) -> None:
+    """Name each selection that the command will use, and say what the scores decide in it."""
+    if config.selection == "influence" and (obstacle := find_obstacle(job)):
+        say_once(f"--selection influence needs {obstacle}, so the cover is used instead")
+    if config.quiet:
+        return
+    ratios = set(config.sweep) if set(config.methods) != {"random"} else set()
+    if config.prunes_by not in (None, *UNSCORED):
+        ratios |= set(config.choose_ratio or [config.train_ratio])
+    shares: dict[str, list[str]] = {}
+    for ratio in sorted(ratios - {1}, reverse=True):
+        shares.setdefault(choose_selection(config, job, ratio, config.selection), []).append(format_share(ratio))
+    for selection, texts in shares.items():
+        say_once(f"selection {selection} ({', '.join(texts)} kept): {MEANINGS[selection]}")
