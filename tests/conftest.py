@@ -14,6 +14,9 @@ from pathlib import Path
 
 os.environ["OMP_NUM_THREADS"] = "1"
 os.environ["PYTHONWARNINGS"] = "error:the stored model is not the one that was tested"
+# Neither the terminal nor the locale reaches the processes that run the tests. A test of one of them sets it itself.
+os.environ.pop("COLUMNS", None)
+os.environ["PYTHONUTF8"] = "1"
 
 # Tests leave the user's caches alone. Decoded data are kept for one run of the tests, whose processes inherit the
 # folder. Downloaded networks and Matplotlib's list of fonts depend on no code of ours, so they stay for the next run.
@@ -40,6 +43,13 @@ settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "same"))
 
 os.fsync = lambda descriptor: None  # no test cuts the power, and waiting for the disk leaves a core idle
 memory_limit = 1.5e9  # bytes from which on memory is given back
+
+
+def pytest_xdist_auto_num_workers():
+    """Start a process for each core that may be used, as far as the memory allows."""
+    from decentralized.utils.process.machine import cores, memory
+
+    return max(1, min(cores(), int(memory() // 2e9)))
 
 
 def pytest_collection_finish():

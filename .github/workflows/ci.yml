@@ -21,7 +21,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        lane: [checks, numpy1, core, training, applications]
+        lane: [checks, one_core, numpy1, core, training, applications]
     env:
       # Set this variable of the repository to an index with CPU builds of PyTorch, which saves 3 GB of downloads.
       PIP_EXTRA_INDEX_URL: ${{ vars.PIP_EXTRA_INDEX_URL }}

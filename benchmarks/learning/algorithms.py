@@ -45,7 +45,7 @@ class Options(FurtherOptions):
     repeats: int = option(3, "seeds that are reported", POSITIVE)
     tuned_on: int = option(1, "seeds on which rates are chosen, others than those")
     target: float = option(0.8, "validation accuracy that bytes are counted to")
-    jobs: int = option(os.cpu_count(), "runs at a time, a thread each", POSITIVE)
+    jobs: int = option(os.cpu_count(), "runs at a time, a thread each; by default one a core", POSITIVE)
     quiet: bool = option(False, "no progress bar")
 
 

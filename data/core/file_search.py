@@ -80,7 +80,7 @@ def listed(names: list[str], most: int, separator: str = ", ") -> str:
 
 def displayable(name: str) -> str:
     """A file's name as one line of valid text: names may hold line breaks and bytes that are no UTF-8."""
-    return " ".join(os.fsencode(name).decode("utf-8", "replace").splitlines())
+    return " ".join(name.encode("utf-8", "surrogateescape").decode("utf-8", "replace").splitlines())
 
 
 ABOUT = re.compile(r"read.?me|licen[sc]e|copying|about", re.IGNORECASE)  # texts beside tables that are none of the data

@@ -19,6 +19,7 @@ import dataclasses
 import importlib
 import inspect
 import json
+import re
 import runpy
 import signal
 import sys
@@ -36,6 +37,7 @@ from tests import ROOT
 
 LIST = ROOT / "tests" / "released" / "api.json"
 ALL = "all of its choices"  # a default that grows with them
+CORES = "one per core"  # a default that follows the machine, as its help says
 Flag = dict[str, Any]
 
 # ---- the command line -----------------------------------------------------------------------------------------------
@@ -123,6 +125,8 @@ def about(action: argparse.Action, setting: Flag) -> Flag:
     found: Flag = {"takes": taken(action)}
     if default is not None:
         found["default"] = ALL if choices and default == list(choices) else default
+    if default is not None and re.search(r"one (a|per) core", action.help or ""):
+        found["default"] = CORES
     if choices:
         found["choices"] = list(choices)
     if action.required and action.option_strings:

@@ -7,7 +7,6 @@ of the outputs, are in the metadata of the model.
 from __future__ import annotations
 
 import json
-import os
 import sys
 from pathlib import Path
 from typing import Any
@@ -72,7 +71,7 @@ def predict(session: onnxruntime.InferenceSession, file: str | Path) -> np.ndarr
 
 def show_name(name: str) -> str:
     """Return the name of a file or a class as one line of valid text."""
-    return " ".join(os.fsencode(name).decode("utf-8", "replace").splitlines())
+    return " ".join(name.encode("utf-8", "surrogateescape").decode("utf-8", "replace").splitlines())
 
 
 def main(files: list[str]) -> int:
