@@ -69,6 +69,10 @@ NOT_FINITE = (
 )
 
 
+class ConvergenceWarning(UserWarning):
+    """The last layer is far from the optimum that influence functions assume."""
+
+
 def score_by_last_layer(trajectory: Trajectory, options: Options, progress: Progress) -> Tensor:
     """Return the scores at the final consensus model, which stands for the nodes (``target`` worker:K: at worker K's).
     Warn where the layer is far from the optimum that influence functions assume."""
@@ -91,6 +95,7 @@ def score_by_last_layer(trajectory: Trajectory, options: Options, progress: Prog
         warnings.warn(
             f"scores of 'if' may be unreliable: {doubt}. This matters only for --selection top "
             "and for single scores: train longer, average more often, or use 'cascade' (docs/manual/influence.md)",
+            ConvergenceWarning,
             stacklevel=2,
         )
     progress(1)

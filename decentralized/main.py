@@ -3,6 +3,7 @@
     python main.py                                        digits, 8 workers on a ring, Dirichlet 0.8
     python main.py --mode exponential --num_workers 16    another graph
     python main.py --no-dirichlet                         IID shards
+    python main.py --mode ring all --alpha 0.1 1          several values: all combinations, compared
     torchrun --nproc-per-node 2 main.py ...               the same run in several processes
     python main.py --dataset_name cifar10 --download --model resnet18 --num_workers 16 --epochs 30
 
@@ -21,13 +22,24 @@ from decentralized.utils.stored.folder_reader import RunFolder
 if TYPE_CHECKING:
     from decentralized.utils.config import Config
 
+OF_PRUNING = ("pruning_algorithm", "train_ratio", "stage")  # flags with which this command is main_pruned.py
+
 
 @command
-def main(argv: list[str]) -> None:
+def main(argv: list[str]) -> int:
     """Run the command ``python main.py`` with the flags in ``argv``."""
+    from decentralized.training.grid import has_several_values
     from decentralized.utils.config import Config
     from decentralized.utils.config.parser import make_config, read_flags
 
+    if any(word.startswith("--") and word[2:].partition("=")[0].replace("-", "_") in OF_PRUNING for word in argv):
+        from decentralized import main_pruned
+
+        return main_pruned.main(argv)
+    if has_several_values(argv, Config):
+        from decentralized.training.grid_plan import train_experiment
+
+        return train_experiment(argv)
     given = read_flags(Config, argv, __doc__)
     config = make_config(Config, given)  # bad flags are refused before PyTorch loads
     from decentralized.training.runner import check_same_command, train_seeds
@@ -56,6 +68,7 @@ def main(argv: list[str]) -> None:
             draw_run(run_dirs, folder)
     if lead:
         report(config, summary, folder)
+    return 0
 
 
 def report(config: Config, summary: dict[str, Any], folder: Path) -> None:
@@ -72,6 +85,8 @@ def report(config: Config, summary: dict[str, Any], folder: Path) -> None:
     gains = None if own_table else read_gains(seeds)
     lines = [sentences.describe_result(result), describe_owners(gains) if gains else ""]
     lines.append(sentences.describe_workers(result, None if gains else read_baseline(folder)))
+    if summary.get("is_guessing") and not result.is_constant:  # which has a warning of its own
+        lines.append(sentences.describe_guessing(summary, config.to_json()))
     if own_table:
         lines.append(describe_own_table(own_table))
     if config.protocol == "gossip" and config.recipe is None and not config.final_average:

@@ -12,7 +12,10 @@ end the command prints a table and writes a plot (grid.png) and a page with link
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
+import functools
+import io
 import itertools
 import json
 import math
@@ -20,25 +23,36 @@ import re
 import shlex
 import sys
 import typing
-from collections.abc import Sequence
+import warnings
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 from decentralized.utils.config import Config
-from decentralized.utils.config.conditions import check_options, list_takers, name_option, select_taken
-from decentralized.utils.config.fields import flag, marked, where
+from decentralized.utils.config.conditions import (
+    check_given,
+    check_options,
+    list_later_takers,
+    list_training_takers,
+    name_option,
+    select_taken,
+)
+from decentralized.utils.config.fields import flag, marked, read_type_hints, where
 from decentralized.utils.config.from_record import absolute
 from decentralized.utils.config.legacy import rules_begun
-from decentralized.utils.config.parser import make_parser, parse
+from decentralized.utils.config.parser import make_parser, parse, read_flags
 from decentralized.utils.errors import UsageError
-from decentralized.utils.process.command import command, explain_interrupt, leave
+from decentralized.utils.process.command import command, explain_interrupt, leave, restore_settings
+from decentralized.utils.process.progress import bar, within
 from decentralized.utils.registry import PICTURES, load
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.formats import FORMAT
 from decentralized.utils.user_code import format_options, parse_options
 
 MOST_RUNS = 10_000
+
+RunCell = Callable[[Any], Any]  # gets the configuration of a cell, and returns what JSON can hold
 
 
 @dataclass(frozen=True)
@@ -72,19 +86,25 @@ class Cell:
     name: str
     settings: dict[str, str]
     words: list[str]
-    config: GridConfig
+    config: Any  # a GridConfig, or the configuration of another command
 
 
 def cells_of(argv: Sequence[str]) -> tuple[dict[str, list[str]], list[Cell]]:
     """The flags with several values, and a cell for each combination. Raises :class:`UsageError` of bad flags and
     values before anything is trained."""
-    fixed, axes, options = _split(argv)
-    flags = list(axes)
-    axes |= {name_option(name, GridConfig): values for name, values in options.items() if len(values) > 1}
+    axes, cells = list_cells(argv, GridConfig)
     if not axes:
         raise UsageError(
             "a grid needs a flag with several values, such as --lr 0.02 0.05 0.1 (use main.py for a single run)"
         )
+    return axes, place_cells(cells, "grid")
+
+
+def list_cells(argv: Sequence[str], kind: type[Config]) -> tuple[dict[str, list[str]], list[Cell]]:
+    """Return the same for the flags of any command. The cells have no folder yet."""
+    fixed, axes, options = _split(argv, kind)
+    flags = list(axes)
+    axes |= {name_option(name, GridConfig): values for name, values in options.items() if len(values) > 1}
     count = math.prod(map(len, axes.values()))
     if count > MOST_RUNS:
         raise UsageError(f"this grid has {count:,} runs, but at most {MOST_RUNS:,} are allowed: give fewer values")
@@ -95,15 +115,20 @@ def cells_of(argv: Sequence[str]) -> tuple[dict[str, list[str]], list[Cell]]:
         words = [*fixed, *(word for name in flags for word in (f"--{name}", settings[name]))]
         try:
             if options:  # a run has those that its algorithm or network takes
-                config = parse(GridConfig, [*words, *named], __doc__, varied=True)
+                config = parse(kind, [*words, *named], __doc__, varied=True)
                 chosen = [f"{key}={settings.get(name_option(key, GridConfig), options[key][0])}" for key in options]
-                taken = select_taken(chosen, list_takers(config.protocol, [config.model]))
+                taken = select_taken(chosen, list_training_takers(config) | list_later_takers(config))
                 words += ["--option", *taken] if taken else []
                 unused -= set(parse_options(taken))
-            config = parse(GridConfig, [*words, *named], __doc__)
+            config = parse(kind, [*words, *named], __doc__, varied=True)
+            # Flags of scoring methods count for some of a cell's prunings, which are not known here.
+            given = read_flags(kind, words, __doc__).items()
+            check_given(config, {name: value for name, value in given if value is not None and hasattr(Config, name)})
         except UsageError as error:
+            if not axes:
+                raise
             raise UsageError(f"{' '.join(words[len(fixed):])}: {error}") from error
-        if config.dataset_path and not {"--dataset_name", "--config"} & set(words):
+        if config.dataset_path and not {"--dataset_name", "--config"} & set(words) and "dataset_path" not in axes:
             named = ["--dataset_name", config.dataset_name]  # what the path holds is looked at once
         if (same := json.dumps(config.changing_results(), sort_keys=True)) in seen:  # 0.1 and 0.10
             continue
@@ -113,22 +138,55 @@ def cells_of(argv: Sequence[str]) -> tuple[dict[str, list[str]], list[Cell]]:
         name = "_".join(parts)[:150]
         while name in cells:
             name += "+"
-        folder = str(Path(config.results_dir) / (config.run_name or "grid"))
-        begun = None if config.overwrite or config.rules else rules_begun(Path(folder) / name, config)
-        if begun is not None and begun < FORMAT:
-            words += ["--rules", str(begun)]
-            config = parse(GridConfig, words, __doc__, varied=True)
-        else:
-            words += named
-        own = dataclasses.replace(config, results_dir=folder, run_name=name, resume=not config.overwrite)
-        cells[name] = Cell(name, settings, words, own)
+        cells[name] = Cell(name, settings, words, config)
     check_options(config, [f"{key}=" for key in sorted(unused)])
     return axes, list(cells.values())
 
 
-def _split(argv: Sequence[str]) -> tuple[list[str], dict[str, list[str]], dict[str, list[str]]]:
-    """Return the words that hold for all runs, the flags of which each run has one value, and the values of options."""
-    kinds = typing.get_type_hints(GridConfig)
+def place_cells(cells: Sequence[Cell], grid_name: str) -> list[Cell]:
+    """Give each cell its folder, below ``--run_name`` or this name. One that an older version began keeps its rules."""
+    placed = []
+    for cell in cells:
+        config, words = cell.config, cell.words
+        folder = str(Path(config.results_dir) / (config.run_name or grid_name))
+        begun = None if config.overwrite or config.rules else rules_begun(Path(folder) / cell.name, config)
+        if begun is not None and begun < FORMAT:
+            words = [*words, "--rules", str(begun)]
+            config = parse(type(config), words, __doc__, varied=True)
+        elif config.dataset_path and not {"--dataset_name", "--config"} & set(words):
+            words = [*words, "--dataset_name", config.dataset_name]
+        own = dataclasses.replace(config, results_dir=folder, run_name=cell.name, resume=not config.overwrite)
+        placed.append(Cell(cell.name, cell.settings, words, own))
+    return placed
+
+
+def has_several_values(argv: Sequence[str], kind: type[Config]) -> bool:
+    """Return whether a command line gives several values to a flag of which a run has one."""
+    if not argv or not argv[0].startswith("--") or {"-h", "--help", "--help_all"} & set(argv):
+        return False
+    hints = read_type_hints(kind)
+    for word, values in _group_values(argv):
+        name = word[2:].replace("-", "_")
+        if name == "option" and any("=" not in value for value in values[1:]):
+            return True
+        if len(values) > 1 and name in hints and typing.get_origin(hints[name]) is not tuple:
+            return True
+    return False
+
+
+def take_flags(argv: Sequence[str], names: Sequence[str]) -> tuple[list[str], dict[str, list[str]]]:
+    """Return a command line without the flags of these names, and their values."""
+    words, taken = [], {}
+    for word, values in _group_values(argv):
+        if word[2:] in names and values:
+            taken[word[2:]] = list(dict.fromkeys(values))
+        else:
+            words += [word, *values]
+    return words, dict(sorted(taken.items()))
+
+
+def _group_values(argv: Sequence[str]) -> list[tuple[str, list[str]]]:
+    """Return each flag with the words that follow it."""
     given: list[tuple[str, list[str]]] = []
     for word in argv:
         if word.startswith("--"):
@@ -138,6 +196,12 @@ def _split(argv: Sequence[str]) -> tuple[list[str], dict[str, list[str]], dict[s
             given[-1][1].append(word)
         else:
             raise UsageError(f"'{word}' is neither a flag nor a value of one (--help_all lists all flags)")
+    return given
+
+
+def _split(argv: Sequence[str], kind: type[Config]) -> tuple[list[str], dict[str, list[str]], dict[str, list[str]]]:
+    """Return the words that hold for all runs, the flags of which each run has one value, and the values of options."""
+    kinds, given = read_type_hints(kind), _group_values(argv)
     fixed: list[str] = []
     axes: dict[str, list[str]] = {}
     options = _split_options([values for word, values in given if word == "--option"])
@@ -167,7 +231,7 @@ def _split_options(given: Sequence[Sequence[str]]) -> dict[str, list[str]]:
 
 
 def _changes_results(name: str) -> bool:
-    return next(f.metadata["changes_results"] for f in dataclasses.fields(GridConfig) if f.name == name)
+    return any(f.metadata["changes_results"] for f in dataclasses.fields(GridConfig) if f.name == name)
 
 
 @command
@@ -176,17 +240,18 @@ def main(argv: list[str]) -> int:
     argv = make_parser(GridConfig, __doc__).spell_flags(argv)
     if asked := [word for word in argv if word in ("-h", "--help", "--help_all")]:
         parse(GridConfig, asked, __doc__)
-    axes, cells = cells_of(argv)
+    return train_grid(*cells_of(argv))
+
+
+def train_grid(axes: dict[str, list[str]], cells: Sequence[Cell]) -> int:
+    """Train or list the cells, and return the exit code."""
     if cells[0].config.list:
         print("\n".join(map(command_of, cells)))
         return 0
-    with explain_interrupt("finished runs are kept; run the same command to continue"):
-        failed = train_all(cells)
-    for name, error in failed.items():
-        print(f"error: {name}: {' '.join(error.split())}", file=sys.stderr)
-    if left := [cell for cell in cells if cell.name not in failed]:
+    results = run_cells(cells, train_cell)
+    if left := [cell for cell in cells if cell.name in results]:
         finish(axes, left)
-    return 2 if failed else 0
+    return 0 if len(left) == len(cells) else 2
 
 
 def command_of(cell: Cell) -> str:
@@ -201,29 +266,51 @@ def command_of(cell: Cell) -> str:
     return f"python main.py {shlex.join([*words, *own])}"
 
 
+def run_cells(cells: Sequence[Cell], run_cell: RunCell) -> dict[str, Any]:
+    """Run all cells, and return their results by name. A cell that fails gets a line instead."""
+    with explain_interrupt("finished runs are kept; run the same command to continue"):
+        results, failed = try_cells(cells, run_cell)
+    if len(failed) == len(cells) and len(set(failed.values())) == 1:
+        raise UsageError(failed[cells[0].name])
+    for name, error in failed.items():
+        print(f"error: {name}: {' '.join(error.split())}", file=sys.stderr)
+    return results
+
+
 def train_all(cells: Sequence[Cell]) -> dict[str, str]:
     """Train all cells, here or elsewhere; returns why some could not be."""
-    from decentralized.utils.process.progress import bar, within
+    return try_cells(cells, train_cell)[1]
 
-    config, failed = cells[0].config, {}
+
+def try_cells(cells: Sequence[Cell], run_cell: RunCell) -> tuple[dict[str, Any], dict[str, str]]:
+    """Run all cells, here or elsewhere. Return the results of some, and why the others failed."""
+    config = cells[0].config
+    results: dict[str, Any] = {}
+    failed: dict[str, str] = {}
     with bar(len(cells), "grid", "run", config.quiet) as ticks:
         if config.cluster:
             from decentralized.training.remote.cluster import texts
 
             tasks = [json.dumps(_elsewhere(cell)) for cell in cells]
-            for k, error in texts(where(config.cluster, config.cluster_options), tasks, train_text):
-                if error:
-                    failed[cells[k].name] = error
+            work = functools.partial(run_text, run_cell, type(config))
+            for k, text in texts(where(config.cluster, config.cluster_options), tasks, work):
+                answer = json.loads(text)
+                for warning in answer["warnings"]:
+                    warnings.warn(warning, stacklevel=2)
+                if "error" in answer:
+                    failed[cells[k].name] = answer["error"]
+                else:
+                    results[cells[k].name] = answer["result"]
                 ticks.update(1)
-            return failed
+            return results, failed
         for k, cell in enumerate(cells):
             with within(f"run {k + 1} of {len(cells)}: {cell.name}"):
                 try:
-                    train_cell(cell.config)
+                    results[cell.name] = run_cell(cell.config)
                 except UsageError as error:
                     failed[cell.name] = str(error)
             ticks.update(1)
-    return failed
+    return results, failed
 
 
 def train_cell(config: Config) -> None:
@@ -251,18 +338,23 @@ def _elsewhere(cell: Cell) -> dict[str, Any]:
     """What another process needs: absolute paths, and no bar."""
     config = cell.config
     paths = absolute(config, "results_dir", "ledger", "ledger_keys")
-    return {"words": cell.words, "own": {**paths, "run_name": cell.name, "resume": config.resume, "quiet": True}}
+    if getattr(config, "stage1_dir", None):
+        paths |= absolute(config, "stage1_dir")
+    own = config.to_json() | paths | {"quiet": True, "cluster": None, "cluster_options": None}
+    return {"words": cell.words, "own": own}
 
 
-def train_text(text: str) -> str:
-    """:func:`train_cell` of what another process wrote; returns what stood in its way, or nothing."""
+def run_text(run_cell: RunCell, kind: type[Config], text: str) -> str:
+    """Run the cell that another process wrote. Return its result or its error, and its warnings, as JSON."""
     task = json.loads(text)
-    config = parse(GridConfig, task["words"], __doc__, varied=True)
-    try:
-        train_cell(dataclasses.replace(config, **task["own"], cluster=None, cluster_options=None))
-    except UsageError as error:
-        return str(error)
-    return ""
+    flags = {name: tuple(value) if isinstance(value, list) else value for name, value in task["own"].items()}
+    with restore_settings(), warnings.catch_warnings(record=True) as seen, contextlib.redirect_stderr(io.StringIO()):
+        try:
+            read_flags(kind, task["words"], "")  # which allows the code that the user has named
+            answer = {"result": run_cell(kind(**flags))}
+        except UsageError as error:
+            answer = {"error": str(error)}
+    return json.dumps(answer | {"warnings": [str(warning.message) for warning in seen]})
 
 
 def finish(axes: dict[str, list[str]], cells: Sequence[Cell]) -> None:

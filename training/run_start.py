@@ -21,6 +21,7 @@ from decentralized.training.storage.stored_corrections import store_corrections
 from decentralized.utils.config.conditions import asks_graph
 from decentralized.utils.config.defaults import describe_chosen_optimizer
 from decentralized.utils.process.progress import say_once
+from decentralized.utils.registry import NETWORKS, is_of_user
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import write_json, write_labels, write_partition, write_sources
 from decentralized.utils.wording import count_noun
@@ -168,12 +169,21 @@ def describe_model(job: Job) -> str:
     trained = job.engine.layout.num_parameters
     frozen = count_frozen_parameters(job)
     parameters = f"{trained:,} trained of {trained + frozen:,}" if frozen else f"{trained:,}"
-    line = f"{job.config.model} with {parameters} parameters on {job.execution.device}"
+    line = f"{job.config.model} with {parameters} parameters on {job.execution.device}, {describe_start(job)}"
     if job.stages:
         line += f", {in_words(job.config, job.stages, job.execution.batch_parts)}"
     if has_one_logit(job.model):
         line += f"; its single logit stands for {job.dataset.task.names[1]}"
     return line
+
+
+def describe_start(job: Job) -> str:
+    """Return where the first weights of the network come from."""
+    if job.config.weights:
+        return f"pretrained ({job.config.weights})"
+    if job.config.pretrained:
+        return "pretrained"
+    return "weights as your code sets them" if is_of_user(NETWORKS, job.config.model) else "random weights"
 
 
 def count_frozen_parameters(job: Job) -> int:

@@ -176,6 +176,8 @@ def summarize_seeds(summaries: list[dict[str, Any]]) -> dict[str, Any]:
     for key in ("constant_answer", "model_difference", "compared_by"):
         if found := [one[key] for one in summaries if key in one]:
             summary[key] = found[0]
+    if all(one.get("is_guessing") for one in summaries):
+        summary["is_guessing"] = True
     if private := [one["privacy"] for one in summaries if "privacy" in one]:
         summary["privacy"] = max(private, key=lambda found: found["epsilon"] or 0)
     return summary

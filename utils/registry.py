@@ -231,6 +231,7 @@ PAGES = {  # a file that marks the folder of an application: (folder) -> visuali
     "valuation.json": "decentralized.valuation.page:report_of_valuation",
     "seed-*/valuation.json": "decentralized.valuation.page:report_of_valuations",
     "policies.json": "decentralized.homogeneous.report.page:report_of_walks",
+    "experiment.json": "decentralized.visualization.experiment_page:make_report",
     "owner.json": "decentralized.peers.page:make_report",
 }
 SECTIONS = {  # a file that an application leaves in another folder: (folder, pictures by section) -> Section

@@ -14,11 +14,13 @@ from matplotlib.figure import Figure
 from decentralized.utils.config.parser import Parser
 from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.utils.process.command import command, leave
+from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import PathLike
 from decentralized.utils.stored.stage_folders import first_stage, is_stage, no_run, seeds_of, stages_of, stages_of_seeds
 from decentralized.visualization.drawing.loss_curves import LOSS_KINDS
 from decentralized.visualization.drawing.paper_figure import COLUMN, ONE_COLUMN, fit_figure
 from decentralized.visualization.drawing.style import FORMATS, save
+from decentralized.visualization.experiment_page import draw_experiment, locate_beside
 from decentralized.visualization.plots.figures import FIGURES, list_figures, plot_folder, plot_run
 from decentralized.visualization.plots.pruning_plots import draw_losses
 from decentralized.visualization.plots.several_runs import (
@@ -97,7 +99,7 @@ def main(argv: Sequence[str] | None = None) -> None:
         nargs="+",
         choices=LOSS_KINDS,
         metavar="KIND",
-        help="like --loss, with one panel for each kind of loss that you name: validation (validation loss of the "
+        help="like --loss, with one panel for each kind of loss that you name: test or validation (of the "
         "averaged model), workers (mean validation loss of the workers' own models), or training",
     )
     paper = parser.add_argument_group("figures for a paper")
@@ -143,6 +145,9 @@ def main(argv: Sequence[str] | None = None) -> None:
     given = [f"--{name}" for name, value in paper_words.items() if value is not None]
     if args.curves and (args.seeds or args.plot):
         raise UsageError("--curves is for the loss of both stages or of several runs, without --seeds and --plot")
+    if len(args.runs) == 1 and (experiments := RunFolder(args.runs[0]).list_experiments()):
+        print(_redraw_experiment(args, experiments[-1]))
+        return
     is_of_stages = bool(args.curves) or (args.loss and len(args.runs) == 1 and not args.seeds and not args.plot)
     is_sheet = len(args.runs) > 1 and not args.seeds
     if is_of_stages:
@@ -199,9 +204,20 @@ def draw(
     return pictures
 
 
+def _redraw_experiment(args: argparse.Namespace, record_path: Path) -> Path:
+    """Draw the figure of an experiment, and return the file."""
+    if args.seeds or args.plot or args.panels or args.title or args.names or len(args.curves or ()) > 1:
+        raise UsageError("the figure of an experiment takes only --out, --width, --height and one kind of --curves")
+    kind = args.curves[0] if args.curves else None
+    figure = draw_experiment(record_path, kind, args.width or ONE_COLUMN)
+    if args.height:
+        figure.set_figheight(args.height)
+    return save(figure, args.out or locate_beside(record_path, f"loss_{kind}.png" if kind else "loss.png"))
+
+
 def _draw_losses(args: argparse.Namespace, write: Callable[[Figure, Path], Path]) -> Path:
     """Draw the loss curves of one run or of several, and return the file."""
-    kinds = list(dict.fromkeys(args.curves or ["validation"]))
+    kinds = list(dict.fromkeys(args.curves or []))
     if len(args.runs) == 1:
         folder = Path(args.runs[0])
         figure = draw_stage_losses(folder, args.names, kinds)

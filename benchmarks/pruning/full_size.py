@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 
 from decentralized.benchmarks.common import format_interval
 from decentralized.benchmarks.harness import FurtherOptions, Report, benchmark, option
-from decentralized.benchmarks.pruning.by_influence import RANDOM_SCORES, offer_random_scores, select_by
+from decentralized.benchmarks.pruning.by_influence import select_by
 from decentralized.benchmarks.tables import Table
 from decentralized.training.scoring.stage1 import Stage1, open_stage1
 from decentralized.training.stage2.kept_samples import select_kept_samples, suspect_labels
@@ -41,7 +41,7 @@ class Pruning(NamedTuple):
 
 BY_IF = (Pruning("random"), Pruning("if"))
 BY_ALL = (*BY_IF, Pruning("dice"), Pruning("delete"))
-FURTHER = (Pruning("if", 0.6, "cover"), Pruning(RANDOM_SCORES), Pruning("random", 0.2), Pruning("if", 0.2, "cover"))
+FURTHER = (Pruning("if", 0.6, "cover"), Pruning("random", 0.2), Pruning("if", 0.2, "cover"))
 PARTS = {"ring-0": (*BY_ALL, *FURTHER), "all-0": BY_ALL, "ring-1": BY_IF, "ring-2": BY_IF}
 DEFAULTS = ("--model", "cnn_quick", "--num_workers", "10", "--results_dir", "results/benchmarks/full_size")
 
@@ -60,7 +60,7 @@ def main(options: Options) -> Report:
     for part in options.parts:
         mode, seed = part.split("-")
         folder = Path(config.results_dir, part)
-        with lock_run_folder(folder), offer_random_scores():
+        with lock_run_folder(folder):
             with record_time(folder, "stage 1", is_whole=not RunFolder(folder).stage1.has_run):
                 stage1 = open_stage1(dataclasses.replace(config, mode=mode, seed=int(seed), run_name=part, resume=True))
             rows = []
@@ -88,7 +88,7 @@ def measure_prunings(stage1: Stage1, prunings: tuple[Pruning, ...]) -> Iterator[
     for method, share, selection in prunings:
         selecting = select_by(stage1, selection)
         has_scores = any(path.stem == method for path in RunFolder(stage1.folder).list_scores())
-        if method not in ("random", RANDOM_SCORES) and not has_scores:
+        if method != "random" and not has_scores:
             time_choice(selecting, method, share)
         summary, run_dir = run_stage2(selecting, method, share, reuse=True)
         random_dir = random_dirs.setdefault(share, run_dir)

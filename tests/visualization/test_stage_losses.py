@@ -30,6 +30,8 @@ def make_stage(run: Path, name: str, start: float, epochs: int = 4, is_finished:
     for epoch in range(epochs + 1):
         loss = start - 0.25 * epoch
         line = {"round": 6 * epoch, "epoch": epoch, "val_loss": loss + 1, "consensus_val_loss": loss}
+        if config.get("rules", 10) >= 10:
+            line["consensus_test_loss"] = loss
         MetricsLog(stage / "metrics.jsonl").append(line | {"val_accuracy": 0.5, "bytes": epoch, "virtual_seconds": 1})
     pruning = None if name == "stage1" else {"algorithm": name.split("_")[1], "ratio": 0.85}
     write_json(stage / "config.json", {"config": {"pruning_algorithm": "if", **config}, "pruning": pruning})
@@ -101,11 +103,12 @@ def list_stages(run: Path) -> list[Path]:
 
 
 def test_both_stages_are_two_means_with_bands_in_a_column(run, draw):
-    figure = draw(run, "--loss")
+    figure = draw(run, "--loss", "--names", "before", "after")
     assert_two_means(figure)
     assert_fits(figure)
-    np.testing.assert_allclose(figure.get_size_inches(), (3.4, 2.55))
-    assert read_legend(figure) == ["stage 1: all samples", "stage 2: IF (top), 85 % kept"]
+    assert figure.get_figwidth() == 3.4 and figure.axes[0].get_ylabel().startswith("test loss")
+    figure = draw(run, "--curves", "validation")
+    assert read_legend(figure) == ["stage 1: all samples", "stage 2: random, 85 % kept", f"stage 2: {PRUNED}"]
     said = figure.legends[0].get_title().get_text()
     assert "mean ± standard deviation of 3 seeds" in said and "validation samples were used for pruning" in said
 
@@ -121,7 +124,7 @@ def test_size_title_and_names_can_be_chosen(run, draw, capsys):
     assert tuple(figure.get_size_inches()) == (5, 3) and figure.axes[0].get_title(loc="left") == "Digits"
     assert read_legend(figure) == ["before", "after"]
     capsys.readouterr()
-    assert "each of the 2 curves: stage 1: all samples; " in refused(capsys, run, "--loss", "--names", "one")
+    assert "each of the 3 curves: stage 1: all samples; " in refused(capsys, run, "--loss", "--names", "one")
 
 
 def test_one_seed_with_a_shorter_and_a_second_pruning(tmp_path, draw):
@@ -153,10 +156,28 @@ def test_prunings_that_records_do_not_tell_apart_are_numbered(tmp_path, draw):
     assert read_legend(draw(tmp_path, "--loss"))[1:] == [f"stage 2: {PRUNED} ({k})" for k in (1, 2)]
 
 
-def test_a_run_without_one_of_the_stages_is_refused(tmp_path, capsys):
+def test_older_runs_show_validation_curves_with_the_final_test_loss(tmp_path, draw, capsys):
+    make_stage(tmp_path, "stage1", 3, rules=9)
+    make_stage(tmp_path, IF, 2, rules=9)
+    assert "use --curves validation" in refused(capsys, tmp_path, "--curves", "test")
+    figure = draw(tmp_path, "--loss")
+    assert figure.axes[0].get_ylabel().startswith("validation loss")
+    assert read_legend(figure) == ["stage 1: all samples, final test loss 3", f"stage 2: {PRUNED}, final test loss 2"]
+
+
+def test_runs_that_differ_in_more_than_the_seed_are_not_averaged_in_silence(tmp_path, draw, capsys):
+    stages = [make_stage(tmp_path / str(k), "stage1", 3, seed=k, num_workers=n) for k, n in enumerate((4, 4, 8))]
+    draw("--seeds", *stages[:2])
+    assert not capsys.readouterr().err
+    draw("--seeds", *stages)
+    assert "also differ in: number of workers" in capsys.readouterr().err
+
+
+def test_a_run_needs_a_stage_1_but_no_stage_2(tmp_path, draw, capsys):
     stage = make_stage(tmp_path / "first", "stage1", 3)
     for folder in stage, stage.parent:
-        assert "has no stage 2" in refused(capsys, folder, "--loss")
+        assert read_legend(draw(folder, "--loss")) == ["stage 1: all samples"]
+    capsys.readouterr()
     assert "has no stage 1" in refused(capsys, make_stage(tmp_path / "second", IF, 3).parent, "--loss")
     assert "there is no" in refused(capsys, tmp_path / "third", "--loss")
 
@@ -164,19 +185,19 @@ def test_a_run_without_one_of_the_stages_is_refused(tmp_path, capsys):
 def test_unfinished_and_missing_seeds_neither_cut_nor_bend_a_mean(run, draw):
     interrupt(run / "seed-2")
     figure = draw(run, "--loss")
-    assert read_legend(figure)[1] == "stage 2: IF (top), 85 % kept (1 of 3 seeds unfinished and left out)"
-    np.testing.assert_allclose(figure.axes[0].lines[1].get_ydata(), 1.875 - 0.25 * np.arange(5))
+    assert read_legend(figure)[2] == "stage 2: IF (top), 85 % kept (1 of 3 seeds unfinished and left out)"
+    np.testing.assert_allclose(figure.axes[0].lines[2].get_ydata(), 1.875 - 0.25 * np.arange(5))
     assert_fits(figure)
     shutil.rmtree(run / "seed-2" / IF)
-    assert read_legend(draw(run, "--loss"))[1].endswith("(1 of 3 seeds missing)")
+    assert read_legend(draw(run, "--loss"))[2].endswith("(1 of 3 seeds missing)")
 
 
 def test_a_stage_that_no_seed_has_finished_is_drawn_as_far_as_it_came(run, draw):
     for seed in range(3):
         interrupt(run / f"seed-{seed}", epochs=1 + seed)
     figure = draw(run, "--loss")
-    assert read_legend(figure)[1].endswith("(3 of 3 seeds unfinished; until the first seed ends)")
-    np.testing.assert_allclose(figure.axes[0].lines[1].get_ydata(), [9, 8.75])
+    assert read_legend(figure)[2].endswith("(3 of 3 seeds unfinished; until the first seed ends)")
+    np.testing.assert_allclose(figure.axes[0].lines[2].get_ydata(), [9, 8.75])
     assert read_legend(draw(run / "seed-0", "--loss", "--names", "a", "b")) == ["a", "b (unfinished)"]
 
 

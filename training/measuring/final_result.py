@@ -20,6 +20,7 @@ from decentralized.networks.frozen_parts import list_shared_tensors
 from decentralized.training.core.meaning import Meaning
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.measuring.finetune import finetune
+from decentralized.training.measuring.guessing import is_guessing
 from decentralized.training.measuring.model_check import check_model_file
 from decentralized.training.measuring.own_tests import save_alone_tests, save_personal_tests
 from decentralized.training.measuring.owner_figures import Answers, compute_answers, measure_owners
@@ -201,6 +202,8 @@ def save_result(
         summary["constant_answer"] = answer
     if (commonest := task.commonest(targets_m)) is not None:
         summary["commonest"] = commonest
+    if is_one_model and job.execution.rules.has_guessing_check and is_guessing(data, summary):
+        summary["is_guessing"] = True
     summary |= compare_with_simple_models(job, predicted_m if is_one_model else None)
     write_model(job, fleet, model_1D, RunFolder(run_dir).model_path)
     if (difference := check_model_file(job, model_1D, RunFolder(run_dir).model_path)) is not None:

@@ -14,7 +14,7 @@ import threading
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property, lru_cache
-from itertools import accumulate
+from itertools import accumulate, islice
 from pathlib import Path
 
 import torch
@@ -176,6 +176,12 @@ class RecordedRun:
 
     def final(self, progress: Progress = ignored) -> Tensor:
         """Rows [N, D] at the end of the run; ``progress`` gets a tick a step that is replayed to it."""
+        if self._final is None and not self._protocol.has_steps:  # it solves for its model, so no step leads there
+            fleet = self.job.make_fleet(self.job.sample_weights_n[None])
+            self._protocol.start(fleet, self.job)
+            for _ in islice(self._protocol.run(fleet, self.job), self.rounds):
+                pass
+            self._final = fleet.rows_RD
         if self._final is None:
             self._replayed = lambda t: progress(1)
             try:

@@ -24,7 +24,7 @@ from __future__ import annotations
 import copy
 import math
 import warnings
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
 import torch
@@ -34,6 +34,7 @@ from torch.utils._python_dispatch import TorchDispatchMode
 from decentralized.attribution.last_layer import doubt_convergence, read_last_layer
 from decentralized.networks.architectures.smooth import ENLARGED, has_batch_norm
 from decentralized.training.core.prepared_job import Job
+from decentralized.training.protocols import load_protocol
 from decentralized.training.scoring.retrain import (
     StoredResults,
     choose_fleet_size,
@@ -43,8 +44,10 @@ from decentralized.training.scoring.retrain import (
     to_json,
     train_replicas,
 )
-from decentralized.training.scoring.stage1 import FEW_VALIDATION_SAMPLES, Stage1, describe_objective
+from decentralized.training.scoring.selections import choose_selection
+from decentralized.training.scoring.stage1 import FEW_VALIDATION_SAMPLES, Stage1, describe_objective, warn_of_few_judges
 from decentralized.utils.config.defaults import OF_NETWORKS
+from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.digest import digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import Progress, bar, ignored
@@ -68,15 +71,40 @@ WEAK = 0.5  # test accuracy; with 0.45 the lowest scores of photographs had few 
 MOST_REMOVED = 0.4  # at once: without the 40 % lowest-scored samples the loss was worse than without random ones
 
 
+def warn_before_training(config: PruningConfig, job: Job) -> None:
+    """Give the warnings that the flags determine. A command does not repeat them after the training."""
+    warn_of_few_judges(config, job)
+    is_measured = config.audit or config.smoothness  # which then decides
+    is_cut = config.patience or config.max_rounds or not load_protocol(config).has_steps
+    steps = 0 if is_cut else job.total_steps
+    pruning = list_ranking_methods(config, choose_selection(config, job, config.train_ratio, config.selection))
+    warn_of_flags(config, job, pruning, lambda method: None if is_measured else doubt_flags(config, job, steps, method))
+
+
 def warn_of_unreliable_scores(stage1: Stage1) -> None:
-    """Warn in one line where the scores by which this run is about to be pruned or explained are unlikely to predict
-    retraining. A cover does not need them to (docs/measurements/pruning-results.md)."""
-    config = stage1.config
-    doubts: dict[str, list[str]] = {}
+    """Warn where the scores by which this run is about to be pruned or explained are unlikely to predict retraining."""
+    pruning = list_ranking_methods(stage1.config, stage1.selection)
+    warn_of_flags(stage1.config, stage1.job, pruning, lambda method: find_doubt(stage1, method))
+    accuracy = stage1.summary.get("test_accuracy")
+    if pruning and accuracy is not None and accuracy < WEAK:
+        warnings.warn(
+            f"the model is right for only {100 * accuracy:.0f} % of the test samples, and a weak model hardly finds "
+            "wrong labels: use a better --model",
+            stacklevel=2,
+        )
+
+
+def list_ranking_methods(config: PruningConfig, selection: str) -> set[str]:
+    """Return the methods that prune by their highest scores. Other selections do not need reliable scores."""
     asked = [config.prunes_by or "noprune", *(config.methods if config.sweep else ())]
-    pruning = set(asked) - {"random", "noprune"} if stage1.selection == "top" else set()
+    return set(asked) - {"random", "noprune"} if selection == "top" else set()
+
+
+def warn_of_flags(config: PruningConfig, job: Job, pruning: set[str], doubt: Callable[[str], str | None]) -> None:
+    """Warn of each cause of unreliable scores in a line of its own."""
+    doubts: dict[str, list[str]] = {}
     for method in sorted(pruning | ({"cascade"} if config.explain else set())):
-        if reason := find_doubt(stage1, method):
+        if reason := doubt(method):
             doubts.setdefault(reason, []).append(spell_method(method))
     lines = [f"scores of {', '.join(names)} are unlikely to predict retraining: {why}" for why, names in doubts.items()]
     ratios = [*config.sweep, *([config.train_ratio] if config.prunes_by in pruning and not config.chooses else [])]
@@ -86,19 +114,13 @@ def warn_of_unreliable_scores(stage1: Stage1) -> None:
             f"removing {100 * removed:.0f} % of the samples at once is beyond what scores can predict: add "
             "--prune_steps, or for labelled data --selection cover"
         )
-    count = len(stage1.job.val_ids)
-    if pruning and FEW_VALIDATION_SAMPLES <= count < FEW_TO_PRUNE_BY and not stage1.job.corruption.get("flipped"):
+    count = len(job.val_ids)
+    if pruning and FEW_VALIDATION_SAMPLES <= count < FEW_TO_PRUNE_BY and not job.corruption.get("flipped"):
         lines.append(
             f"with {count} validation samples pruning helps only where many labels are wrong: raise --val_fraction"
         )
-    accuracy = stage1.summary.get("test_accuracy")
-    if pruning and accuracy is not None and accuracy < WEAK:
-        lines.append(
-            f"the model is right for only {100 * accuracy:.0f} % of the test samples, and a weak model hardly finds "
-            "wrong labels: use a better --model"
-        )
-    if lines:
-        warnings.warn(f"{'; '.join(lines)} (docs/manual/influence.md)", stacklevel=2)
+    for line in lines:
+        warnings.warn(f"{line} (docs/manual/influence.md)", stacklevel=3)
 
 
 def doubt_pruning_scores(stage1: Stage1, method: str) -> str | None:
@@ -123,14 +145,19 @@ def find_doubt(stage1: Stage1, method: str) -> str | None:
         if lds < FAIR_LDS:
             return f"the audit of this run found a rank correlation of {lds:.2f}"
         return None if low > 0 else f"the rank correlation in the audit of this run, {lds:.2f}, is not significant"
-    job, config = stage1.job, stage1.config
-    distance = config.lr / (1 - config.momentum) * stage1.run.num_steps
+    return doubt_flags(stage1.config, stage1.job, stage1.run.num_steps, method, read_measured_smoothness(stage1))
+
+
+def doubt_flags(
+    config: PruningConfig, job: Job, steps: int, method: str, smoothness: float | None = None
+) -> str | None:
+    """Return what the network and the settings of a training hold against a method, or its measured ``smoothness``."""
+    distance = config.lr / (1 - config.momentum) * steps
     if config.smooth_layers and job.execution.rules.has_enlarged_weights and has_batch_norm(job.model):
         distance /= ENLARGED**2  # a step turns larger weights less, and has a smaller gradient there
     is_sgd = config.optimizer in ("sgd", "nesterov")
     if method in ("dice", "delete") and is_sgd and distance > FARTHEST_FIRST_ORDER:
         return "dice and delete suit only short trainings; use cascade"
-    smoothness = read_measured_smoothness(stage1)
     if smoothness is not None:
         return None if smoothness >= SMOOTH else f"the metasmoothness of this run is {smoothness:.2f}"
     if reason := find_rough_part(job):

@@ -13,7 +13,7 @@ import json
 import shlex
 import shutil
 import warnings
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, cast
@@ -39,7 +39,7 @@ from decentralized.training.scoring.own_methods import (
     list_own_options,
 )
 from decentralized.training.scoring.recorded_run import RecordedRun
-from decentralized.training.scoring.selections import announce_selections, choose_selection
+from decentralized.training.scoring.selections import choose_selection
 from decentralized.training.setup.build import build
 from decentralized.training.storage import checkpoint
 from decentralized.training.storage.legacy import use_stored_defaults
@@ -64,6 +64,8 @@ from decentralized.utils.stored.tensor_files import Unfinished
 from decentralized.workers.optimizers import state_size
 
 FEW_VALIDATION_SAMPLES = 30
+
+Introduce = Callable[[PruningConfig, Job], None]
 
 
 @dataclass
@@ -154,15 +156,15 @@ class Stage1:
 # ---- open and train -------------------------------------------------------------------------------------------------
 
 
-def open_stage1(config: PruningConfig, is_to_prune: bool = False) -> Stage1:
+def open_stage1(config: PruningConfig, introduce: Introduce | None = None) -> Stage1:
     """Open the finished stage 1 of a configuration for scoring. Where there is none, it is trained first.
-    With ``is_to_prune``, the selection is named before any training.
+    ``introduce`` is called before that training.
 
     Raises :class:`UsageError` where it is half finished, of another configuration, or, with ``--stage1_dir``, missing.
     """
     config = select_methods(use_model_a(config))
     check_scorable(config)
-    found = open_finished_run(config, is_to_prune)
+    found = open_finished_run(config, introduce)
     folder, run_dir, summary, final = found.folder, found.run_dir, found.summary, found.final
     if summary.get("isolated"):
         raise UsageError(
@@ -171,25 +173,28 @@ def open_stage1(config: PruningConfig, is_to_prune: bool = False) -> Stage1:
     objective = choose_objective(found.config, found.job)
     config = dataclasses.replace(select_methods(found.config), objective=objective)
     job = dataclasses.replace(found.job, objective=objective)
-    if is_to_prune:
-        announce_selections(config, job)
-    if len(job.val_ids) < FEW_VALIDATION_SAMPLES and not config.only_explains:
-        warnings.warn(
-            f"only {len(job.val_ids)} validation samples: scores overfit them; raise --val_fraction", stacklevel=2
-        )
+    warn_of_few_judges(config, job)
     run = RecordedRun(job, summary["rounds"], run_dir, config.memory_gb * 1e9)
     run.set_final(final.tensors)
     set_outdated_scores_aside(folder, config)
     return Stage1(config, folder, run_dir, job, run, summary, found.final_state)
 
 
-def open_finished_run(config: PruningConfig, is_to_prune: bool = False) -> FinishedRun:
+def warn_of_few_judges(config: PruningConfig, job: Job) -> None:
+    """Warn where the validation samples are too few for any score."""
+    if len(job.val_ids) < FEW_VALIDATION_SAMPLES and not config.only_explains:
+        warnings.warn(
+            f"only {len(job.val_ids)} validation samples: scores overfit them; raise --val_fraction", stacklevel=3
+        )
+
+
+def open_finished_run(config: PruningConfig, introduce: Introduce | None = None) -> FinishedRun:
     """Open stage 1 as :func:`open_stage1` does, whether or not its samples can be scored."""
     config = use_model_a(config)
     check_packages(config)
     folder = find_pruning_folder(config)
     run_dir = RunFolder(folder).stage1.path if config.stage1_dir is None else stage1_at(config.stage1_dir)
-    stored = finish_stage1(config, run_dir, is_to_prune)
+    stored = finish_stage1(config, run_dir, introduce)
     config, summary = cast(PruningConfig, stored.config), read_result(run_dir)
     job = build(config, stored.execution)
     check_same_run(run_dir, job)
@@ -208,7 +213,7 @@ def read_final_state(run_dir: Path, job: Job, summary: dict[str, Any]) -> checkp
         ) from error
 
 
-def finish_stage1(config: PruningConfig, run_dir: Path, is_to_prune: bool = False) -> StoredRun:
+def finish_stage1(config: PruningConfig, run_dir: Path, introduce: Introduce | None = None) -> StoredRun:
     """Return the finished run in ``run_dir``. Train it where there is none; with ``--resume`` also finish it, or train
     it for more epochs."""
     if config.stage1_dir is not None and not RunFolder(run_dir).has_run:
@@ -231,7 +236,7 @@ def finish_stage1(config: PruningConfig, run_dir: Path, is_to_prune: bool = Fals
         say(f"finishing the model to be scored (stage 1) in {run_dir}")
     else:
         raise UsageError(f"stage 1 in {run_dir} is incomplete: finish it with --resume.")
-    run_stage1(dataclasses.replace(config, overwrite=False), run_dir, is_to_prune)
+    run_stage1(dataclasses.replace(config, overwrite=False), run_dir, introduce)
     stored = read_stage1(config, run_dir)
     assert stored is not None
     return stored
@@ -251,7 +256,9 @@ def read_stage1(config: PruningConfig, run_dir: Path) -> StoredRun | None:
     return dataclasses.replace(stored, config=as_asked)
 
 
-def run_stage1(config: PruningConfig, run_dir: Path | None = None, is_to_prune: bool = False) -> dict[str, Any]:
+def run_stage1(
+    config: PruningConfig, run_dir: Path | None = None, introduce: Introduce | None = None
+) -> dict[str, Any]:
     """Train stage 1 with the states that scoring replays from, and return its summary."""
     config = use_model_a(config)
     if not config.wrong_labels:
@@ -260,8 +267,8 @@ def run_stage1(config: PruningConfig, run_dir: Path | None = None, is_to_prune: 
     job = prepare_run(config, run_dir)
     if job is None:
         return read_result(run_dir)
-    if is_to_prune:
-        announce_selections(config, job)
+    if introduce:
+        introduce(config, job)
     with within("stage 1"):
         return train(job, run_dir, snapshots=not config.wrong_labels and has_room_for_states(job, run_dir))
 

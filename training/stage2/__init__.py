@@ -7,5 +7,6 @@
     cleaned_run.py       without the wrong labels, or with the suggested ones
     stage2_run.py        the folder, the settings and the training of a stage 2
     stage_comparison.py  stage 2 against stage 1 and its controls; losing_groups.py: classes and workers that lost
+    score_table.py       scores.csv
     across_seeds.py      summaries of several seeds
 """

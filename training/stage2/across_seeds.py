@@ -98,6 +98,8 @@ def merge_conditions(records: Sequence[dict[str, Any]]) -> dict[str, Any]:
         merged["trainings"] = max(costs)
     if epochs := [one["epochs"] for one in records if "epochs" in one]:  # early stopping makes them differ
         merged["epochs"] = [statistics.fmean(of_stage) for of_stage in zip(*epochs, strict=True)]
+    if any(one.get("is_guessing") for one in records):
+        merged["is_guessing"] = True
     if doubtful := [one for one in records if "doubt" in one]:
         merged["doubt"] = f"in {len(doubtful)} of {len(records)} seeds, {doubtful[0]['doubt']}"
     return merged

@@ -285,7 +285,8 @@ def select_best(
     # Descending by score, then by id: ties do not depend on the sort.
     order = torch.from_numpy(np.lexsort((ids.numpy(), -scores_n[ids].numpy())))
     is_kept = torch.zeros(len(ids), dtype=torch.bool)
-    for k in workers.unique().tolist():
+    numbers, sizes = workers.unique(return_counts=True)
+    for k in numbers[sizes.argsort(stable=True)].tolist():  # the smallest first: a share that suits it suits all
         own = order[workers[order] == k]
         count = round(ratio * len(own)) if scope == "worker" else 1
         if count == 0:

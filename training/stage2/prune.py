@@ -25,6 +25,7 @@ from decentralized.training.scoring.stage1 import (
 )
 from decentralized.training.stage2.kept_samples import select_best, select_kept_samples
 from decentralized.training.stage2.ratio_choice import count_choosing_folds
+from decentralized.training.stage2.score_table import write_score_table
 from decentralized.training.stage2.stage2_run import (
     count_steps_and_folds,
     describe_selection,
@@ -66,6 +67,7 @@ def prune(
     name = method
     if stage1.describe_code(method):
         name = read_json(RunFolder(stage2[1]).config_path)["pruning"]["algorithm"]
+    write_score_table(stage1)
     return compare_stages(stage1, name, ratio, stage2, (control, control_dir), shares, equal_steps)
 
 
@@ -91,6 +93,7 @@ def sweep(stage1: Stage1) -> dict[str, Any]:
     for method in config.methods:
         record |= describe_selection(stage1, method, *config.sweep)
     write_json(RunFolder(stage1.folder).sweep_path, record)
+    write_score_table(stage1)
     return record
 
 

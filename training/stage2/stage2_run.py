@@ -160,7 +160,22 @@ def locate_pruning(
     if code and usual.has_run and not config.overwrite:
         if (usual.read_setup()["pruning"] or {}).get("code", code) != code:
             name += f"_code{code[:6]}"
-    return name, find_stage2(folder, name, ratio, steps, folds, suffix)
+    return name, avoid_other_training(config, find_stage2(folder, name, ratio, steps, folds, suffix))
+
+
+def avoid_other_training(config: PruningConfig, usual: Path) -> Path:
+    """Return the ``usual`` folder of a stage 2, or a longer name where it holds one of another length or network."""
+    epochs = config.stage2_epochs or config.epochs
+    network = format_name(config.model_B or config.model_A or config.model)
+    own = usual.with_name(f"{usual.name}_epochs{epochs:g}" + (f"_{network}" if config.model_B else ""))
+    if RunFolder(own).has_run:
+        return own
+    if config.overwrite or not RunFolder(usual).has_run:
+        return usual
+    stored = RunFolder(usual).read_setup()["config"]
+    is_other_length = stored.get("stage2_epochs") != config.stage2_epochs and stored.get("epochs") != epochs
+    is_other_network = stored.get("model_B") != config.model_B and format_name(str(stored.get("model"))) != network
+    return own if is_other_length or is_other_network else usual
 
 
 def describe_selection(stage1: Stage1 | FinishedRun, method: str, *ratios: float) -> dict[str, Any]:

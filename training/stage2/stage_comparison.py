@@ -16,6 +16,7 @@ import numpy as np
 
 from decentralized.data.tasks.task import Task
 from decentralized.training.measuring.final_result import measure_lead
+from decentralized.training.measuring.guessing import is_guessing
 from decentralized.training.scoring.reliability import doubt_pruning_scores
 from decentralized.training.scoring.stage1 import FinishedRun, Stage1
 from decentralized.training.stage2.losing_groups import find_losers
@@ -85,6 +86,8 @@ def compare_stages(
     if isinstance(stage1, Stage1) and method not in UNSCORED and ratio < 1:
         if doubt := doubt_pruning_scores(stage1, method):
             record["doubt"] = doubt
+    if is_guessing(stage1.job.dataset, before):
+        record["is_guessing"] = True
     record["verdict"] = describe_verdict(record, Metric.of(before))
     write_comparison(stage1.folder, run_dir, record)
     return record

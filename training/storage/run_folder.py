@@ -125,7 +125,8 @@ def list_derived_files(run_dir: Path) -> list[Path]:
     """Return what was computed from a stage 1 and lies beside it, except pruned runs."""
     if not RunFolder(run_dir).is_stage1:
         return []
-    return [path for pattern in DERIVED for path in run_dir.parent.glob(pattern)]
+    patterns = (*DERIVED, RunFolder(run_dir.parent).locate_score_table().name)
+    return [path for pattern in patterns for path in run_dir.parent.glob(pattern)]
 
 
 def list_summaries(run_dir: Path) -> list[Path]:

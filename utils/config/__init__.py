@@ -60,6 +60,8 @@ class Config(RunFlags, TrainingFlags, AlgorithmFlags, NetworkFlags, DataFlags, I
         if self.num_workers is None and self.partition != "natural":
             object.__setattr__(self, "num_workers", 8)
         object.__setattr__(self, "dataset_name", spell_dataset(str(self.dataset_name)))
+        if self.mode == "all-to-all":  # as tables print it
+            object.__setattr__(self, "mode", "all")
         object.__setattr__(self, "option", format_options(self.option or ()))
         check_fields(self)
         if self.local_epochs == int(self.local_epochs):  # as runs recorded it when it was a whole number

@@ -38,6 +38,11 @@ EXCLUDING = {  # flags that choose another network, optimizer or length: none of
 }  # fmt: skip
 NOT_IMAGES = {*OF_DATA, "audiofolder"}
 
+SCORING_FLAGS = {  # which also count where --stage 1 only computes scores
+    "pruning_algorithm", "methods", "dice_hops", "dice_rounds", "delete_checkpoints", "if_backend", "target",
+    "objective", "memory_gb",
+}  # fmt: skip
+
 METHODS = (*INFLUENCE, "noprune")
 STAGE: Check = (lambda v: v in (1, 2), "must be 1 (train) or 2 (score, prune, retrain)")
 RANKED: Check = (lambda v: v >= 3, "must be 3 or greater: a rank correlation needs points")
@@ -99,8 +104,8 @@ class StageFlags:
     """Which run is scored, and whether it is only trained."""
 
     stage: int = flag(
-        2, help="1 only trains a run, and keeps the states that scoring needs. 2 scores the samples, prunes, retrains "
-        "and compares; it runs stage 1 first if needed", check=STAGE,
+        2, help="1 only trains a run, and writes the scores of --pruning_algorithm or --methods if you name any. 2 "
+        "scores the samples, prunes, retrains and compares; it runs stage 1 first if needed", check=STAGE,
     )
     model_A: str | None = flag(
         None, help="network of stage 1, the run whose samples are scored (default: --model)", choices=NETWORKS,
@@ -335,7 +340,8 @@ class PruningConfig(
         own = {name for name in (self.pruning_algorithm, *self.methods) if name and is_own(name)}
         if len(set(map(short, own))) < len({os.path.abspath(name) for name in own}):
             raise UsageError(f"the scoring methods {', '.join(sorted(own))} need different names: rename a file.")
-        if self.stage1_dir is not None and self.stage == 1:
+        has_methods = self.pruning_algorithm or self.methods != PruningConfig.methods
+        if self.stage1_dir is not None and self.stage == 1 and not has_methods:
             raise UsageError(
                 "--stage 1, which trains a run, contradicts --stage1_dir, which uses a finished one: remove one of "
                 "them."

@@ -141,8 +141,9 @@ def command(main: Callable[[list[str]], int | None]) -> Callable[..., int]:
 
         use_one_thread()
         words = _read_command_line() if argv is None else shlex.split(argv) if isinstance(argv, str) else argv
+        print_once = functools.cache(lambda text: print(f"warning: {text}", file=sys.stderr))  # seeds repeat them
         with restore_settings(), warnings.catch_warnings():
-            warnings.showwarning = lambda message, *_: print(f"warning: {message}", file=sys.stderr)
+            warnings.showwarning = lambda message, *_: print_once(str(message))
             try:
                 return main([str(word) for word in words]) or 0
             except SystemExit as stop:  # of --help, for example

@@ -26,6 +26,7 @@ DERIVED = (  # what is computed from stage 1 and lies beside it
     "extremes_*.png", "report.html", "outdated", "label_check.*", "loss.png",
 )  # fmt: skip
 OVER_SEEDS = ("audit.json", "sweep.*", "comparison*.json", "summary.json", "seeds.png", "loss.png", "report.html")
+SAMPLE_COLUMNS = ("id", "source", "worker", "label")  # with which the table of a pruning's scores begins
 
 
 class _Entry:
@@ -103,6 +104,22 @@ class RunFolder:
     def locate_choice(self, digest: str) -> Path:
         """Return the path of the samples that ``--selection influence`` keeps, by the digest of what chose them."""
         return self.influence_path / f"choice-{digest}.safetensors"
+
+    def locate_score_table(self) -> Path:
+        """Return the path of scores.csv, or a longer name where a team or the user has written that file."""
+        path = self.path / "scores.csv"
+        head = ",".join(SAMPLE_COLUMNS).encode()
+        while path.is_file():
+            with path.open("rb") as file:
+                if file.read(len(head)) == head:
+                    break
+            path = path.with_name(f"pruning_{path.name}")
+        return path
+
+    def list_experiments(self) -> list[Path]:
+        """List the records of the experiments in this folder, the oldest first."""
+        paths = [path for path in self.path.glob("experiment*.json") if re.fullmatch(r"experiment(-\d+)?", path.stem)]
+        return sorted(paths, key=lambda path: (len(path.name), path.name))
 
     def locate_node_view(self, method: str) -> Path:
         """Return the path of the influence of each worker's data by a method."""
@@ -265,6 +282,14 @@ class RunFolder:
         return _open(self.corruption_path).convert(schema.Corruption)
 
     # ---- the records of a run ---------------------------------------------------------------------
+
+    @staticmethod
+    def read_experiment(path: Path) -> schema.Experiment:
+        """Read which runs an experiment compares."""
+        record = _open(path)
+        experiment = record.convert(schema.Experiment)
+        record.check(experiment["runs"], "it has no runs")
+        return experiment
 
     def read_audit(self) -> schema.Audit | None:
         """Read the comparison of the scores of one run with retraining."""

@@ -195,6 +195,8 @@ class Rules(int):
     has_influence_selection = Since(10)
     # in a large run, dice, delete and the label check of a pruning make fewer passes over the samples
     has_cheaper_scores = Since(10)
+    # a summary says that its model is no better than guessing
+    has_guessing_check = Since(10)
 
 
 def record_rules(rules: int) -> dict[str, int]:

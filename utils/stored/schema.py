@@ -132,10 +132,38 @@ class Comparison(TypedDict):
     models: list[str] | None
     saved: dict[str, list[Count]] | None
     doubt: str | None
+    is_guessing: bool | None
     trainings: float | None
     metric: Metric
     runs: dict[str, list[Path] | None]
     figures: dict[str, Array | None]
+
+
+class ExperimentStage(TypedDict):
+    """A stage 2. ``name``: of its column. ``share``: None where it trains on all samples for comparison."""
+
+    name: str
+    folder: str
+    share: float | None
+    over_random: Estimate | None
+
+
+class ExperimentRun(TypedDict):
+    """One setting with one seed. Its ``folder`` is relative to the record, and its stages to that folder."""
+
+    folder: str
+    settings: dict[str, str]
+    stage1: str
+    is_guessing: bool
+    stages: list[ExperimentStage]
+
+
+class Experiment(TypedDict):
+    """experiment.json."""
+
+    name: str
+    command: str
+    runs: list[ExperimentRun]
 
 
 class Suspect(TypedDict):

@@ -100,6 +100,14 @@ def describe_constant_answer(summary: Mapping[str, Any], config: Mapping[str, An
     return f"the model always gives the same prediction ({summary['constant_answer']}): try {', or '.join(tries)}"
 
 
+def describe_guessing(summary: Mapping[str, Any], config: Mapping[str, Any]) -> str:
+    """Return that a model has learned nothing, and which flags may help."""
+    result = Result.of(summary)
+    remedy = "a pretrained --model" if config.get("protocol") == "ridge" else "more --epochs, another --lr or --model"
+    value = f"test {result.metric.words} {result.metric.format(result.value)}"
+    return f"the model is no better than guessing ({value}): try {remedy}"
+
+
 def describe_model_difference(summary: Mapping[str, Any]) -> str:
     """Return that the model file of a run does not give the answers that the run has measured."""
     return (
@@ -189,6 +197,7 @@ MEANINGS = {  # what the scores decide in each selection
 }
 RANDOM_CONTROL, ALL_SAMPLES = "random pruning of the same size", "training on all samples"
 TOO_FEW_SEEDS = "two seeds are too few to tell"
+NO_VERDICT = "no verdict, because the model of stage 1 is no better than guessing"
 LARGE_SHARE = 0.9  # from here on, a pruning seldom changes the result
 SMALL_SHARE = 1 / 3  # up to here, grown samples are worth their cost
 
@@ -267,6 +276,8 @@ def describe_verdict(record: Mapping[str, Any], metric: Metric, subject: str = "
     ``subject`` replaces the usual beginning, "pruning by IF (cover)". Return None where nothing could be compared.
     """
     subject = subject or SUBJECTS.get(record["algorithm"]) or f"pruning by {name_pruning(record)}"
+    if record.get("is_guessing"):
+        return f"{subject}: {NO_VERDICT}"
     if training := describe_stage2_training(record):
         subject += f" with {training}"
     over_stage1, over_random, over_equal_steps = (record.get(f"over_{n}") for n in ("stage1", "random", "equal_steps"))
@@ -359,6 +370,8 @@ def title_comparison(record: Mapping[str, Any]) -> str:
     how it compares with random pruning or else with all samples."""
     parts = [name_pruning(record), f"{format_share(record['ratio'])} kept", describe_stage2_training(record)]
     subject = ", ".join(filter(None, parts))
+    if record.get("is_guessing"):
+        return f"{subject}: {NO_VERDICT}"
     if has_too_few_seeds(record):
         return f"{subject}: {TOO_FEW_SEEDS}"
     for key, other in (("over_random", "random pruning"), ("over_stage1", ALL_SAMPLES)):
@@ -378,7 +391,7 @@ def explain_selections(selections: Sequence[str | None]) -> list[str]:
 
 def suggest_pruning(record: Mapping[str, Any], share: float) -> list[str]:
     """Return what to try after a comparison or a sweep whose smallest ``share`` of samples is large, or small."""
-    if record.get("algorithm") in ("noprune", *CLEANINGS):
+    if record.get("algorithm") in ("noprune", *CLEANINGS) or record.get("is_guessing"):
         return []
     selection = record.get("selection")  # none is recorded where only the highest scores can be kept
     is_chosen = bool(record.get("shares"))  # by --choose_ratio
@@ -493,12 +506,13 @@ def name_swept_method(method: str, sweep: Mapping[str, Any]) -> str:
     return name_pruning({"algorithm": method, "selection": sweep.get("selection")})
 
 
-def align_columns(rows: list[list[str]]) -> str:
-    """Return rows as a table: the first column begins at the left, the others end at the right."""
+def align_columns(rows: list[list[str]], is_left: bool = False) -> str:
+    """Return rows as a table: the first column begins at the left, the others end at the right unless ``is_left``."""
+    pad = str.ljust if is_left else str.rjust
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     lines = []
     for first, *others in rows:
-        cells = [cell.rjust(width) for cell, width in zip(others, widths[1:], strict=True)]
+        cells = [pad(cell, width) for cell, width in zip(others, widths[1:], strict=True)]
         lines.append("  ".join([first.ljust(widths[0]), *cells]).rstrip())
     return "\n".join(lines)
 

@@ -100,13 +100,12 @@ def draw_sweep(sweep: Sweep) -> Figure:
     if training := describe_stage2_training(sweep):
         notes.insert(0, plain(training, 80))
     looks = style_methods([_drop_selection(name) for name in sweep["methods"]])
-    for k, ((name, method), look) in enumerate(zip(sweep["methods"].items(), looks, strict=True)):
+    for (name, method), look in zip(sweep["methods"].items(), looks, strict=True):
         mean_R, deviation_R = method["mean_R"], method["deviation_R"]
         if deviation_R is not None:
             deviation_R = deviation_R[order_R]
-        shift = 0.004 * (k - (len(sweep["methods"]) - 1) / 2)  # bars of several methods side by side
         axes.errorbar(
-            ratio_R[order_R] + shift * (deviation_R is not None), mean_R[order_R], deviation_R,
+            ratio_R[order_R], mean_R[order_R], deviation_R,
             label=wrap_name(name_swept_method(name, sweep), 24), linewidth=2, markersize=6, capsize=2, elinewidth=1,
             zorder=2 - (name == "random"), **look,
         )  # fmt: skip
@@ -124,6 +123,8 @@ def draw_sweep(sweep: Sweep) -> Figure:
     axes.set(xlabel="training samples kept", ylabel=metric.label("test"), title=title)
     axes.xaxis.set_major_formatter(PercentFormatter(1))
     axes.xaxis.set_major_locator(MaxNLocator(8, steps=[1, 2, 5, 10]))
+    if len(ratio_R) == 1:
+        axes.set_xticks(ratio_R, [f"{100 * ratio_R[0]:.4g}%"])
     metric_scale(axes, metric)
     if not len(ratio_R):
         note(axes, "nothing was swept")

@@ -180,7 +180,7 @@ FIGURES: dict[str, Plot] = {
     ),
     "loss": Plot(
         section="Pruning and retraining",
-        alt="Validation loss over epochs of stage 1 and of stage 2",
+        alt="Loss over epochs of stage 1 and of stage 2",
         needs=("comparison*.json|sweep.json",),
         draw=draw_run_losses,
         of="run",

@@ -31,7 +31,7 @@ from decentralized.utils.stored.sentences import (
     title_comparison,
 )
 from decentralized.utils.stored.stage_folders import is_stage
-from decentralized.visualization.drawing.loss_curves import Curve, draw_loss_curves
+from decentralized.visualization.drawing.loss_curves import Curve, choose_loss_kind, draw_loss_curves
 from decentralized.visualization.drawing.measures import ACCURACY, Measure, Shown, metric_scale, read_shown
 from decentralized.visualization.drawing.method_looks import style_method
 from decentralized.visualization.drawing.style import (
@@ -62,7 +62,12 @@ from decentralized.visualization.plots.several_runs import (
     style_groups,
     was_pruned,
 )
-from decentralized.visualization.reading.compared_stages import limit_prunings, list_prunings, name_stages
+from decentralized.visualization.reading.compared_stages import (
+    add_random_controls,
+    limit_prunings,
+    list_prunings,
+    name_stages,
+)
 from decentralized.visualization.reading.stage_groups import StageGroup, add_progress, group_stages
 
 if TYPE_CHECKING:
@@ -86,12 +91,13 @@ class Stage:
 
 
 def draw_run_losses(run: Records) -> Figure | None:
-    """Draw the validation loss of stage 1 and of the prunings of a run; None where one of the stages is gone."""
+    """Draw the loss of stage 1 and of the prunings of a run; None where one of the stages is gone."""
     stage1, prunings = _find_both_stages(run)
     if not prunings or not all(map(is_stage, stage1.stages)):
         return None
     groups = [stage1, *limit_prunings(prunings, _find_latest_stage(run))]
     notes = [f"{len(groups) - 1} of {len(prunings)} prunings"] if len(groups) <= len(prunings) else []
+    groups = add_random_controls(groups)
     figure = draw_losses(dict(zip(name_stages(groups), groups, strict=True)), is_one_run=True, notes=notes)
     figure.set_size_inches(6.8, 3.8 + 0.2 * len(groups))
     return figure
@@ -117,22 +123,28 @@ def _find_latest_stage(run: Records) -> str:
 
 def draw_losses(
     groups: dict[str, StageGroup],
-    kinds: Sequence[str] = ("validation",),
+    kinds: Sequence[str] = (),
     is_one_run: bool = False,
     notes: Sequence[str] = (),
 ) -> Figure:
-    """Draw these kinds of loss of stages, which are given by name. Raises UsageError where their losses differ."""
+    """Draw these kinds of loss of stages, which are given by name; by default the test loss, where it was recorded.
+    Raises UsageError where their losses differ."""
     stages = [stage for group in groups.values() for stage in group.stages]
     loss = common_measures(stages).loss
+    evaluations = {name: group.read_curves() for name, group in groups.items()}
+    best_kind = choose_loss_kind([lines for seeds in evaluations.values() for lines in seeds])
+    kinds = kinds or [best_kind]
     curves = []
     for (name, group), look in zip(groups.items(), style_groups(list(groups.values()), is_one_run), strict=True):
-        seeds = group.read_curves()
+        seeds = evaluations[name]
         remarks = [group.describe_progress()]
         if _has_other_ends(seeds):
             remarks.append("until the first seed ends")
+        if best_kind != "test" and np.isfinite(final := load_final(group.averaged, loss).mean):
+            name += f", final test loss {final:.3g}"
         label = add_progress(wrap_name(name, LONGEST_ENTRY), "; ".join(filter(None, remarks)))
         curves.append(Curve(label, seeds, look))
-    if set(kinds) != {"training"} and any(map(was_pruned, stages)):
+    if set(kinds) - {"training", "test"} and any(map(was_pruned, stages)):
         notes = ["validation samples were used for pruning", *notes]
     return draw_loss_curves(curves, loss, kinds, notes)
 

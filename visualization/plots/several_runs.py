@@ -9,6 +9,7 @@ import hashlib
 import math
 import os
 import re
+import warnings
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -54,6 +55,7 @@ from decentralized.visualization.drawing.style import (
     wrap_name,
 )
 from decentralized.visualization.reading.compared_stages import choose_compared_stages, identify_run, read_pruning
+from decentralized.visualization.reading.run_names import list_unlike_settings
 from decentralized.visualization.reading.stage_groups import UNFINISHED, StageGroup, add_progress
 
 UNSCORED = ("random", "noprune", "drop", "relabel")  # ways of pruning in which no score has a say
@@ -194,6 +196,8 @@ def draw_runs_of_seeds(run_dirs: Sequence[PathLike]) -> Figure:
     """Draw the runs of several seeds as mean and standard deviation."""
     _resolve(run_dirs)
     shown = common_measures(run_dirs)
+    if others := list_unlike_settings(run_dirs):
+        warnings.warn(f"these runs are averaged as seeds, but they also differ in: {', '.join(others)}", stacklevel=2)
     group = StageGroup([Path(path) for path in run_dirs])
     left_out = [RunFolder(stage).read_evaluations() for stage in group.stages if stage not in group.averaged]
     return draw_seeds(group.read_curves(), load_group_final(group, shown.metric), shown, left_out)

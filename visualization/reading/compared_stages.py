@@ -35,7 +35,7 @@ def find_run(folder: Path) -> Path:
 def choose_stages(folder: Path) -> list[StageGroup]:
     """Return stage 1 of a run and its prunings, or only the stage 2 that ``folder`` is.
 
-    Controls are left out unless there is nothing else. Raises UsageError where stage 1 or stage 2 is missing.
+    Controls are left out unless there is nothing else. Raises UsageError where stage 1 is missing.
     """
     run = find_run(folder)
     groups = group_stages(run)
@@ -45,10 +45,8 @@ def choose_stages(folder: Path) -> list[StageGroup]:
         prunings = [StageGroup([folder])]
     else:
         prunings = list_prunings(run)
-    if not prunings:
-        raise UsageError(
-            f"{folder} has no stage 2, which main_pruned.py trains; --loss draws both stages of a run, or several runs"
-        )
+    if not prunings and is_stage(folder):
+        return [StageGroup([folder])]
     return [groups.get(RunFolder(run).stage1.path.name) or _find_other_stage1(run), *prunings]
 
 
@@ -56,6 +54,21 @@ def list_prunings(run: Path) -> list[StageGroup]:
     """Return the stages 2 in the folder of a run. Controls are left out unless there is nothing else."""
     groups = [group for name, group in group_stages(run).items() if RunFolder(name).is_stage2]
     return [group for group in groups if not all(map(_is_control, group.stages))] or groups
+
+
+def add_random_controls(groups: Sequence[StageGroup]) -> list[StageGroup]:
+    """Return stage 1, the random controls of the prunings after it, and these prunings."""
+    stage1, *prunings = groups
+    if not prunings:
+        return [stage1]
+    shares = {read_pruning(group).get("ratio") for group in prunings}
+    names = {group.stages[0].name for group in prunings}
+    controls = []
+    for name, group in group_stages(identify_run(prunings[0])).items():
+        pruning = read_pruning(group)
+        if name not in names and pruning.get("algorithm") == "random" and pruning.get("ratio") in shares:
+            controls.append(group)
+    return [stage1, *controls, *prunings]
 
 
 def _find_other_stage1(run: Path) -> StageGroup:

@@ -59,12 +59,26 @@ def name_runs(folders: Sequence[PathLike]) -> list[str]:
     A folder is a stage, a run or a run of several seeds; a run stands for its stage 1. A stage 2 is named with its
     pruning, as in "ring, IF (cover), 50 % kept". Runs with equal settings keep the names of their folders.
     """
+    return name_rows(_read_rows(folders))
+
+
+def list_unlike_settings(folders: Sequence[PathLike]) -> list[str]:
+    """Return the settings, other than the seed, that tell these runs apart."""
+    return [spell_flag(name) for name in choose_settings(_read_rows(folders)) if name != "seed"]
+
+
+def phrase_flags(flags: dict[str, str]) -> str:
+    """Return the values of flags in words, such as "ring, alpha 0.1"."""
+    return ", ".join(_phrase_value(name, _spell_value(name, value)) for name, value in flags.items())
+
+
+def _read_rows(folders: Sequence[PathLike]) -> list[Row]:
     rows = []
     for folder in folders:
         stage = RunFolder(seeds_or_stage(folder)[0].resolve())
         run = stage.parent.parent if stage.parent.is_seed else stage.parent
         rows.append(read_row(run.path.name, run.path, [stage]))
-    return name_rows(rows)
+    return rows
 
 
 def name_rows(rows: Sequence[Row]) -> list[str]:

@@ -198,7 +198,8 @@ def _describe_pruning(record: Mapping[str, Any]) -> Text | None:
     heading, *details = (line.strip() for line in re.sub(r"-(?=\d)(?<!\w-)", "−", verdict).splitlines())
     if cost := describe_growing_cost(record, record["ratio"]):
         details.append(cost)
-    return Text(capitalize(heading), _judge_pruning(record), details=details)
+    kind = "unknown" if record.get("is_guessing") else _judge_pruning(record)
+    return Text(capitalize(heading), kind, details=details)
 
 
 def _judge_pruning(record: Mapping[str, Any]) -> str:

@@ -1,0 +1,211 @@
+"""Run ``main_pruned.py`` with several values: every pruning in every setting, with one table and one figure.
+
+A cell of the grid is one setting with one seed. Its prunings share stage 1, the scores and the random controls.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import itertools
+import os
+import shlex
+import warnings
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from decentralized.attribution.last_layer import ConvergenceWarning
+from decentralized.training import grid
+from decentralized.training.core.prepared_job import Job
+from decentralized.training.grid_plan import name_grid, plan_cells
+from decentralized.training.measuring.guessing import is_guessing
+from decentralized.training.scoring.reliability import warn_before_training, warn_of_unreliable_scores
+from decentralized.training.scoring.selections import announce_selections
+from decentralized.training.scoring.stage1 import (
+    Stage1,
+    find_pruning_folder,
+    open_stage1,
+    resolve_command,
+    run_stage1,
+    use_model_a,
+)
+from decentralized.training.stage2.prune import check_ratios, run_stage2
+from decentralized.training.stage2.score_table import join_score_tables, write_score_table
+from decentralized.training.stage2.stage2_run import train_for_equal_steps
+from decentralized.training.stage2.stage_comparison import compare_stages
+from decentralized.training.storage.run_folder import lock_run_folder, name_run
+from decentralized.utils.config.parser import parse, read_flags
+from decentralized.utils.config.pruning_flags import PruningCommand, PruningConfig
+from decentralized.utils.errors import UsageError, name_flag
+from decentralized.utils.process.progress import within
+from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.sentences import EQUAL_STEPS, UNSCORED, describe_guessing, name_pruning
+from decentralized.utils.user_code import allow, is_own
+from decentralized.visualization.experiment_page import publish_experiment
+
+WITHIN_CELL = ("train_ratio", "pruning_algorithm", "selection")  # flags whose values share a stage 1
+OTHER_JOBS = ("sweep", "choose_ratio", "audit", "smoothness", "edges", "explain", "wrong_labels")
+SCORING = 1.5  # the time of a method's scores and selection, roughly, in trainings
+
+
+def run_experiment(argv: Sequence[str]) -> int:
+    """Run what is missing of an experiment, and print its table. Return the exit code: 2 where a cell failed."""
+    words, shared = grid.take_flags(argv, WITHIN_CELL)
+    first_values = [word for name, values in shared.items() for word in (f"--{name}", choose_example(values))]
+    axes, settings = grid.list_cells([*words, *first_values], PruningCommand)
+    check_experiment(settings[0].config, axes)
+    prunings = read_prunings(settings[0].words, shared)
+    name = name_grid(settings, axes | shared, prunings.changes)
+    if axes:
+        settings = grid.place_cells(settings, name)
+        folder = Path(settings[0].config.results_dir)
+    else:  # an ordinary run, which other commands may have trained and pruned
+        [cell] = settings
+        config = resolve_command(dataclasses.replace(cell.config, resume=not cell.config.overwrite), cell.words)
+        settings = [dataclasses.replace(cell, config=config)]
+        folder = find_pruning_folder(config) / "experiment"
+    cells = [cell for setting in settings for cell in split_seeds(setting, has_seed_folders=bool(axes))]
+
+    trainings = prunings.count_trainings(cells[0].config)
+    cost = trainings + SCORING * len(prunings.list_methods(cells[0].config))
+    with lock_run_folder(folder):
+        results = grid.run_cells(plan_cells(cells, trainings, cost, prunings.introduce), prunings.run_cell)
+        finished = [cell for cell in cells if cell.name in results]
+        if finished:
+            runs = [describe_run(cell, results[cell.name], folder) for cell in finished]
+            record = {"name": name, "command": f"python main_pruned.py {shlex.join(argv)}", "runs": runs}
+            tables = [(folder / run["folder"], run["settings"] | {"seed": run["seed"]}) for run in runs]
+            scores_path = join_score_tables(folder, tables)
+            print(publish_experiment(folder, record, cells[0].config.plots))
+            print(f"scores: {scores_path}")
+    return 0 if len(finished) == len(cells) else 2
+
+
+def choose_example(values: Sequence[str]) -> str:
+    """Return the value with which the other flags are checked: one that prunes by scores, if there is any."""
+    return next((value for value in values if value not in (*UNSCORED, "1")), values[0])
+
+
+def check_experiment(config: PruningConfig, axes: Mapping[str, Any]) -> None:
+    """Raise :class:`UsageError` for flags that an experiment cannot follow."""
+    for name in OTHER_JOBS:
+        if getattr(config, name):
+            remedy = "give the shares to --train_ratio" if name == "sweep" else "run it for one setting at a time"
+            raise UsageError(f"{name_flag(name)} cannot be combined with several values of other flags: {remedy}.")
+    if axes and config.stage1_dir:
+        flag = name_flag(next(iter(axes)))
+        raise UsageError(f"--stage1_dir names one run, but {flag} has several values: remove one of them.")
+
+
+def read_prunings(words: Sequence[str], shared: Mapping[str, Sequence[str]]) -> Prunings:
+    """Return every combination of the ``shared`` flags' values. Raises :class:`UsageError` for a bad one."""
+    changes = []
+    for values in itertools.product(*shared.values()):
+        own_words = [f"--{name}={value}" for name, value in zip(shared, values, strict=True)]
+        config = parse(PruningCommand, [*words, *own_words], "", varied=True)
+        change = {name: getattr(config, name) for name in WITHIN_CELL}
+        if change not in changes:
+            changes.append(change)
+    return Prunings(changes, read_flags(PruningCommand, words, "").get("methods", ()))
+
+
+def split_seeds(setting: grid.Cell, has_seed_folders: bool) -> list[grid.Cell]:
+    """Return a cell for each seed of a setting."""
+    config = dataclasses.replace(setting.config, model=setting.config.model_A or setting.config.model)
+    if config.seeds == 1 and not has_seed_folders:
+        return [dataclasses.replace(setting, name=name_run(config), config=config)]
+    cells = []
+    for seed in range(config.seed, config.seed + config.seeds):
+        name = RunFolder(name_run(config)).locate_seed(seed).path.as_posix()
+        of_seed = dataclasses.replace(config, seed=seed, seeds=1, run_name=name)
+        cells.append(dataclasses.replace(setting, name=name, config=of_seed))
+    return cells
+
+
+def describe_run(cell: grid.Cell, result: dict[str, Any], folder: Path) -> dict[str, Any]:
+    """Return the entry of a cell in the record of the experiment in this folder."""
+    path = Path(os.path.relpath(find_pruning_folder(cell.config), folder))
+    return {"folder": path.as_posix(), "settings": cell.settings, "seed": cell.config.seed, **result}
+
+
+@dataclass(frozen=True)
+class Prunings:
+    """Hold the flags of each pruning of a cell, and the ``--methods`` that were named."""
+
+    changes: list[dict[str, Any]]
+    methods: Sequence[str]
+
+    def configure(self, config: PruningConfig) -> list[PruningConfig]:
+        """Return the configuration of each stage 2. The random control of a share comes first, and only once."""
+        configs: list[PruningConfig] = []
+        for change in self.changes if config.stage == 2 else ():
+            pruning = dataclasses.replace(config, **change)
+            if config.control and pruning.prunes_by != "noprune" and pruning.train_ratio < 1:
+                configs.append(dataclasses.replace(pruning, pruning_algorithm="random", selection=None))
+            configs.append(dataclasses.replace(pruning, selection=None) if pruning.prunes_by in UNSCORED else pruning)
+        return sorted(dict.fromkeys(configs), key=lambda pruning: pruning.prunes_by != "random")
+
+    def list_methods(self, config: PruningConfig) -> list[str]:
+        """Return the methods whose scores a cell computes."""
+        if config.stage == 1:
+            methods = [*(change["pruning_algorithm"] for change in self.changes), *self.methods]
+        else:
+            methods = [pruning.prunes_by for pruning in self.configure(config)]
+        return [method for method in dict.fromkeys(methods) if method not in (None, *UNSCORED)]
+
+    def count_trainings(self, config: PruningConfig) -> int:
+        """Return how many runs a cell stores."""
+        has_equal_steps = config.stage == 2 and config.control and config.stage2_epochs not in (None, config.epochs)
+        return 1 + has_equal_steps + len(self.configure(config))
+
+    def introduce(self, job: Job) -> None:
+        """Name the selections, and warn of what the flags determine."""
+        assert isinstance(job.config, PruningConfig)
+        for pruning in self.configure(job.config):
+            announce_selections(pruning, job)
+            warn_before_training(pruning, job)
+
+    def run_cell(self, config: PruningConfig) -> dict[str, Any]:
+        """Train, score and prune with one setting and one seed. Return the stages that the table compares."""
+        for change in self.changes:  # in another process, too, the user has named this code
+            if is_own(change["pruning_algorithm"]):
+                allow(change["pruning_algorithm"])
+        config = use_model_a(config)
+        with lock_run_folder(find_pruning_folder(config)):
+            if config.stage == 1 and config.overwrite:
+                run_stage1(config)
+            stage1 = open_stage1(config)
+            if has_guessed := is_guessing(stage1.job.dataset, stage1.summary):
+                warnings.warn(describe_guessing(stage1.summary, config.to_json()), stacklevel=2)
+            for method in self.list_methods(config) if config.stage == 1 else ():
+                stage1.scores(method)
+            stages = self.prune_all(stage1)
+            write_score_table(stage1)
+        return {"stage1": os.path.relpath(stage1.run_dir, stage1.folder), "is_guessing": has_guessed, "stages": stages}
+
+    def prune_all(self, stage1: Stage1) -> list[dict[str, Any]]:
+        """Train each stage 2, and compare it with its random control."""
+        variants = [dataclasses.replace(stage1, config=pruning) for pruning in self.configure(stage1.config)]
+        for variant in variants:
+            check_ratios(variant)
+            warn_of_unreliable_scores(variant)
+        stages: list[dict[str, Any]] = []
+        if equal_steps := train_for_equal_steps(stage1) if variants else None:
+            stages.append({"name": EQUAL_STEPS, "folder": equal_steps[1].name})
+        controls: dict[float, Any] = {}
+        for variant in variants:
+            method, ratio = str(variant.config.prunes_by), variant.config.train_ratio
+            with within(f"stage 2, {variant.label(method)}"), warnings.catch_warnings():
+                if variant.selection != "top":  # where it hardly matters, the comparison records it without a line
+                    warnings.simplefilter("ignore", ConvergenceWarning)
+                stage2 = run_stage2(variant, method, ratio, reuse=True)
+            stage = {"name": "random", "share": ratio, "folder": stage2[1].name}
+            if method == "random":
+                controls[ratio] = stage2
+            else:
+                control = controls.get(ratio, (None, None))
+                record = compare_stages(variant, variant.label(method), ratio, stage2, control, None, equal_steps)
+                stage |= {"name": name_pruning(record), "over_random": record["over_random"]}
+            stages.append(stage)
+        return stages

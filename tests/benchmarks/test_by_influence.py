@@ -1,0 +1,22 @@
+"""The benchmarks of pruning by influence, on few digits."""
+
+import pytest
+
+from decentralized.benchmarks.pruning import by_influence, full_size
+from tests.command import SMALL, load
+
+pytestmark = pytest.mark.slow
+
+
+def test_the_methods_keep_different_samples(tmp_path):
+    assert by_influence.main([*SMALL, "--runs", "1", "--out", tmp_path / "out.json"]) == 0
+    assert 0.6 < load(tmp_path / "out.json")["results"]["0.6"][by_influence.COMMON][0] < 0.9
+
+
+def test_the_full_experiment_continues_with_its_results_and_times(tmp_path):
+    words = [*SMALL, "--results_dir", tmp_path, "--out", tmp_path / "out.json", "--parts", "ring-0"]
+    assert full_size.main(words) == 0
+    first = load(tmp_path / "out.json")["ring-0"]
+    assert len(first["rows"]) == 8 and {"stage 1", "scores of dice", "selection"} < first["seconds"].keys()
+    assert full_size.main([*words, "ring-1"]) == 0
+    assert load(tmp_path / "out.json")["ring-0"] == first

@@ -1,0 +1,85 @@
+"""Write scores.csv: a row for each training sample, with a column for each method and for each pruning.
+
+The file is made anew from the stored scores and the stages 2, so a later pruning adds its columns.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import csv
+import warnings
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+
+from decentralized.training.scoring.stage1 import Stage1
+from decentralized.training.storage.listed_copies import name_labels
+from decentralized.utils.errors import UsageError
+from decentralized.utils.stored.folder_reader import SAMPLE_COLUMNS, RunFolder
+from decentralized.utils.stored.run_files import read_partition
+from decentralized.utils.stored.score_files import read_scores, strip_digest
+from decentralized.visualization.reading.sample_scores import owners_of
+from decentralized.visualization.spreadsheet import write_table
+
+
+def write_score_table(stage1: Stage1) -> Path:
+    """Write the table of a run, and return its path."""
+    data, folder = stage1.job.dataset, RunFolder(stage1.folder)
+    ids = stage1.job.train_ids.sort().values.tolist()
+    owners = owners_of(stage1.run_dir, stage1.run.num_workers)
+    sources = [data.sources[i] if data.sources else "" for i in ids]
+    workers = [owners[k] for k in stage1.run.worker_of_n[ids].tolist()]
+    labels = name_labels(data, data.targets_n[ids])
+    columns: dict[str, Any] = dict(zip(SAMPLE_COLUMNS, (ids, sources, workers, labels), strict=True))
+
+    for path in folder.list_scores():
+        if strip_digest(path.stem) in ("random", folder.edges_path.stem):
+            continue
+        with skip_damaged():
+            stored = read_scores(path)
+            if stored["settings"].get("final_state") == stage1.final_state:
+                fold = stored["settings"].get("fold")
+                name = f"{strip_digest(path.stem)}_fold{fold[0] + 1}of{fold[1]}" if fold else path.stem
+                columns[f"score_{name}"] = stored["scores"][stored["sample_id"].argsort()].tolist()
+    for stage in folder.list_stages():
+        with skip_damaged():
+            pruning = stage.read_setup()["pruning"] or {}
+            if pruning.get("stage1") == stage1.final_state and pruning.get("algorithm") not in ("noprune", "relabel"):
+                is_kept = np.isin(ids, np.concatenate(read_partition(stage.path)))
+                columns[stage.path.name.replace("stage2", "kept", 1)] = is_kept.tolist()
+
+    path = folder.locate_score_table()
+    write_table(path, [list(columns), *zip(*columns.values(), strict=True)])
+    return path
+
+
+@contextlib.contextmanager
+def skip_damaged() -> Iterator[None]:
+    """Warn where a stored result cannot be read, and go on without its column."""
+    try:
+        yield
+    except UsageError as error:
+        warnings.warn(f"the table of scores lacks a column: {error}", stacklevel=3)
+
+
+def join_score_tables(folder: Path, runs: Sequence[tuple[Path, Mapping[str, Any]]]) -> Path:
+    """Write the tables of several runs as one, and return its path. Each run comes with its setting and its seed."""
+
+    def read_rows(run: Path, settings: Mapping[str, Any]) -> Iterator[dict[str, Any]]:
+        with RunFolder(run).locate_score_table().open(encoding="utf-8", newline="") as file:
+            for row in csv.DictReader(file):
+                yield {**settings, **row}
+
+    def list_rows() -> Iterator[Sequence[Any]]:
+        names = [name for run, settings in runs for name in next(read_rows(run, settings))]
+        head = list(dict.fromkeys([*SAMPLE_COLUMNS, *names]))
+        yield head
+        for run, settings in runs:
+            for row in read_rows(run, settings):
+                yield [row.get(name, "") for name in head]
+
+    path = RunFolder(folder).locate_score_table()
+    write_table(path, list_rows())
+    return path
