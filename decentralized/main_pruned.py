@@ -19,17 +19,16 @@ flags.
 
 from __future__ import annotations
 
-import warnings
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from decentralized.pruning_figures import describe_loss_curves, draw
+from decentralized.scoring_only import configure_command, join_scores, print_stage1, score_seed
 from decentralized.utils.process.command import command, explain_interrupt
 from decentralized.utils.stored.folder_reader import RunFolder
 
 if TYPE_CHECKING:
-    from decentralized.training.core.prepared_job import Job
     from decentralized.utils.config.pruning_flags import PruningConfig
 
 
@@ -37,22 +36,16 @@ if TYPE_CHECKING:
 def main(argv: list[str]) -> int:
     """Run the command ``python main_pruned.py`` with the flags in ``argv``."""
     from decentralized.training.grid import has_several_values
-    from decentralized.utils.config.conditions import check_given, check_options
-    from decentralized.utils.config.parser import make_config, make_parser, read_flags
-    from decentralized.utils.config.pruning_flags import SCORING_FLAGS, PruningCommand
+    from decentralized.utils.config.parser import make_parser, read_flags
+    from decentralized.utils.config.pruning_flags import PruningCommand
     from decentralized.utils.process.pending_results import run_each
 
     if has_several_values(argv, PruningCommand):
-        from decentralized.experiment import run_experiment
+        from decentralized.pruning_grid import run_experiment
 
         return run_experiment(make_parser(PruningCommand, __doc__).spell_flags(argv))
     given = read_flags(PruningCommand, argv, __doc__)
-    named = [given.get("pruning_algorithm"), *given.get("methods", ())] if given.get("stage") == 1 else []
-    methods = [name for name in named if name and name not in ("random", "noprune")]  # which only score
-    config = make_config(PruningCommand, given, varied=bool(methods))  # bad flags are refused before PyTorch loads
-    if methods:
-        check_options(config, config.option, config.stage2_option)
-        check_given(config, {name: value for name, value in given.items() if name not in SCORING_FLAGS})
+    config, methods = configure_command(given)  # bad flags are refused before PyTorch loads
     from decentralized.training.runner import each_seed
     from decentralized.training.scoring.stage1 import find_pruning_folder, resolve_command
     from decentralized.training.storage.run_folder import describe_progress, lock_run_folder
@@ -60,63 +53,18 @@ def main(argv: list[str]) -> int:
     config = resolve_command(config, given)
     folder = find_pruning_folder(config)
     with lock_run_folder(folder), explain_interrupt(lambda: describe_progress(folder)):
-        results = run_each(partial(score, methods=methods) if methods else run, each_seed(config))
+        results = run_each(partial(score_seed, methods=methods) if methods else run, each_seed(config))
         if len(results) > 1:
-            if methods or results[0].keys() & {"sweep", "comparison"} and not config.wrong_labels:
+            if methods or (config.stage == 2 and (config.prunes_by or config.sweep)):
                 join_scores(folder, config)
             summarize(folder, results, config.plots)
     return 0
 
 
-def score(config: PruningConfig, methods: list[str]) -> dict[str, Any]:
-    """Train stage 1 of one seed unless it is finished, and write the scores of these methods."""
-    from decentralized.training.scoring.stage1 import open_stage1, run_stage1
-    from decentralized.training.stage2.score_table import write_score_table
-
-    if config.overwrite and not config.stage1_dir:
-        run_stage1(config)
-    stage1 = open_stage1(config)
-    print_stage1(config, stage1.summary)
-    for method in methods:
-        stage1.scores(method)
-    print(f"scores: {write_score_table(stage1)}")
-    return {}
-
-
-def print_stage1(config: PruningConfig, summary: dict[str, Any]) -> None:
-    """Print the result of a stage 1."""
-    from decentralized.utils.stored.run_result import Result
-    from decentralized.utils.stored.sentences import describe_guessing, describe_result
-
-    print(f"stage 1: {describe_result(Result.of(summary))}")
-    if summary.get("is_guessing"):
-        print(describe_guessing(summary, config.to_json()))
-
-
-def join_scores(folder: Path, config: PruningConfig) -> None:
-    """Write the scores of all seeds as one table."""
-    from decentralized.training.stage2.score_table import join_score_tables
-
-    seeds = range(config.seed, config.seed + config.seeds)
-    runs = [(RunFolder(folder).locate_seed(seed).path, {"seed": seed}) for seed in seeds]
-    print(f"scores of all seeds: {join_score_tables(folder, runs)}")
-
-
-def introduce_pruning(config: PruningConfig, job: Job) -> None:
-    """Say before stage 1 what its flags mean for the pruning."""
-    from decentralized.training.scoring.reliability import warn_before_training
-    from decentralized.training.scoring.selections import announce_selections
-
-    announce_selections(config, job)
-    warn_before_training(config, job)
-
-
 def run(config: PruningConfig) -> dict[str, Any]:
     """Do all that the flags ask for with one seed. Return what its audit.json, sweep.json and comparison.json hold, by
     name."""
-    from decentralized.training.measuring.guessing import is_guessing
     from decentralized.training.scoring import audit, edges, explain, reliability
-    from decentralized.training.scoring.selections import announce_selections
     from decentralized.training.scoring.stage1 import open_stage1, run_stage1
     from decentralized.training.stage2 import prune, ratio_choice
     from decentralized.training.train_alone import train_baselines
@@ -134,10 +82,8 @@ def run(config: PruningConfig) -> dict[str, Any]:
         return clean_labels(config, config.wrong_labels)
     prune.check_stage2(config)
     explain.check_queries(config.explain)
-    stage1, results = open_stage1(config, introduce_pruning), {}
-    announce_selections(stage1.config, stage1.job)
-    if is_guessing(stage1.job.dataset, stage1.summary):
-        warnings.warn(sentences.describe_guessing(stage1.summary, config.to_json()), stacklevel=2)
+    stage1, results = open_stage1(config, reliability.introduce_pruning), {}
+    reliability.introduce_stage1(stage1)
     prune.check_ratios(stage1)
     if config.compare_alone:
         train_baselines(config, stage1.summary, [stage1.run_dir])

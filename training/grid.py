@@ -169,7 +169,9 @@ def has_several_values(argv: Sequence[str], kind: type[Config]) -> bool:
         name = word[2:].replace("-", "_")
         if name == "option" and any("=" not in value for value in values[1:]):
             return True
-        if len(values) > 1 and name in hints and typing.get_origin(hints[name]) is not tuple:
+        may_vary = name in hints and (_changes_results(name) or not hasattr(Config, name))
+        has_several = len(values) > 1 and not any(re.match("-[a-z]", value) for value in values)  # a mistyped flag
+        if may_vary and has_several and typing.get_origin(hints[name]) is not tuple:
             return True
     return False
 
@@ -212,7 +214,8 @@ def _split(argv: Sequence[str], kind: type[Config]) -> tuple[list[str], dict[str
             axes.pop(name, None)
             fixed += [word, *(values if several else different)]
         elif name == "seed" or (name in kinds and not _changes_results(name)):
-            raise UsageError(f"{word} {' '.join(values)}: this flag accepts only one value for the whole grid.")
+            hint = " For several seeds, use --seeds N." if name == "seed" else ""
+            raise UsageError(f"{word} {' '.join(values)}: this flag accepts only one value for the whole grid.{hint}")
         else:
             axes[name] = different
     return fixed, axes, options

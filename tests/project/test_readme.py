@@ -13,9 +13,11 @@ import torch
 from decentralized import main, main_pruned
 from decentralized.data import index as data_index, resize as data_resize
 from decentralized.peers.__main__ import make_parser as make_peers_parser
-from decentralized.training.grid import cells_of
+from decentralized.pruning_grid import WITHIN_CELL
+from decentralized.scoring_only import configure_command
+from decentralized.training.grid import cells_of, has_several_values, list_cells, take_flags
 from decentralized.utils.config import Config
-from decentralized.utils.config.parser import parse
+from decentralized.utils.config.parser import parse, read_flags
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.valuation.args import ValuationConfig
 from decentralized.visualization import runs as visualization_runs
@@ -79,7 +81,12 @@ def test_every_command_is_understood_and_every_flag_counts(typed, place_ideas):
         words += [word for path, kind in kinds.items() if path in words for word in ("--dataset_name", kind)]
     with warnings.catch_warnings():
         warnings.simplefilter("error")
-        parse(PruningConfig if program == "main_pruned.py" else Config, words, "")
+        if has_several_values(words, PruningConfig):
+            assert list_cells(take_flags(words, WITHIN_CELL)[0], PruningConfig)[1]
+        elif program == "main_pruned.py":
+            configure_command(read_flags(PruningConfig, words, ""))
+        else:
+            parse(Config, words, "")
 
 
 ROOM = re.compile(rf"python -m (valuation|data\.index|data\.resize|training\.grid|visualization\.runs)({WORDS})")
@@ -124,6 +131,8 @@ def test_commands_on_the_digits_run(typed, tmp_path: Path, place_ideas):
     (tmp_path / "my_net.py").write_text(network[1])
     words = [word.replace("my_net.py", str(tmp_path / "my_net.py")) for word in words]
     words += ["--results_dir", str(tmp_path), *SHORTER]
+    if has_several_values(words, PruningConfig):
+        words += ["--seeds", "1"]
     if "--dp_noise" in words:
         pytest.importorskip("opacus")
     if "pydvl" in words:

@@ -116,7 +116,7 @@ def test_both_stages_are_two_means_with_bands_in_a_column(run, draw):
 def test_the_picture_goes_into_the_folder_of_the_run(run, capsys):
     assert plot_utils.main([str(run), "--loss"]) == 0
     assert capsys.readouterr().out == f"{run / 'loss.png'}\n"
-    assert imread(run / "loss.png").shape[:2] == (382, 510)
+    assert imread(run / "loss.png").shape[:2] == (405, 510)
 
 
 def test_size_title_and_names_can_be_chosen(run, draw, capsys):

@@ -34,6 +34,7 @@ from torch.utils._python_dispatch import TorchDispatchMode
 from decentralized.attribution.last_layer import doubt_convergence, read_last_layer
 from decentralized.networks.architectures.smooth import ENLARGED, has_batch_norm
 from decentralized.training.core.prepared_job import Job
+from decentralized.training.measuring.guessing import is_guessing
 from decentralized.training.protocols import load_protocol
 from decentralized.training.scoring.retrain import (
     StoredResults,
@@ -44,7 +45,7 @@ from decentralized.training.scoring.retrain import (
     to_json,
     train_replicas,
 )
-from decentralized.training.scoring.selections import choose_selection
+from decentralized.training.scoring.selections import announce_selections, choose_selection
 from decentralized.training.scoring.stage1 import FEW_VALIDATION_SAMPLES, Stage1, describe_objective, warn_of_few_judges
 from decentralized.utils.config.defaults import OF_NETWORKS
 from decentralized.utils.config.pruning_flags import PruningConfig
@@ -54,7 +55,7 @@ from decentralized.utils.process.progress import Progress, bar, ignored
 from decentralized.utils.statistics import mean_interval
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_json, write_json
-from decentralized.utils.stored.sentences import spell_method
+from decentralized.utils.stored.sentences import describe_guessing, spell_method
 
 SMOOTH = 0.3  # below it the LDS of cascade was mostly below 0.8, above it mostly above
 DIRECTIONS = 4  # random groups along which smoothness is measured; each adds two retrainings
@@ -71,8 +72,21 @@ WEAK = 0.5  # test accuracy; with 0.45 the lowest scores of photographs had few 
 MOST_REMOVED = 0.4  # at once: without the 40 % lowest-scored samples the loss was worse than without random ones
 
 
-def warn_before_training(config: PruningConfig, job: Job) -> None:
-    """Give the warnings that the flags determine. A command does not repeat them after the training."""
+def introduce_stage1(stage1: Stage1) -> None:
+    """Name the selection, unless that was done before the training, and say if the model only guesses."""
+    announce_selections(stage1.config, stage1.job)
+    warn_of_guessing(stage1)
+
+
+def warn_of_guessing(stage1: Stage1) -> None:
+    """Warn where stage 1 has learned nothing that a pruning could keep or lose."""
+    if is_guessing(stage1.job.dataset, stage1.summary):
+        warnings.warn(describe_guessing(stage1.summary, stage1.config.to_json()), stacklevel=2)
+
+
+def introduce_pruning(config: PruningConfig, job: Job) -> None:
+    """Name the selection, and give the warnings that the flags determine. A command prints each of them only once."""
+    announce_selections(config, job)
     warn_of_few_judges(config, job)
     is_measured = config.audit or config.smoothness  # which then decides
     is_cut = config.patience or config.max_rounds or not load_protocol(config).has_steps

@@ -82,6 +82,7 @@ def test_cores_and_memory_limit_the_processes(monkeypatch):
     assert [count_processes([Needs(*need, 1)] * 12) for need in needs] == [12, 2, 1, 3, 1]
 
 
+@pytest.mark.slow
 def test_a_later_experiment_keeps_the_earlier_table(pruned_run, copy_run):
     run = copy_run(pruned_run)
     words = ["--stage1_dir", run, "--no-plots", "--pruning_algorithm", "random", "--train_ratio", 0.95]
@@ -91,6 +92,7 @@ def test_a_later_experiment_keeps_the_earlier_table(pruned_run, copy_run):
     assert tables == {"table.csv": [0.95, 0.5], "table-2.csv": [0.95, 0.7]}
 
 
+@pytest.mark.slow
 def test_main_names_a_grid_after_its_settings(tmp_path):
     for more in ([], ["--wd", 0], ["--threads", 1]):
         assert main.main([*SMALL, "--results_dir", tmp_path, "--lr", 0.1, 0.2, *more]) == 0
@@ -151,6 +153,7 @@ def test_a_model_that_guesses_gets_no_verdict(tmp_path, capsys):
     assert "no verdict" in load(folder / "comparison.json")["verdict"]
 
 
+@pytest.mark.slow
 def test_warnings_of_flags_come_once_before_the_training(tmp_path, capsys):
     prune(tmp_path, "--pruning_algorithm", "delete", *TOP, "--lr", "0.2", "--seeds", "2", "--no-quiet", "--no-control")
     before, _, after = capsys.readouterr().err.partition("on cpu, random weights")

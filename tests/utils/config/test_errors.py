@@ -67,9 +67,8 @@ def test_bad_booleans(name, tmp_path, capsys):
         ["mlp"],
         ["--lr"],
         ["-lr", "0.1"],
-        ["--lr", "0.1", "0.2"],
         ["--", "--lr", "1"],
-        ["--stage", "2"],  # a flag of main_pruned.py
+        ["--audit"],  # a flag of main_pruned.py
     ],
 )
 def test_command_lines_that_are_none(flags, tmp_path, capsys):
@@ -299,7 +298,8 @@ def test_a_path_that_is_not_utf8_can_be_printed(command, tmp_path, monkeypatch, 
     stage1 = SimpleNamespace(folder=Path("caf\udce9", "run"))
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr("training.runner.train_seeds", lambda _: (done, []))
-    monkeypatch.setattr("training.scoring.stage1.open_stage1", lambda _: stage1)
+    monkeypatch.setattr("training.scoring.stage1.open_stage1", lambda *_: stage1)
+    monkeypatch.setattr("training.scoring.reliability.introduce_stage1", lambda _: None)
     monkeypatch.setattr("training.stage2.prune.check_ratios", lambda _: None)
     monkeypatch.setattr("training.scoring.reliability.warn_of_unreliable_scores", lambda _: None)
     monkeypatch.setattr("training.stage2.prune.prune", lambda *_, **__: record)

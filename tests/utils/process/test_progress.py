@@ -102,18 +102,19 @@ def job_like(train: int, val: int, test: int, epochs: float, products: int = 10*
         train_ids=torch.arange(train),
         val_ids=torch.arange(val),
         test_samples=SimpleNamespace(targets_n=torch.arange(test)),
-        config=SimpleNamespace(epochs=epochs),
+        whole_N=torch.tensor([train]),
+        config=SimpleNamespace(epochs=epochs, rules_in_force=SimpleNamespace(has_test_curve=True)),
     )
 
 
 @given(
     train=st.integers(10, 10**6), val=st.integers(1, 10**5), test=st.integers(1, 10**5),
     epochs=st.floats(0.1, 500), rounds=st.integers(1, 10**5), workers=st.integers(0, 2000),
-    products=st.integers(0, 10**10),
+    products=st.integers(0, 10**10), curve=st.integers(0, 1000),
 )  # fmt: skip
-def test_evaluating_costs_its_share_at_most(train, val, test, epochs, rounds, workers, products):
+def test_evaluating_costs_its_share_at_most(train, val, test, epochs, rounds, workers, products, curve):
     job = job_like(train, val, test, epochs, products)
-    plan = plan_evaluations(job, rounds, workers, None)
+    plan = plan_evaluations(job, rounds, workers, None, curve_samples=curve)
     assert 1 <= plan.every <= rounds
     assert 1 <= plan.of_workers <= val and 1 <= plan.of_workers_test <= test
     if workers:
@@ -125,12 +126,12 @@ def test_evaluating_costs_its_share_at_most(train, val, test, epochs, rounds, wo
     if workers and plan.of_workers_test > min(test, LEAST_SAMPLES):
         assert tested <= allowed / 4 * 1.001
     allowed -= min(tested, allowed / 2)
-    least = val + workers * min(val, LEAST_SAMPLES)
+    least = val + curve + workers * min(val, LEAST_SAMPLES)
     assert rounds / plan.every * least <= allowed * 1.001 or plan.every == rounds  # one is made in any case
     if plan.every > -(-rounds // min(rounds, max(epochs, LEAST_TIMES))):  # no fewer than that makes necessary
         assert rounds / (plan.every - 1) * least > allowed * 0.999
     if workers and plan.of_workers > LEAST_SAMPLES:
-        assert -(-rounds // plan.every) * (val + workers * plan.of_workers) <= allowed * 1.001
+        assert -(-rounds // plan.every) * (val + curve + workers * plan.of_workers) <= allowed * 1.001
 
 
 def test_a_job_of_five_minutes_spends_its_share_and_no_more():

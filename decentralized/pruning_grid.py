@@ -20,8 +20,7 @@ from decentralized.training import grid
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.grid_plan import name_grid, plan_cells
 from decentralized.training.measuring.guessing import is_guessing
-from decentralized.training.scoring.reliability import warn_before_training, warn_of_unreliable_scores
-from decentralized.training.scoring.selections import announce_selections
+from decentralized.training.scoring.reliability import introduce_pruning, warn_of_guessing, warn_of_unreliable_scores
 from decentralized.training.scoring.stage1 import (
     Stage1,
     find_pruning_folder,
@@ -40,7 +39,7 @@ from decentralized.utils.config.pruning_flags import PruningCommand, PruningConf
 from decentralized.utils.errors import UsageError, name_flag
 from decentralized.utils.process.progress import within
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.sentences import EQUAL_STEPS, UNSCORED, describe_guessing, name_pruning
+from decentralized.utils.stored.sentences import EQUAL_STEPS, UNSCORED, name_pruning
 from decentralized.utils.user_code import allow, is_own
 from decentralized.visualization.experiment_page import publish_experiment
 
@@ -163,8 +162,7 @@ class Prunings:
         """Name the selections, and warn of what the flags determine."""
         assert isinstance(job.config, PruningConfig)
         for pruning in self.configure(job.config):
-            announce_selections(pruning, job)
-            warn_before_training(pruning, job)
+            introduce_pruning(pruning, job)
 
     def run_cell(self, config: PruningConfig) -> dict[str, Any]:
         """Train, score and prune with one setting and one seed. Return the stages that the table compares."""
@@ -176,12 +174,12 @@ class Prunings:
             if config.stage == 1 and config.overwrite:
                 run_stage1(config)
             stage1 = open_stage1(config)
-            if has_guessed := is_guessing(stage1.job.dataset, stage1.summary):
-                warnings.warn(describe_guessing(stage1.summary, config.to_json()), stacklevel=2)
+            warn_of_guessing(stage1)
             for method in self.list_methods(config) if config.stage == 1 else ():
                 stage1.scores(method)
             stages = self.prune_all(stage1)
             write_score_table(stage1)
+        has_guessed = is_guessing(stage1.job.dataset, stage1.summary)
         return {"stage1": os.path.relpath(stage1.run_dir, stage1.folder), "is_guessing": has_guessed, "stages": stages}
 
     def prune_all(self, stage1: Stage1) -> list[dict[str, Any]]:

@@ -1,1 +1,0 @@
-../../decentralized/experiment.py

@@ -1,0 +1,1 @@
+../../decentralized/pruning_grid.py

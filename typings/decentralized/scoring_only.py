@@ -1,0 +1,1 @@
+../../decentralized/scoring_only.py
