@@ -10,6 +10,7 @@ import itertools
 import os
 import shlex
 import warnings
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -20,6 +21,7 @@ from decentralized.training import grid
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.grid_plan import name_grid, plan_cells
 from decentralized.training.measuring.guessing import is_guessing
+from decentralized.training.scoring.own_methods import label_method
 from decentralized.training.scoring.reliability import introduce_pruning, warn_of_guessing, warn_of_unreliable_scores
 from decentralized.training.scoring.stage1 import (
     Stage1,
@@ -32,19 +34,22 @@ from decentralized.training.scoring.stage1 import (
 from decentralized.training.stage2.prune import check_ratios, run_stage2
 from decentralized.training.stage2.score_table import join_score_tables, write_score_table
 from decentralized.training.stage2.stage2_run import train_for_equal_steps
-from decentralized.training.stage2.stage_comparison import compare_stages
+from decentralized.training.stage2.stage_comparison import compare_stages, describe_training_change
 from decentralized.training.storage.run_folder import lock_run_folder, name_run
+from decentralized.utils.config.conditions import name_option
 from decentralized.utils.config.parser import parse, read_flags
 from decentralized.utils.config.pruning_flags import PruningCommand, PruningConfig
 from decentralized.utils.errors import UsageError, name_flag
 from decentralized.utils.process.progress import within
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.sentences import EQUAL_STEPS, UNSCORED, name_pruning
-from decentralized.utils.user_code import allow, is_own
+from decentralized.utils.stored.run_result import Metric, Result
+from decentralized.utils.stored.sentences import EQUAL_STEPS, UNSCORED, describe_stage2_training, name_pruning
+from decentralized.utils.user_code import allow, is_own, parse_options
 from decentralized.visualization.experiment_page import publish_experiment
+from decentralized.visualization.experiment_table import ALL
 
 WITHIN_CELL = ("train_ratio", "pruning_algorithm", "selection")  # flags whose values share a stage 1
-OTHER_JOBS = ("sweep", "choose_ratio", "audit", "smoothness", "edges", "explain", "wrong_labels")
+OTHER_JOBS = ("sweep", "choose_ratio", "audit", "smoothness", "edges", "explain", "wrong_labels", "compare_alone")
 SCORING = 1.5  # the time of a method's scores and selection, roughly, in trainings
 
 
@@ -69,21 +74,24 @@ def run_experiment(argv: Sequence[str]) -> int:
     trainings = prunings.count_trainings(cells[0].config)
     cost = trainings + SCORING * len(prunings.list_methods(cells[0].config))
     with lock_run_folder(folder):
-        results = grid.run_cells(plan_cells(cells, trainings, cost, prunings.introduce), prunings.run_cell)
+        cells = plan_cells(cells, trainings, cost, prunings.count_finished, prunings.introduce)
+        results = grid.run_cells(cells, prunings.run_cell)
         finished = [cell for cell in cells if cell.name in results]
         if finished:
-            runs = [describe_run(cell, results[cell.name], folder) for cell in finished]
-            record = {"name": name, "command": f"python main_pruned.py {shlex.join(argv)}", "runs": runs}
-            tables = [(folder / run["folder"], run["settings"] | {"seed": run["seed"]}) for run in runs]
-            scores_path = join_score_tables(folder, tables)
+            record = {
+                "name": f"{name}_seeds{settings[0].config.seeds}",
+                "command": f"python main_pruned.py {shlex.join(argv)}",
+                "runs": [describe_run(cell, results[cell.name], folder) for cell in finished],
+                "failed": [cell.name for cell in cells if cell.name not in results],
+            }
             print(publish_experiment(folder, record, cells[0].config.plots))
-            print(f"scores: {scores_path}")
+            print(f"scores: {join_all_scores(folder)}")
     return 0 if len(finished) == len(cells) else 2
 
 
 def choose_example(values: Sequence[str]) -> str:
-    """Return the value with which the other flags are checked: one that prunes by scores, if there is any."""
-    return next((value for value in values if value not in (*UNSCORED, "1")), values[0])
+    """Return the value with which the other flags are checked: the user's own method, or else one that prunes."""
+    return min(values, key=lambda value: (not is_own(value), value in (*UNSCORED, "1")))
 
 
 def check_experiment(config: PruningConfig, axes: Mapping[str, Any]) -> None:
@@ -92,6 +100,9 @@ def check_experiment(config: PruningConfig, axes: Mapping[str, Any]) -> None:
         if getattr(config, name):
             remedy = "give the shares to --train_ratio" if name == "sweep" else "run it for one setting at a time"
             raise UsageError(f"{name_flag(name)} cannot be combined with several values of other flags: {remedy}.")
+    for name in parse_options(config.stage2_option):
+        if name_option(name, grid.GridConfig) in axes:
+            raise UsageError(f"the option {name} does not change stage 1, so it accepts only one value.")
     if axes and config.stage1_dir:
         flag = name_flag(next(iter(axes)))
         raise UsageError(f"--stage1_dir names one run, but {flag} has several values: remove one of them.")
@@ -128,6 +139,21 @@ def describe_run(cell: grid.Cell, result: dict[str, Any], folder: Path) -> dict[
     return {"folder": path.as_posix(), "settings": cell.settings, "seed": cell.config.seed, **result}
 
 
+def describe_stage(name: str, summary: dict[str, Any], run_dir: Path, share: float | None = None) -> dict[str, Any]:
+    """Return the entry of a training. It holds the result, so that the table outlasts the folder."""
+    return {"name": name, "share": share, "folder": run_dir.name, "value": Result.of(summary).value}
+
+
+def join_all_scores(folder: Path) -> Path:
+    """Write one table of scores for all experiments in a folder, and return its path."""
+    tables = {}
+    for path in RunFolder(folder).list_experiments():
+        for run in RunFolder.read_experiment(path)["runs"]:
+            if RunFolder(folder / run["folder"]).locate_score_table().is_file():
+                tables[folder / run["folder"]] = {**run["settings"], "seed": run["seed"]}
+    return join_score_tables(folder, list(tables.items()))
+
+
 @dataclass(frozen=True)
 class Prunings:
     """Hold the flags of each pruning of a cell, and the ``--methods`` that were named."""
@@ -140,7 +166,9 @@ class Prunings:
         configs: list[PruningConfig] = []
         for change in self.changes if config.stage == 2 else ():
             pruning = dataclasses.replace(config, **change)
-            if config.control and pruning.prunes_by != "noprune" and pruning.train_ratio < 1:
+            if pruning.prunes_by == "noprune":
+                pruning = dataclasses.replace(pruning, train_ratio=1.0)
+            if config.control and pruning.train_ratio < 1:
                 configs.append(dataclasses.replace(pruning, pruning_algorithm="random", selection=None))
             configs.append(dataclasses.replace(pruning, selection=None) if pruning.prunes_by in UNSCORED else pruning)
         return sorted(dict.fromkeys(configs), key=lambda pruning: pruning.prunes_by != "random")
@@ -158,6 +186,16 @@ class Prunings:
         has_equal_steps = config.stage == 2 and config.control and config.stage2_epochs not in (None, config.epochs)
         return 1 + has_equal_steps + len(self.configure(config))
 
+    def count_finished(self, config: PruningConfig) -> int:
+        """Return how many of them are finished."""
+        wanted = [(None, None)] + [
+            (label_method(pruning, str(pruning.prunes_by)), pruning.train_ratio) for pruning in self.configure(config)
+        ]
+        stages = RunFolder(find_pruning_folder(config)).list_stages()
+        records = [stage.read_setup()["pruning"] or {} for stage in stages if stage.is_finished]
+        finished = Counter((record.get("algorithm"), record.get("ratio")) for record in records)
+        return (finished & Counter(wanted)).total()
+
     def introduce(self, job: Job) -> None:
         """Name the selections, and warn of what the flags determine."""
         assert isinstance(job.config, PruningConfig)
@@ -171,7 +209,7 @@ class Prunings:
                 allow(change["pruning_algorithm"])
         config = use_model_a(config)
         with lock_run_folder(find_pruning_folder(config)):
-            if config.stage == 1 and config.overwrite:
+            if config.stage == 1 and config.overwrite and not config.stage1_dir:
                 run_stage1(config)
             stage1 = open_stage1(config)
             warn_of_guessing(stage1)
@@ -179,8 +217,14 @@ class Prunings:
                 stage1.scores(method)
             stages = self.prune_all(stage1)
             write_score_table(stage1)
-        has_guessed = is_guessing(stage1.job.dataset, stage1.summary)
-        return {"stage1": os.path.relpath(stage1.run_dir, stage1.folder), "is_guessing": has_guessed, "stages": stages}
+        unpruned = describe_stage(ALL, stage1.summary, stage1.run_dir)
+        unpruned["folder"] = os.path.relpath(stage1.run_dir, stage1.folder)  # a stage 2 can be pruned again
+        return {
+            "metric": vars(Metric.of(stage1.summary)),
+            "is_guessing": is_guessing(stage1.job.dataset, stage1.summary),
+            "training": describe_stage2_training(describe_training_change(stage1)),
+            "stages": [unpruned, *stages],
+        }
 
     def prune_all(self, stage1: Stage1) -> list[dict[str, Any]]:
         """Train each stage 2, and compare it with its random control."""
@@ -190,7 +234,7 @@ class Prunings:
             warn_of_unreliable_scores(variant)
         stages: list[dict[str, Any]] = []
         if equal_steps := train_for_equal_steps(stage1) if variants else None:
-            stages.append({"name": EQUAL_STEPS, "folder": equal_steps[1].name})
+            stages.append(describe_stage(EQUAL_STEPS, *equal_steps))
         controls: dict[float, Any] = {}
         for variant in variants:
             method, ratio = str(variant.config.prunes_by), variant.config.train_ratio
@@ -198,7 +242,7 @@ class Prunings:
                 if variant.selection != "top":  # where it hardly matters, the comparison records it without a line
                     warnings.simplefilter("ignore", ConvergenceWarning)
                 stage2 = run_stage2(variant, method, ratio, reuse=True)
-            stage = {"name": "random", "share": ratio, "folder": stage2[1].name}
+            stage = describe_stage("random", *stage2, share=None if method == "noprune" else ratio)
             if method == "random":
                 controls[ratio] = stage2
             else:

@@ -321,13 +321,16 @@ def train_cell(config: Config) -> None:
     from decentralized.training.core.data_split import resolve_workers
     from decentralized.training.runner import train_seeds
     from decentralized.training.storage.run_folder import find_run_folder, lock_run_folder
+    from decentralized.utils.stored.sentences import describe_guessing
 
     config = resolve_workers(config)
     folder = find_run_folder(config)
     with lock_run_folder(folder):
         known = RunFolder(folder).report_path.is_file() and config.resume
         before = _ended(folder, config)
-        _, run_dirs = train_seeds(config)
+        summary, run_dirs = train_seeds(config)
+        if summary.get("is_guessing"):
+            warnings.warn(f"{folder.name}: {describe_guessing(summary, config.to_json())}", stacklevel=2)
         if config.plots and not (known and before):
             load(PICTURES, "run", "pictures")(run_dirs, folder)
 

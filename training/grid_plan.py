@@ -32,9 +32,9 @@ from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.wording import count_noun
 from decentralized.workers.tuning import PART_PRODUCTS
 
-PLACES = (  # flags that leave an experiment the same one
+PLACES = (  # flags that leave an experiment in the same folder
     "results_dir", "run_name", "resume", "overwrite", "quiet", "plots", "threads", "device", "download", "memory_gb",
-    "checkpoint_every", "cluster", "cluster_options", "list",
+    "checkpoint_every", "cluster", "cluster_options", "list", "seeds",
 )  # fmt: skip
 PROCESS_BYTES = 1e9  # of Python with its libraries
 MATRICES = 16  # of all workers' parameters, which the most demanding scoring method holds
@@ -55,9 +55,11 @@ def train_experiment(argv: Sequence[str]) -> int:
     axes, cells = list_cells(make_parser(GridConfig, "").spell_flags(argv), GridConfig)
     if not axes:
         raise UsageError("a flag has the same value twice: give it once, or give different values.")
-    cells = place_cells(cells, name_grid(cells, axes))
+    cells = place_cells(cells, name_grid(cells, axes, cells[0].config.seeds))
     seeds = cells[0].config.seeds
-    return train_grid(axes, cells if cells[0].config.list else plan_cells(cells, trainings=seeds, cost=seeds))
+    if not cells[0].config.list:
+        cells = plan_cells(cells, trainings=seeds, cost=seeds, count_finished=count_finished_seeds)
+    return train_grid(axes, cells)
 
 
 def name_grid(cells: Sequence[Cell], axes: Mapping[str, Sequence[str]], further: Any = None) -> str:
@@ -78,7 +80,11 @@ def list_settings(config: Any) -> dict[str, Any]:
 
 
 def plan_cells(
-    cells: Sequence[Cell], trainings: int, cost: float, introduce: Callable[[Job], None] | None = None
+    cells: Sequence[Cell],
+    trainings: int,
+    cost: float,
+    count_finished: Callable[[Any], int],
+    introduce: Callable[[Job], None] | None = None,
 ) -> list[Cell]:
     """Say how much work the cells are, and return them with the cluster and the threads that fill this machine.
 
@@ -89,7 +95,7 @@ def plan_cells(
         raise UsageError("torchrun trains one run: give each flag one value, or use --cluster without torchrun.")
     if first.cluster == "recipes":
         raise UsageError("--cluster recipes is not available for a grid: use local:K, slurm:K or a Dask scheduler.")
-    finished = {cell.name: min(trainings, count_finished(cell.config)) for cell in cells}
+    finished = {cell.name: 0 if first.overwrite else count_finished(cell.config) for cell in cells}
     done = sum(finished.values())
     say(f"the experiment needs {count_noun(trainings * len(cells), 'training')}" + (f"; {done} found" if done else ""))
     if first.cluster and not first.cluster.startswith("local:"):  # other machines, of which nothing is known here
@@ -122,10 +128,10 @@ def plan_cells(
     return [dataclasses.replace(cell, config=dataclasses.replace(cell.config, **placement)) for cell in cells]
 
 
-def count_finished(config: Any) -> int:
+def count_finished_seeds(config: Any) -> int:
     """Return how many finished trainings the folder of a cell holds."""
     runs = RunFolder(find_run_folder(config)).locate_seeds(config.seed, config.seeds)
-    return 0 if config.overwrite else sum(stage.is_finished for run in runs for stage in run.list_stages())
+    return sum(run.stage1.is_finished for run in runs)
 
 
 def measure_needs(job: Job) -> Needs:

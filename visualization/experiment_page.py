@@ -7,7 +7,6 @@ same folder gets experiment-2.json, table-2.csv and so on.
 from __future__ import annotations
 
 import shlex
-from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
@@ -21,7 +20,7 @@ from decentralized.visualization.drawing.measures import read_shown
 from decentralized.visualization.drawing.paper_figure import ONE_COLUMN
 from decentralized.visualization.drawing.style import save
 from decentralized.visualization.experiment_table import (
-    Setting,
+    ALL,
     describe_table,
     list_table_notes,
     read_settings,
@@ -29,7 +28,7 @@ from decentralized.visualization.experiment_table import (
     write_csv,
     write_latex,
 )
-from decentralized.visualization.plots.several_runs import style_groups
+from decentralized.visualization.plots.several_runs import load_final, style_groups
 from decentralized.visualization.reading.stage_groups import StageGroup
 from decentralized.visualization.report import write_report
 from decentralized.visualization.report.html_page import Commands, Picture, Report, Section, Table, Text
@@ -42,15 +41,13 @@ def publish_experiment(folder: Path, record: dict[str, Any], has_plots: bool) ->
     """Write the files of an experiment. Return its table and their paths, as lines."""
     path = choose_record_path(folder, record["name"])
     write_json(path, record)
-    settings = read_settings(folder, RunFolder.read_experiment(path))
+    experiment = RunFolder.read_experiment(path)
+    settings = read_settings(folder, experiment)
+    notes = list_table_notes(settings, experiment)
     csv_path, latex_path = locate_beside(path, "table.csv"), locate_beside(path, "table.tex")
     write_csv(csv_path, settings)
-    write_latex(latex_path, settings)
-    lines = [
-        describe_table(settings),
-        align_columns(tabulate_settings(settings), is_left=True),
-        *list_table_notes(settings),
-    ]
+    write_latex(latex_path, settings, notes)
+    lines = [describe_table(settings), align_columns(tabulate_settings(settings), is_left=True), *notes]
     lines.append(f"table: {csv_path} and {latex_path.name}")
     if has_plots:
         picture = save(draw_experiment(path, width=2 * ONE_COLUMN), locate_beside(path, "loss.png"))
@@ -86,20 +83,18 @@ def draw_experiment(record_path: Path, kind: str | None = None, width: float = O
     for setting in settings[:MOST_PANELS]:
         groups = {name: StageGroup(entry.stages) for name, entry in setting.entries.items()}
         curves = [Curve(name, group.read_curves(), looks[name]) for name, group in groups.items()]
-        panels.append(Panel(setting.name, curves))
-    kind = kind or choose_loss_kind([lines for panel in panels for curve in panel.curves for lines in curve.seeds])
-    loss = read_shown(next(iter(examples.values())).stages[0]).loss
-    return draw_setting_panels(panels, loss, kind, width, list_figure_notes(settings, kind))
-
-
-def list_figure_notes(settings: Sequence[Setting], kind: str) -> list[str]:
-    """Return the lines above the legend."""
+        loss = read_shown(setting.entries[ALL].stages[0]).loss
+        best_kind = choose_loss_kind([lines for curve in curves for lines in curve.seeds])
+        test_losses = [load_final(group.stages, loss).mean for group in groups.values()] if best_kind != "test" else []
+        panels.append(Panel(setting.name, curves, loss, kind or best_kind, test_losses))
     notes = []
-    if kind in ("validation", "workers"):
+    if any(panel.kind in ("validation", "workers") for panel in panels):
         notes.append("validation samples were used for pruning")
+    if any(panel.test_losses for panel in panels):
+        notes.append("crosses: the final test loss")
     if len(settings) > MOST_PANELS:
         notes.append(f"the first {MOST_PANELS} of {len(settings)} settings")
-    return notes
+    return draw_setting_panels(panels, width, notes)
 
 
 def make_report(folder: Path) -> Report:
@@ -111,7 +106,7 @@ def make_report(folder: Path) -> Report:
         settings = read_settings(folder, experiment)
         head, *rows = tabulate_settings(settings)
         parts: list[Any] = [Table(capitalize(describe_table(settings)), head, rows)]
-        parts += [Text(f"{capitalize(note)}.", "note") for note in list_table_notes(settings)]
+        parts += [Text(f"{capitalize(note)}.", "note") for note in list_table_notes(settings, experiment)]
         if (picture := locate_beside(path, "loss.png")).is_file():
             parts.append(Picture(picture, "The loss over epochs in each setting"))
         run = shlex.quote(str(folder / experiment["runs"][0]["folder"]))

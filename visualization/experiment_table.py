@@ -12,9 +12,7 @@ from pathlib import Path
 import numpy as np
 
 from decentralized.utils.statistics import mean_interval
-from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import read_result
-from decentralized.utils.stored.run_result import Interval, Metric, Result
+from decentralized.utils.stored.run_result import Interval, Metric
 from decentralized.utils.stored.schema import Experiment, ExperimentRun
 from decentralized.utils.stored.sentences import (
     BETTER,
@@ -86,7 +84,7 @@ class Setting:
 
 
 def read_settings(folder: Path, experiment: Experiment) -> list[Setting]:
-    """Read the rows of the table. Raises UsageError where a record is missing or damaged."""
+    """Read the rows of the table."""
     groups: dict[tuple[str, float], list[ExperimentRun]] = {}
     for run in experiment["runs"]:
         shares = [stage["share"] for stage in run["stages"] if stage["share"]]
@@ -108,23 +106,19 @@ def read_setting(folder: Path, runs: Sequence[ExperimentRun], share: float) -> S
     has_guessed = any(run["is_guessing"] for run in runs)
     entries = {ALL: Entry(is_pruned=False)}
     for run in runs:
-        entries[ALL].stages.append(folder / run["folder"] / run["stage1"])
         stages = {stage["name"]: stage for stage in run["stages"] if stage["share"] in (None, share)}
         for name, stage in stages.items():
             entry = entries.setdefault(name, Entry(is_pruned=stage["share"] is not None))
             entry.stages.append(folder / run["folder"] / stage["folder"])
+            entry.values_S.append(np.nan if stage["value"] is None else stage["value"])
             if len(runs) == 1 and stage["over_random"] is not None and not has_guessed:
                 entry.over_random = tuple(stage["over_random"].tolist())
-    for entry in entries.values():
-        entry.values_S = np.array([Result.of(read_result(stage)).value for stage in entry.stages], float).tolist()
     if len(runs) > 2 and RANDOM in entries and not has_guessed:
         for name, entry in entries.items():
             if entry.is_pruned and name != RANDOM:
                 entry.over_random = mean_interval(np.subtract(entry.values_S, entries[RANDOM].values_S).tolist())
     flags = runs[0]["settings"]
-    return Setting(
-        phrase_flags(flags), flags, share, RunFolder(entries[ALL].stages[0]).read_metric(), entries, has_guessed
-    )
+    return Setting(phrase_flags(flags), flags, share, Metric(**runs[0]["metric"]), entries, has_guessed)
 
 
 def list_columns(settings: Sequence[Setting]) -> list[str]:
@@ -150,7 +144,7 @@ def describe_table(settings: Sequence[Setting]) -> str:
     return f"{caption}: mean ± standard deviation of {seeds} seeds" if seeds > 1 else f"{caption}: one seed"
 
 
-def list_table_notes(settings: Sequence[Setting]) -> list[str]:
+def list_table_notes(settings: Sequence[Setting], experiment: Experiment) -> list[str]:
     """Return what the marks mean, and which rows cannot be judged."""
     seeds = max(setting.seeds for setting in settings)
     notes = []
@@ -165,6 +159,10 @@ def list_table_notes(settings: Sequence[Setting]) -> list[str]:
             notes.append(f"{setting.name}: no verdict, because a model of stage 1 is no better than guessing")
         if setting.seeds < seeds:
             notes.append(f"{setting.name}: only {count_noun(setting.seeds, 'seed')} finished")
+    for training in filter(None, dict.fromkeys(run["training"] for run in experiment["runs"])):
+        notes.append(f"stage 2 was trained with {training}")
+    if experiment["failed"]:
+        notes.append(f"failed and left out: {', '.join(experiment['failed'])}")
     return notes
 
 
@@ -189,8 +187,8 @@ def write_csv(path: Path, settings: Sequence[Setting]) -> None:
     write_table(path, [head, *([row.get(name, "") for name in head] for row in rows)])
 
 
-def write_latex(path: Path, settings: Sequence[Setting]) -> None:
+def write_latex(path: Path, settings: Sequence[Setting], notes: Sequence[str]) -> None:
     """Write the table for a paper. The best pruning of each row is bold, and the notes are comments."""
     head, *rows = (row[:-1] for row in tabulate_settings(settings))
     is_bold = [[name in setting.find_best() for name in head] for setting in settings]
-    write_latex_table(path, head, rows, is_bold, [describe_table(settings), *list_table_notes(settings)])
+    write_latex_table(path, head, rows, is_bold, [describe_table(settings), *notes])

@@ -340,7 +340,8 @@ class PruningConfig(
         own = {name for name in (self.pruning_algorithm, *self.methods) if name and is_own(name)}
         if len(set(map(short, own))) < len({os.path.abspath(name) for name in own}):
             raise UsageError(f"the scoring methods {', '.join(sorted(own))} need different names: rename a file.")
-        has_methods = self.pruning_algorithm or self.methods != PruningConfig.methods
+        named = {self.pruning_algorithm, *(self.methods if self.methods != PruningConfig.methods else ())}
+        has_methods = bool(named - {None, "random", "noprune"})
         if self.stage1_dir is not None and self.stage == 1 and not has_methods:
             raise UsageError(
                 "--stage 1, which trains a run, contradicts --stage1_dir, which uses a finished one: remove one of "

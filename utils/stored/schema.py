@@ -140,11 +140,12 @@ class Comparison(TypedDict):
 
 
 class ExperimentStage(TypedDict):
-    """A stage 2. ``name``: of its column. ``share``: None where it trains on all samples for comparison."""
+    """A training. ``name``: of its column. ``share``: None where it has all samples. ``value``: its test result."""
 
     name: str
     folder: str
     share: float | None
+    value: Number | None
     over_random: Estimate | None
 
 
@@ -153,7 +154,9 @@ class ExperimentRun(TypedDict):
 
     folder: str
     settings: dict[str, str]
-    stage1: str
+    seed: Count
+    metric: StoredMetric
+    training: str  # how stage 2 differs from stage 1
     is_guessing: bool
     stages: list[ExperimentStage]
 
@@ -164,6 +167,7 @@ class Experiment(TypedDict):
     name: str
     command: str
     runs: list[ExperimentRun]
+    failed: list[str]
 
 
 class Suspect(TypedDict):

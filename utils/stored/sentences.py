@@ -310,6 +310,8 @@ def _list_caveats(record: Mapping[str, Any]) -> list[str]:
         caveats.append(f"the scores may be unreliable: {doubt}")
         if get_selection(record) in ("cover", "grow"):
             caveats[-1] += "; this does no harm to a cover"
+        elif get_selection(record) == "influence":
+            caveats[-1] += "; this selection does not need reliable scores"
     return caveats
 
 

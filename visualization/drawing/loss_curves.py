@@ -48,10 +48,13 @@ class Curve:
 
 @dataclass(frozen=True)
 class Panel:
-    """Hold the trainings of one setting."""
+    """Hold the trainings of one setting, and which of LOSS_KINDS is drawn. ``test_losses``: of each curve, or none."""
 
     title: str
     curves: Sequence[Curve]
+    loss: Measure
+    kind: str
+    test_losses: Sequence[float]
 
 
 def choose_loss_kind(runs: Sequence[Lines]) -> str:
@@ -60,24 +63,28 @@ def choose_loss_kind(runs: Sequence[Lines]) -> str:
 
 
 @styled
-def draw_setting_panels(
-    panels: Sequence[Panel], loss: Measure, kind: str, width: float, notes: Sequence[str]
-) -> Figure:
-    """Draw one of LOSS_KINDS in each setting, with one legend, in a figure of this ``width`` in inches."""
+def draw_setting_panels(panels: Sequence[Panel], width: float, notes: Sequence[str]) -> Figure:
+    """Draw a panel for each setting, with one legend, in a figure of this ``width`` in inches."""
     columns = max(1, min(math.ceil(math.sqrt(len(panels))), int(width / NARROWEST)))
     rows = -(-len(panels) // columns)
     figure = Figure()
     handles: dict[str, Line2D] = {}
+    models = []
+    has_one_loss = len({(panel.kind, panel.loss.units) for panel in panels}) == 1
     for place, panel in enumerate(panels):
         axes = figure.add_subplot(rows, columns, place + 1)
-        model = _draw_panel(axes, panel.curves, loss, kind, linewidth=1.1)
+        for curve, test_loss in zip(panel.curves, panel.test_losses, strict=False):
+            axes.scatter(curve.seeds[0][-1]["epoch"], test_loss, marker="x", s=16, color=curve.look["color"], zorder=4)
+        models.append(_draw_panel(axes, panel.curves, panel.loss, panel.kind, linewidth=1.1))
         axes.set_title(textwrap.fill(plain(panel.title, 120), int(13 * width / columns)), fontsize=8)
         axes.tick_params(which="both", labelsize=7)
         axes.set_xlabel("epoch" if place + columns >= len(panels) else "", fontsize=8)
-        axes.set_ylabel("" if place % columns else axes.get_ylabel(), fontsize=8)
+        axes.set_ylabel("" if place % columns and has_one_loss else axes.get_ylabel(), fontsize=8)
         round_ticks(axes, most=4)
         handles |= {plain(str(line.get_label()), 60): line for line in axes.lines}
-    heading = f"{model}: {_describe_seeds([curve for panel in panels for curve in panel.curves])}"
+    heading = _describe_seeds([curve for panel in panels for curve in panel.curves])
+    if len(set(models)) == 1:
+        heading = f"{models[0]}: {heading}"
     entries_a_line = max(1, int(width / (0.45 + 0.055 * max(map(len, handles)))))
     figure.legend(
         handles.values(), handles, loc="outside lower center", ncols=entries_a_line, fontsize=7,

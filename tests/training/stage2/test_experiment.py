@@ -1,5 +1,7 @@
 """Several values in one command, the file of scores, the test curve, and what is said early."""
 
+import shutil
+
 import numpy as np
 import pandas as pd
 import pytest
@@ -181,3 +183,27 @@ def test_a_retrained_ridge_regression_is_solved(tmp_path):
     flags = {"protocol": "ridge", "model": "mlp", "results_dir": str(tmp_path), "quiet": True}
     run = stage1.open_stage1(PruningConfig(**flags, **PruningConfig.choose_defaults(flags)))
     assert torch.allclose(run.retrain_on(run.job.train_ids).run.final(), run.run.final(), atol=1e-4)
+
+
+@pytest.mark.slow
+def test_scoring_a_named_run_never_trains_it_again(pruned_run, copy_run, capsys):
+    run = copy_run(pruned_run)
+    words = ["--stage1_dir", run, "--stage", 1, "--overwrite", "--no-plots", "--pruning_algorithm"]
+    assert "contradicts" in refused(capsys, main_pruned.main([*words, "random"]))
+    assert main_pruned.main([*words, "if", "dice"]) == 0
+    assert (run / "comparison.json").is_file() and "score_dice" in pd.read_csv(run / "scores.csv")
+
+
+@pytest.mark.slow
+def test_experiments_of_one_name_keep_all_tables_and_scores(tmp_path, capsys):
+    flags = "--pruning_algorithm", "random", "noprune", "--train_ratio", 0.6, 0.4, "--model_B", "linear", "--rules", 9
+    folder = prune(tmp_path, *flags, "--alpha", 1, 2)
+    earlier = f"{100 * summary(folder / 'alpha-1/seed-0/stage1')['test_accuracy']:.1f} %"
+    shutil.rmtree(folder / "alpha-1")
+    prune(tmp_path, *flags, "--alpha", 3, 4, "--plots")
+    assert "stage 2 was trained with linear instead of mlp" in capsys.readouterr().out
+    assert earlier in (folder / "report.html").read_text(encoding="utf-8")
+    assert set(pd.read_csv(folder / "scores.csv")["alpha"]) == {2, 3, 4}
+    axes = draw_experiment(folder / "experiment-2.json").axes[0]
+    assert axes.get_ylabel().startswith("validation")
+    assert axes.collections[0].get_offsets()[0, 1] == summary(folder / "alpha-3/seed-0/stage1")["test_loss"]
