@@ -134,5 +134,5 @@ def list_summaries(run_dir: Path) -> list[Path]:
     folder = run_dir.parent
     if not RunFolder(run_dir).is_stage1:
         return []
-    above = OVER_SEEDS if RunFolder(folder).is_seed else ()
+    above = (*OVER_SEEDS, RunFolder(folder.parent).locate_score_table().name) if RunFolder(folder).is_seed else ()
     return [*(path for pattern in above for path in folder.parent.glob(pattern)), *folder.glob("epochs-*")]

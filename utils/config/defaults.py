@@ -53,7 +53,8 @@ def find_defaults(given: Mapping[str, Any]) -> tuple[dict[str, Any], dict[str, A
     rules, needed = Rules(given.get("rules") or FORMAT), {}
     if rules.has_recognized_data and given.get("dataset_path") is not None and "dataset_name" not in given:
         recognize, asked = load(RECOGNITION, "data", "recognition"), [given.get(name) for name in RECOGNIZED_BY]
-        asked.append(max(rules, Rules.before("has_one_table_path")))  # older formats recognize data alike
+        oldest, newest = Rules.before("has_one_table_path"), Rules.before("has_test_curve")
+        asked.append(min(max(rules, oldest), newest))  # formats beyond these recognize data alike
         needed["dataset_name"] = compute_once(f"kind of data in format {asked[-1]}", asked, lambda: recognize(*asked))
     needed |= RECIPES.get(str(given.get("recipe")), {})
     if given.get("protocol") == "ridge":

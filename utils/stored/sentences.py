@@ -459,6 +459,7 @@ def describe_comparison(record: Mapping[str, Any], has_advice: bool = True) -> s
         lines.append(describe_savings(record["saved"]))
     lines.append(describe_growing_cost(record, record["ratio"]))
     if has_advice:
+        lines += explain_selections([get_selection(record)])[1:]  # its meaning was said at the start
         lines += suggest_pruning(record, record["ratio"])
     return "\n".join(filter(None, lines))
 

@@ -80,8 +80,8 @@ def test_a_cover_is_stored_and_smaller_shares_are_parts_of_larger_ones(tmp_path,
     folder = prune(tmp_path, *HALF)
     with monkeypatch.context() as patch:
         patch.setattr("training.stage2.kept_samples.place_in_covers", None)
-        prune(tmp_path, "--sweep", "0.8", "0.5", "0.2", "--methods", "if")
-    small, half, large = (read_kept(folder / f"stage2_if_{share}") for share in (0.2, 0.5, 0.8))
+        prune(tmp_path, "--sweep", "0.55", "0.5", "0.2", "--methods", "if")
+    small, half, large = (read_kept(folder / f"stage2_if_{share}") for share in (0.2, 0.5, 0.55))
     assert small < half < large and "IF (cover)" in capsys.readouterr().out
     (stored,) = folder.glob("influence/cover-*")
     stored.write_bytes(b"damaged")
@@ -91,9 +91,9 @@ def test_a_cover_is_stored_and_smaller_shares_are_parts_of_larger_ones(tmp_path,
 
 @pytest.mark.slow
 def test_steps_and_the_choice_of_a_share_use_the_cover(tmp_path):
-    folder = prune(tmp_path, *HALF[:2], "--train_ratio", "0.7", "--no-control")
+    folder = prune(tmp_path, *HALF[:2], "--train_ratio", "0.7", "--selection", "cover", "--no-control")
     prune(tmp_path, *HALF[:2], "--train_ratio", "0.49", "--prune_steps", "2", "--no-control")
-    assert read_kept(folder / "stage2_if_0.49_steps2") < read_kept(folder / "stage2_if_0.7")
+    assert read_kept(folder / "stage2_if_0.49_steps2") < read_kept(folder / "stage2_if_0.7_cover")
     assert len(list(folder.glob("influence/cover-*"))) == 2
     changes = []
     for selection in ("cover", "top"):
