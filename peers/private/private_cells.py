@@ -21,12 +21,14 @@ from decentralized.data.tables.notation import NO_NUMBER, OTHER, UNKNOWN, spell_
 from decentralized.data.tables.table_files import shortened
 from decentralized.peers.private.codebook import Codebook, CodedColumn, parse_number
 from decentralized.peers.private.private_rows import Cell, Row, Tally
-from decentralized.utils.stored.formats import FORMAT, record_rules
+from decentralized.utils.stored.formats import record_rules
 
 PLAIN_NUMBER = re.compile(r"-?[0-9]{1,15}(\.[0-9]{1,20})?")
 THREE_ZEROS = re.compile(r"(-?[0-9]+)[.,]000")
 LARGEST_SHARE = 1.5  # a range up to this holds shares, so that 15% is 0.15
 PLAUSIBLE = 3  # a number is plausible if its size is within this factor of its range
+# The format that last changed how a private owner reads. It is part of the network on which a stored team has agreed.
+READING_RULES = 9
 
 
 def describe_column(column: CodedColumn) -> Column:
@@ -43,7 +45,7 @@ def record_reading(codebook: Codebook) -> dict[str, Any]:
     """Return what a model keeps so that it reads new rows by the codebook."""
     columns = [describe_column(column).record() for column in codebook.columns]
     reading = {"kind": "table", "columns": columns, "label": codebook.label, "is_described": True, "is_robust": True}
-    return reading | record_rules(FORMAT)
+    return reading | record_rules(READING_RULES)
 
 
 def encode_rows(rows: Sequence[Row], codebook: Codebook, tally: Tally) -> np.ndarray:

@@ -38,7 +38,7 @@ from decentralized.data.tables.notation import UNKNOWN
 from decentralized.data.tables.table_files import shortened, text_of
 from decentralized.networks.input_size import read_input_size
 from decentralized.peers.private.codebook import Codebook, count_features
-from decentralized.peers.private.private_cells import encode_rows, place_labels, record_reading
+from decentralized.peers.private.private_cells import READING_RULES, encode_rows, place_labels, record_reading
 from decentralized.peers.private.private_rows import (
     TABLE_SUFFIXES,
     BrokenTable,
@@ -53,7 +53,7 @@ from decentralized.utils.config import Config
 from decentralized.utils.errors import UsageError
 from decentralized.utils.hub import CONFIG, read_settings
 from decentralized.utils.process.machine import cores
-from decentralized.utils.stored.formats import FORMAT, record_rules
+from decentralized.utils.stored.formats import record_rules
 
 TEST_SHARE = 0.2
 NO_PERSON = {*UNKNOWN, "none", "unknown", "-"}  # placeholders, which would merge different persons
@@ -132,7 +132,7 @@ def _describe_texts(config: Config) -> SampleForm:
     if config.tokenizer == LEARNED:
         raise UsageError("--tokenizer bpe would be learned from private texts: use bytes or hf:NAME")
     tokenizer = Tokenizer(rules_of(config.tokenizer))
-    reading = {"kind": "text", "tokenizer": tokenizer.rules, **record_rules(FORMAT)}
+    reading = {"kind": "text", "tokenizer": tokenizer.rules, **record_rules(READING_RULES)}
     if config.text_column:
         reading["text_column"] = config.text_column
     token_count = config.context
