@@ -290,9 +290,6 @@ class Trainer:
         self.fleet.restack()
         validate = self._validate_all_models if self.sees_all_workers else self._validate_own_model
         loss, results = validate()
-        if len(self._curve_ids):  # only for figures: the test samples decide nothing
-            tested = self.fleet.evaluate(self.job.test_samples, self._curve_ids, self.model())
-            results["consensus_test_loss"] = tested["loss"].item()
         line = {
             "round": self.done,
             "epoch": self.config.epochs * self.done / self.rounds,
@@ -314,13 +311,18 @@ class Trainer:
 
     def _validate_all_models(self) -> tuple[float, dict[str, Any]]:
         """Return the validation loss of the run's result, and the entries of a line of metrics for all models."""
-        of_workers, of_result = self.measure(self.job.samples, self.job.val_ids, self.evaluations.of_workers)
+        has_curve = len(self._curve_ids) > 0
+        of_workers, of_result = self.measure(
+            self.job.samples, self.job.val_ids, self.evaluations.of_workers, has_curve=has_curve
+        )
+        curve = {"consensus_test_loss": of_result.pop("curve")} if has_curve else {}  # only drawn: it decides nothing
         counted_N = self.fleet.counted()
         return of_result["loss"], {
             **{f"val_{name}": value_N[counted_N].mean().item() for name, value_N in of_workers.items()},
             **{f"worker_val_{name}": value_N.tolist() for name, value_N in of_workers.items()},
             **{f"consensus_val_{name}": value for name, value in of_result.items() if self.has_consensus},
             "consensus_distance": self.fleet.consensus_distance().item(),
+            **curve,
         }
 
     def _validate_own_model(self) -> tuple[float, dict[str, Any]]:
@@ -342,14 +344,21 @@ class Trainer:
         return sent + between
 
     def measure(
-        self, samples: Samples, ids_m: Tensor, most_of_workers: int, progress: Progress = ignored
+        self,
+        samples: Samples,
+        ids_m: Tensor,
+        most_of_workers: int,
+        progress: Progress = ignored,
+        has_curve: bool = False,
     ) -> tuple[dict[str, Tensor], dict[str, float]]:
         """'loss' and metrics of the workers [N] each, on ``most_of_workers`` of these samples at most, and those of the
         run's model on all of them, on the CPU. Without a consensus the latter are the means over the workers.
-        ``progress``: gets the forward passes that have been made."""
+        ``progress``: gets the forward passes that have been made. ``has_curve``: the model's results also have
+        'curve', its loss on the samples of the test curve."""
         N = self.config.num_workers
+        model_1D = self.model() if self.has_consensus else None
         of_each = of_model = (
-            self.fleet.evaluate(samples, ids_m, self.model(), progress=progress) if self.has_consensus else {}
+            self.fleet.evaluate(samples, ids_m, model_1D, progress=progress) if self.has_consensus else {}
         )
         if not self.shared:
             ids_m = evenly_spread(ids_m, most_of_workers)
@@ -357,9 +366,13 @@ class Trainer:
             rows_RD = self.fleet.rows_RD[:1] if common else None
             of_each = self.fleet.evaluate(samples, ids_m, rows_RD, progress=progress)
         values = [torch.cat([value.expand(N), of_model.get(name, value[:0])]) for name, value in of_each.items()]
+        names = list(of_each)
+        if has_curve:
+            names.append("curve")
+            values.append(self.fleet.evaluate(self.job.test_samples, self._curve_ids, model_1D)["loss"].expand(N + 1))
         values_KN = torch.stack(values).cpu()  # one wait, not four
         result_K = values_KN[:, N] if self.has_consensus else values_KN[:, self.fleet.counted()].mean(1)
-        return dict(zip(of_each, values_KN[:, :N], strict=True)), dict(zip(of_each, result_K.tolist(), strict=True))
+        return dict(zip(of_each, values_KN[:, :N], strict=False)), dict(zip(names, result_K.tolist(), strict=True))
 
     def model(self) -> Tensor:
         """Return the run's model [1, D]: the averaged model of the workers, or the server's model."""

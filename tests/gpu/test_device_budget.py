@@ -23,17 +23,17 @@ from tests.runs import recorded
 
 # (network, engine, workers): (synchronizations, launches) at most, where a replayed graph is one launch, once graphs
 # are recorded. step: Fleet.step; gossip: Fleet.mix on a ring; round: a local step, gossip, and the loss that the
-# trainer logs; evaluation: the trainer's line of metrics, 128 and a few validation samples.
+# trainer logs; evaluation: the trainer's line of metrics, 128 and a few validation samples, and the test curve.
 # A round waits once, for the losses of the round before it. What an evaluation launches still grows with the workers
 # (a forward pass each, their sum, their distances): it happens once an epoch. Graphs are of 16 rows here, so that 24
 # workers need two.
 BUDGETS: dict[tuple[str, str, int], dict[str, tuple[int, int]]] = {
-    ("mlp", "vmap", 8): {"step": (0, 40), "gossip": (0, 1), "round": (1, 47), "evaluation": (2, 100)},
-    ("mlp", "vmap", 520): {"step": (0, 40), "gossip": (0, 48), "round": (1, 94), "evaluation": (2, 2660)},
-    ("mlp", "graph", 8): {"step": (0, 14), "gossip": (0, 1), "round": (1, 21), "evaluation": (2, 203)},
-    ("cnn", "graph", 8): {"step": (0, 14), "gossip": (0, 1), "round": (1, 21), "evaluation": (2, 257)},
-    ("mlp", "graph", 24): {"step": (0, 16), "gossip": (0, 1), "round": (1, 23), "evaluation": (2, 539)},
-    ("cnn", "graph", 24): {"step": (0, 16), "gossip": (0, 1), "round": (1, 23), "evaluation": (2, 689)},
+    ("mlp", "vmap", 8): {"step": (0, 40), "gossip": (0, 1), "round": (1, 47), "evaluation": (2, 125)},
+    ("mlp", "vmap", 520): {"step": (0, 40), "gossip": (0, 48), "round": (1, 94), "evaluation": (2, 2685)},
+    ("mlp", "graph", 8): {"step": (0, 14), "gossip": (0, 1), "round": (1, 21), "evaluation": (2, 224)},
+    ("cnn", "graph", 8): {"step": (0, 14), "gossip": (0, 1), "round": (1, 21), "evaluation": (2, 284)},
+    ("mlp", "graph", 24): {"step": (0, 16), "gossip": (0, 1), "round": (1, 23), "evaluation": (2, 560)},
+    ("cnn", "graph", 24): {"step": (0, 16), "gossip": (0, 1), "round": (1, 23), "evaluation": (2, 716)},
 }
 # A step of 8 MLPs under other settings. A part of the workers is not recorded: it takes its turns.
 STEP_BUDGETS: dict[str, tuple[dict, tuple[int, int]]] = {

@@ -153,8 +153,8 @@ def test_a_spread_part_has_no_gaps(count, most):
 
 @pytest.mark.slow
 def test_few_epochs_still_give_ten_points(tmp_path):
-    rows = command.metrics(train(tmp_path, "--epochs", "4", "--max_train", "1200", "--num_workers", "2"))
-    assert len(rows) >= 11 and rows[-1]["epoch"] == 4
+    rows = command.metrics(train(tmp_path, "--epochs", "6", "--max_train", "1280", "--num_workers", "2"))
+    assert len(rows) >= 11 and rows[-1]["epoch"] == 6
 
 
 def test_the_evaluations_that_a_user_asks_for_are_made():

@@ -14,7 +14,7 @@ RUNS = {
 }  # fmt: skip
 ELSEWHERE = {  # of several processes, private and failing runs, and tables
     "crossed_bytes", "processes", "privacy", "isolated", "simple_models", "averaged_after", "constant_answer",
-    "compared_by", "test_auroc", "owners", "own_test_METRIC", "model_difference",
+    "compared_by", "test_auroc", "owners", "own_test_METRIC", "model_difference", "is_guessing",
 }  # fmt: skip
 METRICS = re.compile("_(accuracy|rmse|mae|skill)(?=$|_)")
 
