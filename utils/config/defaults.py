@@ -30,7 +30,7 @@ OF_NETWORKS: dict[str, dict[str, Any]] = {  # with which scores predict retraini
     "gpt_smooth": {"optimizer": "adamw", "lr": 0.02, "eps": 0.01},
 }
 SQUEEZENET = {"optimizer": "adamw", "lr": 0.002, "batch_size": 8}  # without BatchNorm it stays near chance under SGD
-QUICK_LENGTH = {"epochs": 10, "batch_size": 16}  # of cnn_quick, measured in docs/measurements/networks-results.md
+QUICK_LENGTH = {"epochs": 10, "batch_size": 16}  # of cnn_quick, measured in docs/measurements/pruning-results.md
 QUICK_SGD = {"optimizer": "nesterov", "lr": 0.5, "momentum": 0.6, "wd": 4e-4}  # more momentum drives workers apart
 TABLE_ADAM = {"optimizer": "adamw", "lr": 0.03, "eps": 0.03}  # of mlp_table; with this eps scores predict retraining
 TABLE_DECAY, TABLE_SGD_RATE = 0.03, 0.005  # of mlp_table, under AdamW and under SGD
