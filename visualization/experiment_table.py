@@ -129,7 +129,7 @@ def list_columns(settings: Sequence[Setting]) -> list[str]:
 def tabulate_settings(settings: Sequence[Setting]) -> list[list[str]]:
     """Return the head of the table and its rows."""
     columns = list_columns(settings)
-    rows = [["setting", *columns, "best pruning"]]
+    rows = [["setting", *columns, "best pruned mean"]]
     for setting in settings:
         rows.append([setting.name, *map(setting.format_entry, columns), ", ".join(setting.find_best()) or UNKNOWN])
     return rows
@@ -148,10 +148,18 @@ def list_table_notes(settings: Sequence[Setting], experiment: Experiment) -> lis
     """Return what the marks mean, and which rows cannot be judged."""
     seeds = max(setting.seeds for setting in settings)
     notes = []
-    if any(entry.over_random for setting in settings for entry in setting.entries.values()):
-        scope = "paired by seed" if seeds > 1 else "over the test samples"
+    scope = "paired by seed" if seeds > 1 else "over the test samples"
+    relations = {
+        describe_relation(entry.over_random, setting.metric)
+        for setting in settings
+        for entry in setting.entries.values()
+        if entry.over_random
+    }
+    if relations & MARKS.keys():
         notes.append(f"(+) measurably better than random, (-) measurably worse (95 % interval of each, {scope})")
         notes.append("a method without a mark does not differ measurably from random, even if its mean is the best")
+    elif relations:
+        notes.append(f"no method differs measurably from random (95 % intervals, {scope})")
     elif seeds == 2:
         notes.append(f"{TOO_FEW_SEEDS} the methods from random; use --seeds 5")
     for setting in settings:

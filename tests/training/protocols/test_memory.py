@@ -106,9 +106,10 @@ def test_more_workers_than_memory_holds_are_refused_before_anything_is_replaced(
 
 def test_a_limit_of_the_process_counts(monkeypatch):
     resource = pytest.importorskip("resource")
+    whole = machine.memory()  # which may be less than the addresses that this process has taken
     taken = psutil.Process().memory_info().vms
     monkeypatch.setattr(resource, "getrlimit", lambda kind: (taken + (1 << 20), resource.RLIM_INFINITY))
-    assert machine.memory() == taken + (1 << 20)
+    assert machine.memory() == min(whole, taken + (1 << 20))
     assert machine.free_memory() <= 2 << 20
 
 
