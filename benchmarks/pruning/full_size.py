@@ -41,8 +41,14 @@ class Pruning(NamedTuple):
 
 BY_IF = (Pruning("random"), Pruning("if"))
 BY_ALL = (*BY_IF, Pruning("dice"), Pruning("delete"))
-FURTHER = (Pruning("if", 0.6, "cover"), Pruning("random", 0.2), Pruning("if", 0.2, "cover"))
-PARTS = {"ring-0": (*BY_ALL, *FURTHER), "all-0": BY_ALL, "ring-1": BY_IF, "ring-2": BY_IF}
+COVER = Pruning("if", 0.6, "cover")
+SMALL_SHARE = (Pruning("random", 0.2), Pruning("if", 0.2, "cover"))
+PARTS = {
+    "ring-0": (*BY_ALL, COVER, *SMALL_SHARE),
+    "all-0": BY_ALL,
+    "ring-1": (*BY_IF, COVER),
+    "ring-2": (*BY_IF, COVER),
+}
 DEFAULTS = ("--model", "cnn_quick", "--num_workers", "10", "--results_dir", "results/benchmarks/full_size")
 
 
