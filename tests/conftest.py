@@ -21,7 +21,7 @@ os.environ["PYTHONUTF8"] = "1"
 # Tests leave the user's caches alone. Decoded data are kept for one run of the tests, whose processes inherit the
 # folder. Downloaded networks and Matplotlib's list of fonts depend on no code of ours, so they stay for the next run.
 if "PYTEST_XDIST_WORKER" not in os.environ:
-    os.environ["XDG_CACHE_HOME"] = tempfile.mkdtemp(prefix="decentralized-tests-")
+    os.environ["XDG_CACHE_HOME"] = tempfile.mkdtemp(prefix="tests-")
     atexit.register(shutil.rmtree, os.environ["XDG_CACHE_HOME"], ignore_errors=True)
 LASTING_CACHE = Path(__file__).parent.parent / ".pytest_cache"
 os.environ["HF_HOME"] = str(LASTING_CACHE / "huggingface")
@@ -33,7 +33,9 @@ import torch  # noqa: E402
 from hypothesis import HealthCheck, settings  # noqa: E402
 
 from tests import import_beside_torchvision  # noqa: E402
+from tests.released.archives import unpack_archives  # noqa: E402
 
+unpack_archives()  # not in a fixture: the stored runs are the parameters of tests
 torch.set_num_threads(1)
 
 untimed = {"deadline": None, "suppress_health_check": [HealthCheck.too_slow]}  # a busy machine is no failure
