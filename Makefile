@@ -8,7 +8,10 @@ RUN := OMP_NUM_THREADS=1 $(VENV)/bin/python
 # With uv, from where the user's pip would install; with pip where uv fails.
 INSTALL := $(VENV)/bin/python requirements/install.py -c requirements/constraints.txt
 
-.PHONY: demo example-air example-defects example-speech example-text homogeneous ledger peers privacy test test-all test-numpy1 test-numpy1-all test-federated test-slurm test-anvil test-split test-report lint docs reference federated clean
+.PHONY: help demo example-air example-defects example-speech example-text homogeneous ledger peers privacy test test-all test-numpy1 test-numpy1-all test-federated test-slurm test-anvil test-split test-report lint docs reference federated clean
+
+help:  ## list these targets
+	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "make %-16s %s\n", $$1, $$2}' Makefile
 
 $(VENV)/core: requirements.txt requirements/constraints.txt
 	$(PYTHON) -m venv $(VENV)
@@ -84,7 +87,7 @@ test-numpy1-all: $(VENV)-numpy1/done  ## all fast tests with NumPy 1
 
 TESTS := tests  # 'make test-all TESTS=tests/data' runs a part
 
-test-all: $(VENV)/dev $(VENV)/homogeneous $(VENV)/ledger $(VENV)/privacy  ## the slow tests too, and those of rooms with packages of their own
+test-all: $(VENV)/dev $(VENV)/homogeneous $(VENV)/ledger $(VENV)/privacy  ## the slow tests too, and those of applications with packages of their own
 	$(RUN) -m pytest $(TESTS) -n auto --dist worksteal --durations 20 --junit-xml build/test-all.xml \
 		-m "not deployment and not slurm and not anvil and not mesh and not browser"
 
@@ -135,9 +138,9 @@ $(VENV)-federated/done: requirements/federated.txt requirements.txt
 
 federated: $(VENV)-federated/done  ## Flower, in an environment of its own (docs/manual/federated.md)
 
-lint: $(VENV)/dev
+lint: $(VENV)/dev  ## check the code with ruff and mypy
 	$(VENV)/bin/ruff check .
 	$(VENV)/bin/mypy
 
-clean:
-	rm -rf $(VENV) $(VENV)-federated $(VENV)-numpy1 results
+clean:  ## delete the environments; your runs and data stay
+	rm -rf $(VENV) $(VENV)-federated $(VENV)-numpy1

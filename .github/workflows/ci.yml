@@ -15,13 +15,16 @@ concurrency:
 
 jobs:
   lane:
-    name: ${{ matrix.lane }}
+    name: ${{ matrix.lane }}, Python ${{ matrix.python }}
     runs-on: ubuntu-latest
     timeout-minutes: 45
     strategy:
       fail-fast: false
       matrix:
         lane: [checks, one_core, numpy1, core, training, applications]
+        python: ["3.11"]
+        include:
+          - {lane: one_core, python: "3.14"}
     env:
       # Set this variable of the repository to an index with CPU builds of PyTorch, which saves 3 GB of downloads.
       PIP_EXTRA_INDEX_URL: ${{ vars.PIP_EXTRA_INDEX_URL }}
@@ -31,7 +34,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
+          python-version: ${{ matrix.python }}
       - run: bash .ci/run ${{ matrix.lane }}
       - name: Keep the durations of the tests
         if: ${{ !cancelled() }}

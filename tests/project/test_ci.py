@@ -47,3 +47,14 @@ def test_an_unknown_lane_is_refused(run_ci):
     process = run_ci("fast")
     assert process.returncode == 2
     assert process.stderr == f"error: unknown lane 'fast'. Choose one of: {' '.join(LANES)}.\n"
+
+
+def test_a_bare_make_lists_its_targets_and_clean_keeps_the_runs(tmp_path):
+    makefile = (ROOT / "Makefile").read_text()
+    (tmp_path / "Makefile").write_text(makefile)
+    for name in ("results", "datasets", ".venv"):
+        (tmp_path / name).mkdir()
+    listing = subprocess.run(["make"], cwd=tmp_path, check=True, capture_output=True, text=True).stdout
+    assert set(re.findall(r"(?m)^make (\S+)", listing)) == set(re.search(r"\.PHONY: (.*)", makefile)[1].split())
+    subprocess.run(["make", "clean"], cwd=tmp_path, check=True, capture_output=True)
+    assert {path.name for path in tmp_path.iterdir()} == {"Makefile", "results", "datasets"}
