@@ -29,13 +29,13 @@ from decentralized.ledger.signing.store import Store
 from decentralized.training.core.prepared_job import Execution, Job
 from decentralized.training.protocols import load_protocol
 from decentralized.training.setup.build import build
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.config.from_record import read_recorded, recorded_fields, recorded_files
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import Progress, ignored
 from decentralized.utils.random import permutations
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.workers.fleet import Fleet
+from decentralized.workers.worker_vision import Fleet
 
 
 class CannotJudge(Exception):

@@ -75,11 +75,3 @@ class Tree:
     def proof(self, index: int) -> list[bytes]:
         """The siblings of leaf ``index`` and of the nodes above it, from the bottom."""
         return [bytes(level[index >> height ^ 1]) for height, level in enumerate(self.levels[:-1])]
-
-
-def root_of(leaf: bytes, index: int, proof: Sequence[bytes]) -> bytes:
-    """The root of the tree in which ``leaf`` hangs at ``index`` beside the siblings of ``proof``."""
-    node = leaf
-    for height, sibling in enumerate(proof):
-        node = hashed(sibling, node) if index >> height & 1 else hashed(node, sibling)
-    return node

@@ -16,8 +16,8 @@ from torch import Tensor
 from decentralized.ledger.signing.store import Store
 from decentralized.training.core.prepared_job import Job
 from decentralized.utils.digest import digest_rows, digest_tensors
-from decentralized.workers.fleet import Fleet
 from decentralized.workers.optimizers import canonical_state, state_from_canonical
+from decentralized.workers.worker_vision import Fleet
 
 LARGEST_COPY = 64 << 20  # bytes of rows that a thread has in canonical layout at a time
 State = dict[str, str]  # the digests of a worker's tensors, by name

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import random
+from collections.abc import Sequence
 from fractions import Fraction
 
 import numpy as np
@@ -11,12 +12,20 @@ import pytest
 from hypothesis import given, settings, strategies as st
 
 from decentralized.ledger.payment.amounts import MAX_BUDGET, MAX_WEIGHT, fixed_point, lower_median, share, split, weight
-from decentralized.ledger.payment.contract_trees import Tree, hashed, leaves, root_of, roster_leaves, value_leaves
+from decentralized.ledger.payment.contract_trees import Tree, hashed, leaves, roster_leaves, value_leaves
 from decentralized.ledger.payment.keccak import keccak256
 from decentralized.utils.errors import UsageError
 
 BUDGETS = st.integers(1, MAX_BUDGET)
 WEIGHTS = st.lists(st.one_of(st.just(0), st.integers(0, 5), st.integers(0, MAX_WEIGHT)), min_size=1, max_size=40)
+
+
+def root_of(leaf: bytes, index: int, proof: Sequence[bytes]) -> bytes:
+    """The root of the tree in which ``leaf`` hangs at ``index`` beside the siblings of ``proof``."""
+    node = leaf
+    for height, sibling in enumerate(proof):
+        node = hashed(sibling, node) if index >> height & 1 else hashed(node, sibling)
+    return node
 
 
 # --- values

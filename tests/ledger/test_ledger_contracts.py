@@ -7,7 +7,6 @@ import dataclasses
 import pytest
 
 from decentralized.ledger.payment.amounts import MAX_WEIGHT
-from decentralized.ledger.payment.contract_trees import root_of
 from decentralized.ledger.payment.payout import Leaf, Payout, commitment, run_id
 from tests.ledger.ledger_game import (
     BOND,
@@ -21,6 +20,7 @@ from tests.ledger.ledger_game import (
     tampered,
     with_leaves,
 )  # fmt: skip
+from tests.ledger.test_ledger_amounts import root_of
 
 
 def test_everyone_is_paid_what_the_values_say_and_every_bond_comes_back(game):
