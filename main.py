@@ -1,12 +1,133 @@
-"""Train workers without a server: `python main.py --help`. The code is in decentralized/main.py, and
-docs/development/design.md leads from there to the gradient."""
+# This script trains. Read next: utils/args.py, which has its flags. The text below is also its --help.
+"""Train N workers without a server: each runs SGD on its own data and averages its parameters with its neighbours.
 
-from decentralized.utils.process.command import begin, leave
+    python main.py                                        digits, 8 workers on a ring, Dirichlet 0.8
+    python main.py --mode exponential --num_workers 16    another graph
+    python main.py --no-dirichlet                         IID shards
+    python main.py --mode ring all --alpha 0.1 1          several values: all combinations, compared
+    torchrun --nproc-per-node 2 main.py ...               the same run in several processes
+    python main.py --dataset_name cifar10 --download --model resnet18 --num_workers 16 --epochs 30
+
+The run folder, results/NAME, contains an HTML report, the configuration, metrics, checkpoints and the model.
+"""
+
+from __future__ import annotations
+
+from decentralized.utils.process.command import begin, command, explain_interrupt, leave
 
 if __name__ == "__main__":
-    begin()  # first, so that Ctrl-C and a missing package are a line from the first moment on
+    begin()  # first, so that Ctrl-C and a missing package give one line from the first moment on
 
-from decentralized.main import main
+import dataclasses
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from decentralized.utils.args import Config
+
+
+@command
+def main(argv: list[str]) -> int:
+    """Run the command ``python main.py`` with the flags in ``argv``."""
+    from decentralized.training.grid import has_several_values
+    from decentralized.utils.args import Config
+    from decentralized.utils.config.parser import make_config, read_flags
+
+    # 1. Parse. The imports are late, so that --help and a bad flag need not wait for PyTorch.
+    if has_pruning_flag(argv):
+        from decentralized import main_pruned
+
+        return main_pruned.main(argv)
+    if has_several_values(argv, Config):
+        from decentralized.training.grid_plan import train_experiment
+
+        return train_experiment(argv)
+    user_flags = read_flags(Config, argv, __doc__)
+    config = make_config(Config, user_flags)
+
+    from decentralized.training.runner import train_seeds
+    from decentralized.training.storage.resolve import resolve_config
+    from decentralized.training.storage.run_folder import describe_progress, find_run_folder, lock_run_folder
+    from decentralized.training.train_alone import train_baselines
+    from decentralized.workers.parallel import distributed
+
+    config = join_processes(resolve_config(config, user_flags))
+    is_lead = distributed.rank() == 0
+    folder = find_run_folder(config)
+    with lock_run_folder(folder), explain_interrupt(lambda: describe_progress(folder)):
+        # 2. Train. Each seed loads the data (data/dataset_loader.py), cuts the shards (utils/dirichlet.py), and runs
+        # the workers (workers/worker_vision.py) through the loop of training/trainer.py.
+        summary, run_dirs = train_seeds(config)
+        train_baselines(config, summary, run_dirs)  # each worker alone, for comparison
+        distributed.leave()
+
+        # 3. Draw.
+        if is_lead and config.plots:
+            from decentralized.utils.stored.sentences import announce_drawing
+            from decentralized.visualization.report import draw_run
+
+            announce_drawing(config.quiet)
+            draw_run(run_dirs, folder)
+
+    # 4. Print.
+    if is_lead:
+        report(config, summary, folder)
+    return 0
+
+
+def has_pruning_flag(argv: list[str]) -> bool:
+    """Return whether a command line has a flag that only main_pruned.py takes."""
+    from decentralized.utils.args import Config
+    from decentralized.utils.config.pruning_flags import PruningCommand
+
+    flags = [word[2:].partition("=")[0] for word in argv if word.startswith("--")]
+    names = {flag.replace("-", "_").removeprefix("no_") for flag in flags}
+    return bool(names & (PruningCommand.__dataclass_fields__.keys() - Config.__dataclass_fields__.keys()))
+
+
+def join_processes(config: Config) -> Config:
+    """Connect the processes of ``torchrun``, if there are several, and return the configuration with their folder."""
+    from decentralized.training.runner import check_same_command
+    from decentralized.training.setup.execution import find_device
+    from decentralized.training.storage.run_folder import name_run
+    from decentralized.workers.parallel import distributed
+
+    distributed.join(find_device(config.device))
+    if not distributed.started():
+        return config
+    check_same_command(config)  # but each may have its data elsewhere, so the first one names the folder
+    return dataclasses.replace(config, run_name=distributed.share_json(name_run(config)))
+
+
+def report(config: Config, summary: dict[str, Any], folder: Path) -> None:
+    """Print the result of a run, its length, and where its report is."""
+    from decentralized.training.train_alone import read_baseline
+    from decentralized.utils.stored import sentences
+    from decentralized.utils.stored.folder_reader import RunFolder
+    from decentralized.utils.stored.owner_results import OwnerGains
+    from decentralized.utils.stored.run_result import Result
+    from decentralized.visualization.reading.alone_comparison import choose_comparison, describe_alone_comparison
+
+    result = Result.of(summary)
+    seeds = RunFolder(folder).locate_seeds(config.seed, config.seeds)
+    comparison = choose_comparison([seed.stage1 for seed in seeds])
+    lines = [sentences.describe_result(result)]
+    if isinstance(comparison, OwnerGains):  # its table has the baseline
+        lines += [describe_alone_comparison(comparison), sentences.describe_workers(result, None)]
+    else:
+        lines += [sentences.describe_workers(result, read_baseline(folder)), describe_alone_comparison(comparison)]
+    if summary.get("is_guessing") and not result.is_constant:  # which has a warning of its own
+        lines.append(sentences.describe_guessing(summary, config.to_json()))
+    if config.protocol == "gossip" and config.recipe is None and not config.final_average:
+        lines.append(sentences.advise_on_workers(result))
+    if compared := sentences.compare_forecasts(result):
+        lines.append(compared[0])
+    if result.privacy:
+        lines.append(sentences.describe_privacy(result.privacy))
+    lines.append(f"{sentences.describe_length(result)}; {folder}")
+    lines.append(f"report: {RunFolder(folder).report_path}" if config.plots else "")
+    print("\n".join(filter(None, lines)))
+
 
 if __name__ == "__main__":
     leave(main())

@@ -1,11 +1,173 @@
-"""Score, prune and retrain: `python main_pruned.py --help`. The code is in decentralized/main_pruned.py."""
+# This script runs the two stages. Read next: utils/influence.py, which scores. The text below is also its --help.
+"""Train N workers without a server (stage 1), score each training sample by its effect on the trained models, keep
+a share of the samples, retrain (stage 2) and compare. An audit checks the scores against actual retraining.
 
-from decentralized.utils.process.command import begin, leave
+    python main_pruned.py --train_ratio 0.2             keep 20 % of the samples, retrain, compare
+    python main_pruned.py --pruning_algorithm if dice   several values: one table and one figure
+    python main_pruned.py --wrong_labels drop           retrain without the labels that seem wrong (or: relabel)
+    python main_pruned.py --audit                       compare the scoring methods with retraining
+    python main_pruned.py --smoothness                  will scores be reliable here?
+    python main_pruned.py --sweep 0.9 0.8 0.6 0.4 0.2   accuracy for several shares and methods
+    python main_pruned.py --edges                       which edges of the graph helped, and when?
+    python main_pruned.py --explain wrong               which samples caused wrong predictions?
+
+A positive score means that the sample helps: it lowers the expected error on the validation samples, or their loss for
+data without classes (--objective). The flags of main.py configure stage 1. For images the defaults are --model
+cnn_smooth_stem --batch_size 8 --lr 0.004 --wd 0.02 --epochs 20, which make scores reliable. These defaults do not apply
+if you set the network, the optimizer or the number of epochs, or if you prune a finished run of main.py with the same
+flags.
+"""
+
+from __future__ import annotations
+
+from decentralized.utils.process.command import begin, command, explain_interrupt, leave
 
 if __name__ == "__main__":
-    begin()  # first, so that Ctrl-C and a missing package are a line from the first moment on
+    begin()  # first, so that Ctrl-C and a missing package give one line from the first moment on
 
-from decentralized.main_pruned import main
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from decentralized.pruning_figures import describe_loss_curves, draw
+from decentralized.scoring_only import configure_command, join_scores, print_stage1, score_seed
+from decentralized.utils.stored.folder_reader import RunFolder
+
+if TYPE_CHECKING:
+    from decentralized.training.scoring.stage1 import Stage1
+    from decentralized.utils.config.pruning_flags import PruningConfig
+
+
+@command
+def main(argv: list[str]) -> int:
+    """Run the command ``python main_pruned.py`` with the flags in ``argv``."""
+    from decentralized.training.grid import has_several_values
+    from decentralized.utils.config.parser import make_parser, read_flags
+    from decentralized.utils.config.pruning_flags import PruningCommand
+    from decentralized.utils.process.pending_results import run_each
+
+    if has_several_values(argv, PruningCommand):
+        from decentralized.pruning_grid import run_experiment
+
+        return run_experiment(make_parser(PruningCommand, __doc__).spell_flags(argv))
+    user_flags = read_flags(PruningCommand, argv, __doc__)
+    requested, methods = configure_command(user_flags)  # bad flags are refused before PyTorch loads
+    from decentralized.training.runner import each_seed
+    from decentralized.training.storage.resolve import find_pruning_folder, resolve_command
+    from decentralized.training.storage.run_folder import describe_progress, lock_run_folder
+
+    config = resolve_command(requested, user_flags)
+    folder = find_pruning_folder(config)
+    with lock_run_folder(folder), explain_interrupt(lambda: describe_progress(folder)):
+        results = run_each(partial(score_seed, methods=methods) if methods else run, each_seed(config))
+        if len(results) > 1:
+            if methods or (config.stage == 2 and (config.prunes_by or config.sweep)):
+                join_scores(folder, config)
+            summarize(folder, results, config.plots)
+    return 0
+
+
+def run(config: PruningConfig) -> dict[str, Any]:
+    """Run the experiment with one seed. Return the records of its comparison, audit and sweep, by name."""
+    from decentralized.check_labels import clean_labels
+    from decentralized.inspections import check_command, has_advice, inspect_stage1
+    from decentralized.training.scoring.audit import print_flipped_labels
+    from decentralized.training.scoring.reliability import introduce_pruning
+    from decentralized.training.scoring.stage1 import load_pruning_scores, open_stage1, run_stage1
+    from decentralized.training.stage2.kept_samples import select_kept_samples
+    from decentralized.training.stage2.prune import plan_stage2, train_controls, write_node_view
+    from decentralized.training.stage2.ratio_choice import choose_ratio
+    from decentralized.training.stage2.score_table import write_score_table
+    from decentralized.training.stage2.stage2_run import train_stage2
+    from decentralized.training.stage2.stage_comparison import compare_stages
+    from decentralized.utils.process.progress import within
+    from decentralized.utils.stored.sentences import announce_drawing, describe_comparison
+
+    if config.stage == 1:
+        print_stage1(config, run_stage1(config))
+        return {}
+    if config.wrong_labels:
+        return clean_labels(config, config.wrong_labels)
+    check_command(config)
+
+    # 1. Stage 1: train on all samples, or open that run if it is finished.
+    stage1 = open_stage1(config, introduce_pruning)
+    results = inspect_stage1(stage1)  # --audit, --sweep, --edges and --explain
+    run_dir = None
+    if method := config.prunes_by:
+        ratio, tried_shares = choose_ratio(stage1, method) if config.chooses else (config.train_ratio, None)
+
+        # 2. Score each training sample (utils/influence.py). The scores are stored, and step 3 reads them.
+        if method != "noprune" and ratio < 1:
+            load_pruning_scores(stage1, method)
+        random_control, equal_steps = train_controls(stage1, method, ratio)  # as many samples, kept at random
+
+        with within("stage 2"):
+            # 3. Each worker keeps the share `ratio` of its own shard. --selection says how:
+            #    top        The highest scores.
+            #    influence  Within each class, the largest absolute scores are safe, and so is an even spread of the
+            #               others. Of the rest, samples are removed so that their gradients cancel.
+            #    cover      Samples that represent the whole shard. The scores only weight them.
+            # The default is `influence` from 60 % kept on, and `cover` below. Both first remove labels that seem wrong.
+            kept_ids = select_kept_samples(stage1, method, ratio)
+
+            # 4. Stage 2: train anew on the kept samples, from the same initial weights and for as many steps.
+            run_dir, pruning, files = plan_stage2(stage1, method, ratio, kept_ids)
+            stage2 = train_stage2(stage1, run_dir, pruning, files, reuse=bool(results or tried_shares))
+        write_score_table(stage1)
+
+        # 5. Compare stage 2 with stage 1 and with the controls, on the test samples.
+        name = pruning["algorithm"]
+        results["comparison"] = compare_stages(stage1, name, ratio, stage2, random_control, tried_shares, equal_steps)
+        if method != "noprune":
+            write_node_view(stage1, method)
+        print(describe_comparison(results["comparison"], has_advice(stage1)))
+    results |= print_flipped_labels(stage1)
+
+    # 6. Draw the losses of both stages (visualization/plot_utils.py), and the other figures.
+    if config.plots:
+        announce_drawing(config.quiet)
+        draw(stage1, results, method, run_dir)
+    publish_results(stage1)
+    return results
+
+
+def publish_results(stage1: Stage1) -> None:
+    """Write the report, and print where the scores and the figures are."""
+    from decentralized.check_labels import publish_report
+    from decentralized.inspections import has_advice
+    from decentralized.utils.stored.sentences import describe_old_report
+
+    config = stage1.config
+    if has_advice(stage1) and (config.prunes_by or config.sweep):
+        print(f"scores: {RunFolder(stage1.folder).locate_score_table()}")
+        print(describe_loss_curves(stage1.folder, config.plots))
+    if config.plots:
+        publish_report(stage1.folder, stage1.run_dir)
+    else:
+        print(f"results: {stage1.folder}{describe_old_report(stage1.folder)}")
+
+
+def summarize(folder: Path, results: list[dict[str, Any]], plots: bool) -> None:
+    """Write and print the summaries of several seeds, in the folder above them."""
+    from decentralized.training.stage2.across_seeds import SUMMARIES
+    from decentralized.utils.stored.sentences import describe_old_report
+
+    for name in [name for name in SUMMARIES if all(name in one for one in results)]:
+        print(SUMMARIES[name](folder, [one[name] for one in results]))
+    if plots:
+        from decentralized.visualization.plots.figures import plot_folder
+
+        plot_folder(folder)
+    if "comparison" in results[0] or "sweep" in results[0]:
+        print(describe_loss_curves(folder, plots))
+    if plots:
+        from decentralized.visualization.report import write_report
+
+        print(f"report: {write_report(folder)}")
+    else:
+        print(f"results: {folder}{describe_old_report(folder)}")
+
 
 if __name__ == "__main__":
     leave(main())

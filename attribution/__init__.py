@@ -2,11 +2,12 @@
 
 Start with ``method.py``, which has the interface and an example, and ``trajectory.py``, what a method sees of a run.
 
-    cascade.py     the exact derivative of the whole run, for samples and for edges of the graph
-    dice.py        the effect within r hops, for samples and for pairs of workers
-    tracin.py      products of gradients at checkpoints (``delete``)
-    last_layer.py  influence functions on the last layer (``if``)
-    adjoint.py     one step of a run backwards, for cascade and dice
+IF, DICE and Delete are in utils/influence.py.
+
+    cascade.py      the exact derivative of the whole run, for samples and for edges of the graph
+    dice.py         DICE for pairs of workers
+    if_variants.py  the special cases of IF
+    adjoint.py      one step of a run backwards, for cascade and DICE
 """
 
 from decentralized.attribution.method import Method, Options, load_method, score, score_samples  # noqa: F401

@@ -28,7 +28,7 @@ from decentralized.benchmarks.tables import Printer, Table
 from decentralized.utils.process.command import command
 
 if TYPE_CHECKING:
-    from decentralized.utils.config import Config
+    from decentralized.utils.args import Config
 
 C = TypeVar("C", bound="Config")
 Declared = TypeVar("Declared", bound="OwnOptions")

@@ -1,8 +1,12 @@
-"""Data sets as tensors: read once, cached, with a sample id (= row of ``inputs_n``) that never changes.
+"""Load CIFAR-10, CIFAR-100, SVHN, TinyImageNet or another data set as tensors. Read next: utils/dirichlet.py.
 
-To add a data set, write a reader ``(path, options) -> Arrays`` and add a line to ``utils.registry.DATASETS``.
+A data set has a training set and a test set. It is decoded once, and then cached. The id of a training sample is its
+row in ``inputs_n``. A run holds out --val_fraction of these samples for validation, and gives the rest to the workers.
 
-Legend: n train samples, m test samples, C channels, H height, W width.
+The readers of the digits and of your own files are in data/readers/. To add a data set, write a reader
+``(path, options) -> Arrays``, and add a line to ``utils.registry.DATASETS``.
+
+Legend: n training samples, m test samples, C channels, H height, W width.
 """
 
 from __future__ import annotations
@@ -15,10 +19,11 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
+import numpy as np
 import torch
 from torch import Tensor
 
-from decentralized.data.cache import TENSORS, default_cache_dir, digest_of_files, read_cache, warn_damaged, write_cache
+from decentralized.data.cache import default_cache_dir, digest_of_files, read_cache, warn_damaged, write_cache
 from decentralized.data.core.arrays import Arrays, Owners, ReadOptions
 from decentralized.data.core.given_form import Unscaled, keep_form
 from decentralized.data.core.holdout import (
@@ -31,9 +36,12 @@ from decentralized.data.core.legacy import first_subset as first_subset, resize_
 from decentralized.data.core.transforms import resize
 from decentralized.data.core.user_arrays import given
 from decentralized.data.duplicates import find_copies, say_copies
+from decentralized.data.fingerprint import describe_misfit, take_fingerprint
+from decentralized.data.readers import image_folders
 from decentralized.data.readers.image_files import Reading, check_memory
+from decentralized.data.readers.published import explain_file_errors, has_md5
 from decentralized.data.tasks.classification import Classification
-from decentralized.utils.digest import digest_json, digest_tensors
+from decentralized.former_names import forward_names
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.notes import Note, NoteKind
 from decentralized.utils.registry import DATASETS, load, spell_dataset
@@ -42,19 +50,6 @@ from decentralized.utils.user_code import is_own
 EMBEDDED = {"air": Path(__file__).parent / "air"}  # what the package brings along
 CHANGE = "change what its reader returns (docs/manual/api.md, \"Your own data\")"
 PACKAGED = {"elpv": ("elpv_dataset", "data")}  # an installed package, and the folder in it
-
-
-@dataclass(frozen=True, eq=False, kw_only=True)
-class Dataset(Arrays):
-    """A whole data set in memory. Mean and deviation are those of the train inputs, by channel (pictures: of pixels
-    scaled to [0, 1]) or by feature (sequences), float32; the deviation of a constant one is 1. Of the
-    columns of a table they are the median and the interquartile range. ``fingerprint``:
-    counts and digests of what was loaded, before any corruption."""
-
-    name: str
-    mean_C: Tensor
-    std_C: Tensor
-    fingerprint: dict[str, Any]
 
 
 def load_dataset(
@@ -115,6 +110,79 @@ def load_dataset(
     return _dataset(name, arrays, fingerprint, bool(unscaled))
 
 
+# ---- the data sets of the experiment ---------------------------------------------------------------------------------
+
+
+def cifar10(path: Path, options: ReadOptions) -> Arrays:
+    """CIFAR-10, the python version: the folder cifar-10-batches-py in ``path``."""
+    return _cifar("CIFAR10", path, options.download)
+
+
+def cifar100(path: Path, options: ReadOptions) -> Arrays:
+    """CIFAR-100 with its 100 fine labels: the folder cifar-100-python in ``path``."""
+    return _cifar("CIFAR100", path, options.download)
+
+
+def _cifar(class_name: str, path: Path, download: bool) -> Arrays:
+    # torchvision unpickles the batches, after it has compared their MD5 sums with the official ones.
+    from decentralized.utils.torchvision_shim import torchvision
+
+    source = getattr(torchvision.datasets, class_name)
+    listed = [*source.train_list, *source.test_list, (source.meta["filename"], source.meta["md5"])]
+    files = [(path / source.base_folder / file_name, md5) for file_name, md5 in listed]
+    with explain_file_errors(class_name.lower(), files, download):
+        if download and not all(has_md5(file, md5) for file, md5 in files):  # torchvision overlooks the names' file
+            fetch = torchvision.datasets.utils.download_and_extract_archive
+            fetch(source.url, path, filename=source.filename, md5=source.tgz_md5)
+        train, test = (source(path, train=train) for train in (True, False))
+    # back from the HWC view that torchvision makes to the planes of the file
+    images = [torch.from_numpy(np.ascontiguousarray(split.data.transpose(0, 3, 1, 2))) for split in (train, test)]
+    labels = [torch.tensor(split.targets) for split in (train, test)]
+    return Arrays(images[0], labels[0], images[1], labels[1], Classification(train.classes))
+
+
+def svhn(path: Path, options: ReadOptions) -> Arrays:
+    """Street View House Numbers, 32x32 crops: train_32x32.mat and test_32x32.mat in ``path``."""
+    from decentralized.utils.torchvision_shim import torchvision
+
+    source = torchvision.datasets.SVHN
+    files = [(path / source.split_list[split][1], source.split_list[split][2]) for split in ("train", "test")]
+    with explain_file_errors("svhn", files, options.download):
+        train, test = (source(path, split=split, download=options.download) for split in ("train", "test"))
+    images = [torch.from_numpy(np.ascontiguousarray(split.data)) for split in (train, test)]
+    labels = [torch.from_numpy(split.labels) for split in (train, test)]
+    return Arrays(images[0], labels[0], images[1], labels[1], Classification("0123456789"))
+
+
+def tinyimagenet(path: Path, options: ReadOptions) -> Arrays:
+    """TinyImageNet-200 in its original layout, in ``path`` or ``path``/tiny-imagenet-200; the val folder,
+    whose labels are public, is the test set. Names are the first word of words.txt where it is there."""
+    if options.download:
+        try:
+            return image_folders.read_tinyimagenet(path, options)
+        except UsageError:
+            image_folders.fetch_tinyimagenet(
+                path, image_folders.TINY_IMAGENET_URL, image_folders.TINY_IMAGENET_MD5, options.progress
+            )
+    return image_folders.read_tinyimagenet(path, options)
+
+
+# ---- from a reader's arrays to a data set ----------------------------------------------------------------------------
+
+
+@dataclass(frozen=True, eq=False, kw_only=True)
+class Dataset(Arrays):
+    """A whole data set in memory. Mean and deviation are those of the train inputs, by channel (pictures: of pixels
+    scaled to [0, 1]) or by feature (sequences), float32; the deviation of a constant one is 1. Of the
+    columns of a table they are the median and the interquartile range. ``fingerprint``:
+    counts and digests of what was loaded, before any corruption."""
+
+    name: str
+    mean_C: Tensor
+    std_C: Tensor
+    fingerprint: dict[str, Any]
+
+
 def _usual_folder(name: str) -> Path:
     """Where a data set lies unless somebody says otherwise."""
     if name in PACKAGED:
@@ -125,34 +193,12 @@ def _usual_folder(name: str) -> Path:
     return EMBEDDED.get(name, Path("datasets") / name)
 
 
-def data_differences(then: dict[str, Any], now: dict[str, Any]) -> str | None:
-    """In what two data sets differ, by their fingerprints, in a few words; None if they are the same."""
-    for key, what in (("samples", "training samples"), ("test_samples", "test samples"), ("classes", "classes")):
-        if then[key] != now[key]:
-            return f"{what}: {then[key]:,} before, {now[key]:,} now"
-    if then["shape"] != now["shape"]:
-        return f"shape of a sample: {then['shape']} before, {now['shape']} now"
-    for key, what in (
-        ("inputs", "inputs"),
-        ("labels", "labels"),
-        ("class_names", "classes"),
-        ("test_inputs", "test data"),
-        ("test_labels", "test data"),
-    ):
-        if then[key] != now[key]:
-            return f"the {what} differ"
-    for key in ("vocabulary", "task", "owners", "order", "validation", "groups"):  # where there are any
-        if then.get(key) != now.get(key):
-            return f"the {key} differs" if key not in ("owners", "groups") else f"the {key} differ"
-    return None
-
-
 def _decoded(name: str, arrays: Arrays, options: ReadOptions) -> Arrays:
     """What a reader gave, checked and resized."""
     own = not isinstance(DATASETS.get(name), str)  # a reader of the user's script
     if own:
         arrays = given(arrays)
-    if wrong := _misfit(arrays):
+    if wrong := describe_misfit(arrays):
         raise UsageError(f"{name}: {wrong}; " + (CHANGE if own else "put the original files there"))
     if not arrays.sources:
         arrays = replace(arrays, sources=tuple(f"train {i}" for i in range(len(arrays.targets_n))))
@@ -210,56 +256,4 @@ def _dataset(name: str, arrays: Arrays, fingerprint: dict[str, Any], is_unscaled
     return Dataset(**vars(arrays), name=name, mean_C=mean_C, std_C=std_C, fingerprint=fingerprint)
 
 
-def take_fingerprint(arrays: Arrays) -> dict[str, Any]:
-    task, owners = arrays.task, arrays.owners
-    inputs_n, targets_n, test_inputs_m, test_targets_m = (getattr(arrays, key) for key in TENSORS)
-    fingerprint = {
-        "samples": len(targets_n),
-        "test_samples": len(test_targets_m),
-        "shape": list(inputs_n.shape[1:]),
-        "classes": task.num_outputs,
-        "inputs": digest_tensors({"inputs": inputs_n}),
-        "labels": digest_tensors({"labels": targets_n}),
-        "test_inputs": digest_tensors({"inputs": test_inputs_m}),
-        "test_labels": digest_tensors({"labels": test_targets_m}),
-        "class_names": digest_json(task.names),
-    }
-    if arrays.vocabulary:
-        fingerprint["vocabulary"] = arrays.vocabulary
-    if task.kind != Classification.kind:  # what every data set has does not change older runs' digests
-        fingerprint["task"] = digest_json(task.record())
-    if owners is not None:
-        places = {"positions": owners.positions_GX, "test_owners": owners.test_owner_m}
-        places = {key: value for key, value in places.items() if value is not None}
-        fingerprint["owners"] = digest_json([owners.names, digest_tensors({"owners": owners.owner_n, **places})])
-    if arrays.order_n is not None:
-        fingerprint["order"] = digest_json([arrays.gap, digest_tensors({"order": arrays.order_n})])
-    if arrays.group_n is not None:
-        fingerprint["groups"] = digest_tensors({"groups": arrays.group_n})
-    if arrays.val_n is not None:
-        fingerprint["validation"] = digest_tensors({"validation": arrays.val_n})
-    return fingerprint
-
-
-def _misfit(arrays: Arrays) -> str | None:
-    """Where inputs, targets and the task do not fit each other, in words."""
-    n = len(arrays.targets_n)
-    for part, inputs, targets in (
-        ("training", arrays.inputs_n, arrays.targets_n), ("test", arrays.test_inputs_m, arrays.test_targets_m)
-    ):  # fmt: skip
-        if arrays.vocabulary:
-            if inputs.dim() != 2 or inputs.dtype != torch.int32:
-                return f"the {part} texts are not tokens (int32 [n, T])"
-            if inputs.numel() and not 0 <= int(inputs.min()) <= int(inputs.max()) < arrays.vocabulary:
-                return f"the {part} texts contain tokens outside the vocabulary of {arrays.vocabulary:,}"
-        elif inputs.dim() not in (3, 4) or inputs.dtype != (torch.uint8 if arrays.pictures else torch.float32):
-            return f"the {part} data are neither images (bytes) nor sequences of numbers"
-        if len(inputs) != len(targets) or len(inputs) == 0:
-            return f"there are {len(inputs):,} {part} samples but {len(targets):,} labels"
-        if odd := arrays.task.misfit(targets):
-            return f"{part} {odd}"
-    if arrays.inputs_n.shape[1:] != arrays.test_inputs_m.shape[1:]:
-        return "training and test samples differ in shape"
-    if len(arrays.sources) not in (0, n):
-        return f"there are {n:,} training samples but {len(arrays.sources):,} sample names"
-    return None
+forward_names(__name__)

@@ -71,8 +71,9 @@ def check_stage(stage: Path, asked: argparse.Namespace) -> None:
     given = {"stage1_dir": str(stage), "quiet": asked.quiet}
     config = make_config(PruningConfig, given | ({"dataset_path": asked.dataset_path} if asked.dataset_path else {}))
     from decentralized.training.labels.label_check import check_labels
-    from decentralized.training.scoring.stage1 import find_pruning_folder, open_finished_run
+    from decentralized.training.scoring.stage1 import open_finished_run
     from decentralized.training.stage2.cleaned_run import count_suspects
+    from decentralized.training.storage.resolve import find_pruning_folder
     from decentralized.training.storage.run_folder import lock_run_folder
     from decentralized.utils.stored.sentences import DRAWING
 
@@ -97,12 +98,12 @@ def clean_labels(config: PruningConfig, action: str) -> dict[str, Any]:
     """Do what ``main_pruned.py --wrong_labels`` asks for with one seed. Return the comparison under its name."""
     from decentralized.training.core.data_split import load_data
     from decentralized.training.labels.label_check import check_labels, check_task
-    from decentralized.training.scoring.stage1 import open_finished_run, use_model_a
+    from decentralized.training.scoring.stage1 import open_finished_run
     from decentralized.training.stage2.cleaned_run import count_suspects, retrain_cleaned
     from decentralized.training.train_alone import train_baselines
     from decentralized.utils.stored import sentences
 
-    check_task(load_data(use_model_a(config)).task)
+    check_task(load_data(config).task)
     stage1, results = open_finished_run(config), {}
     if config.compare_alone:
         train_baselines(config, stage1.summary, [stage1.run_dir])

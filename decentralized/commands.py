@@ -20,7 +20,7 @@ COMMANDS = {  # the module whose ``main`` it is, and what it does
     "grid": ("training.grid", "train a run for every combination of several flag values"),
     "runs": ("visualization.runs", "list the runs in a folder as a table"),
     "samples": ("visualization.samples", "list the training samples that helped or harmed most"),
-    "plot": ("visualization.plot_utils", "draw the plots of runs again, or compare several runs"),
+    "plot": ("visualization.plot_command", "draw the plots of runs again, or compare several runs"),
     "report": ("visualization.report.__main__", "write the report of a run again"),
     "index": ("data.index", "write manifest.csv, a table of the labels and the train/test split of a folder of images"),
     "resize": ("data.resize", "make a smaller copy of a folder of images"),

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import cached_property
 
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.config.fields import check_groups
 from decentralized.utils.files import PathLike
 from decentralized.utils.stored import run_files

@@ -217,7 +217,6 @@ MOVED = {  # since version 0.1, inside the package; modules of a package that mo
     "training.split": "training.setup.stage_plan",
     "training.stored_run": "training.storage.stored_run",
     "training.write": "training.prediction.text_output",
-    "utils.args": "utils.config",
     "utils.awaited": "utils.process.pending_results",
     "utils.bad_workers": "data.bad_workers",
     "utils.carried": "training.protocols.recurrence",
@@ -232,10 +231,16 @@ MOVED = {  # since version 0.1, inside the package; modules of a package that mo
     "utils.flags": "utils.config.fields",
     "utils.formats": "utils.stored.formats",
     "utils.held_signals": "utils.process.held_signals",
-    "utils.influence": "attribution",
+    "utils.influence.adjoint": "attribution.adjoint",
+    "utils.influence.cascade": "attribution.cascade",
     "utils.influence.delete": "attribution.tracin",
+    "utils.influence.dice": "attribution.dice",
+    "utils.influence.last_layer": "attribution.last_layer",
+    "utils.influence.method": "attribution.method",
     "utils.influence.statistics": "utils.statistics",
     "utils.influence.targets": "attribution.method",
+    "utils.influence.tracin": "attribution.tracin",
+    "utils.influence.trajectory": "attribution.trajectory",
     "utils.linear": "communication.linear_round",
     "utils.lock": "utils.process.lock",
     "utils.machine": "utils.process.machine",
@@ -263,6 +268,7 @@ MOVED = {  # since version 0.1, inside the package; modules of a package that mo
     "visualization.class_plots": "visualization.plots.class_plots",
     "visualization.comparison_plots": "visualization.plots.pruning_plots",
     "visualization.contact_sheet": "visualization.plots.contact_sheet",
+    "visualization.drawing.loss_curves": "visualization.plot_utils",
     "visualization.edges": "visualization.plots.graph_influence",
     "visualization.explanations": "visualization.plots.explanations",
     "visualization.figures": "visualization.plots.figures",
@@ -290,6 +296,7 @@ MOVED = {  # since version 0.1, inside the package; modules of a package that mo
     "visualization.run_folders": "utils.stored.stage_folders",
     "visualization.score_plots": "visualization.plots.score_plots",
     "visualization.several_runs": "visualization.plots.several_runs",
+    "visualization.stage_losses": "visualization.plot_utils",
     "visualization.stages": "visualization.plots.training_plots",
     "visualization.style": "visualization.drawing.style",
     "visualization.training_plots": "visualization.plots.training_plots",
@@ -298,19 +305,24 @@ MOVED = {  # since version 0.1, inside the package; modules of a package that mo
     "workers.batch": "workers.engines.step_batch",
     "workers.distributed": "workers.parallel.distributed",
     "workers.engine": "workers.engines.engine",
+    "workers.fleet": "workers.worker_vision",
     "workers.open_modules": "workers.stateless_layers",
     "workers.pipeline": "workers.parallel.pipeline",
     "workers.private": "workers.private_step",
     "workers.row_layout": "workers.engines.row_layout",
     "workers.stages": "workers.parallel.stages",
     "workers.step_graph": "workers.engines.step_graph",
-    "workers.worker_vision": "workers.fleet",
 }
 FLAGS = " ".join(f"utils.config.{name}_flags" for name in "data network algorithm training run pruning".split())
 STAGE2 = " ".join(f"training.stage2.{name}" for name in "kept_samples ratio_choice stage2_run stage_comparison".split())
 MOVED_APART = {  # where a module's names went that did not move with the rest: it still gives them
+    "attribution.dice": "utils.influence",
+    "attribution.last_layer": "utils.influence attribution.if_variants",
+    "data.dataset_loader": "data.fingerprint",
     "data.layouts": "data.labelling.sample_list",
     "data.pictures": "data.core.file_search",
+    "data.readers.image_folders": "data.dataset_loader",
+    "data.readers.published": "data.dataset_loader",
     "data.table": "data.readers.legacy",
     "data.text_files": "data.core.file_search",
     "training.adoption": "training.storage.checkpoint training.storage.legacy",
@@ -318,15 +330,20 @@ MOVED_APART = {  # where a module's names went that did not move with the rest: 
     "training.execution": "former_code",
     "training.memory": "training.core.free_memory",
     "training.scoring.prune": STAGE2,
+    "training.scoring.stage1": "training.storage.resolve",
     "training.stored_run": "training.storage.legacy",
-    "utils.args": f"utils.config.fields {FLAGS} former_code",
+    "utils.args": f"utils.config utils.config.fields {FLAGS} former_code",
+    "utils.config": "utils.args",
     "utils.effects": f"utils.registry {FLAGS}",
     "utils.formats": "former_code",
+    "utils.influence": "attribution",
     "utils.recorded": "utils.config.legacy",
     "utils.records": "former_code",
     "visualization.class_plots": "visualization.reading.run_records",
     "visualization.grid": "visualization.reading.run_names",
     "visualization.paper_columns": "visualization.reading.varied_settings",
+    "visualization.plot_utils": "visualization.plot_command",
+    "visualization.plots.pruning_plots": "visualization.plot_utils",
     "visualization.report.rooms": "homogeneous.report.page",
     "visualization.runs": "visualization.reading.run_rows visualization.reading.run_names visualization.run_table",
 }
@@ -365,8 +382,7 @@ class FormerNames:
         """Return the module itself. The import system overwrites its spec, which `exec_module` puts back."""
         module = importlib.import_module(find_present_name(spec.name))
         spec.loader_state = module.__spec__
-        if places := MOVED_APART.get(spec.name.removeprefix(f"{PACKAGE}.")):
-            _forward_names(module, places.split())
+        forward_names(spec.name, module)
         return module
 
     def exec_module(self, module: ModuleType) -> None:
@@ -380,16 +396,18 @@ class FormerNames:
         return real.loader.get_code(real.name) if real else None  # type: ignore[union-attr]
 
 
-def _forward_names(module: ModuleType, places: list[str]) -> None:
-    """Let a module give the names that it lacks from other modules, which are loaded when one is asked for."""
+def forward_names(module_name: str, module: ModuleType | None = None) -> None:
+    """Let a module give the names that have left it (MOVED_APART). Their new places load when one is asked for."""
+    places = MOVED_APART.get(module_name.removeprefix(f"{PACKAGE}."), "").split()
 
     def find(name: str) -> object:
         for place in [] if name.startswith("_") else places:
             if name in (there := vars(importlib.import_module(f"{PACKAGE}.{place}"))):
                 return there[name]
-        raise AttributeError(f"module {module.__name__!r} has no attribute {name!r}")
+        raise AttributeError(f"module {module_name!r} has no attribute {name!r}")
 
-    vars(module)["__getattr__"] = find
+    if places:
+        vars(module or sys.modules[module_name])["__getattr__"] = find
 
 
 def _is_ours(fullname: str, top: str) -> bool:

@@ -16,25 +16,19 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from decentralized.attribution.last_layer import ConvergenceWarning
+from decentralized.attribution.if_variants import ConvergenceWarning
 from decentralized.training import grid
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.grid_plan import name_grid, plan_cells
 from decentralized.training.measuring.guessing import is_guessing
 from decentralized.training.scoring.own_methods import label_method
 from decentralized.training.scoring.reliability import introduce_pruning, warn_of_guessing, warn_of_unreliable_scores
-from decentralized.training.scoring.stage1 import (
-    Stage1,
-    find_pruning_folder,
-    open_stage1,
-    resolve_command,
-    run_stage1,
-    use_model_a,
-)
+from decentralized.training.scoring.stage1 import Stage1, open_stage1, run_stage1
 from decentralized.training.stage2.prune import check_ratios, run_stage2
 from decentralized.training.stage2.score_table import join_score_tables, write_score_table
 from decentralized.training.stage2.stage2_run import train_for_equal_steps
 from decentralized.training.stage2.stage_comparison import compare_stages, describe_training_change
+from decentralized.training.storage.resolve import find_pruning_folder, resolve_command, use_model_a
 from decentralized.training.storage.run_folder import lock_run_folder, name_run
 from decentralized.utils.config.conditions import name_option
 from decentralized.utils.config.parser import parse, read_flags

@@ -29,12 +29,12 @@ from decentralized.training.protocols import Round, RoundPlan, finished, train_r
 from decentralized.training.protocols.server import FedAvg
 from decentralized.training.setup.execution import find_device
 from decentralized.training.storage.resolve import resolve_config
-from decentralized.utils.config import Config, differences
+from decentralized.utils.args import Config, differences
 from decentralized.utils.config.parser import parse, read_flags
 from decentralized.utils.digest import digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.workers.engines.row_layout import RowLayout
-from decentralized.workers.fleet import Fleet
+from decentralized.workers.worker_vision import Fleet
 
 Arrays = dict[str, np.ndarray]
 

@@ -19,7 +19,7 @@ from decentralized.federated.nodes import Nodes
 from decentralized.training.runner import prepare_run
 from decentralized.training.storage.run_folder import find_run_folder, lock_run_folder
 from decentralized.training.trainer import Trainer
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_result import Result
@@ -60,7 +60,7 @@ def train(grid: Grid, context: Context, config: Config) -> None:
     trainer.protocol = DeployedFedAvg(nodes.exchange)
     summary = trainer.train()
     if config.plots:
-        from decentralized.visualization.plot_utils import plot_run
+        from decentralized.visualization.plot_command import plot_run
         from decentralized.visualization.report import write_report
 
         plot_run(run_dir)

@@ -13,8 +13,8 @@ from decentralized.homogeneous.agent import Agent, load_agent
 from decentralized.homogeneous.world import Walking, World
 from decentralized.training.core.prepared_job import Job
 from decentralized.utils.errors import UsageError
-from decentralized.workers.fleet import Fleet
 from decentralized.workers.parallel import distributed
+from decentralized.workers.worker_vision import Fleet
 
 
 class Seen(dict):

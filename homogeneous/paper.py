@@ -31,7 +31,6 @@ import numpy as np
 import torch
 from torch import Tensor, nn
 
-from decentralized.homogeneous.args import PaperConfig
 from decentralized.homogeneous.paper_nodes import (
     MAIN as MAIN,
     OTHERS as OTHERS,
@@ -47,11 +46,6 @@ from decentralized.utils.stored.tensor_files import SHARED, write_tensor_file
 COMPONENTS = 10
 GAMMA, MEMORY, REMEMBERED, BATCH, DECAY = 0.9, 50_000, 128, 16, 0.02
 BASE = 32.0  # of the reward
-
-
-def paper_world(config: PaperConfig) -> World:
-    """The world. Raises :class:`UsageError` where the data are no pictures of classes."""
-    return World.of(config)
 
 
 def seen(walking: Walking, walks: Sequence[int]) -> Tensor:

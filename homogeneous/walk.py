@@ -23,7 +23,7 @@ from decentralized.utils.random import derive_seed
 from decentralized.workers.engines.engine import Engine
 from decentralized.workers.engines.row_layout import GPU_ALIGNMENT, RowLayout
 from decentralized.workers.engines.step_batch import Batch
-from decentralized.workers.fleet import Fleet
+from decentralized.workers.worker_vision import Fleet
 
 
 class WalkingFleet(Fleet):

@@ -177,7 +177,7 @@ def add_team_flags(parser: argparse.ArgumentParser) -> None:
 
 def add_main_flags(parser: argparse.ArgumentParser, names: Collection[str] | None, shown: Collection[str]) -> None:
     """Add these flags of main.py (None: all), of which --help lists some."""
-    from decentralized.utils.config import Config
+    from decentralized.utils.args import Config
     from decentralized.utils.config.fields import read_type_hints
     from decentralized.utils.config.parser import add_flag
 

@@ -17,7 +17,7 @@ from decentralized.peers.links.owner_keys import Key, make_key, read_card, read_
 from decentralized.peers.owner_folder import OTHER_USERS
 from decentralized.peers.owner_state import read_folder_owner
 from decentralized.peers.team_file import Team, describe_team, list_files, make_next_team, make_team, read_team
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.config.fields import check_run_name
 from decentralized.utils.errors import UsageError, show_text
 from decentralized.utils.files import make_flushed_folder

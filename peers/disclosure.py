@@ -26,7 +26,7 @@ from decentralized.training.protocols import RoundPlan, load_protocol
 from decentralized.training.storage.checkpoint import KEEP, snapshot_interval
 from decentralized.training.storage.kept_models import STATES
 from decentralized.training.trainer import describe_job
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError, show_text
 from decentralized.utils.wording import format_bytes
 from decentralized.workers.engines.row_layout import constants_of

@@ -44,7 +44,7 @@ from decentralized.training.measuring.run_end import FinalModels
 from decentralized.training.protocols import check_differentiable, find_derivative_obstacle, load_protocol
 from decentralized.training.storage.described_columns import say_columns, write_columns
 from decentralized.training.trainer import Trainer
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError, show_text
 from decentralized.utils.files import read_bytes, replaced
 from decentralized.utils.process.notes import NoteKind, get_fact, get_kind

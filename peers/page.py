@@ -19,13 +19,15 @@ from decentralized.utils.stored.run_result import Result, spell_metric
 from decentralized.utils.stored.score_files import read_scores
 from decentralized.utils.stored.sentences import describe_model_difference
 from decentralized.utils.wording import count_noun, format_bytes
-from decentralized.visualization.reading.own_table import compare_own_models, describe_own_table
+from decentralized.visualization.reading.alone_comparison import Verdict, choose_comparison, describe_alone_comparison
+from decentralized.visualization.reading.own_table import OwnTable
 from decentralized.visualization.reading.sample_scores import Row, load_rows
 from decentralized.visualization.report.checked_labels import list_check_parts, make_sentence, summarize_check
 from decentralized.visualization.report.copied_samples import list_copy_parts
 from decentralized.visualization.report.curves import Line, Panel
 from decentralized.visualization.report.html_page import Headline, Report, Section, Table, Text, number
-from decentralized.visualization.report.own_models import list_own_headlines, summarize_own_table, tabulate_own_models
+from decentralized.visualization.report.own_models import tabulate_own_models
+from decentralized.visualization.report.summary import describe_owner_gain, list_owner_headlines
 
 SHOWN = 20  # samples at each end of the scores
 NEXT_STEP = (
@@ -70,27 +72,27 @@ def read_results(run: RunFolder) -> tuple[Result, TeamResult]:
     return Result.of(summary, path), Record(path, summary).get("team", TeamResult)
 
 
-def compare_with_alone(own: Result, team: TeamResult) -> Text:
+def compare_with_alone(own: Result, team: TeamResult) -> Verdict:
     """Return the result on the own test samples, together and alone."""
     metric = own.metric
     subject = f"{metric.words} on your {count_noun(own.test_samples, 'test sample')}"
     has_finite_loss = own.loss is not None and np.isfinite(own.loss)  # else the training has diverged
     if has_finite_loss and (own.value is None or np.isnan(own.value)):
-        return Text(f"{subject}: not known, as these samples are too few", "unknown")
+        return Verdict(f"{subject}: not known, as these samples are too few", "unknown")
     line = f"{subject}: {metric.format(own.value)} together"
     if team.alone is None:
-        return Text(line)
+        return Verdict(line)
     line += f", {metric.format(team.alone)} alone"
     if team.lead is None:
-        return Text(f"{line}; these samples are too few to compare", "unknown")
+        return Verdict(f"{line}; these samples are too few to compare", "unknown")
     mean, low, high = team.lead
     change = metric.format_change((mean, low, high))
     is_clear = low > 0 or high < 0
     if not is_clear:
-        return Text(f"{line}: no clear difference, {change}", "unknown")
+        return Verdict(f"{line}: no clear difference, {change}", "unknown")
     if (mean > 0) == metric.higher_is_better:
-        return Text(f"{line}: better together, {change}", "good")
-    return Text(f"{line}: worse together, {change}", "bad")
+        return Verdict(f"{line}: better together, {change}", "good")
+    return Verdict(f"{line}: worse together, {change}", "bad")
 
 
 def compare_further(own: Result, team: TeamResult) -> list[str]:
@@ -152,8 +154,7 @@ def describe_model(run: RunFolder, own: Result, team: TeamResult) -> list[str]:
 def describe_result(run: RunFolder) -> tuple[list[str], list[str]]:
     """Return the lines that end a training, and those on owners that were left out."""
     own, team = read_results(run)
-    own_table = compare_own_models([run.stage1])
-    lines = describe_own_table(own_table).split("\n") if own_table else [compare_with_alone(own, team).text]
+    lines = describe_alone_comparison(choose_comparison([run.stage1], compare_with_alone(own, team))).split("\n")
     lines += [*compare_further(own, team), *describe_model(run, own, team)]
     lines += team.old_model or []
     if check := run.read_label_check():
@@ -201,18 +202,17 @@ def make_report(folder: Path) -> Report:
     run = RunFolder(folder)
     agreed = Record(run.agreed_path, read_json(run.agreed_path))
     (own, team), check = read_results(run), run.read_label_check()
-    metric, compared = own.metric, compare_with_alone(own, team)
+    metric = own.metric
     headlines = [Headline(f"{metric.words} together", metric.format(own.value), "on your test samples")]
-    own_table = compare_own_models([run.stage1])
-    alone = own_table.total.values["alone"] if own_table else team.alone
+    comparison = choose_comparison([run.stage1], compare_with_alone(own, team))
+    alone = comparison.total.values["alone"] if isinstance(comparison, OwnTable) else team.alone
     if alone is not None and np.isfinite(alone):
         headlines.append(Headline(f"{metric.words} alone", metric.format(alone), "on the same samples"))
-    if own_table:
-        headlines += list_own_headlines(own_table)
+    headlines += list_owner_headlines(comparison)
     headlines.append(Headline(f"{metric.words} of the team", metric.format(team.value), describe_scope(own, team)))
     summary = [
         Text(f"{team.owner} is one of the owners {', '.join(team.owners)}."),
-        *(summarize_own_table(own_table) if own_table else [Text(make_sentence(compared.text), compared.kind)]),
+        *describe_owner_gain(comparison),
         *(Text(make_sentence(line)) for line in compare_further(own, team)),
         *([Text(f"{line}.", "bad") for line in team.absences] or [Text("No owner was left out of any round.", "good")]),
         *(Text(make_sentence(line), "bad") for line in (*list_slips(run), *list_model_faults(run, own))),
@@ -225,7 +225,7 @@ def make_report(folder: Path) -> Report:
     facts = [line.split(None, 1) for key in ("team", "agreed") for line in agreed.get(key, list[str])]
     leaving = [Text(make_sentence(line.strip(" :"))) for line in agreed.get("leaving", list[str])]
     sections = [
-        Section("Which model to use", tabulate_own_models(own_table)),
+        Section("Which model to use", tabulate_own_models(comparison)),
         Section("Training", draw_curves(run, own)),
         Section("Scores", tabulate_scores(run) if has_scores else []),
         Section("Wrong labels", list_check_parts(check, [], NEXT_STEP_IN_REPORT)),

@@ -44,7 +44,7 @@ from decentralized.peers.private.private_terms import Privacy
 from decentralized.peers.private.public_job import apply_scaling, build_public_job, make_row, write_public_model
 from decentralized.peers.team_file import Team, configure_owner, describe_team
 from decentralized.training.core.prepared_job import Job
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError, check_installed, show_text
 from decentralized.utils.process.progress import bar, say
 from decentralized.utils.random import derive_seed

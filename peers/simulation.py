@@ -38,7 +38,7 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import bar, say
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.visualization.spreadsheet import write_table
-from decentralized.workers.fleet import Fleet
+from decentralized.workers.worker_vision import Fleet
 
 SCORES = "scores.csv"
 

@@ -20,7 +20,7 @@ from typing import Any, get_type_hints
 
 from decentralized.peers.links.owner_keys import Card
 from decentralized.peers.private.private_terms import Privacy, check_private_terms, plan_private_run
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.config.conditions import check_given
 from decentralized.utils.config.fields import marked
 from decentralized.utils.config.from_record import WORDS, recorded_fields

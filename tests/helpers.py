@@ -10,8 +10,8 @@ from decentralized.data.core.batches import Batches, Samples
 from decentralized.networks import load_model
 from decentralized.workers.engines.engine import Engine
 from decentralized.workers.engines.row_layout import RowLayout
-from decentralized.workers.fleet import Fleet
 from decentralized.workers.optimizers import SGD
+from decentralized.workers.worker_vision import Fleet
 
 
 def small_samples(n=60, shape=(1, 8, 8), classes=4, dtype=torch.float64, **options) -> Samples:

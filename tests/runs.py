@@ -12,7 +12,7 @@ from decentralized.training.protocols import load_protocol
 from decentralized.training.scoring.recorded_run import RecordedRun
 from decentralized.training.scoring.retrain import retrain
 from decentralized.training.setup.build import build
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.workers.engines.engine import Engine
 from decentralized.workers.engines.row_layout import RowLayout
 

@@ -29,7 +29,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.config.conditions import (
     check_given,
     check_options,

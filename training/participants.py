@@ -20,8 +20,8 @@ from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import Protocol, Round, load_protocol
 from decentralized.training.run_start import introduce_run
 from decentralized.training.setup.memory_check import check_memory
-from decentralized.workers.fleet import Fleet
 from decentralized.workers.parallel import distributed
+from decentralized.workers.worker_vision import Fleet
 
 
 class Participants:

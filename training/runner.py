@@ -25,7 +25,7 @@ from decentralized.training.storage.run_folder import delete_run, find_run_folde
 from decentralized.training.storage.same_run import check_same_run
 from decentralized.training.storage.stored_run import check_other_seeds, read_stored_run, use_stored_length
 from decentralized.training.trainer import train
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.config.fields import marked
 from decentralized.utils.errors import LEDGER, UsageError, check_installed, name_flag
 from decentralized.utils.process.progress import within

@@ -16,7 +16,7 @@ from typing import Any
 from decentralized.training.core.prepared_job import Execution
 from decentralized.training.runner import train_run
 from decentralized.training.storage.stored_run import read_run_record
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.config.conditions import drop_unused_options
 from decentralized.utils.errors import ConstantAnswerWarning, UsageError
 from decentralized.utils.process.progress import say, within

@@ -1,8 +1,10 @@
-"""The trainer consumes a protocol's rounds: it evaluates, checkpoints and stops, and tells observers.
+"""The training loop: make rounds, evaluate, write checkpoints, and stop early. Read next: main_pruned.py.
 
-It is the one loop of simulations, ``torchrun``, Flower and real owners. :mod:`training.participants` has what differs.
+A round is a local step of every worker, followed by averaging. The trainer gets a ``Job``, which holds the data, the
+shards, the graph and the network (training/setup/build.py). Simulations, ``torchrun``, Flower and real owners all use
+this loop, and training/participants.py has what differs. training/ending.py tests the final model.
 
-Legend: N workers, D floats a row, K figures (the loss and the task's metrics).
+Legend: N workers, D floats a row, K numbers of an evaluation (the loss and the task's metrics).
 """
 
 from __future__ import annotations
@@ -19,6 +21,7 @@ import torch
 from torch import Tensor
 
 from decentralized.data.core.batches import Samples
+from decentralized.training import ending
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.measuring.best_round import (
     copy_state_before,
@@ -34,12 +37,9 @@ from decentralized.training.measuring.evaluation_plan import (
 )
 from decentralized.training.measuring.final_result import save_result
 from decentralized.training.measuring.observers import Observer, observers_of
-from decentralized.training.measuring.own_tests import save_alone_tests, save_personal_tests
 from decentralized.training.measuring.round_losses import LateLosses, WorkerFailed, advise_after_failure
-from decentralized.training.measuring.run_end import FinalModels, FinalTest, RunEnd, Totals
+from decentralized.training.measuring.run_end import FinalModels, Totals
 from decentralized.training.participants import Participants, find_participants
-from decentralized.training.personal.all_owners import make_personal_models, report_obstacle, wants_personal_models
-from decentralized.training.personal.owners import Owner, list_owners
 from decentralized.training.protocols import Round
 from decentralized.training.protocols.links import BEST_ROUND
 from decentralized.training.run_start import (
@@ -50,64 +50,98 @@ from decentralized.training.storage import checkpoint, kept_models
 from decentralized.training.storage.legacy import rename_first_tensors
 from decentralized.training.storage.same_run import check_same_run, follow_stored_rules
 from decentralized.utils.early_stopping import EarlyStopping
-from decentralized.utils.errors import UsageError
 from decentralized.utils.process.held_signals import HeldSignals
-from decentralized.utils.process.progress import Progress, bar, ignored, say
+from decentralized.utils.process.progress import Progress, ignored, say
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_result
-from decentralized.workers.fleet import Fleet
 from decentralized.workers.parallel.stages import bytes_a_sample
+from decentralized.workers.worker_vision import Fleet
 
 SECONDS_BETWEEN_CHECKPOINTS = 60.0
 LONGEST_END = 5.0  # seconds that an interrupted run may take to end its round and to write a checkpoint
 WRITTEN_A_SECOND = 2e8  # bytes of a checkpoint, with its checksum, on an ordinary disk
-LONG_TEST = 20_000  # forward passes from which testing shows a bar
-
-
-def train(
-    job: Job,
-    run_dir: Path,
-    *,
-    snapshots: bool = False,
-    notes: dict[str, Any] | None = None,
-    observers: Sequence[Observer] = (),
-) -> dict[str, Any]:
-    """Train a job in ``run_dir``, from the last checkpoint if there is one, and return the summary.
-
-    A stored run follows the format that it began with. Nothing of a finished run is written again.
-
-    - ``snapshots``: keep about sqrt(rounds) states in trajectory/, from which scoring replays the training.
-    - ``notes``: further entries for config.json.
-    - ``observers``: objects that receive the run's events, in addition to those that the flags ask for.
-
-    With ``--patience``, the run ends with the state after its best round. ``rounds`` in the summary, the final
-    checkpoint, the model and all metrics refer to that state. The costs cover all ``rounds_trained``.
-
-    The function writes config.json, partition.npz, topology.json, labels.npz, sources.txt, metrics.jsonl, checkpoints/,
-    models/, model.safetensors (the averaged model), predictions.npz, confusion.npz and summary.json. If the workers
-    never communicate, there is no averaged model and there are no predictions. The metrics are then means over the
-    workers' own models, and model.safetensors holds the model with the lowest validation loss.
-
-    Raises :class:`UsageError` if ``run_dir`` holds a run with other data or settings.
-    """
-    trainer = Trainer(job, run_dir, snapshots, notes or {})
-    trainer.observers += observers
-    with advise_after_failure(job):
-        return trainer.train()
-
-
-def is_run_finished(run_dir: Path, rounds: int) -> bool:
-    """Return whether the folder holds a run that has ended, and that a job of this many rounds would add nothing to."""
-    if not (RunFolder(run_dir).has_run and RunFolder(run_dir).is_finished):
-        return False
-    summary = read_result(run_dir)
-    return bool(summary["stopped_early"] or summary.get("rounds_trained", rounds) >= rounds)
 
 
 class Trainer:
     """One run in one directory. ``observers``: told what happens. ``participants``: who takes part (default: this
     process, or those of ``torchrun``). ``is_finished``: whether there is nothing left to do (default: as the directory
     says)."""
+
+    done: int  # rounds so far
+    stopped: bool  # by --patience
+    totals: Totals
+    observers: list[Observer]
+    _losses: list[float]  # of the rounds since the last evaluation
+    _late: LateLosses
+
+    def run(self) -> None:
+        """Train all remaining rounds."""
+        if self.done >= self.stop_after or self.stopped or self.is_finished:
+            return
+        if self.done == 0:
+            self._evaluate(lr=self.job.learning_rate(0, self.rounds) if self.protocol.has_steps else 0.0)
+        begun, first = time.monotonic(), self.done
+        with HeldSignals(lambda: self._may_end_round(begun, first)) as signals:
+            self._train_rounds(signals)
+
+    def _train_rounds(self, signals: HeldSignals) -> None:
+        """All remaining rounds, or those until a signal arrives that is held back."""
+        clock = time.perf_counter()
+        self._keep_state_before()
+        # Each turn of this loop is a finished round. Protocol.run (training/protocols/__init__.py) makes it:
+        #   1. Gossip.plan (training/protocols/gossip.py) gives the learning rate and the mixing matrix W.
+        #   2. train_round calls Fleet.step, --local_steps times.
+        #   3. mix_round calls Fleet.mix with W.
+        # These stand apart because algorithms override them, and because scoring replays rounds without a trainer.
+        for event in self.participants.run_rounds(self.protocol, self.fleet, self.job, self.done):
+            self.done = event.done
+            self.count_costs(event)
+            self._losses += self._late.put(event)
+            if len(self.fleet.isolated) == self.config.num_workers:
+                raise WorkerFailed(f"all workers have been isolated by round {event.done}: lower --lr.")
+            for observer in self.observers:
+                observer.round(event)
+            last = self.done == self.stop_after
+            if last or self.done % self.evaluations.every == 0:
+                self._losses += self._late.flush()
+                self._evaluate(event.lr, self.totals.seconds + time.perf_counter() - clock)
+            last = last or self.stopped
+            is_ending = last or signals.arrived
+            if self.done in self.model_rounds:  # before the checkpoint, after which this round is not made again
+                self._keep_model()
+            if is_ending or self.done == self.stopping.best_round or self._checkpoint_due():
+                self.totals.seconds += time.perf_counter() - clock
+                clock = time.perf_counter()
+                self.save()
+            if self.snapshot_every and self.done % self.snapshot_every == 0 and not last:  # a checkpoint has that
+                self.write_state(checkpoint.TRAJECTORY, {}, keep=None)
+            if is_ending:
+                break
+            self._keep_state_before()
+
+    def _evaluate(self, lr: float, seconds: float = 0.0) -> None:
+        """Measure, tell observers a line of metrics, and decide about stopping."""
+        self.fleet.restack()
+        validate = self._validate_all_models if self.sees_all_workers else self._validate_own_model
+        loss, results = validate()
+        line = {
+            "round": self.done,
+            "epoch": self.config.epochs * self.done / self.rounds,
+            "lr": lr,
+            "train_loss": sum(self._losses) / len(self._losses) if self._losses else None,
+            **results,
+            "seconds": seconds,
+            "virtual_seconds": self.totals.virtual_seconds,
+            "messages": self.totals.messages,
+            "bytes": self.totals.bytes,
+        }
+        for observer in self.observers:
+            observer.evaluation(line)
+        self._losses = []
+        if self.done > 0:
+            loss = self.participants.share(loss)
+            ends_at_best = self.config.patience > 0 and self.config.rules_in_force.has_end_at_best_round
+            self.stopped = self.stopping.update(loss, self.done if ends_at_best else 0)
 
     def __init__(
         self,
@@ -155,7 +189,7 @@ class Trainer:
         self._best_kept = 0  # the best round of the newest checkpoint
         self._saved = 0  # the round of the newest checkpoint
         self._before: dict[str, Tensor] = {}  # the state before the round that is evaluated next, where it is needed
-        self._losses: list[float] = []
+        self._losses = []
         self._late = LateLosses(self.fleet.device)
         self._last_checkpoint = time.monotonic()
 
@@ -218,46 +252,6 @@ class Trainer:
             restore_state_before(self.fleet, stored)
             repeat_round(self.job, self.fleet, stored.round, is_last=False)
 
-    def run(self) -> None:
-        """Train all remaining rounds."""
-        if self.done >= self.stop_after or self.stopped or self.is_finished:
-            return
-        if self.done == 0:
-            self._evaluate(lr=self.job.learning_rate(0, self.rounds) if self.protocol.has_steps else 0.0)
-        begun, first = time.monotonic(), self.done
-        with HeldSignals(lambda: self._may_end_round(begun, first)) as signals:
-            self._train_rounds(signals)
-
-    def _train_rounds(self, signals: HeldSignals) -> None:
-        """All remaining rounds, or those until a signal arrives that is held back."""
-        clock = time.perf_counter()
-        self._keep_state_before()
-        for event in self.participants.run_rounds(self.protocol, self.fleet, self.job, self.done):
-            self.done = event.done
-            self._count_costs(event)
-            self._losses += self._late.put(event)
-            if len(self.fleet.isolated) == self.config.num_workers:
-                raise WorkerFailed(f"all workers have been isolated by round {event.done}: lower --lr.")
-            for observer in self.observers:
-                observer.round(event)
-            last = self.done == self.stop_after
-            if last or self.done % self.evaluations.every == 0:
-                self._losses += self._late.flush()
-                self._evaluate(event.lr, self.totals.seconds + time.perf_counter() - clock)
-            last = last or self.stopped
-            ending = last or signals.arrived
-            if self.done in self.model_rounds:  # before the checkpoint, after which this round is not made again
-                self._keep_model()
-            if ending or self.done == self.stopping.best_round or self._checkpoint_due():
-                self.totals.seconds += time.perf_counter() - clock
-                clock = time.perf_counter()
-                self.save()
-            if self.snapshot_every and self.done % self.snapshot_every == 0 and not last:  # a checkpoint has that
-                self._write(checkpoint.TRAJECTORY, {}, keep=None)
-            if ending:
-                break
-            self._keep_state_before()
-
     def _keep_model(self) -> None:
         """Write the run's model of this instant, or a real owner's own model, for the check of labels."""
         self.fleet.restack()
@@ -285,30 +279,6 @@ class Trainer:
                 say(told)
         return soon
 
-    def _evaluate(self, lr: float, seconds: float = 0.0) -> None:
-        """Measure, tell observers a line of metrics, and decide about stopping."""
-        self.fleet.restack()
-        validate = self._validate_all_models if self.sees_all_workers else self._validate_own_model
-        loss, results = validate()
-        line = {
-            "round": self.done,
-            "epoch": self.config.epochs * self.done / self.rounds,
-            "lr": lr,
-            "train_loss": sum(self._losses) / len(self._losses) if self._losses else None,
-            **results,
-            "seconds": seconds,
-            "virtual_seconds": self.totals.virtual_seconds,
-            "messages": self.totals.messages,
-            "bytes": self.totals.bytes,
-        }
-        for observer in self.observers:
-            observer.evaluation(line)
-        self._losses = []
-        if self.done > 0:
-            loss = self.participants.share(loss)
-            ends_at_best = self.config.patience > 0 and self.config.rules_in_force.has_end_at_best_round
-            self.stopped = self.stopping.update(loss, self.done if ends_at_best else 0)
-
     def _validate_all_models(self) -> tuple[float, dict[str, Any]]:
         """Return the validation loss of the run's result, and the entries of a line of metrics for all models."""
         has_curve = len(self._curve_ids) > 0
@@ -330,7 +300,7 @@ class Trainer:
         results = self.fleet.evaluate(self.job.samples, self.job.val_ids, self.fleet.rows_RD)
         return results["loss"].item(), {f"val_{name}": value_1.item() for name, value_1 in results.items()}
 
-    def _count_costs(self, event: Round) -> None:
+    def count_costs(self, event: Round) -> None:
         """Add the costs of a round to the totals."""
         self.totals.virtual_seconds += event.seconds
         self.totals.messages += event.messages
@@ -378,15 +348,6 @@ class Trainer:
         """Return the run's model [1, D]: the averaged model of the workers, or the server's model."""
         return self.protocol.model(self.fleet)
 
-    def _best_model(self) -> tuple[int, Tensor]:
-        """The worker with the lowest validation loss, and its model [1, D]."""
-        of_workers, _ = self.measure(self.job.samples, self.job.val_ids, self.evaluations.of_workers)
-        loss_N = of_workers["loss"].masked_fill(~self.fleet.counted(), torch.inf).nan_to_num(torch.inf)
-        best, uncounted = self.participants.share(int(loss_N.argmin())), self.fleet.uncounted
-        self.fleet.uncounted = frozenset(range(self.config.num_workers)) - {best}  # the mean of one, wherever it lives
-        model_1D, self.fleet.uncounted = self.fleet.consensus(), uncounted
-        return best, model_1D
-
     def _checkpoint_due(self) -> bool:
         if self.config.checkpoint_every is not None:
             return self.done % self.config.checkpoint_every == 0
@@ -404,14 +365,15 @@ class Trainer:
             "decisions": self.job.decisions,
             **self.participants.record_state(),
         }
-        self._write(checkpoint.FOLDER, state, more=self._before if self.done == self.stopping.best_round else None)
+        self.write_state(checkpoint.FOLDER, state, more=self._before if self.done == self.stopping.best_round else None)
         self._best_kept, self._last_checkpoint = self.stopping.best_round, time.monotonic()
         self._saved = self.done
         self.participants.notice_checkpoint(self.run_dir)
 
-    def _write(
+    def write_state(
         self, folder: str, state: dict[str, Any], keep: int | None = checkpoint.KEEP, more: dict | None = None
     ) -> None:
+        """Write the workers' tensors and ``more`` into a folder of the run, which keeps the ``keep`` newest."""
         self.fleet.restack()
         if self.fleet.part is None:
             self.participants.wait()
@@ -426,28 +388,6 @@ class Trainer:
             self._best_kept,
         )
 
-    def _return_to_best(self) -> None:
-        """Put back the state after the best round, if that was not the last one, with ``--final_average`` in it. Raises
-        :class:`UsageError` where its checkpoint is damaged."""
-        if self.stopping.best_round in (0, self.done):
-            return
-        folder, run = self.run_dir / checkpoint.FOLDER, self.job.identity["digest"]
-        try:
-            found = checkpoint.read_round(folder, self.stopping.best_round, run)
-        except ValueError as error:
-            raise UsageError(f"{error}; --resume continues from the previous checkpoint.") from error
-        checkpoint.restore(self.fleet, found.tensors)
-        self.fleet.isolated = set(found.state["isolated"])
-        self.done = found.round
-        if is_averaged_at_best(self.job):
-            self.participants.wait()  # all have read the checkpoint that is replaced
-            restore_state_before(self.fleet, found)
-            before = copy_state_before(self.fleet)
-            event = repeat_round(self.job, self.fleet, found.round, is_last=True)
-            self._count_costs(dataclasses.replace(event, samples=0))
-            state = found.state | {"decisions": self.job.decisions}
-            self._write(checkpoint.FOLDER, state, keep=None, more=before)
-
     def finish(self, models: FinalModels | None = None, notes: Mapping[str, Any] | None = None) -> dict[str, Any]:
         """Go to the state that the run ends with, test it once, save the run's model, write and return the summary.
 
@@ -457,12 +397,12 @@ class Trainer:
             for observer in self.observers:
                 observer.end(summary)
             if self.config.personal:
-                self._add_personal_models()
+                ending.add_personal_models(self)
             return summary
-        end = self._end_run(models, notes or {})
+        end = ending.end_run(self, models, notes or {})
         for observer in self.observers:
             observer.end(end.summarize(self.job))  # before there is a summary.json: a run that has one is not continued
-        summary = save_result(self.job, self.fleet, end, self.run_dir, self.lead, self._list_personal_owners())
+        summary = save_result(self.job, self.fleet, end, self.run_dir, self.lead, ending.list_personal_owners(self))
         if self.lead:  # a run with a summary.json never goes back to an earlier state
             for folder in (checkpoint.FOLDER, checkpoint.TRAJECTORY):
                 checkpoint.delete_after(self.run_dir / folder, self.done)
@@ -470,75 +410,42 @@ class Trainer:
             kept_models.delete_unused_models(self.run_dir, self.done)
         return summary
 
-    def _list_personal_owners(self) -> list[Owner]:
-        """Return the owners in this process who get a personal model."""
-        job, team = self.job, self.notes.get("team")
-        if not wants_personal_models(job, has_named_owners=team is not None or job.owners is not None):
-            return []
-        if not self.has_consensus:
-            if self.config.personal and self.lead and RunFolder(self.run_dir).is_stage1:
-                report_obstacle(job, "the workers have no averaged model")
-            return []
-        if team is None:
-            return list_owners(job)
-        name = team["owner"]
-        return [Owner(name, self.notes["owners"].index(name), torch.cat([job.train_ids, job.val_ids]))]
 
-    def _add_personal_models(self) -> None:
-        """Give a finished run the personal models that it has ended without."""
-        stage = RunFolder(self.run_dir)
-        if self.participants.run_on_lead(stage.personal_path.is_dir) or not self.resumed:
-            return
-        if not self.participants.run_on_lead(stage.own_tests_path.is_file):
-            save_alone_tests(self.job, self.fleet, stage, self.lead)
-        if owners := self._list_personal_owners():
-            model_1D = self.model()  # all processes take part
-            if self.lead:
-                fits = make_personal_models(self.job, model_1D, owners, stage)
-                save_personal_tests(self.job, model_1D, owners, fits, stage)
+def train(
+    job: Job,
+    run_dir: Path,
+    *,
+    snapshots: bool = False,
+    notes: dict[str, Any] | None = None,
+    observers: Sequence[Observer] = (),
+) -> dict[str, Any]:
+    """Train a job in ``run_dir``, from the last checkpoint if there is one, and return the summary.
 
-    def _end_run(self, models: FinalModels | None, notes: Mapping[str, Any]) -> RunEnd:
-        """Go to the state that the run ends with, and test its models."""
-        rounds_trained = self.done
-        self._return_to_best()
-        models = models or self._choose_models()
-        if self.sees_all_workers:
-            test = self._test_all_models()
-            consensus_distance = self.fleet.consensus_distance().item()
-        else:
-            test = self._test_one_model(models.model_1D)
-            consensus_distance = None
-        return RunEnd(
-            models=models,
-            test=test,
-            totals=self.totals,
-            epochs=self.config.epochs * self.done / self.rounds,
-            rounds=self.done,
-            rounds_trained=rounds_trained,
-            is_stopped_early=self.stopped,
-            consensus_distance=consensus_distance,
-            notes={**self.participants.describe_processes(self.fleet), **notes},
-        )
+    A stored run follows the format that it began with. Nothing of a finished run is written again.
 
-    def _choose_models(self) -> FinalModels:
-        """Return the common model or, where there is none, the best model of a worker."""
-        if self.has_consensus:
-            return FinalModels(self.model())
-        worker, model_1D = self._best_model()
-        return FinalModels(model_1D, worker, is_mean_of_workers=True)
+    - ``snapshots``: keep about sqrt(rounds) states in trajectory/, from which scoring replays the training.
+    - ``notes``: further entries for config.json.
+    - ``observers``: objects that receive the run's events, in addition to those that the flags ask for.
 
-    def _test_all_models(self) -> FinalTest:
-        """Test the run's model on all test samples, and the workers' models on as many as the plan allows."""
-        test_ids = torch.arange(len(self.job.test_samples.targets_n))
-        worker_samples = len(test_ids) if self.shared else min(self.evaluations.of_workers_test, len(test_ids))
-        passes = len(test_ids) + (0 if self.shared else self.config.num_workers * worker_samples)
-        with bar(passes, "testing", "sample", self.config.quiet or not self.lead or passes < LONG_TEST) as ticks:
-            of_workers, of_result = self.measure(self.job.test_samples, test_ids, worker_samples, ticks.update)
-        return FinalTest(of_result, of_workers, len(test_ids), worker_samples)
+    With ``--patience``, the run ends with the state after its best round. ``rounds`` in the summary, the final
+    checkpoint, the model and all metrics refer to that state. The costs cover all ``rounds_trained``.
 
-    def _test_one_model(self, model_1D: Tensor) -> FinalTest:
-        """Test a real owner's final model on all of its test samples."""
-        test_ids = torch.arange(len(self.job.test_samples.targets_n))
-        results = self.fleet.evaluate(self.job.test_samples, test_ids, model_1D)
-        of_result = {name: value_1.item() for name, value_1 in results.items()}
-        return FinalTest(of_result, results, len(test_ids), len(test_ids))
+    The function writes config.json, partition.npz, topology.json, labels.npz, sources.txt, metrics.jsonl, checkpoints/,
+    models/, model.safetensors (the averaged model), predictions.npz, confusion.npz and summary.json. If the workers
+    never communicate, there is no averaged model and there are no predictions. The metrics are then means over the
+    workers' own models, and model.safetensors holds the model with the lowest validation loss.
+
+    Raises :class:`UsageError` if ``run_dir`` holds a run with other data or settings.
+    """
+    trainer = Trainer(job, run_dir, snapshots, notes or {})
+    trainer.observers += observers
+    with advise_after_failure(job):
+        return trainer.train()
+
+
+def is_run_finished(run_dir: Path, rounds: int) -> bool:
+    """Return whether the folder holds a run that has ended, and that a job of this many rounds would add nothing to."""
+    if not (RunFolder(run_dir).has_run and RunFolder(run_dir).is_finished):
+        return False
+    summary = read_result(run_dir)
+    return bool(summary["stopped_early"] or summary.get("rounds_trained", rounds) >= rounds)

@@ -1,4 +1,4 @@
-"""Split a data set over workers by Dirichlet(alpha): the usual model of workers that see different classes.
+"""Give each worker a shard of the training samples with its own mix of classes. Read next: workers/worker_vision.py.
 
 Legend: N workers, C classes, n samples.
 """
@@ -53,19 +53,7 @@ def dirichlet_partition(
     draws = min(MAX_DRAWS, max(TRIED, MOST_SHARES // (num_workers * len(counts_C))))
     ends_CN, smallest = _draw_until(rng, counts_C, num_workers, alpha, self_balancing, min_shard, draws)
     if smallest < min_shard:
-        ways = []
-        for fewer in (num_workers // 2, num_workers // 4):
-            again = np.random.default_rng(seed)
-            if fewer and _draw_until(again, counts_C, fewer, alpha, self_balancing, min_shard, TRIED)[1] >= min_shard:
-                ways.append(f"--num_workers {fewer}")
-                break
-        ways += [f"--min_shard {smallest}"] * (smallest > 0)
-        for larger in (float(f"{alpha * 2**k:.2g}") for k in range(1, 20)):
-            again = np.random.default_rng(seed)
-            if _draw_until(again, counts_C, num_workers, larger, self_balancing, min_shard, TRIED)[1] >= min_shard:
-                ways.append(f"--alpha {larger:g}")
-                break
-        works = spell_flags(f"use {' or '.join(ways)}") if ways else "lower --num_workers"
+        works = _advise_flags(counts_C, num_workers, alpha, seed, min_shard, self_balancing, smallest)
         raise UsageError(
             f"none of {draws:,} random partitions with --alpha {alpha:g} gave each of the {num_workers} workers at "
             f"least {min_shard} of the {n} samples (--min_shard): {works}."
@@ -131,6 +119,27 @@ def equal_dirichlet_partition(labels_n: np.ndarray, num_workers: int, alpha: flo
     return np.array_split(np.concatenate([s[np.argsort(labels_n[s], kind="stable")] for s in shards]), num_workers)
 
 
+def _advise_flags(
+    counts_C: np.ndarray, num_workers: int, alpha: float, seed: int, min_shard: int, self_balancing: bool, smallest: int
+) -> str:
+    """Return flags with which every worker gets enough samples. ``smallest``: the best smallest shard so far."""
+
+    def is_enough(workers: int, concentration: float) -> bool:
+        rng = np.random.default_rng(seed)
+        return _draw_until(rng, counts_C, workers, concentration, self_balancing, min_shard, TRIED)[1] >= min_shard
+
+    ways = []
+    for fewer in (num_workers // 2, num_workers // 4):
+        if fewer and is_enough(fewer, alpha):
+            ways.append(f"--num_workers {fewer}")
+            break
+    if smallest > 0:
+        ways.append(f"--min_shard {smallest}")
+    for larger in (float(f"{alpha * 2**k:.2g}") for k in range(1, 20)):
+        if is_enough(num_workers, larger):
+            ways.append(f"--alpha {larger:g}")
+            break
+    return spell_flags(f"use {' or '.join(ways)}") if ways else "lower --num_workers"
 
 
 def checked(labels_n: np.ndarray, num_workers: int) -> np.ndarray:

@@ -3,9 +3,8 @@
 Entry points catch :class:`UsageError`, print its single line and exit with code 2 (no traceback). Code that treats
 some errors or warnings differently asks for their type, never for their words.
 
-Messages name flags as the command line does. The Python API shows them as keywords, and recognizes them by the words
-around them (decentralized/api/own_phrases.py). A flag that is computed, or has no word beside it in its string, goes
-through :func:`name_flag`.
+Messages name flags as the command line does, and the Python API shows them as keywords (decentralized/api/keywords.py).
+A user's name may look like a flag. So put it in quotation marks, or pass it through :func:`protect_names`.
 """
 
 from __future__ import annotations
@@ -24,7 +23,7 @@ MANY, SHOWN = 40, 20  # so many choices are not all listed, but the nearest ones
 LEDGER = ("cryptography", "securesystemslib")  # what signing and checking records needs
 FLAG = re.compile(r"(?<![\w-])--(?P<negation>no-)?(?P<name>\w+)")
 KEYWORDS = {"num_workers": "workers", "mode": "graph"}  # flags that have another name in the Python API
-IS_IN_API: ContextVar[bool] = ContextVar("is_in_api", default=False)  # a call of the Python API is running
+USER_NAMES: ContextVar[set[str] | None] = ContextVar("user_names", default=None)  # None outside the Python API
 
 
 class UsageError(ValueError):
@@ -48,7 +47,13 @@ def format_keyword(flag: re.Match[str]) -> str:
 def spell_flags(own_text: str) -> str:
     """Return a text with its flags as the user writes them: as keywords in the Python API, and else unchanged. The text
     must hold no name, path or value of the user's."""
-    return FLAG.sub(format_keyword, own_text) if IS_IN_API.get() else own_text
+    return own_text if USER_NAMES.get() is None else FLAG.sub(format_keyword, own_text)
+
+
+def protect_names(values: Iterable[object]) -> None:
+    """Keep the running call of the Python API from taking these names or paths of the user's for flags."""
+    if (names := USER_NAMES.get()) is not None:
+        names.update(str(value) for value in values if isinstance(value, str | Path) and FLAG.search(str(value)))
 
 
 def name_flag(name: str) -> str:
@@ -100,6 +105,7 @@ def nearest(name: str, names: Iterable[str], alike: float = 0.5) -> str | None:
 def unknown_name(kind: str, name: str, choices: Iterable[str]) -> UsageError:
     """The error for a name that is in no registry: lists the choices, the nearest ones of many, and the nearest."""
     names = list(choices)
+    protect_names(names)
     near = nearest(name, names)
     hint = f" Did you mean '{near}'?" if near else ""
     shown, more = names, ""

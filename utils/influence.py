@@ -1,3 +1,304 @@
-"""The code is in attribution/__init__.py."""
+"""Score each training sample by IF, DICE or Delete. Read next: visualization/plot_utils.py.
 
-from decentralized.attribution import Method, Options, score  # noqa: F401
+A score estimates by how much the validation objective L would rise if the sample were left out. So a positive score
+means that the sample helps. L is the expected error for classes, and the loss for other tasks (--objective).
+
+Each method gets the finished stage 1 as a ``Trajectory`` (attribution/trajectory.py), which replays it and computes
+gradients. Its ``sample_products(rows, directions)`` returns <direction_j, grad loss_i(row_j)> for every sample.
+The exact derivative of the whole training, ``cascade``, is in attribution/cascade.py.
+
+In the formulas, worker j holds sample i among its n_j samples. x_j^t are its parameters before step t, and W is the
+mixing matrix. w_i is the weight of the sample in training, and q_j = 1/N that of the worker in the objective. A scored
+step stands for S_t steps of the training.
+
+Legend: N workers, P trainable floats, D floats a row, n training samples, v validation samples, B batch, F features,
+A = F + 1 with a bias, C outputs.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import warnings
+from collections.abc import Iterator
+
+import torch
+from torch import Tensor, nn
+
+from decentralized.attribution.adjoint import Adjoint, backpropagate_step, compute_gradient_adjoint
+from decentralized.attribution.if_variants import (
+    DAMPING,
+    NOT_FINITE,
+    ConvergenceWarning,
+    check_inputs,
+    doubt_convergence,
+    read_last_layer,
+    score_with_gauss_newton,
+    score_with_pydvl,
+)
+from decentralized.attribution.method import Method, Options, compute_objective, weigh_workers
+from decentralized.attribution.trajectory import SamplingTrajectory, Trajectory
+from decentralized.former_names import forward_names
+from decentralized.utils.errors import UsageError
+from decentralized.utils.process.progress import Progress
+
+# ---- IF: the influence function of the last layer --------------------------------------------------------------------
+#
+#     score_i = (1/n) <grad L, (G + delta I)^-1 grad loss_i>                        (Koh and Liang, ICML 2017)
+#
+# Gradients are taken for the last linear layer of the final averaged model. G is the curvature of the training loss,
+# and delta damps its inverse. With a the inputs of the layer, p the softmax output and r = p - onehot(label), a
+# sample's gradient is the outer product r a'. G is the second moment of z a', where z = sum_c sqrt(p_c) (e_c - p).
+# EKFAC (George et al., NeurIPS 2018) keeps its diagonal d in the eigenvectors Q_g of z z' and Q_a of a a':
+#
+#     d = mean over training of (Q_g' z)^2 (Q_a' a)^2'
+#     V = mean over validation of (Q_g' r)(Q_a' a)'
+#     score_i = (1/n) (Q_g' r_i)' [V / (d + delta)] (Q_a' a_i)
+#
+# That takes O(n + v) work, in float64 because the inverse magnifies rounding. The numbers equal those of pyDVL's
+# EkfacInfluence. attribution/if_variants.py has other losses than cross-entropy, and the call of pyDVL itself.
+
+
+def score_by_last_layer(trajectory: Trajectory, options: Options, progress: Progress) -> Tensor:
+    """Return the scores at the final consensus model, which stands for the nodes (``target`` worker:K: at worker K's).
+    Warn where the layer is far from the optimum that influence functions assume."""
+    layer = read_last_layer(trajectory, options.target)
+    if options.if_backend == "pydvl":
+        found_n = score_with_pydvl(layer, DAMPING)
+    elif layer.train_curvatures is None:  # outputs depend on each other: cross-entropy
+        found_n = score_with_ekfac(
+            layer.head, layer.train_features, layer.train_targets, layer.val_features, layer.val_targets,
+            train_weights_n=layer.train_weights, val_weights_v=layer.val_weights,
+            residuals=(layer.train_residuals, layer.val_residuals) if layer.has_own_loss else None,
+        )  # fmt: skip
+    else:
+        found_n = score_with_gauss_newton(layer)
+    is_held_n = trajectory.worker_of_n.cpu() >= 0
+    scores_n = torch.zeros(len(is_held_n), dtype=torch.float64)
+    scores_n[is_held_n] = found_n.cpu()
+    scores_n *= trajectory.sample_weights_n > 0
+    if doubt := doubt_convergence(layer, trajectory.weight_decay):
+        warnings.warn(
+            f"scores of 'if' may be unreliable: {doubt}. This matters only for --selection top "
+            "and for single scores: train longer, average more often, or use 'cascade' (docs/manual/influence.md)",
+            ConvergenceWarning,
+            stacklevel=2,
+        )
+    progress(1)
+    return scores_n
+
+
+IF = Method(score_by_last_layer, reads=("target",), reads_newer=("if_backend", "objective"), needs_steps=True)
+
+
+def score_with_ekfac(
+    head: nn.Linear,
+    train_features_nF: Tensor,
+    train_labels_n: Tensor,
+    val_features_vF: Tensor,
+    val_labels_v: Tensor,
+    *,
+    regularization: float | None = None,
+    batch_size: int = 1024,
+    train_weights_n: Tensor | None = None,
+    val_weights_v: Tensor | None = None,
+    residuals: tuple[Tensor, Tensor] | None = None,
+) -> Tensor:
+    """Return the influence of each training sample on the mean validation cross-entropy: [n], float64.
+
+    ``features`` are the inputs of ``head`` in evaluation mode, computed once; they may live on another
+    device and go to that of ``head`` by batches of ``batch_size``, which bounds the memory and changes
+    scores by rounding only. ``regularization`` is delta, added to every eigenvalue of G; the default is
+    0.1 times their mean, which adapts to the scale of the features. For a layer trained to convergence
+    with weight decay, that decay is the natural delta. ``weights``: of the samples' losses (default: 1).
+    ``residuals``: the derivatives [n, C] and [v, C] of another loss, with its weights.
+
+    Neither ``head`` nor a global random generator is changed or read. Raises :class:`UsageError` for data that do not
+    fit the layer, a bad setting, and features or weights that are not finite."""
+    check_inputs(head, (train_features_nF, train_labels_n), (val_features_vF, val_labels_v), batch_size, regularization)
+    F, C, n, v = head.in_features, head.out_features, len(train_labels_n), len(val_labels_v)
+    parameters = [head.weight] if head.bias is None else [head.weight, head.bias[:, None]]
+    layer_CA = torch.cat(parameters, 1).detach().double()
+    A = layer_CA.shape[1]
+    weights_n = torch.ones(n) if train_weights_n is None else train_weights_n
+    weights_v = torch.ones(v) if val_weights_v is None else val_weights_v
+    train, val = (train_features_nF, train_labels_n, weights_n), (val_features_vF, val_labels_v, weights_v)
+
+    def read_batches(*data: Tensor, is_pseudo: bool = False) -> Iterator[tuple[Tensor, Tensor, Tensor]]:
+        """Yield a [B, A], r [B, C] (z where ``is_pseudo``) and the weights [B, 1]. (A DataLoader would draw from the
+        global generator.)"""
+        for features_BF, labels_B, weights_B in zip(*(part.split(batch_size) for part in data), strict=True):
+            a_BA = nn.functional.pad(features_BF.detach().to(layer_CA), (0, A - F), value=1.0)
+            p_BC = (a_BA @ layer_CA.T).softmax(1)
+            if is_pseudo:
+                root_BC = p_BC.sqrt()
+                r_BC = root_BC - p_BC * root_BC.sum(1, keepdim=True)
+            else:
+                classes_B1 = labels_B.to(layer_CA.device, torch.int64)[:, None]
+                r_BC = p_BC.scatter_add(1, classes_B1, -torch.ones_like(p_BC[:, :1]))
+            yield a_BA, r_BC, weights_B.to(layer_CA)[:, None]
+
+    # 1. The eigenvectors Q, and the diagonal d of G in their basis.
+    factor_CC, factor_AA = layer_CA.new_zeros(C, C), layer_CA.new_zeros(A, A)
+    for a_BA, z_BC, w_B1 in read_batches(*train, is_pseudo=True):
+        factor_CC.addmm_((z_BC * w_B1).T, z_BC)
+        factor_AA.addmm_((a_BA * w_B1).T, a_BA)
+    if not (factor_CC.isfinite().all() and factor_AA.isfinite().all()):
+        raise UsageError(NOT_FINITE)
+    Q_CC, Q_AA = (torch.linalg.eigh(factor / n)[1] for factor in (factor_CC, factor_AA))
+    d_CA = torch.zeros_like(layer_CA)
+    for a_BA, z_BC, w_B1 in read_batches(*train, is_pseudo=True):
+        d_CA.addmm_(((z_BC @ Q_CC).square() * w_B1).T, (a_BA @ Q_AA).square())
+    d_CA /= n
+    delta = DAMPING * d_CA.mean().item() if regularization is None else regularization
+    if delta < 1e-24:  # rounding is all that is left of G
+        raise UsageError(
+            "the Fisher matrix of 'if' is zero: the last layer predicts all classes equally (train the model first) or "
+            "is certain of every sample. Pass a regularization to replace it."
+        )
+
+    def read_gradients(part: int) -> Iterator[tuple[Tensor, Tensor]]:
+        """Yield a [B, A] and the weighted r [B, C] of the training (0) or the validation samples (1)."""
+        own = None if residuals is None else iter(residuals[part].split(batch_size))
+        for a_BA, r_BC, w_B1 in read_batches(*(train, val)[part]):
+            yield a_BA, r_BC * w_B1 if own is None else next(own).to(layer_CA)
+
+    # 2. The validation gradient, divided by d + delta, times the gradient of each training sample.
+    V_CA = sum((r_BC @ Q_CC).T @ (a_BA @ Q_AA) for a_BA, r_BC in read_gradients(1)) / v
+    factor_CA = V_CA / (d_CA + delta)
+    scores = [((r_BC @ Q_CC @ factor_CA) * (a_BA @ Q_AA)).sum(1) for a_BA, r_BC in read_gradients(0)]
+    scores_n = torch.cat(scores) / n
+    if not scores_n.isfinite().all():
+        raise UsageError(NOT_FINITE)
+    return scores_n
+
+
+# ---- DICE: the influence that spreads to the neighbours --------------------------------------------------------------
+#
+#     score_i = (w_i / n_j) sum_t S_t lr_t <v_j, grad loss_i(x_j^t)>                (Zhu et al., ICLR 2025)
+#     v_j = q_j grad L(x_j^t) + sum_k q_k W[k, j] grad L(x_k^{t+1})                 (one hop, plain SGD)
+#
+# A step on sample i moves worker j, and the averaging passes the share W[k, j] of that move on to worker k. DICE adds
+# up by how much L falls at j and at all receivers. It scores --dice_rounds evenly spaced steps t.
+#
+# For r = --dice_hops > 1, the gradients of L after up to r rounds are propagated back to step t, through the averaging,
+# the momentum and the Hessians of the steps between (attribution/adjoint.py). That costs r Hessian-vector products for
+# each worker, instead of the sum over paths in the paper's Theorem 2. The Hessian is that of the worker which the
+# change has reached, as a test against all paths confirms. The paper prints the index of the next worker.
+
+
+def score_by_dice(trajectory: Trajectory, options: Options, progress: Progress) -> Tensor:
+    """Return the sum over the scored steps of lr <v_j, grad loss_i(x_j^t)> times the factor of :func:`weigh_samples`.
+
+    At a scored step every training sample is scored at its own worker's parameters, as if it were in that batch."""
+    scores_n = torch.zeros((), dtype=torch.float64)
+    for t, num_steps in select_steps(trajectory.num_steps, options.dice_hops, options.dice_rounds):
+        states, gradients = replay_states(trajectory, t, options.dice_hops, options.target)
+        rho_NP = compute_direction(trajectory, t, states, gradients)
+        products_n = trajectory.sample_products(states[0], rho_NP).double().cpu()
+        scores_n = scores_n - products_n * weigh_samples(trajectory, num_steps)
+        progress(1)
+    return scores_n
+
+
+DICE = Method(
+    score_by_dice,
+    reads=("target", "dice_hops", "dice_rounds"),
+    reads_newer=("objective",),
+    ticks=lambda trajectory, options: len(select_steps(trajectory.num_steps, options.dice_hops, options.dice_rounds)),
+    is_batched=True,
+    needs_steps=True,
+)
+
+
+def compute_direction(trajectory: Trajectory, t: int, states: list[Tensor], gradients: list[Tensor]) -> Tensor:
+    """Return rho [N, P], which is -lr times the paper's v_j, with momentum's part.
+
+    ``states[s]``, ``gradients[s]``: rows before step t + s, and the gradient [N, D] of what counts of the
+    objective there. With all but the last gradient zero this is ``cascade`` stopped at t + r.
+    """
+    adjoint = Adjoint.from_gradient(gradients[-1], trajectory.state_size)
+    for s in range(len(states) - 2, 0, -1):
+        adjoint, _ = backpropagate_step(trajectory, t + s, states[s], adjoint)
+        adjoint.rows_ND += gradients[s]
+    _, rho_NP = compute_gradient_adjoint(trajectory, t, adjoint)
+    own_NP, step, adam = gradients[0][..., : trajectory.P], trajectory.step(t), trajectory.adam_step(t)
+    if adam is not None:
+        return rho_NP.add_(adam.slope_NP * own_NP)
+    lr = step.lr * (1 + trajectory.momentum * trajectory.nesterov)
+    active = slice(None) if step.active is None else list(step.active)
+    rho_NP[..., active, :] = torch.sub(rho_NP[..., active, :], own_NP[..., active, :], alpha=lr)
+    return rho_NP
+
+
+def replay_states(trajectory: Trajectory, t: int, hops: int, target: str) -> tuple[list[Tensor], list[Tensor]]:
+    """Return the rows [N, D] before steps t .. t + hops, and the gradients of the objective there."""
+    states = [rows_ND.clone() for _, rows_ND in trajectory.forwards(range(t, t + hops + 1))]
+    with allow_sampling(trajectory, t):
+        return states, [compute_objective(trajectory, rows_ND, target)[1] for rows_ND in states]
+
+
+def allow_sampling(trajectory: Trajectory, t: int) -> contextlib.AbstractContextManager[None]:
+    """Allow estimated gradients at step t. Their errors average out over the workers and the scored steps."""
+    return trajectory.draw_samples(t) if isinstance(trajectory, SamplingTrajectory) else contextlib.nullcontext()
+
+
+def select_steps(num_steps: int, hops: int, rounds: int) -> list[tuple[int, float]]:
+    """Return evenly spaced steps with the number of steps that each stands for. Each is the middle of these, the last
+    with ``hops`` steps after it."""
+    last = num_steps - hops
+    if last < 0 or hops < 1:
+        raise UsageError(f"--dice_hops {hops} must be from 1 to {num_steps}, the number of training steps of this run.")
+    rounds = min(rounds, last + 1)
+    each = num_steps / rounds
+    return [(min(int((c + 0.5) * each), last), each) for c in range(rounds)]
+
+
+def weigh_samples(trajectory: Trajectory, num_steps: float) -> Tensor:
+    """Return w_i num_steps / n_j for the samples [n] of worker j: a step has i in its batch with probability
+    B / n_j, and counts it w_i / B."""
+    sizes_N, worker_n = trajectory.shard_sizes_N.double().cpu(), trajectory.worker_of_n.cpu()
+    return torch.where(worker_n >= 0, num_steps / sizes_N[worker_n], 0.0) * trajectory.sample_weights_n
+
+
+# ---- Delete: what the steps on a sample did, to first order ----------------------------------------------------------
+#
+#     score_i = (w_i q_j / n_j) sum_t S_t lr_t <grad L(averaged model at t), grad loss_i(x_j^t)>
+#
+# The sum runs over --delete_checkpoints steps t. This is TracIn (Pruthi et al., NeurIPS 2020): it estimates the effect
+# of deleting a sample without retraining, and knows neither curvature nor neighbours. Under Adam, the derivative of
+# Adam's step takes the place of lr.
+
+
+def score_by_delete(trajectory: Trajectory, options: Options, progress: Progress) -> Tensor:
+    """Return the sum over checkpoints of the products of gradients, weighted by learning rate and steps.
+
+    The validation gradient is taken once a checkpoint, at the consensus model, which stands for the nodes (``target``
+    'worker:K': at worker K's)."""
+    steps = trajectory.checkpoints(options.delete_checkpoints)
+    q_N = weigh_workers(trajectory.num_workers, options.target)
+    weight_n = weigh_samples(trajectory, trajectory.num_steps / len(steps)) / trajectory.num_workers
+    scores_n = torch.zeros((), dtype=torch.float64)
+    for t, rows_ND in trajectory.forwards(steps):
+        model_1D = (q_N.to(rows_ND)[:, None] * rows_ND).sum(0, keepdim=True)
+        _, gradient_1D = trajectory.validation_gradient(model_1D)
+        direction_NP = gradient_1D[..., : trajectory.P].expand(*gradient_1D.shape[:-2], len(rows_ND), -1)
+        lr, adam = trajectory.step(t).lr, trajectory.adam_step(t)
+        if adam is not None:
+            direction_NP, lr = -(adam.slope_NP * direction_NP), 1.0
+        products_n = trajectory.sample_products(rows_ND, direction_NP).double().cpu()
+        scores_n = scores_n + lr * products_n * weight_n
+        progress(1)
+    return scores_n
+
+
+DELETE = Method(
+    score_by_delete,
+    reads=("target", "delete_checkpoints"),
+    reads_newer=("objective",),
+    ticks=lambda trajectory, options: len(trajectory.checkpoints(options.delete_checkpoints)),
+    is_batched=True,
+    needs_steps=True,
+)
+
+__path__: list[str] = []  # released programs import utils.influence.method, as if this were a package
+forward_names(__name__)

@@ -17,10 +17,10 @@ from decentralized.utils.user_code import is_own, load_own
 
 DATASETS: dict[str, Any] = {  # a reader (path, options) -> Arrays: data/dataset_loader.py
     "digits": "decentralized.data.readers.published:digits",
-    "svhn": "decentralized.data.readers.published:svhn",
-    "cifar10": "decentralized.data.readers.published:cifar10",
-    "cifar100": "decentralized.data.readers.published:cifar100",
-    "tinyimagenet": "decentralized.data.readers.image_folders:tinyimagenet",
+    "svhn": "decentralized.data.dataset_loader:svhn",
+    "cifar10": "decentralized.data.dataset_loader:cifar10",
+    "cifar100": "decentralized.data.dataset_loader:cifar100",
+    "tinyimagenet": "decentralized.data.dataset_loader:tinyimagenet",
     "mnist": "decentralized.data.readers.published:mnist",
     "fashionmnist": "decentralized.data.readers.published:fashionmnist",
     "kmnist": "decentralized.data.readers.published:kmnist",
@@ -211,9 +211,9 @@ VALUATIONS = {  # (Study) -> a value for each institution: valuation/methods.py
 
 INFLUENCE: dict[str, Any] = {  # a Method or a function (attribution/method.py); colours and --methods follow its order
     "cascade": "decentralized.attribution.cascade:METHOD",
-    "dice": "decentralized.attribution.dice:METHOD",
-    "delete": "decentralized.attribution.tracin:METHOD",
-    "if": "decentralized.attribution.last_layer:METHOD",
+    "dice": "decentralized.utils.influence:DICE",
+    "delete": "decentralized.utils.influence:DELETE",
+    "if": "decentralized.utils.influence:IF",
     "random": "decentralized.attribution.method:RANDOM",
 }
 PRUNINGS = ChainMap({"noprune": None}, INFLUENCE)  # what --pruning_algorithm takes, later entries too

@@ -30,7 +30,7 @@ from decentralized.utils.early_stopping import EarlyStopping
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import Progress, ignored
 from decentralized.utils.random import derive_seed
-from decentralized.workers.fleet import Fleet
+from decentralized.workers.worker_vision import Fleet
 
 Coalition = tuple[int, ...]
 Watch = Callable[[int, Tensor, Tensor], None]

@@ -15,7 +15,6 @@ from matplotlib.figure import Figure
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_json, write_json
 from decentralized.utils.stored.sentences import align_columns
-from decentralized.visualization.drawing.loss_curves import Curve, Panel, choose_loss_kind, draw_setting_panels
 from decentralized.visualization.drawing.measures import read_shown
 from decentralized.visualization.drawing.paper_figure import ONE_COLUMN
 from decentralized.visualization.drawing.style import save
@@ -28,6 +27,7 @@ from decentralized.visualization.experiment_table import (
     write_csv,
     write_latex,
 )
+from decentralized.visualization.plot_utils import Curve, Panel, choose_loss_kind, draw_setting_panels
 from decentralized.visualization.plots.several_runs import load_final, style_groups
 from decentralized.visualization.reading.stage_groups import StageGroup
 from decentralized.visualization.report import write_report

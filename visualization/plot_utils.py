@@ -1,269 +1,290 @@
-"""Draw runs again, from their records alone: ``python -m visualization.plot_utils RUN [RUN ...]``.
+"""Draw the losses of stage 1, of stage 2 and of the random control. Read next: docs/development/design.md.
 
-``figures.py`` lists the figures of a run.
+A figure is drawn from the metrics.jsonl of each training, so it needs no model. A curve is a mean over seeds. It shows
+the test loss of the averaged model, because the validation samples have chosen the kept samples.
+
+``python -m visualization.plot_utils RUN`` draws a run again. That command is in plot_command.py.
 """
 
 from __future__ import annotations
 
-import argparse
-from collections.abc import Callable, Sequence
+import math
+import textwrap
+from collections.abc import Sequence
+from dataclasses import dataclass
 from pathlib import Path
+from typing import TYPE_CHECKING
 
+import numpy as np
+from matplotlib.axes import Axes
 from matplotlib.figure import Figure
+from matplotlib.lines import Line2D
 
-from decentralized.utils.config.parser import Parser
-from decentralized.utils.errors import UsageError, unknown_name
-from decentralized.utils.process.command import command, leave
+from decentralized.former_names import forward_names
+from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import PathLike
-from decentralized.utils.stored.stage_folders import first_stage, is_stage, no_run, seeds_of, stages_of, stages_of_seeds
-from decentralized.visualization.drawing.loss_curves import LOSS_KINDS
-from decentralized.visualization.drawing.paper_figure import COLUMN, ONE_COLUMN, fit_figure
-from decentralized.visualization.drawing.style import FORMATS, save
-from decentralized.visualization.experiment_page import draw_experiment, locate_beside
-from decentralized.visualization.plots.figures import FIGURES, list_figures, plot_folder, plot_run
-from decentralized.visualization.plots.pruning_plots import draw_losses
-from decentralized.visualization.plots.several_runs import (
-    EPOCHS_PANEL,
-    compare_path,
-    draw_runs,
-    draw_runs_of_seeds,
-    find_compared_stages,
-    plot_compare,
-    plot_seeds,
-    seeds_path,
+from decentralized.utils.stored.stage_folders import is_stage
+from decentralized.visualization.drawing.measures import Measure
+from decentralized.visualization.drawing.method_looks import Look
+from decentralized.visualization.drawing.style import (
+    Lines,
+    choose_curve,
+    loss_scale,
+    note_if_empty,
+    plain,
+    round_ticks,
+    series,
+    styled,
+    wrap_name,
 )
-from decentralized.visualization.stage_losses import draw_stage_losses, find_run
+from decentralized.visualization.plots.several_runs import (
+    LONGEST_ENTRY,
+    common_measures,
+    load_final,
+    style_groups,
+    was_pruned,
+)
+from decentralized.visualization.reading.compared_stages import (
+    add_random_controls,
+    choose_stages,
+    limit_prunings,
+    list_prunings,
+    name_stages,
+)
+from decentralized.visualization.reading.stage_groups import StageGroup, add_progress, group_stages
 
-__all__ = ["draw", "main", "plot_compare", "plot_folder", "plot_run", "plot_seeds"]
+if TYPE_CHECKING:
+    from decentralized.visualization.reading.run_records import Records
 
-SMALLEST, LARGEST = 1.0, 50.0  # inches of a figure
-
-EXAMPLES = """
-examples:
-  python -m visualization.plot_utils results/NAME             all stages of a run (of all its seeds), each to its
-                                                              plots folder; also the plots of prunings, audits
-                                                              and sweeps, and one that compares the seeds
-  python -m visualization.plot_utils results/NAME/stage1      one stage
-  python -m visualization.plot_utils results/A results/B      several runs with their prunings on one sheet, in the
-                                                              folder that they share: results/compare_A_vs_B.png (a
-                                                              folder of seeds: mean and deviation; --loss: loss)
-  python -m visualization.plot_utils results/A/stage*         the stages of a run on one sheet
-  python -m visualization.plot_utils --seeds results/A results/B --out AB.png
-                                                              runs that differ in the seed: mean and deviation
-  python -m visualization.plot_utils results/A/seed-*/stage1 results/A/seed-*/stage2_if_0.85
-                                                              a mean and deviation over seeds for each stage
-for a paper, as PDF or SVG with editable text:
-  python -m visualization.plot_utils results/NAME --loss --out loss.pdf
-                                                              the loss of stage 1 and stage 2, means over seeds
-                                                              with bands, in the size of a column
-  python -m visualization.plot_utils results/A results/B --curves workers training --out losses.pdf
-                                                              the loss of the workers' own models on the validation
-                                                              samples, and their training loss
-  python -m visualization.plot_utils results/NAME --out figure.pdf --plot training --panels 2 --width 3.4
-  python -m visualization.plot_utils results/A results/B --out AB.pdf --names "my run" baseline --title ""
-"""
+LOSS_KINDS = ("test", "validation", "workers", "training")  # the values of --curves
+SIZE = (4.25, 3.0)  # inches of a panel with its legend, on a screen
+LONGEST_LINE = 24  # letters along the height of the panel
+NARROWEST = 1.7  # inches of the panel of a setting
+START = 0.25  # the share of a training whose test losses may lie above the panel, so that the ends can be told apart
+TEST_LOSS = "consensus_test_loss"
 
 
-@command
-def main(argv: Sequence[str] | None = None) -> None:
-    """Draw the named runs again."""
-    parser = Parser(
-        prog="python -m visualization.plot_utils",
-        description="Draw the plots of a run again, or compare several runs in one figure (a sheet).\n"
-        "The command prints the names of the files that it writes.",
-        epilog=EXAMPLES,
-        formatter_class=argparse.RawDescriptionHelpFormatter,
-    )
-    parser.add_argument("runs", nargs="+", metavar="RUN", help="folder of a run (results/NAME) or of one of its stages")
-    parser.add_argument(
-        "--seeds",
-        action="store_true",
-        help="treat the runs as seeds of one configuration, and draw only their mean and standard deviation",
-    )
-    parser.add_argument(
-        "--out",
-        metavar="FILE",
-        type=Path,
-        help="write the figure to this .pdf, .svg or .png file, and replace the file if it exists (default for several "
-        "runs: compare_<names>.png or seeds.png in the folder that holds the runs)",
-    )
-    parser.add_argument(
-        "--loss",
-        action="store_true",
-        help="for one run, draw the loss of both stages in one panel (default file: loss.png in the run's folder). For "
-        "several runs, draw the loss instead of the metric",
-    )
-    parser.add_argument(
-        "--curves",
-        nargs="+",
-        choices=LOSS_KINDS,
-        metavar="KIND",
-        help="like --loss, with one panel for each kind of loss that you name: test or validation (of the "
-        "averaged model), workers (mean validation loss of the workers' own models), or training",
-    )
-    paper = parser.add_argument_group("figures for a paper")
-    paper.add_argument(
-        "--plot",
-        nargs="+",
-        metavar="NAME",
-        help="which figures of one run to draw, such as overview or training. An unknown name prints all names "
-        "(default with --out: overview, or training if the run has no overview)",
-    )
-    paper.add_argument(
-        "--panels", nargs="+", type=int, metavar="N", help="draw only these panels of the figure, counted from 1"
-    )
-    paper.add_argument(
-        "--title",
-        nargs="+",
-        metavar="TEXT",
-        help='a title for the figure, or one for each panel; "" removes all titles',
-    )
-    paper.add_argument(
-        "--names",
-        nargs="+",
-        metavar="TEXT",
-        help="names of the runs or stages in the legend, in the order in which you gave them",
-    )
-    paper.add_argument(
-        "--width",
-        type=float,
-        metavar="INCHES",
-        help=f"width of the figure in inches; {ONE_COLUMN} fits one column of many journals. Up to a width of "
-        f"{COLUMN}, a figure of several runs shows only the curves over epochs, unless you give --panels",
-    )
-    paper.add_argument(
-        "--height", type=float, metavar="INCHES", help="height of the figure in inches (default: chosen from the width)"
-    )
-    args = parser.parse_args(argv)
-    if args.out and (args.out.suffix.lower().removeprefix(".") not in FORMATS or args.out.is_dir()):
-        raise UsageError(f"--out {args.out}: give the name of a .pdf, .svg or .png file, such as figure.pdf")
-    for name in ("width", "height"):
-        if getattr(args, name) is not None and not SMALLEST <= getattr(args, name) <= LARGEST:
-            raise UsageError(f"--{name} {getattr(args, name):g}: give inches from {SMALLEST:g} to {LARGEST:g}")
-    paper_words = {"panels": args.panels, "title": args.title, "width": args.width, "height": args.height}
-    given = [f"--{name}" for name, value in paper_words.items() if value is not None]
-    if args.curves and (args.seeds or args.plot):
-        raise UsageError("--curves is for the loss of both stages or of several runs, without --seeds and --plot")
-    if len(args.runs) == 1 and (experiments := RunFolder(args.runs[0]).list_experiments()):
-        print(_redraw_experiment(args, experiments[-1]))
+def draw_run_losses(run: Records) -> Figure | None:
+    """Draw the loss of stage 1 and of the prunings of a run; None where one of the stages is gone."""
+    stage1, prunings = _find_both_stages(run)
+    if not prunings or not all(map(is_stage, stage1.stages)):
+        return None
+    groups = [stage1, *limit_prunings(prunings, _find_latest_stage(run))]
+    notes = [f"{len(groups) - 1} of {len(prunings)} prunings"] if len(groups) <= len(prunings) else []
+    groups = add_random_controls(groups)
+    figure = draw_losses(dict(zip(name_stages(groups), groups, strict=True)), is_one_run=True, notes=notes)
+    figure.set_size_inches(6.8, 3.8 + 0.2 * len(groups))
+    return figure
+
+
+def draw_losses(
+    groups: dict[str, StageGroup],
+    kinds: Sequence[str] = (),
+    is_one_run: bool = False,
+    notes: Sequence[str] = (),
+) -> Figure:
+    """Draw these kinds of loss of stages, which are given by name; by default the test loss, where it was recorded.
+    Raises UsageError where their losses differ."""
+    stages = [stage for group in groups.values() for stage in group.stages]
+    loss = common_measures(stages).loss
+    evaluations = {name: group.read_curves() for name, group in groups.items()}
+    best_kind = choose_loss_kind([lines for seeds in evaluations.values() for lines in seeds])
+    kinds = kinds or [best_kind]
+    curves = []
+    for (name, group), look in zip(groups.items(), style_groups(list(groups.values()), is_one_run), strict=True):
+        seeds = evaluations[name]
+        remarks = [group.describe_progress()]
+        if _has_other_ends(seeds):
+            remarks.append("until the first seed ends")
+        if best_kind != "test" and np.isfinite(final := load_final(group.averaged, loss).mean):
+            name += f", final test loss {final:.3g}"
+        label = add_progress(wrap_name(name, LONGEST_ENTRY), "; ".join(filter(None, remarks)))
+        curves.append(Curve(label, seeds, look))
+    if set(kinds) - {"training", "test"} and any(map(was_pruned, stages)):
+        notes = ["validation samples were used for pruning", *notes]
+    return draw_loss_curves(curves, loss, kinds, notes)
+
+
+@styled
+def draw_loss_curves(curves: Sequence[Curve], loss: Measure, kinds: Sequence[str], notes: Sequence[str] = ()) -> Figure:
+    """Draw a panel for each of these LOSS_KINDS. ``notes`` are lines above the legend."""
+    figure = Figure(figsize=(SIZE[0] * len(kinds), SIZE[1]))
+    panels = figure.subplots(1, len(kinds), squeeze=False)[0]
+    models = [_draw_panel(axes, curves, loss, kind) for axes, kind in zip(panels, kinds, strict=True)]
+    heading = _describe_seeds(curves)
+    if len(kinds) == 1:
+        heading = f"{models[0]}: {heading}"
+    else:
+        for axes, model in zip(panels, models, strict=True):
+            axes.set_title(model.capitalize())
+    title = "\n".join([heading, *notes])
+    figure.legend(*panels[0].get_legend_handles_labels(), loc="outside lower center", title=title, title_fontsize=9)
+    return figure
+
+
+def _draw_panel(axes: Axes, curves: Sequence[Curve], loss: Measure, kind: str, linewidth: float = 1.8) -> str:
+    """Draw one kind of loss, and return whose loss it is."""
+    runs = [lines for curve in curves for lines in curve.seeds]
+    if kind == "test":
+        if choose_loss_kind(runs) != "test":
+            raise UsageError(
+                "only simulated runs with an averaged model record their test loss, from format 10 on: use --curves "
+                "validation"
+            )
+        key, model = TEST_LOSS, "averaged model"
+    elif kind == "validation":
+        key, model = choose_curve(runs, loss.name)
+    else:
+        key = "train_loss" if kind == "training" else "val_loss"
+        model = "workers' own models"
+    for curve in curves:
+        _draw_curve(axes, curve, key, linewidth)
+    samples = "validation" if kind == "workers" else kind
+    axes.set(xlabel="epoch", ylabel=textwrap.fill(f"{samples} loss{loss.units}", LONGEST_LINE))
+    round_ticks(axes)
+    if kind == "test":
+        _zoom_past_start(axes)
+    else:
+        loss_scale(axes)
+    note_if_empty(axes)
+    return model
+
+
+def _draw_curve(axes: Axes, curve: Curve, key: str, linewidth: float) -> None:
+    """Draw the mean and the standard deviation over the seeds, at the epochs that all of them have logged."""
+    import seaborn  # takes a second, which other figures need not wait for
+
+    seeds = [dict(zip(*series(lines, "epoch", key), strict=True)) for lines in curve.seeds]
+    epochs = sorted(set.intersection(*map(set, seeds)))
+    look = {"label": curve.label, "linewidth": linewidth, "markersize": 4, **curve.look}
+    if not epochs:
+        axes.plot([], [], **look)  # for the legend
         return
-    is_of_stages = bool(args.curves) or (args.loss and len(args.runs) == 1 and not args.seeds and not args.plot)
-    is_sheet = len(args.runs) > 1 and not args.seeds
-    if is_of_stages:
-        args.width = args.width or ONE_COLUMN
-    elif is_sheet and args.width and args.width <= COLUMN and len(args.title or ()) <= 1:
-        args.panels = args.panels or [EPOCHS_PANEL]  # all of them below each other would be higher than a page
-
-    def write(figure: Figure, path: Path) -> Path:
-        """Fit a figure into the paper, if there is one, and write it."""
-        if given or is_of_stages:
-            fit_figure(figure, args.width, args.height, args.panels or (), args.title)
-        return save(figure, path)
-
-    if is_of_stages:
-        paths = [_draw_losses(args, write)]
-    elif args.plot or (args.out and len(args.runs) == 1 and not args.seeds and not seeds_of(args.runs[0])):
-        paths = _draw_chosen(args, given, write)
-    elif given and len(args.runs) == 1 and not args.seeds and not args.out:
-        raise UsageError(f"{given[0]} needs --out FILE: the plots of a run and its report stay as they are")
-    elif args.names and (args.seeds or len(args.runs) == 1):
-        raise UsageError("--names is for a sheet of several runs, or for the stages of one with --loss")
-    else:
-        paths = draw(args.runs, args.seeds, args.out, args.loss, args.names, write)
-    for path in paths:
-        print(str(path).encode(errors="backslashreplace").decode())  # a path need not be UTF-8
+    if len(epochs) <= 3:
+        look = {"marker": "o"} | look | {"markevery": None}
+    seaborn.lineplot(
+        x=epochs * len(seeds), y=[losses[epoch] for losses in seeds for epoch in epochs], ax=axes, legend=False,
+        errorbar="sd" if len(seeds) > 1 else None, err_kws={"alpha": 0.12, "linewidth": 0},
+        markeredgecolor=look["color"], **look,
+    )  # fmt: skip
 
 
-def draw(
-    folders: Sequence[PathLike],
-    seeds: bool,
-    out: Path | None,
-    loss: bool = False,
-    names: Sequence[str] | None = None,
-    write: Callable[[Figure, Path], Path] = save,
-) -> list[Path]:
-    """Draw what a user names on the command line and return the files. ``write`` saves the sheet of several runs."""
-    if loss and (seeds or len(folders) == 1):
-        raise UsageError("--loss is for several runs or both stages of one; all other plots show the loss anyway")
-    if seeds:
-        stages = stages_of_seeds(folders)
-        return [write(draw_runs_of_seeds(stages), out or seeds_path(stages))]
-    if len(folders) > 1:
-        figure = draw_runs(folders, loss, names)
-        return [write(figure, out or compare_path([first_stage(folder) for folder in folders], loss))]
-    (folder,) = folders
-    stages, of_seeds = stages_of(folder), seeds_of(folder)
-    if not stages and not of_seeds:
-        raise no_run(folder)
-    stages += [stage for seed in of_seeds for stage in stages_of(seed)]
-    pictures = [picture for stage in stages for picture in plot_run(stage)]
-    pictures += [picture for run in (*of_seeds, folder) for picture in plot_folder(run)]
-    if of_seeds:
-        pictures.append(write(draw_runs_of_seeds(stages_of_seeds(folders)), out or Path(folder, "seeds.png")))
-    return pictures
+@styled
+def draw_setting_panels(panels: Sequence[Panel], width: float, notes: Sequence[str]) -> Figure:
+    """Draw a panel for each setting, with one legend, in a figure of this ``width`` in inches."""
+    columns = max(1, min(math.ceil(math.sqrt(len(panels))), int(width / NARROWEST)))
+    rows = -(-len(panels) // columns)
+    figure = Figure()
+    handles: dict[str, Line2D] = {}
+    models = []
+    has_one_loss = len({(panel.kind, panel.loss.units) for panel in panels}) == 1
+    for place, panel in enumerate(panels):
+        axes = figure.add_subplot(rows, columns, place + 1)
+        for curve, test_loss in zip(panel.curves, panel.test_losses, strict=False):
+            axes.scatter(curve.seeds[0][-1]["epoch"], test_loss, marker="x", s=16, color=curve.look["color"], zorder=4)
+        models.append(_draw_panel(axes, panel.curves, panel.loss, panel.kind, linewidth=1.1))
+        axes.set_title(textwrap.fill(plain(panel.title, 120), int(13 * width / columns)), fontsize=8)
+        axes.tick_params(which="both", labelsize=7)
+        axes.set_xlabel("epoch" if place + columns >= len(panels) else "", fontsize=8)
+        axes.set_ylabel("" if place % columns and has_one_loss else axes.get_ylabel(), fontsize=8)
+        round_ticks(axes, most=4)
+        handles |= {plain(str(line.get_label()), 60): line for line in axes.lines}
+    heading = _describe_seeds([curve for panel in panels for curve in panel.curves])
+    if len(set(models)) == 1:
+        heading = f"{models[0]}: {heading}"
+    entries_a_line = max(1, int(width / (0.45 + 0.055 * max(map(len, handles)))))
+    figure.legend(
+        handles.values(), handles, loc="outside lower center", ncols=entries_a_line, fontsize=7,
+        title="\n".join([heading, *notes]), title_fontsize=7,
+    )  # fmt: skip
+    legend_lines = 1 + len(notes) + -(-len(handles) // entries_a_line)
+    figure.set_size_inches(width, 0.3 + rows * max(1.5, 0.6 * width / columns) + 0.16 * legend_lines)
+    return figure
 
 
-def _redraw_experiment(args: argparse.Namespace, record_path: Path) -> Path:
-    """Draw the figure of an experiment, and return the file."""
-    if args.seeds or args.plot or args.panels or args.title or args.names or len(args.curves or ()) > 1:
-        raise UsageError("the figure of an experiment takes only --out, --width, --height and one kind of --curves")
-    kind = args.curves[0] if args.curves else None
-    figure = draw_experiment(record_path, kind, args.width or ONE_COLUMN)
-    if args.height:
-        figure.set_figheight(args.height)
-    return save(figure, args.out or locate_beside(record_path, f"loss_{kind}.png" if kind else "loss.png"))
+def draw_stage_losses(
+    folder: Path, names: Sequence[str] | None = None, kinds: Sequence[str] = ()
+) -> Figure:
+    """Draw these ``kinds`` of loss of the stages that :func:`choose_stages` finds, under these ``names``."""
+    groups = choose_stages(folder)
+    if names is None or len(names) != len(groups):  # names for these alone leave the controls out
+        groups = add_random_controls(groups)
+    own_names = name_stages(groups)
+    names = own_names if names is None else names
+    if len(names) != len(groups) or len(set(names)) < len(names):
+        raise UsageError(f"--names takes a different name for each of the {len(groups)} curves: {'; '.join(own_names)}")
+    return draw_losses(dict(zip(names, groups, strict=True)), kinds, is_one_run=True)
 
 
-def _draw_losses(args: argparse.Namespace, write: Callable[[Figure, Path], Path]) -> Path:
-    """Draw the loss curves of one run or of several, and return the file."""
-    kinds = list(dict.fromkeys(args.curves or []))
-    if len(args.runs) == 1:
-        folder = Path(args.runs[0])
-        figure = draw_stage_losses(folder, args.names, kinds)
-    else:
-        figure = draw_losses(find_compared_stages(args.runs, args.names), kinds)
-    if args.out:
-        return write(figure, args.out)
-    if len(args.runs) == 1:
-        path = find_run(folder) / "loss.png"
-    else:
-        path = compare_path([first_stage(run) for run in args.runs], loss=True)
-    return write(figure, path.with_stem("_".join([path.stem, *kinds])) if args.curves else path)
+@dataclass(frozen=True)
+class Curve:
+    """Hold a training: its entry in the legend, and the evaluations of each of its seeds."""
+
+    label: str
+    seeds: Sequence[Lines]
+    look: Look
 
 
-def _draw_chosen(args: argparse.Namespace, given: Sequence[str], write: Callable[[Figure, Path], Path]) -> list[Path]:
-    """Draw some figures of a run: into --out, or where its plots are."""
-    if len(args.runs) > 1 or args.seeds or args.loss or args.names:
-        raise UsageError("--plot is for figures of one run; name one run, without --seeds, --loss and --names")
-    if given and not args.out:
-        raise UsageError(f"{given[0]} needs --out FILE: the plots of a run and its report stay as they are")
-    (folder,) = map(Path, args.runs)
-    stages, of_seeds = stages_of(folder), seeds_of(folder)
-    if not stages and not of_seeds:
-        raise no_run(folder)
-    figures = list_figures(folder)
-    if of_seeds:
-        figures["seeds"] = lambda: draw_runs_of_seeds(stages_of_seeds([folder]))
-    drawn: dict[str, Figure] = {}
-    if not args.plot and (figure := figures.get("overview", lambda: None)()):
-        drawn["overview"] = figure
-    for name in dict.fromkeys(args.plot or ["training"] * (not drawn)):
-        if name not in figures:
-            hint = f" To plot one training, name a seed, such as {of_seeds[0]}." if of_seeds else ""
-            raise UsageError(f"{unknown_name('plot', name, figures)}{hint}")
-        if (figure := figures[name]()) is None:
-            raise UsageError(f"{folder} has nothing to show in '{name}'")
-        drawn[name] = figure
-    paths, home = [], folder.parent if is_stage(folder) else folder
-    for name, figure in drawn.items():
-        is_of_stage = name in FIGURES and FIGURES[name].of == "stage" and name != "seeds"
-        path = args.out or (stages[0] / "plots" if is_of_stage else home) / f"{name}.png"
-        if args.out and len(drawn) > 1:
-            path = path.with_stem(f"{path.stem}_{name}")
-        paths.append(write(figure, path))
-    return paths
+@dataclass(frozen=True)
+class Panel:
+    """Hold the trainings of one setting, and which of LOSS_KINDS is drawn. ``test_losses``: of each curve, or none."""
 
+    title: str
+    curves: Sequence[Curve]
+    loss: Measure
+    kind: str
+    test_losses: Sequence[float]
+
+
+def choose_loss_kind(runs: Sequence[Lines]) -> str:
+    """Return "test" if all these runs have recorded their test loss, and "validation" otherwise."""
+    return "test" if all(any(TEST_LOSS in line for line in lines) for lines in runs) else "validation"
+
+
+def _describe_seeds(curves: Sequence[Curve]) -> str:
+    most_seeds = max(len(curve.seeds) for curve in curves)
+    return f"mean ± standard deviation of {most_seeds} seeds" if most_seeds > 1 else "one seed"
+
+
+def _zoom_past_start(axes: Axes) -> None:
+    """Fit the y axis to the curves after their START, where they are long enough."""
+    epochs, losses = np.concatenate([line.get_xydata() for line in axes.lines]).T
+    later = losses[epochs >= START * epochs.max(initial=0)]
+    if len(set(epochs)) < 5 or not 0 < losses.min() < later.max() < 10 * losses.min():
+        loss_scale(axes)
+        return
+    margin = 0.15 * (later.max() - losses.min())
+    axes.set_ylim(max(0, losses.min() - margin), later.max() + margin)
+
+
+def _find_both_stages(run: Records) -> tuple[StageGroup, list[StageGroup]]:
+    """Return stage 1 and the prunings that were compared with it; those of a sweep where there is no comparison."""
+    if run.comparisons:
+        stages = [record["runs"]["stage2"] or [] for record in run.comparisons]
+        prunings = [StageGroup(seeds) for seeds in stages if seeds and all(map(is_stage, seeds))]
+        return StageGroup(run.comparisons[0]["runs"]["stage1"] or [run.stage]), prunings
+    prunings = [group for group in list_prunings(run.folder) if run.stage not in group.stages]
+    first = group_stages(run.folder).get(run.stage.name)
+    return first if first and not is_stage(run.stage) else StageGroup([run.stage]), prunings
+
+
+def _find_latest_stage(run: Records) -> str:
+    """Return the name of the stage 2 that was compared last; empty where there is none."""
+    path = run.run_folder.last_comparison_path
+    stages = RunFolder.read_comparison(path)["runs"]["stage2"] if path.is_file() else None
+    return stages[0].name if stages else ""
+
+
+def _has_other_ends(seeds: Sequence[Lines]) -> bool:
+    """Return whether the curves of seeds differ in length, as after early stopping or divergence."""
+    key, _ = choose_curve(seeds, "loss")
+    return len({series(lines, "round", key)[0].max(initial=0) for lines in seeds}) > 1
+
+
+forward_names(__name__)
 
 if __name__ == "__main__":
+    from decentralized.utils.process.command import leave
+    from decentralized.visualization.plot_command import main
+
     leave(main())

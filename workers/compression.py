@@ -23,7 +23,7 @@ from torch import Tensor
 from decentralized.utils.process.devices import send
 from decentralized.utils.random import derive_seed
 from decentralized.utils.registry import COMPRESSIONS as KINDS  # noqa: F401, programs read it here
-from decentralized.workers.fleet import Fleet
+from decentralized.workers.worker_vision import Fleet
 
 PLACE_BYTES = 4  # an index of a float in a row
 

@@ -36,8 +36,8 @@ from decentralized.utils.process.devices import send
 from decentralized.workers.engines.engine import DEVICE_ERRORS, Engine
 from decentralized.workers.engines.step_batch import Batch
 from decentralized.workers.engines.step_graph import FixedBatch, record
-from decentralized.workers.fleet import Fleet
 from decentralized.workers.stateless_layers import opened
+from decentralized.workers.worker_vision import Fleet
 
 R = TypeVar("R")
 

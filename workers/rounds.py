@@ -16,7 +16,7 @@ from decentralized.communication.linear_round import KEPT, Line, LinearRound, Li
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process import devices
 from decentralized.utils.process.devices import send
-from decentralized.workers.fleet import Fleet
+from decentralized.workers.worker_vision import Fleet
 
 CACHED = 1 << 18  # floats that stay in a CPU's cache between the terms of a sum
 

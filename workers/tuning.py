@@ -23,8 +23,8 @@ from decentralized.utils.errors import UsageError
 from decentralized.workers.engines.engine import DEVICE_ERRORS, Engine, cuts_batches
 from decentralized.workers.engines.row_layout import RowLayout
 from decentralized.workers.engines.step_graph import RecordingFailed
-from decentralized.workers.fleet import Fleet
 from decentralized.workers.optimizers import SGD, Optimizer
+from decentralized.workers.worker_vision import Fleet
 
 # Linear layers of all workers as one batched product: measured on MLPs of 5 thousand to 2 million parameters and
 # 1 to 64 workers, two threads. With 8 workers 2.5 x one by one at 5 thousand, 1.25 x at 100 thousand, 0.8 x at 200.

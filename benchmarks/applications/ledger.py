@@ -19,7 +19,7 @@ from decentralized.benchmarks.harness import POSITIVE, OwnOptions, Report, bench
 from decentralized.benchmarks.tables import Table
 from decentralized.training.setup.build import build
 from decentralized.training.trainer import Trainer
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 
 
 class Options(OwnOptions):

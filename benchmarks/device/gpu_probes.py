@@ -42,8 +42,8 @@ from decentralized.training.measuring import round_losses as training_round_loss
 from decentralized.training.protocols.gossip import Gossip
 from decentralized.training.scoring.recorded_run import RecordedRun
 from decentralized.utils.errors import choose
-from decentralized.workers.fleet import Fleet
 from decentralized.workers.mixing import is_average
+from decentralized.workers.worker_vision import Fleet
 
 ROUNDS, WORKERS, SMALL_BATCH = 6, 4, 8
 LR = 0.0625  # exact in float32: a recorded step reads the learning rate in that precision on a GPU

@@ -27,7 +27,7 @@ from decentralized.benchmarks.settings import ALGORITHMS, name_folder
 from decentralized.benchmarks.tables import Table
 from decentralized.training.measuring.round_losses import WorkerFailed
 from decentralized.training.runner import train_run
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.process.progress import bar
 from decentralized.utils.statistics import mean_interval
 from decentralized.utils.stored.run_files import read_metrics, write_json

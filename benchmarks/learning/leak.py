@@ -30,7 +30,7 @@ from decentralized.networks.blocks import blocks_of
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import load_protocol
 from decentralized.training.setup.build import build
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import bar
 from decentralized.utils.statistics import mean_interval

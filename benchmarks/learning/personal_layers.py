@@ -22,7 +22,7 @@ from decentralized.benchmarks.tables import Table
 from decentralized.training.personal.owner_fit import compute_personal_outputs, fit_personal_model
 from decentralized.training.personal.owners import list_owners
 from decentralized.training.protocols import load_protocol
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError
 from decentralized.workers.evaluation import compute_outputs
 

@@ -31,12 +31,12 @@ from decentralized.training.personal.owners import list_owners
 from decentralized.training.protocols import load_protocol
 from decentralized.training.scoring.stage1 import open_finished_run
 from decentralized.training.storage import checkpoint
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.workers.evaluation import compute_outputs
-from decentralized.workers.fleet import Fleet
+from decentralized.workers.worker_vision import Fleet
 
 FOLDS = 5
 BASELINES = ["network alone", "simple alone", "together"]

@@ -17,8 +17,8 @@ from decentralized.benchmarks.settings import Changes, name_folder
 from decentralized.benchmarks.tables import Table
 from decentralized.training.runner import train_run
 from decentralized.training.storage.run_folder import find_run_folder
-from decentralized.utils.config import Config
-from decentralized.visualization.plot_utils import plot_compare
+from decentralized.utils.args import Config
+from decentralized.visualization.plot_command import plot_compare
 
 ALPHAS = (0.1, 1.0)
 RUNS: dict[str, Changes] = {

@@ -18,7 +18,7 @@ from decentralized.benchmarks.harness import FurtherOptions, Report, benchmark, 
 from decentralized.benchmarks.tables import Table
 from decentralized.training.protocols import load_protocol
 from decentralized.training.setup.build import build
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.config.parser import parse
 from decentralized.workers.evaluation import predictions
 

@@ -21,7 +21,7 @@ from decentralized import main as main_command, main_pruned
 from decentralized.benchmarks.harness import POSITIVE, FurtherOptions, Report, benchmark, option
 from decentralized.benchmarks.settings import run_quietly
 from decentralized.benchmarks.tables import Table
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_json

@@ -19,7 +19,7 @@ from decentralized.training.protocols import load_protocol
 from decentralized.training.scoring.recorded_run import RecordedRun
 from decentralized.training.scoring.retrain import choose_fleet_size, train_replicas
 from decentralized.training.setup.build import build
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 
 
 class Options(OwnOptions):

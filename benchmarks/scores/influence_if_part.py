@@ -14,8 +14,9 @@ import torch
 from scipy.stats import spearmanr
 from torch import Tensor, nn
 
-from decentralized.attribution.last_layer import DAMPING, score_with_ekfac
+from decentralized.attribution.if_variants import DAMPING
 from decentralized.networks import features, head, load_model
+from decentralized.utils.influence import score_with_ekfac
 
 CLASSES, SHAPE = 10, (3, 32, 32)
 Data = tuple[Tensor, Tensor]  # images, labels

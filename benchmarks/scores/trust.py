@@ -24,7 +24,7 @@ from typing import Any
 
 from torch import nn
 
-from decentralized.attribution.last_layer import UNRELIABLE, compute_gradient_ratio
+from decentralized.attribution.if_variants import UNRELIABLE, compute_gradient_ratio
 from decentralized.attribution.method import weigh_workers
 from decentralized.benchmarks.harness import POSITIVE, FurtherOptions, Report, benchmark, option
 from decentralized.benchmarks.scores.stages import COMMON

@@ -14,9 +14,9 @@ from decentralized.communication.topology import build_topology
 from decentralized.data.core.batches import Batches, Samples
 from decentralized.workers.engines.engine import Engine
 from decentralized.workers.engines.row_layout import RowLayout
-from decentralized.workers.fleet import Fleet
 from decentralized.workers.optimizers import SGD
 from decentralized.workers.tuning import choose_execution
+from decentralized.workers.worker_vision import Fleet
 
 
 def rounds(job: Job, threads: int, amp: bool) -> Iterator[tuple[float, str]]:

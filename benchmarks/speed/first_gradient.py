@@ -36,7 +36,7 @@ def find_functions(words: list[str], folder: Path) -> dict[tuple[str, str], int]
         if file.startswith(ROOT) and ".venv" not in file:
             place = (file.removeprefix(ROOT), name)
             found[place] = found.get(place, 0) + 1
-        elif name.rpartition(".")[2] in GRADIENTS and "torch" in file and ("workers/fleet.py", STEP) in found:
+        elif name.rpartition(".")[2] in GRADIENTS and "torch" in file and ("workers/worker_vision.py", STEP) in found:
             raise FirstGradient
 
     sys.setprofile(watch)

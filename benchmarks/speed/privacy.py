@@ -22,7 +22,7 @@ from decentralized.benchmarks.settings import Changes
 from decentralized.benchmarks.tables import Table
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.setup.build import build
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 
 
 def fleet_steps(job: Job, steps: int) -> Callable[[], float]:

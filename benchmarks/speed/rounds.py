@@ -25,7 +25,7 @@ from decentralized.benchmarks.speed.rounds_long import LENGTHS, report_lengths
 from decentralized.benchmarks.tables import Table
 from decentralized.training.protocols import load_protocol
 from decentralized.training.setup.build import build
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 
 LEFT_OUT = ("DiLoCo, 10 steps", "alone", "gossip")
 MORE: dict[str, Changes] = {

@@ -25,7 +25,7 @@ from decentralized.training.measuring.observers import Observer
 from decentralized.training.protocols import Round, load_protocol
 from decentralized.training.setup.build import build, change_length
 from decentralized.training.trainer import Trainer
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.registry import PROTOCOLS
 from decentralized.utils.user_code import allow
 

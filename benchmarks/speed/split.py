@@ -39,10 +39,10 @@ from decentralized.data.core.batches import Batches, Samples
 from decentralized.networks import load_model
 from decentralized.workers.engines.engine import Engine
 from decentralized.workers.engines.row_layout import RowLayout
-from decentralized.workers.fleet import Fleet
 from decentralized.workers.optimizers import SGD
 from decentralized.workers.parallel import distributed
 from decentralized.workers.parallel.stages import bubble, cut, speedup
+from decentralized.workers.worker_vision import Fleet
 
 SHAPE = (3, 32, 32)
 STAGES = 2

@@ -24,7 +24,7 @@ from decentralized.benchmarks.harness import POSITIVE, FurtherOptions, Report, b
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import load_protocol
 from decentralized.training.setup.build import build
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.process.machine import cores
 
 

@@ -25,9 +25,9 @@ from decentralized.networks.architectures.mlp import mlp
 from decentralized.utils.errors import choose
 from decentralized.workers.engines.engine import Engine
 from decentralized.workers.engines.row_layout import RowLayout
-from decentralized.workers.fleet import Fleet
 from decentralized.workers.optimizers import SGD
 from decentralized.workers.tuning import batch_parts, choose_execution
+from decentralized.workers.worker_vision import Fleet
 
 BATCH = 32
 SAMPLES, SHARD = 4096, 512  # shards share samples, so that a thousand workers need no gigabytes of images

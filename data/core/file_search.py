@@ -15,6 +15,8 @@ if TYPE_CHECKING:
 
 import re
 
+from decentralized.utils.errors import protect_names
+
 SYSTEM_FILES = {"thumbs.db", "desktop.ini"}  # what Windows leaves behind; hidden files are left out anyway
 
 
@@ -75,6 +77,7 @@ def say_skipped(files: list[str], one: str, many: str, folder: Path | None = Non
 
 def listed(names: list[str], most: int, separator: str = ", ") -> str:
     """The first ``most`` of these names in a row, with dots if there are more."""
+    protect_names(names[:most])
     return separator.join(map(displayable, names[:most])) + (f"{separator}..." if len(names) > most else "")
 
 

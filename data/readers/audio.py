@@ -161,11 +161,6 @@ def _finished(file: BinaryIO) -> BinaryIO:
     return io.BytesIO(head[: place + 4] + b"\xff" * 4 + file.read()[place + 8 :])
 
 
-def read_wav(file: str, seconds: float, rate: int = RATE) -> np.ndarray:
-    """The waveform of :func:`read_clip`: float64 [S], from -1 to 1."""
-    return read_clip(file, seconds, rate).sound_S
-
-
 def spectrogram(sound_S: np.ndarray, seconds: float = math.inf, rate: int = RATE) -> np.ndarray:
     """Log-mel energies float32 [T, F] of the first ``seconds`` of a waveform; one that is shorter than a window is
     filled up with silence.

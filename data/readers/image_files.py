@@ -109,15 +109,6 @@ def read_pictures(files: list[str], options: ReadOptions) -> Decoded:
     return replace(decoded, notes=tuple(notes), reading=reading.record())
 
 
-def decode_pictures(files: list[str], image_size: int | None = None, progress: bool = False) -> Tensor:
-    """uint8 [k, C, H, W] of image files, large ones decoded in threads: C = 1 if all are stored in grey, 3 otherwise.
-
-    With ``image_size`` the shorter side is resized to it (bilinear, antialiased) and the centre cropped.
-    Raises UsageError naming a damaged file, or when the images differ in size and no size is given.
-    """
-    return decode_as(files, Reading(image_size), progress).whole().inputs
-
-
 def decode_as(files: list[str], reading: Reading, progress: bool = False) -> Decoded:
     """The images as ``reading`` says. Raises UsageError where none can be read, or where they differ in size and no
     size is given."""

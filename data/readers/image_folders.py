@@ -20,6 +20,7 @@ from decentralized.data.labelling.sample_list import Kind, Sample
 from decentralized.data.readers.file_digests import digest_image_files
 from decentralized.data.readers.image_files import find_pictures, picture_suffixes, read_pictures
 from decentralized.data.readers.pixel_table import read_pixel_tables
+from decentralized.former_names import forward_names
 from decentralized.utils.errors import UsageError
 
 TINY_IMAGENET_URL = "http://cs231n.stanford.edu/tiny-imagenet-200.zip"
@@ -36,18 +37,8 @@ def imagefolder(path: Path, options: ReadOptions) -> Arrays:
     return of_pixels or read_folder(path, options, IMAGES)
 
 
-def tinyimagenet(path: Path, options: ReadOptions) -> Arrays:
-    """TinyImageNet-200 in its original layout, in ``path`` or ``path``/tiny-imagenet-200; the val folder,
-    whose labels are public, is the test set. Names are the first word of words.txt where it is there."""
-    if options.download:
-        try:
-            return _tinyimagenet(path, options)
-        except UsageError:
-            fetch_tinyimagenet(path, TINY_IMAGENET_URL, TINY_IMAGENET_MD5, options.progress)
-    return _tinyimagenet(path, options)
-
-
-def _tinyimagenet(path: Path, options: ReadOptions) -> Arrays:
+def read_tinyimagenet(path: Path, options: ReadOptions) -> Arrays:
+    """Read the unpacked archive of TinyImageNet."""
     root = path / "tiny-imagenet-200"
     root = root if root.is_dir() else path
 
@@ -157,3 +148,6 @@ IMAGES = Kind(
     "put them into train/<class>/ and test/<class>/, or add a table with the columns file and label",
     "convert them to PNG or JPEG", digest_image_files,
 )  # fmt: skip
+
+
+forward_names(__name__)

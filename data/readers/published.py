@@ -1,11 +1,6 @@
-"""One reader per data set: from its original files on disk to uint8 tensors.
+"""Read the digits and the data sets in MNIST's format, and explain what goes wrong with published files.
 
-A reader takes (path, options) and returns :class:`Arrays`. The order of the samples,
-and so their ids, is the order of the original files (for folders: classes sorted, then file paths sorted);
-it depends on no seed, machine or file system. Readers raise UsageError for files that are missing or damaged.
-Each named set is downloaded and unpacked by torchvision's class where it has one.
-
-Legend: n train samples, m test samples, k = n + m, C channels, H height, W width.
+The order of the samples, and so their ids, is that of the original files. torchvision downloads and unpacks them.
 """
 
 from __future__ import annotations
@@ -27,6 +22,7 @@ import torch
 
 from decentralized.data.core.arrays import Arrays, ReadOptions
 from decentralized.data.tasks.classification import Classification
+from decentralized.former_names import forward_names
 from decentralized.utils.errors import UsageError
 
 
@@ -58,47 +54,6 @@ def digits(path: Path, options: ReadOptions) -> Arrays:
 
 
 # ------------------------------------------------------------------- sets that torchvision reads
-
-
-def svhn(path: Path, options: ReadOptions) -> Arrays:
-    """Street View House Numbers, 32x32 crops: train_32x32.mat and test_32x32.mat in ``path``."""
-    from decentralized.utils.torchvision_shim import torchvision
-
-    source = torchvision.datasets.SVHN
-    files = [(path / source.split_list[split][1], source.split_list[split][2]) for split in ("train", "test")]
-    with _one_line_errors("svhn", files, options.download):
-        train, test = (source(path, split=split, download=options.download) for split in ("train", "test"))
-    images = [torch.from_numpy(np.ascontiguousarray(split.data)) for split in (train, test)]
-    labels = [torch.from_numpy(split.labels) for split in (train, test)]
-    return Arrays(images[0], labels[0], images[1], labels[1], Classification("0123456789"))
-
-
-def cifar10(path: Path, options: ReadOptions) -> Arrays:
-    """CIFAR-10, the python version: the folder cifar-10-batches-py in ``path``."""
-    return _cifar("CIFAR10", path, options.download)
-
-
-def cifar100(path: Path, options: ReadOptions) -> Arrays:
-    """CIFAR-100 with its 100 fine labels: the folder cifar-100-python in ``path``."""
-    return _cifar("CIFAR100", path, options.download)
-
-
-def _cifar(class_name: str, path: Path, download: bool) -> Arrays:
-    # torchvision unpickles the batches, after it has compared their MD5 sums with the official ones.
-    from decentralized.utils.torchvision_shim import torchvision
-
-    source = getattr(torchvision.datasets, class_name)
-    listed = [*source.train_list, *source.test_list, (source.meta["filename"], source.meta["md5"])]
-    files = [(path / source.base_folder / file_name, md5) for file_name, md5 in listed]
-    with _one_line_errors(class_name.lower(), files, download):
-        if download and not all(_has_md5(file, md5) for file, md5 in files):  # torchvision overlooks the names' file
-            fetch = torchvision.datasets.utils.download_and_extract_archive
-            fetch(source.url, path, filename=source.filename, md5=source.tgz_md5)
-        train, test = (source(path, train=train) for train in (True, False))
-    # back from the HWC view that torchvision makes to the planes of the file
-    images = [torch.from_numpy(np.ascontiguousarray(split.data.transpose(0, 3, 1, 2))) for split in (train, test)]
-    labels = [torch.tensor(split.targets) for split in (train, test)]
-    return Arrays(images[0], labels[0], images[1], labels[1], Classification(train.classes))
 
 
 def mnist(path: Path, options: ReadOptions) -> Arrays:
@@ -134,7 +89,7 @@ def _idx(class_name: str, path: Path, download: bool) -> Arrays:
     def is_whole(file: Path, md5: str) -> bool:
         return any(_whole_idx(folder, file.name) for folder in (raw, path))
 
-    with tempfile.TemporaryDirectory() as root, _one_line_errors(class_name.lower(), files, download, is_whole):
+    with tempfile.TemporaryDirectory() as root, explain_file_errors(class_name.lower(), files, download, is_whole):
         places = ([_whole_idx(folder, name) for name in names] for folder in (raw, path))
         found = next((place for place in places if all(place)), [])
         if not found and download:
@@ -187,18 +142,18 @@ def _is_whole_idx(file: Path) -> bool:
     return len(content) == start + math.prod(np.frombuffer(content, ">u4", dims, offset=4).tolist())
 
 
-def _has_md5(file: Path, md5: str) -> bool:
+def has_md5(file: Path, md5: str) -> bool:
     from decentralized.utils.torchvision_shim import torchvision
 
     return torchvision.datasets.utils.check_integrity(file, md5)
 
 
 @contextmanager
-def _one_line_errors(
+def explain_file_errors(
     name: str,
     files: list[tuple[Path, str]],
     download: bool,
-    is_whole: Callable[[Path, str], bool] = _has_md5,
+    is_whole: Callable[[Path, str], bool] = has_md5,
 ) -> Iterator[None]:
     """What torchvision raises when it reads or downloads becomes one line that names the bad files."""
     try:
@@ -216,3 +171,6 @@ def _one_line_errors(
             f"{name}: missing or damaged in {folder}: {bad}; fetch the files with --download, restore them, or set "
             "another folder with --dataset_path"
         ) from error
+
+
+forward_names(__name__)

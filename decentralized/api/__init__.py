@@ -23,7 +23,7 @@ from decentralized.api.inputs.leases import hold_leases, register_entry
 from decentralized.api.inputs.user_data import GivenData, check_shape, register_data
 from decentralized.api.inputs.user_frames import Frames
 from decentralized.api.keywords import make_arguments, name_keywords
-from decentralized.api.module_inputs import fit_inputs
+from decentralized.api.module_inputs import find_start_reading, fit_inputs
 from decentralized.api.own_ideas import register_ideas, reopen_ideas
 from decentralized.api.run_object import Run
 from decentralized.api.stored_answers import check_answers, find_first_stage, read_answers, write_answers
@@ -42,12 +42,11 @@ from decentralized.data.readers.tokens import rules_of
 from decentralized.networks.model_files import read_metadata
 from decentralized.networks.weight_files import has_table_network
 from decentralized.training.core.prepared_job import Job
-from decentralized.training.core.start_model import read_meaning_of_file
 from decentralized.training.runner import train_seeds
 from decentralized.training.storage.legacy import use_stored_defaults
 from decentralized.training.storage.resolve import resolve_config
 from decentralized.training.storage.run_folder import find_run_folder, lock_run_folder
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.config.data_flags import DescriptionFlags, ReaderFlags
 from decentralized.utils.config.fields import read_type_hints
 from decentralized.utils.config.parser import make_config, read_flags
@@ -91,7 +90,7 @@ def train(
     if "results_dir" in settings:
         settings["results_dir"] = Path(settings["results_dir"]).expanduser()
     settings.setdefault("resume", not settings.get("overwrite"))
-    with restore_settings(), name_keywords(), hold_leases():
+    with restore_settings(), name_keywords(data, model, graph, *settings.values()), hold_leases():
         settings = name_objects(model, graph, workers, settings)
         given, settings = take_data(data, owners, settings)
         settings = fit_inputs(model, settings)
@@ -152,7 +151,7 @@ def take_data(data: Any, owners: Any, settings: dict[str, Any]) -> tuple[GivenDa
     else:
         data = unpack_column(gather_data(data, owners, settings), settings)
         settings = settle_columns(data, settings)
-        held = hold_data(data, settings, find_reading(settings).get("given"))
+        held = hold_data(data, settings, (find_start_reading(settings) or {}).get("given"))
     if held is not None and not (isinstance(held, Frames) and takes_as_array(data, held, settings)):
         return held, settings | {"dataset_name": held.register()} | held.flags
     given, found = name_data(data, settings)
@@ -199,14 +198,6 @@ def choose_network(given: GivenData | None, settings: dict[str, Any]) -> str | N
     return "mlp_table" if usual and settings.get("weights") and has_table_network(Path(settings["weights"])) else usual
 
 
-def find_reading(settings: dict[str, Any]) -> Mapping[str, Any]:
-    """Return how the data were read for the weights that a run starts from; nothing where nobody knows."""
-    start = getattr(NETWORKS.get(settings.get("model", "")), "meaning", None)
-    if settings.get("weights") and Path(settings["weights"]).is_file():
-        start = read_meaning_of_file(Path(settings["weights"])) or start
-    return start.reading if start else {}
-
-
 def takes_as_array(data: Any, frames: Frames, settings: dict[str, Any]) -> bool:
     """Return whether each column of a DataFrame is one feature, as in an array. The program's network or weights expect
     that, and formats 1 to 7 read every DataFrame in this way."""
@@ -219,7 +210,8 @@ def takes_as_array(data: Any, frames: Frames, settings: dict[str, Any]) -> bool:
 
 def needs_plain_columns(settings: dict[str, Any]) -> bool:
     """Return whether the network or its weights are made for the columns as they are, and nothing asks for a table."""
-    if any(settings.get(flag) for flag in OF_TABLES) or find_reading(settings).get("kind") == "table":
+    reading = find_start_reading(settings) or {}
+    if any(settings.get(flag) for flag in OF_TABLES) or reading.get("kind") == "table":
         return False
     name = settings.get("model")
     if name and (is_own(name) or not isinstance(NETWORKS.get(name, ""), str)):
@@ -274,7 +266,7 @@ def open_run(
     - ``model``: a module with the same code, or the function that built it.
     - ``ideas``: your own algorithm or loss, as ``protocol=`` or ``loss=``.
     """
-    with restore_settings(), name_keywords(), hold_leases():
+    with restore_settings(), name_keywords(folder, data), hold_leases():
         run = Run(folder := Path(folder).expanduser())
         for stage in [seed.stage for seed in run.seeds] or [run.stage]:
             reopen_graph(run.config["mode"], stage)

@@ -13,7 +13,6 @@ import contextlib
 import dataclasses
 import itertools
 import math
-import random
 import warnings
 from collections.abc import Iterator
 from typing import Any
@@ -23,12 +22,13 @@ import torch
 from scipy import sparse
 from torch import Tensor
 
+from decentralized.api.inputs.sample_records import keep_random_state
 from decentralized.api.sketches import Figure, digest_exactly, sketch_numbers
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.measuring.evaluation_plan import evenly_spread
 from decentralized.training.protocols import Protocol, load_protocol
 from decentralized.workers.evaluation import compute_outputs
-from decentralized.workers.fleet import Fleet
+from decentralized.workers.worker_vision import Fleet
 
 RECORD = "behaviour"  # its key in the record of a run
 WEIGHTS = "the initial weights"
@@ -54,14 +54,8 @@ def record_behaviour(job: Job) -> dict[str, Any]:
 @contextlib.contextmanager
 def leave_no_trace() -> Iterator[None]:
     """Try a program's code without its warnings, which training repeats, and without using up its random numbers."""
-    of_python, of_numpy = random.getstate(), np.random.get_state()
-    try:
-        with warnings.catch_warnings(), torch.random.fork_rng(devices=[]):
-            warnings.simplefilter("ignore")
-            yield
-    finally:
-        random.setstate(of_python)
-        np.random.set_state(of_numpy)
+    with keep_random_state(), warnings.catch_warnings(action="ignore"):
+        yield
 
 
 def measure_behaviour(job: Job, is_nudged: bool = False) -> dict[str, Figure]:

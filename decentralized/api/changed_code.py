@@ -33,7 +33,7 @@ from decentralized.training.setup.memory_check import check_memory
 from decentralized.training.storage.run_folder import find_run_folder
 from decentralized.training.storage.stored_run import read_stored_run
 from decentralized.utils import registry
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError, in_short

@@ -9,16 +9,19 @@ import warnings
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from decentralized.api.own_phrases import is_own_flag
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.config.parser import OPTIONS, Value
+from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.config.suggestions import suggest_flag
-from decentralized.utils.errors import FLAG, IS_IN_API, UsageError, format_keyword
+from decentralized.utils.errors import FLAG, USER_NAMES, UsageError, format_keyword, protect_names
 from decentralized.utils.process.progress import respell_lines
 from decentralized.utils.registry import INFLUENCE, NETWORKS, PROTOCOLS, is_of_user
 from decentralized.utils.user_code import format_options
 
 TAKE_OPTIONS = {"protocol": PROTOCOLS, "model": NETWORKS, "pruning_algorithm": INFLUENCE}
+KNOWN_FLAGS = {*PruningConfig.__dataclass_fields__, "adapter", "code", "owner"}
+QUOTED = r"""(?<!\w)(['"]).*?\1(?!\w)"""
+SHELL_COMMAND = r"(?:python |\.py ).*?(?:[.;,] |$)"
 
 
 class UnknownKeyword(UsageError, TypeError):
@@ -30,6 +33,7 @@ def make_arguments(settings: Mapping[str, Any], config_class: type[Config]) -> l
     types = {field.name: str(field.type) for field in dataclasses.fields(config_class)}
     names = list(types)
     words = []
+    protect_names(settings.values())
     for name, value in settings.items():
         if name not in names:
             hint = FLAG.sub(format_keyword, suggest_flag(name, names) or "")
@@ -49,9 +53,10 @@ def make_arguments(settings: Mapping[str, Any], config_class: type[Config]) -> l
 
 
 @contextlib.contextmanager
-def name_keywords() -> Iterator[None]:
+def name_keywords(*user_values: object) -> Iterator[None]:
     """Let the errors, warnings and notes of the block name keywords instead of flags."""
-    token = IS_IN_API.set(True)
+    token = USER_NAMES.set(set())
+    protect_names(user_values)
     try:
         with respell_warnings(), respell_lines(spell_note):
             yield
@@ -59,7 +64,7 @@ def name_keywords() -> Iterator[None]:
         respell_exception(error)
         raise
     finally:
-        IS_IN_API.reset(token)
+        USER_NAMES.reset(token)
 
 
 @contextlib.contextmanager
@@ -89,6 +94,15 @@ def respell_exception(exception: Exception) -> None:
     """Put keywords for our flags into the message of an error or a warning."""
     if len(exception.args) == 1 and isinstance(exception.args[0], str):
         exception.args = (spell_message(exception.args[0]),)
+
+
+def is_own_flag(flag: re.Match[str]) -> bool:
+    """Return whether a match of FLAG is a known flag outside quotation marks, commands and the user's names."""
+    patterns = [QUOTED, SHELL_COMMAND, *map(re.escape, USER_NAMES.get() or ())]
+    spans = [match.span() for pattern in patterns for match in re.finditer(pattern, flag.string, re.MULTILINE)]
+    is_protected = any(start <= flag.start() and flag.end() <= end for start, end in spans)
+    is_in_path = flag.string[: flag.start()].endswith(("/", "\\"))
+    return flag["name"] in KNOWN_FLAGS and not is_protected and not is_in_path
 
 
 def spell_message(message: str) -> str:

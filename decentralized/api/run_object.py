@@ -41,10 +41,11 @@ from decentralized.training.prediction.trained_model import TrainedModel, open_m
 from decentralized.training.scoring.audit import audit
 from decentralized.training.scoring.explain import Queries, cut_texts, explain, find_queries, list_values
 from decentralized.training.scoring.selections import announce_selections
-from decentralized.training.scoring.stage1 import Stage1, find_pruning_folder, open_finished_run, open_stage1
+from decentralized.training.scoring.stage1 import Stage1, open_finished_run, open_stage1
 from decentralized.training.stage2.cleaned_run import retrain_cleaned
 from decentralized.training.stage2.prune import check_ratios, prune
 from decentralized.training.storage import checkpoint
+from decentralized.training.storage.resolve import find_pruning_folder
 from decentralized.training.storage.run_folder import lock_run_folder
 from decentralized.utils.config.conditions import asks_graph
 from decentralized.utils.config.parser import parse

@@ -17,7 +17,7 @@ from decentralized.communication.graph_objects import count_dimensions, is_netwo
 from decentralized.communication.topology import Topology
 from decentralized.data.core.file_search import listed
 from decentralized.training.core.data_split import load_data
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.digest import digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import TOPOLOGIES, knows

@@ -14,7 +14,8 @@ from typing import Any
 from unittest import mock
 
 from decentralized.commands import COMMANDS
-from decentralized.utils.config import Config, parser as config_parser
+from decentralized.utils.args import Config
+from decentralized.utils.config import parser as config_parser
 from decentralized.utils.config.fields import declared
 from decentralized.utils.registry import also_taken
 from docs.tools.markdown_text import format_line, quote

@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from decentralized.commands import COMMANDS
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.config.defaults import OF_DATA, OF_NETWORKS, RECIPES
 from decentralized.utils.config.fields import GROUPS
 from decentralized.utils.config.pruning_flags import EXCLUDING, PruningConfig

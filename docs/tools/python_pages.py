@@ -16,7 +16,7 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from docs.tools import ROOT
 from docs.tools.command_flags import read_train_flags
 from docs.tools.command_pages import group_flags

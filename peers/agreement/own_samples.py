@@ -33,7 +33,7 @@ from decentralized.peers.agreement.own_corrections import correct_own_labels
 from decentralized.peers.agreement.own_parts import OldParts, divide_samples, draw_validation_set
 from decentralized.training.core.data_split import load_data
 from decentralized.training.core.image_size import choose_image_size, may_choose_size
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.config.data_flags import ReaderFlags
 from decentralized.utils.config.defaults import models_language
 from decentralized.utils.config.fields import select_group

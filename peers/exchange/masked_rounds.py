@@ -24,7 +24,7 @@ from decentralized.peers.exchange.masks import TENSORS
 from decentralized.peers.exchange.peer_fleet import PeerFleet
 from decentralized.peers.exchange.pools import Pool
 from decentralized.utils.errors import UsageError
-from decentralized.workers.fleet import Fleet
+from decentralized.workers.worker_vision import Fleet
 
 
 class MaskedPeerFleet(PeerFleet):

@@ -26,7 +26,7 @@ from decentralized.training.participants import Participants
 from decentralized.training.protocols import Protocol, Round, load_protocol
 from decentralized.training.storage import checkpoint
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.workers.fleet import Fleet
+from decentralized.workers.worker_vision import Fleet
 
 
 def count_rounds(job: Job) -> int:

@@ -22,7 +22,7 @@ from decentralized.peers.agreement.own_samples import KINDS
 from decentralized.peers.exchange.pools import Disagreement, Pool
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.core.run_identity import list_changed_settings
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError, show_text
 

@@ -16,7 +16,8 @@ from torch import Tensor
 
 from decentralized.communication.graph_files import ROW_SUM_TOLERANCE
 from decentralized.data.core.batches import Batches
-from decentralized.data.dataset_loader import Dataset, take_fingerprint
+from decentralized.data.dataset_loader import Dataset
+from decentralized.data.fingerprint import take_fingerprint
 from decentralized.peers.agreement.common_samples import Agreement, Outline, agree_on_samples, measure_moments
 from decentralized.peers.agreement.larger_owners import follow_larger_owners
 from decentralized.peers.agreement.own_samples import OwnSamples
@@ -29,11 +30,11 @@ from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import check_algorithm
 from decentralized.training.setup.build import build_on_split, make_topology
 from decentralized.training.setup.execution import make_optimizer
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.config.conditions import drop_unused_options
 from decentralized.utils.config.defaults import choose_table_epochs
 from decentralized.utils.errors import UsageError
-from decentralized.workers.fleet import Fleet
+from decentralized.workers.worker_vision import Fleet
 
 
 @dataclass(frozen=True)

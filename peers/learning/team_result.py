@@ -20,7 +20,7 @@ from decentralized.training.measuring.owner_figures import compute_answers
 from decentralized.training.protocols import load_protocol
 from decentralized.utils.stored.checked_json import Ids
 from decentralized.utils.wording import count_noun
-from decentralized.workers.fleet import Fleet
+from decentralized.workers.worker_vision import Fleet
 
 SHOWN_RANGES = 6
 

@@ -17,7 +17,7 @@ from decentralized.peers.learning.team_job import TeamJob
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import Protocol, Round, load_protocol
 from decentralized.training.protocols.ridge import Ridge, Sums, differentiate_layer, differentiate_sums
-from decentralized.workers.fleet import Fleet
+from decentralized.workers.worker_vision import Fleet
 
 
 def sum_shard(job: TeamJob, ids: Tensor) -> Tensor:

@@ -37,7 +37,7 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import Progress, bar, ignored
 from decentralized.utils.stored.tensor_files import Unfinished
 from decentralized.workers.derivatives import Derivatives
-from decentralized.workers.fleet import Fleet
+from decentralized.workers.worker_vision import Fleet
 
 WHOLE_BITS = 24  # of a scaled gradient: the words have 31 before the point, and 64 owners take 6 of them
 ADJOINT_BITS = 10  # of the gradient from which masked adjoints start; they may grow on their way back

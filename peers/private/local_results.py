@@ -18,7 +18,7 @@ import torch
 from torch import Tensor
 
 from decentralized.data.core.batches import Batches, FeatureSamples, Samples
-from decentralized.data.dataset_loader import take_fingerprint
+from decentralized.data.fingerprint import take_fingerprint
 from decentralized.peers.exchange.peer_fleet import PeerFleet
 from decentralized.peers.exchange.post import Post
 from decentralized.peers.learning import own_results
@@ -35,7 +35,7 @@ from decentralized.training.trainer import Trainer
 from decentralized.utils.process.machine import cores
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.wording import count_noun
-from decentralized.workers.fleet import Fleet
+from decentralized.workers.worker_vision import Fleet
 
 FEWEST_TRAINING_SAMPLES = 2
 

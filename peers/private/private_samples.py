@@ -49,7 +49,7 @@ from decentralized.peers.private.private_rows import (
     list_files,
     read_rows,
 )
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError
 from decentralized.utils.hub import CONFIG, read_settings
 from decentralized.utils.process.machine import cores

@@ -19,7 +19,8 @@ from torch import Tensor
 from decentralized.data.columns.encoding import find_scaling
 from decentralized.data.core.arrays import Arrays
 from decentralized.data.core.kinds import Tokens
-from decentralized.data.dataset_loader import Dataset, take_fingerprint
+from decentralized.data.dataset_loader import Dataset
+from decentralized.data.fingerprint import take_fingerprint
 from decentralized.data.tasks.classification import Classification
 from decentralized.peers.private.noisy_scaling import Layer, Scaling, TableScaling
 from decentralized.peers.private.private_samples import SampleForm
@@ -27,7 +28,7 @@ from decentralized.training.core.data_split import DataSplit
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.measuring.final_result import write_model
 from decentralized.training.setup.build import build_on_split
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError
 
 PLACEHOLDERS = 4

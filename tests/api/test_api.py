@@ -10,7 +10,7 @@ from unittest import mock
 import pytest
 
 from decentralized.utils import registry
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError
 from tests import ROOT
 from tests.pages import list_versions, read_blocks

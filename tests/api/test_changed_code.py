@@ -22,8 +22,8 @@ from decentralized.training.protocols.gossip import Gossip
 from decentralized.training.trainer import Trainer
 from decentralized.utils import registry
 from decentralized.utils.errors import UsageError
-from decentralized.workers.fleet import Fleet
 from decentralized.workers.optimizers import sgd
+from decentralized.workers.worker_vision import Fleet
 from tests.command import read_files
 
 X, y = (part[:300] for part in load_digits(return_X_y=True))

@@ -1,8 +1,6 @@
 """Messages of the Python API name keywords, and leave the user's own names as they are."""
 
-import importlib
 import re
-import sys
 import warnings
 
 import numpy as np
@@ -15,27 +13,14 @@ from decentralized.utils.process.progress import say
 from tests.api.small_data import QUICK, make_blobs, make_rows
 
 NAMES = ["dose--mg", "--lr", "num_workers", "--mode", "--label_column", "a --no-scale b", "--weights"]
-SOURCE = """
+
+
 def advise(name):
-    return f"{name} is odd: lower --num_workers, or try --no-scale or another --mode"
+    return f"'{name}' is odd: lower --num_workers, or try --no-scale or another --mode"
 
 
 def give_command(path):
     return f"remove --resume, or run python main.py --config {path} --overwrite."
-
-
-BARE = "--lr"
-"""
-
-
-@pytest.fixture
-def own_module(tmp_path, monkeypatch):
-    """Load a module as if it were one of the project."""
-    (tmp_path / "odd_words.py").write_text(SOURCE)
-    monkeypatch.syspath_prepend(tmp_path)
-    module = importlib.import_module("odd_words")
-    monkeypatch.setitem(sys.modules, "decentralized.odd_words", sys.modules.pop("odd_words"))
-    return module
 
 
 def make_named_rows():
@@ -45,25 +30,25 @@ def make_named_rows():
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", NAMES)
-def test_only_the_flags_of_our_own_strings_become_keywords(name, own_module):
-    message = own_module.advise(name)
-    assert spell_message(message) == f"{name} is odd: lower workers, or try scale=False or another graph"
-    assert spell_note(message) == f"{name} is odd: lower workers=, or try scale=False or another graph="
-    assert spell_message(own_module.give_command(name)[:-1]) == (
+def test_only_the_flags_of_our_own_strings_become_keywords(name):
+    message = advise(name)
+    assert spell_message(message) == f"'{name}' is odd: lower workers, or try scale=False or another graph"
+    assert spell_note(message) == f"'{name}' is odd: lower workers=, or try scale=False or another graph="
+    assert spell_message(give_command(name)[:-1]) == (
         f"remove resume, or run python main.py --config {name} --overwrite"
     )
 
 
 @pytest.mark.slow
-def test_flags_are_keywords_only_within_the_api(own_module, capsys):
+def test_flags_are_keywords_only_within_the_api(capsys):
     with name_keywords():
-        say(own_module.advise("x"))
+        say(advise("x"))
         assert [name_flag(name) for name in ("lr", "no-scale", "mode")] == ["lr", "scale=False", "graph"]
-    say(own_module.advise("x"))
+    say(advise("x"))
     assert name_flag("mode") == "--mode"
     inside, outside = capsys.readouterr().err.splitlines()
     assert "--" not in inside
-    assert outside == own_module.advise("x")
+    assert outside == advise("x")
 
 
 @pytest.mark.parametrize("path", ["run--a", "--lr", "a/--num_workers/num_workers", "my --lr run"])

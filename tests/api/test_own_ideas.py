@@ -26,7 +26,7 @@ from decentralized.training.scoring.recorded_run import RecordedRun
 from decentralized.training.scoring.retrain import retrain
 from decentralized.training.setup.build import build
 from decentralized.utils import registry, user_code
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.user_code import format_options, parse_options

@@ -20,7 +20,7 @@ from decentralized.training.predict import open_model
 from decentralized.training.scoring.retrain import retrain
 from decentralized.training.setup.build import build
 from decentralized.utils import user_code
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.config.parser import parse
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import LOSSES

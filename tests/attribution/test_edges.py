@@ -13,7 +13,7 @@ from decentralized.attribution.cascade import score_edges
 from decentralized.training.protocols import load_protocol
 from decentralized.training.scoring.retrain import compute_objective
 from decentralized.utils.stored.score_files import EDGES, read_scores
-from decentralized.visualization.plot_utils import plot_folder
+from decentralized.visualization.plot_command import plot_folder
 from decentralized.visualization.reading.sample_scores import find_scores
 from tests.command import refused
 from tests.runs import recorded

@@ -20,7 +20,7 @@ from sklearn.metrics import roc_auc_score
 from torch import Tensor, nn
 
 from decentralized import main_pruned
-from decentralized.attribution.last_layer import DAMPING, compute_gradient_ratio, score_with_ekfac, score_with_pydvl
+from decentralized.attribution.if_variants import DAMPING, compute_gradient_ratio, score_with_pydvl
 from decentralized.attribution.trajectory import LastLayer
 from decentralized.benchmarks.scores.influence_if_part import FrozenNetwork, features_of, fit_head
 from decentralized.networks import head, load_model
@@ -28,6 +28,7 @@ from decentralized.training.scoring.stage1 import Stage1, list_score_settings, o
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
+from decentralized.utils.influence import score_with_ekfac
 from tests.command import arguments, refused
 
 pytestmark = pytest.mark.numpy1  # also runs with NumPy 1

@@ -12,7 +12,7 @@ from decentralized.benchmarks import harness
 from decentralized.benchmarks.harness import POSITIVE, Ended, FurtherOptions, OwnOptions, benchmark, loop_seeds, option
 from decentralized.benchmarks.settings import run_quietly
 from decentralized.benchmarks.tables import Table, tabulate
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import NETWORKS, PARTITIONS
 from tests import ROOT

@@ -5,7 +5,7 @@ import dataclasses
 import pytest
 
 from decentralized.benchmarks.speed import rounds, rounds_long
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.registry import PROTOCOLS
 
 LITTLE = Config(num_workers=4, max_train=120, quiet=True)

@@ -13,7 +13,8 @@ from safetensors.torch import load_file, save_file
 
 from decentralized.data import dataset_loader
 from decentralized.data.core.arrays import Arrays
-from decentralized.data.dataset_loader import data_differences, load_dataset
+from decentralized.data.dataset_loader import load_dataset
+from decentralized.data.fingerprint import data_differences
 from decentralized.data.tasks.classification import Classification
 from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError

@@ -11,7 +11,7 @@ from decentralized import main
 from decentralized.data.recognition import recognize
 from decentralized.homogeneous.args import WalkConfig
 from decentralized.training.grid import cells_of, command_of
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError

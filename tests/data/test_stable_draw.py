@@ -14,7 +14,7 @@ import decentralized as dl
 from decentralized.data.core.holdout import draw_by_content, split_validation, validation_split
 from decentralized.data.dataset_loader import load_dataset
 from decentralized.peers.agreement.own_samples import read_own_samples
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError
 from tests.api.small_data import QUICK
 

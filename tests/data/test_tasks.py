@@ -19,7 +19,7 @@ from sklearn.metrics import (
 from torch import nn
 from torch.func import functional_call
 
-from decentralized.attribution.last_layer import score_with_gauss_newton
+from decentralized.attribution.if_variants import score_with_gauss_newton
 from decentralized.attribution.method import Options, score_samples
 from decentralized.attribution.trajectory import LastLayer
 from decentralized.data.tasks.classification import Classification

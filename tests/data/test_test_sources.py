@@ -13,9 +13,10 @@ from decentralized.api.inputs.user_data import GivenData, register_data
 from decentralized.data import dataset_loader
 from decentralized.data.core.arrays import Arrays, Owners
 from decentralized.data.dataset_loader import load_dataset
-from decentralized.data.readers.audio import read_wav, spectrogram
+from decentralized.data.readers.audio import spectrogram
 from decentralized.data.tasks.classification import Classification
 from decentralized.utils.registry import DATASETS
+from tests.data.readers.test_sound import read_wav
 from tests.data.sound_files import sound_folder
 
 

@@ -12,7 +12,7 @@ from decentralized.training.core.prepared_job import Job
 from decentralized.training.measuring.round_losses import mean_loss
 from decentralized.training.protocols import load_protocol
 from decentralized.workers.evaluation import predictions
-from decentralized.workers.fleet import Fleet
+from decentralized.workers.worker_vision import Fleet
 from tests.gpu.stand_in import Log, stand_in, unlogged
 from tests.runs import digits_job
 

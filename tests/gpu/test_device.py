@@ -27,7 +27,7 @@ from decentralized.workers.derivatives import Derivatives
 from decentralized.workers.engines.engine import Engine
 from decentralized.workers.engines.step_batch import Batch
 from decentralized.workers.engines.step_graph import STREAMS, StepGraph, Streams, streams_of
-from decentralized.workers.fleet import Fleet
+from decentralized.workers.worker_vision import Fleet
 from tests.gpu.device_runs import a_job, assert_within, measure, same_on_both, trained
 from tests.gpu.stand_in import DeviceError, stand_in
 from tests.own_process import in_own_process

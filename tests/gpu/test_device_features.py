@@ -13,7 +13,7 @@ from decentralized.data.cache_space import list_features
 from decentralized.training.prediction.trained_model import open_model
 from decentralized.training.setup.build import build
 from decentralized.training.trainer import train
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.registry import NETWORKS
 from decentralized.utils.stored.formats import Rules
 from decentralized.utils.stored.run_files import read_predictions

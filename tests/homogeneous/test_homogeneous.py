@@ -20,7 +20,7 @@ from decentralized.homogeneous.world import Rules, World, distances
 from decentralized.training.protocols import load_protocol
 from decentralized.training.setup.build import build
 from decentralized.training.storage import checkpoint
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.config.parser import parse
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import ignored

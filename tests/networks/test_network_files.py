@@ -17,7 +17,7 @@ from decentralized.networks import PRETRAINED, load_model, load_trained, model_m
 from decentralized.training.prediction.trained_model import open_model
 from decentralized.training.setup.build import build
 from decentralized.training.trainer import train
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import DATASETS
 from decentralized.utils.stored.formats import FORMAT

@@ -9,7 +9,7 @@ from decentralized.networks import load_model
 from decentralized.training import export
 from decentralized.training.run_start import describe_slow_training
 from decentralized.training.setup.build import build
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.config.parser import parse
 from tests.command import LONGER, load, prune, same_tensors, train, train_until_killed
 

@@ -15,7 +15,7 @@ from decentralized.data.tasks.task import task_of
 from decentralized.networks import load_model, load_trained
 from decentralized.networks.architectures.smooth import ENLARGED, SCALE, ResidualBlock, enlarge_weights, smooth_layers
 from decentralized.training.setup.build import make_network, warn_of_large_rate
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError
 from tests.command import refused
 

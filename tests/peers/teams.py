@@ -15,7 +15,7 @@ from decentralized.peers.links.owner_keys import make_key
 from decentralized.peers.owner_run import Choices, join_team
 from decentralized.peers.simulation import simulate_team
 from decentralized.peers.team_file import make_team
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.config.parser import read_flags
 from decentralized.utils.process.command import restore_settings
 from decentralized.utils.stored.folder_reader import RunFolder

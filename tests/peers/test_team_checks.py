@@ -13,7 +13,7 @@ from decentralized.peers.exchange.post import AGREE, TRAIN
 from decentralized.peers.learning import team_checks
 from decentralized.peers.page import describe_result
 from decentralized.peers.team_file import read_team
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError
 from tests.peers import teams
 from tests.peers.teams import Killed, SmallTeam, make_patients, write_images

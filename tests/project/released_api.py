@@ -102,7 +102,7 @@ def flags_of(parser: argparse.ArgumentParser) -> dict[str, Flag]:
 
 def settings_of(parser: argparse.ArgumentParser) -> dict[str, Flag]:
     """Defaults and choices where flags are the fields of a configuration, whose parser does not know them."""
-    from decentralized.utils.config import Config
+    from decentralized.utils.args import Config
 
     kinds = [Config]
     for kind in kinds:

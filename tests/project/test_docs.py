@@ -58,7 +58,7 @@ def is_defined(dotted: str) -> bool:
     """Return whether this is a module as it is called today, or a name at the top of one. Nothing is imported."""
     parts = dotted.split(".")
     path = ROOT
-    if parts[0] == "decentralized" and parts[1:] and parts[1] in FOLDERS:
+    if parts[0] == "decentralized" and parts[1:] and parts[1] in (*FOLDERS, "main", "main_pruned"):
         parts.pop(0)
     while parts and (path / parts[0] / "__init__.py").is_file():
         path /= parts.pop(0)

@@ -16,8 +16,8 @@ import pytest
 
 from tests import ROOT
 
-ROOMS = "decentralized attribution communication utils networks data workers training visualization".split()
-ROOMS += ["valuation", "homogeneous", "ledger"]  # the table of figures has their plots
+PACKAGES = "decentralized attribution communication utils networks data workers training visualization".split()
+PACKAGES += ["valuation", "homogeneous", "ledger"]  # the table of figures has their plots
 
 PIECES = {  # registry: the file of a new entry, what it holds, and its line
     "TOPOLOGIES": (
@@ -165,8 +165,8 @@ FLAG = '    toy: float = flag(1.0, help="how much of a toy", check=POSITIVE, whe
 def extended(tmp_path_factory) -> Path:
     """A copy of the project with a toy of each kind."""
     copy = tmp_path_factory.mktemp("checkout") / "project"
-    for room in ROOMS:
-        shutil.copytree(ROOT / room, copy / room, ignore=shutil.ignore_patterns("__pycache__"))
+    for package in PACKAGES:
+        shutil.copytree(ROOT / package, copy / package, ignore=shutil.ignore_patterns("__pycache__"))
     for name in ("main.py", "main_pruned.py"):
         shutil.copy(ROOT / name, copy / name)
     registry = copy / "utils" / "registry.py"

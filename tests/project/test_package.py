@@ -15,7 +15,7 @@ import pytest
 
 from decentralized.attribution.method import load_method
 from decentralized.former_names import MOVED_APART, TOP_LEVEL, find_present_name
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.config.parser import parse
 from decentralized.utils.registry import NETWORKS, load
 from tests import ROOT
@@ -37,7 +37,7 @@ def test_former_names_are_the_same_modules():
         ("training.pruning", "decentralized.training.scoring.stage1"),
         ("training.protocols.fedavg", "decentralized.training.protocols.server"),
         ("decentralized.training.pruning", "decentralized.training.scoring.stage1"),
-        ("utils.influence", "decentralized.attribution"),
+        ("workers.fleet", "decentralized.workers.worker_vision"),
         ("utils.influence.trajectory", "decentralized.attribution.trajectory"),
         ("decentralized.utils.influence.targets", "decentralized.attribution.method"),
     ):
@@ -87,8 +87,14 @@ def test_a_module_gives_the_names_that_left_it():
         "training.scoring.prune": "prune select_best choose_ratio find_stage2 write_comparison",
         "visualization.grid": "spell_flag", "visualization.paper_columns": "has_effect",
         "visualization.runs": "rows_of name_data spell_column",
+        "decentralized.attribution.dice": "score_by_dice", "decentralized.attribution.last_layer": "score_with_pydvl",
+        "data.dataset_loader": "data_differences", "data.readers.image_folders": "tinyimagenet",
+        "data.readers.published": "cifar10 svhn", "training.scoring.stage1": "resolve_command",
+        "utils.config": "Config differences may_weigh_owners", "utils.influence": "score Method Options",
+        "visualization.plot_utils": "main draw plot_compare plot_folder plot_run plot_seeds",
+        "visualization.plots.pruning_plots": "draw_losses",
     }  # fmt: skip
-    assert left.keys() == MOVED_APART.keys()
+    assert {name.removeprefix("decentralized.") for name in left} == MOVED_APART.keys()
     for former, names in left.items():
         module = importlib.import_module(former)
         assert all(hasattr(module, name) for name in names.split()) and not hasattr(module, "nothing"), former
@@ -133,7 +139,7 @@ def test_type_checkers_and_editors_see_all_modules():
     links = ROOT / "typings" / "decentralized"
     own = {path.name for path in (ROOT / "decentralized").iterdir()} - {"__pycache__"}
     packages = {path.parent.name for path in ROOT.glob("*/__init__.py")} - {"decentralized", "tests"}
-    assert {path.name for path in links.iterdir()} == own | packages
+    assert {path.name for path in links.iterdir()} == own | packages | {"main.py", "main_pruned.py"}
     assert all(path.is_symlink() and path.exists() for path in links.iterdir())
 
 
@@ -180,7 +186,8 @@ def installed(tmp_path_factory) -> Path:
 def test_a_wheel_holds_the_package_and_nothing_else(installed):
     assert [p.name for p in installed.iterdir() if not p.name.endswith(".dist-info")] == ["decentralized"]
     parts = {p.name for p in (installed / "decentralized").iterdir()}
-    assert {"main.py", "utils", "training"} <= parts and not {"benchmarks", "tests", "federated", "examples"} & parts
+    assert {"main.py", "main_pruned.py", "utils", "training"} <= parts
+    assert not {"benchmarks", "tests", "federated", "examples"} & parts
 
 
 @pytest.mark.slow

@@ -16,7 +16,7 @@ from decentralized.peers.__main__ import make_parser as make_peers_parser
 from decentralized.pruning_grid import WITHIN_CELL
 from decentralized.scoring_only import configure_command
 from decentralized.training.grid import cells_of, has_several_values, list_cells, take_flags
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.config.parser import parse, read_flags
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.valuation.args import ValuationConfig
@@ -89,23 +89,25 @@ def test_every_command_is_understood_and_every_flag_counts(typed, place_ideas):
             parse(Config, words, "")
 
 
-ROOM = re.compile(rf"python -m (valuation|data\.index|data\.resize|training\.grid|visualization\.runs)({WORDS})")
-OF_ROOMS = sorted({(room, in_one_line(words)) for page in PAGES for room, words in ROOM.findall(page.read_text())})
+APPLICATION = re.compile(rf"python -m (valuation|data\.index|data\.resize|training\.grid|visualization\.runs)({WORDS})")
+OF_APPLICATIONS = sorted(
+    {(module, in_one_line(words)) for page in PAGES for module, words in APPLICATION.findall(page.read_text())}
+)
 
 
-@pytest.mark.parametrize("room,typed", [(room, typed) for room, typed in OF_ROOMS if typed])
-def test_commands_of_rooms_are_understood(room, typed, place_ideas):
+@pytest.mark.parametrize("module,typed", [(module, typed) for module, typed in OF_APPLICATIONS if typed])
+def test_commands_of_applications_are_understood(module, typed, place_ideas):
     words = place_ideas(shlex.split(typed))
     with warnings.catch_warnings():
         warnings.simplefilter("error")
-        if room == "valuation":
+        if module == "valuation":
             parse(ValuationConfig, words, "")
-        elif room == "training.grid":
+        elif module == "training.grid":
             assert len(cells_of(words)[1]) > 1
-        elif room == "visualization.runs":
+        elif module == "visualization.runs":
             assert visualization_runs.parser().parse_args(words).folder == "results"
         else:
-            {"data.index": data_index, "data.resize": data_resize}[room]._parser().parse_args(words)
+            {"data.index": data_index, "data.resize": data_resize}[module]._parser().parse_args(words)
 
 
 OF_PEERS = {found for page in PAGES for found in re.findall(rf"python -m peers({WORDS})", page.read_text())}

@@ -17,7 +17,7 @@ import pytest
 
 from decentralized.commands import COMMANDS
 from decentralized.utils import registry
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from docs.tools.command_flags import Command, read_flags
 from docs.tools.command_pages import describe_conditions, format_flags
 from docs.tools.markdown_text import format_table, format_text

@@ -24,7 +24,7 @@ from decentralized.training.job import main as job
 from decentralized.training.prediction.trained_model import open_model
 from decentralized.training.setup.build import make_network
 from decentralized.training.storage.application_folder import use_stored_rules
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.config.parser import parse
 from decentralized.utils.errors import UsageError
 from decentralized.utils.random import derive_seed
@@ -272,11 +272,11 @@ def test_files_of_a_newer_version_say_so(copied, capsys):
         read_scores(run / "influence" / "if.zarr")
 
 
-# ---- rooms ------------------------------------------------------------------------------------------------
+# ---- applications -----------------------------------------------------------------------------------------
 
 
-def room(copied, name: str) -> tuple[Path, list[str]]:
-    """A copy of a room's folder and the flags that name it."""
+def copy_application(copied, name: str) -> tuple[Path, list[str]]:
+    """A copy of an application's folder and the flags that name it."""
     run = copied(f"4877c18/{name}")[0]
     [config] = run.glob("*/config.json")
     return config.parent, ["--config", str(config), "--results_dir", str(run.parent), "--run_name", "run", "--no-plots"]
@@ -284,7 +284,7 @@ def room(copied, name: str) -> tuple[Path, list[str]]:
 
 @pytest.mark.slow
 def test_values_of_institutions_are_gone_on_with(copied, capsys):
-    folder, words = room(copied, "valuation")
+    folder, words = copy_application(copied, "valuation")
     then = load(folder / "valuation.json")
     asked = parse(ValuationConfig, words, "", varied=True)
     assert asked.rules == use_stored_rules(dataclasses.replace(asked, resume=True, rules=None), folder).rules == 2
@@ -295,7 +295,7 @@ def test_values_of_institutions_are_gone_on_with(copied, capsys):
 
 @pytest.mark.slow
 def test_jobs_that_wait_are_done_and_taken(copied, capsys):
-    folder, words = room(copied, "jobs")
+    folder, words = copy_application(copied, "jobs")
     recipes = sorted((folder / "jobs").glob("*.json"))
     assert job([str(folder / "jobs"), "--quiet"]) == 0 and len(recipes) > 5
     assert valuation([*words, "--resume", "--quiet"]) == 0
@@ -304,7 +304,7 @@ def test_jobs_that_wait_are_done_and_taken(copied, capsys):
 
 @pytest.mark.slow
 def test_an_agent_walks(copied):
-    folder, words = room(copied, "agent")
+    folder, words = copy_application(copied, "agent")
     assert load_agent(folder / "agent.safetensors").values.nodes == 3
     assert homogeneous([*words, "--resume", "--quiet", "--agent", "none"]) == 0
 

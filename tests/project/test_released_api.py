@@ -16,7 +16,7 @@ import pytest
 import torch
 
 from decentralized.utils import registry
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from tests.project.released_api import Flag, is_command, now, released
 
 

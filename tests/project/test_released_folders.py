@@ -14,7 +14,7 @@ from decentralized.training.setup.build import build
 from decentralized.training.stage2.prune import run_stage2
 from decentralized.training.train_alone import train_baselines
 from decentralized.training.trainer import Trainer, train
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError

@@ -12,7 +12,7 @@ from torch import nn
 from decentralized.data import cache_command
 from decentralized.data.cache_space import LIMIT_VARIABLE, list_features, locate_features
 from decentralized.training.setup.build import build
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import NETWORKS
 from tests import ROOT

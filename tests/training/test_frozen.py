@@ -13,7 +13,7 @@ from decentralized.networks import find_head, load_model, load_trained
 from decentralized.training.core.frozen_features import BATCH, FrozenNetwork
 from decentralized.training.prediction.trained_model import open_model
 from decentralized.training.setup.build import build
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.stored.run_files import read_predictions
 
 FLAGS = "--max_train 200 --num_workers 3 --epochs 3 --model cnn --trainable head --quiet --no-plots"

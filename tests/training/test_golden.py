@@ -10,7 +10,7 @@ import pytest
 
 from decentralized.training.protocols import load_protocol
 from decentralized.training.setup.build import build
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 
 pytestmark = pytest.mark.numpy1  # also runs with NumPy 1
 

@@ -20,7 +20,7 @@ from decentralized.homogeneous.args import PaperConfig, WalkConfig
 from decentralized.training.grid import GridConfig
 from decentralized.training.setup import execution as training_execution
 from decentralized.utils import registry
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.config.fields import GROUPS
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig

@@ -9,8 +9,8 @@ from decentralized.pruning_figures import describe_loss_curves
 from decentralized.utils.stored.run_files import MetricsLog
 from decentralized.visualization.drawing.method_looks import style_method, style_methods
 from decentralized.visualization.drawing.style import METHODS
+from decentralized.visualization.plot_utils import draw_stage_losses
 from decentralized.visualization.plots.figures import list_figures
-from decentralized.visualization.stage_losses import draw_stage_losses
 from tests.visualization.test_stage_losses import IF, assert_fits, draw, make_stage, read_legend  # noqa: F401
 
 

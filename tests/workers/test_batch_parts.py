@@ -20,11 +20,11 @@ from decentralized.training.scoring.retrain import retrain
 from decentralized.training.setup.build import build
 from decentralized.training.setup.execution import Execution
 from decentralized.training.storage import checkpoint
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.config.parser import parse
 from decentralized.workers.engines.engine import Engine
-from decentralized.workers.fleet import Fleet
 from decentralized.workers.tuning import batch_parts, products
+from decentralized.workers.worker_vision import Fleet
 from tests import ROOT, command
 from tests.command import arguments, metrics, refused, same_tensors, train
 from tests.helpers import run_steps, small_fleet

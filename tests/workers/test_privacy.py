@@ -22,7 +22,7 @@ from decentralized.training.protocols import check_differentiable, load_protocol
 from decentralized.training.setup.build import build
 from decentralized.training.setup.privacy import epsilon, spent, steps_made
 from decentralized.training.storage import checkpoint
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError
 from decentralized.utils.random import normals
 from decentralized.utils.stored.sentences import describe_privacy
@@ -31,9 +31,9 @@ from decentralized.valuation.args import ValuationConfig
 from decentralized.valuation.coalitions import all_coalitions, train_coalitions
 from decentralized.valuation.methods import OF_SGD, add_noise, why_not
 from decentralized.workers import private_step as workers_private
-from decentralized.workers.fleet import Fleet
 from decentralized.workers.optimizers import SGD, Adam
 from decentralized.workers.private_step import Privacy, drawn
+from decentralized.workers.worker_vision import Fleet
 from tests.command import load, metrics, refused, same_tensors, summary, train
 from tests.helpers import run_steps, small_fleet, small_samples
 from tests.runs import digits_job

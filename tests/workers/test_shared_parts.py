@@ -12,7 +12,7 @@ from decentralized.networks.frozen_parts import list_frozen_modules
 from decentralized.training.protocols import load_protocol
 from decentralized.training.setup.build import build
 from decentralized.training.storage import checkpoint
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.registry import NETWORKS
 from tests.command import refused
 

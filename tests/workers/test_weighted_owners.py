@@ -9,7 +9,7 @@ import torch
 
 from decentralized import main
 from decentralized.training.setup.build import build
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.config.parser import parse
 from decentralized.utils.stored.run_files import read_summary
 from decentralized.valuation.args import ValuationConfig

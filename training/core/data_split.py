@@ -29,8 +29,8 @@ from decentralized.data.readers.tokens import rules_of
 from decentralized.training.core.image_size import choose_image_size
 from decentralized.training.core.new_labels import read_new_labels, replace_labels
 from decentralized.training.core.start_model import choose_read_options, find_start
-from decentralized.utils.config import Config
-from decentralized.utils.config.data_flags import ReaderFlags, ShardFlags
+from decentralized.utils.args import Config, ShardFlags
+from decentralized.utils.config.data_flags import ReaderFlags
 from decentralized.utils.config.defaults import choose_table_epochs, models_language
 from decentralized.utils.config.fields import select_group
 from decentralized.utils.errors import UsageError, name_flag, spell_flags

@@ -8,7 +8,7 @@ import warnings
 
 import torch
 
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.machine import free_memory
 from decentralized.workers.parallel import distributed

@@ -14,7 +14,7 @@ from decentralized.data.core.arrays import Arrays
 from decentralized.data.core.transforms import resize
 from decentralized.data.readers.image_files import NeedsImageSize, check_memory
 from decentralized.networks.input_size import read_input_size
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.process.progress import say_once
 from decentralized.utils.registry import get_reader_name
 

@@ -24,20 +24,20 @@ from decentralized.data.dataset_loader import Dataset
 from decentralized.training.core.data_split import read_sample_ids, warn_of_other_ids
 from decentralized.training.core.frozen_features import FrozenNetwork
 from decentralized.training.core.run_identity import Identity
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.config.conditions import WITHOUT_SERVER
 from decentralized.utils.errors import UsageError
 from decentralized.utils.random import derive_seed
 from decentralized.utils.scheduler import learning_rate
 from decentralized.utils.stored.formats import Rules
 from decentralized.workers.engines.engine import Engine
-from decentralized.workers.fleet import Fleet
 from decentralized.workers.optimizers import Adam, Optimizer
 from decentralized.workers.parallel import distributed
 from decentralized.workers.parallel.stages import Stage, StagedFleet, in_time
 from decentralized.workers.private_step import Privacy
 from decentralized.workers.robust import Byzantine, parse_byzantine
 from decentralized.workers.tuning import products
+from decentralized.workers.worker_vision import Fleet
 
 T = TypeVar("T")
 

@@ -15,8 +15,8 @@ from typing import Any
 
 from torch import Tensor
 
-from decentralized.data.dataset_loader import data_differences
-from decentralized.utils.config import Config
+from decentralized.data.fingerprint import data_differences
+from decentralized.utils.args import Config
 from decentralized.utils.config.data_flags import ReaderFlags
 from decentralized.utils.config.fields import marked, read_type_hints
 from decentralized.utils.config.from_record import file_digests

@@ -26,7 +26,7 @@ from decentralized.data.tasks.regression import Regression
 from decentralized.networks.model_files import read_metadata
 from decentralized.networks.weight_files import read_state
 from decentralized.training.core.meaning import IN_STATE, Meaning, decode_meaning, read_meaning
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError, spell_flags
 from decentralized.utils.process.command import compute_once
 from decentralized.utils.registry import NETWORKS, get_reader_name

@@ -21,7 +21,7 @@ from decentralized.training.storage import checkpoint
 from decentralized.training.storage.kept_models import choose_rounds, read_model
 from decentralized.training.storage.legacy import rename_first_tensors
 from decentralized.utils.process.progress import bar
-from decentralized.workers.fleet import Fleet
+from decentralized.workers.worker_vision import Fleet
 
 MOST_MODELS = 16  # of workers that never average theirs, whose mean output stands for the run
 

@@ -14,7 +14,7 @@ from decentralized.training.protocols import Round, load_protocol
 from decentralized.training.protocols.links import BEST_ROUND
 from decentralized.training.storage import checkpoint
 from decentralized.utils.config.conditions import EXCHANGED
-from decentralized.workers.fleet import Fleet
+from decentralized.workers.worker_vision import Fleet
 
 BEFORE = "before."  # begins the names of these tensors in a checkpoint
 

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from decentralized.training.measuring.observers import Observer, Watched
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.registry import PICTURES, load
 
 MOST_CURVES = 64  # workers with a curve of their own

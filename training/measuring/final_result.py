@@ -40,7 +40,7 @@ from decentralized.utils.stored.run_files import write_confusion, write_json, wr
 from decentralized.utils.stored.run_result import Interval
 from decentralized.utils.stored.sentences import describe_constant_answer, describe_model_difference
 from decentralized.workers.engines.row_layout import constants_of
-from decentralized.workers.fleet import Fleet
+from decentralized.workers.worker_vision import Fleet
 
 RESAMPLES = 100  # of the test samples
 PAIRED_RESAMPLES = 200  # for differences of metrics that are not means over samples

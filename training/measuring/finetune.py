@@ -18,7 +18,7 @@ from decentralized.networks import head
 from decentralized.training.core.prepared_job import Job
 from decentralized.utils.process.progress import bar
 from decentralized.workers.evaluation import predictions
-from decentralized.workers.fleet import Fleet
+from decentralized.workers.worker_vision import Fleet
 
 
 def finetune(job: Job, model_1D: Tensor) -> dict[str, Any]:

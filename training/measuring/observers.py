@@ -10,14 +10,14 @@ from typing import Any, Protocol
 
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import Round
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.errors import check_installed, name_flag
 from decentralized.utils.process.progress import bar
 from decentralized.utils.registry import OBSERVERS, load
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import MetricsLog
 from decentralized.utils.wording import count_noun
-from decentralized.workers.fleet import Fleet
+from decentralized.workers.worker_vision import Fleet
 
 
 class Watched(Protocol):

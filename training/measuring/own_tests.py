@@ -31,7 +31,7 @@ from decentralized.utils.statistics import FEWEST_TO_COMPARE
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import write_own_tests
 from decentralized.workers.evaluation import compute_outputs
-from decentralized.workers.fleet import Fleet
+from decentralized.workers.worker_vision import Fleet
 
 Arrays = dict[str, np.ndarray]
 

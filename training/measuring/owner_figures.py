@@ -18,7 +18,7 @@ from decentralized.data.tasks.task import Task
 from decentralized.training.core.prepared_job import Job
 from decentralized.utils.statistics import auroc
 from decentralized.workers.evaluation import compute_outputs, predictions
-from decentralized.workers.fleet import Fleet
+from decentralized.workers.worker_vision import Fleet
 
 UNKNOWN = "unknown"  # the owner of the rows of a table that name none
 

@@ -26,12 +26,6 @@ MOST_EXACT_WORK = 4e5  # rows x features x trees of an iteration, up to which ex
 MOST_TERMS = 50_000  # words, and as many runs of letters
 
 
-def score_simple_models(data: Dataset, train_ids: Tensor) -> dict[str, float]:
-    """Return the first metric of each model of :func:`predict_by_simple_models` on the test samples."""
-    found = predict_by_simple_models(data, train_ids)
-    return {name: data.task.score(predicted_m, data.test_targets_m.numpy()) for name, predicted_m in found.items()}
-
-
 def predict_by_simple_models(
     data: Dataset, train_ids: Tensor, weights_n: np.ndarray | None = None
 ) -> dict[str, np.ndarray]:
@@ -182,7 +176,6 @@ def make_text_model() -> Any:
     count = partial(TfidfVectorizer, sublinear_tf=True, max_features=MOST_TERMS)
     terms = make_union(count(token_pattern=r"\w+|[^\w\s]"), count(analyzer="char", ngram_range=(1, 3)))
     return make_pipeline(terms, LogisticRegression(C=30, max_iter=300))
-
 
 
 MOST_WORK = 2e11  # multiplications, a minute on one core: of more windows a part is taken

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from decentralized.training.core.data_split import load_data
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.config.parser import parse
 from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.checked_json import read_json

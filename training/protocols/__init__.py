@@ -37,16 +37,16 @@ from decentralized.attribution.trajectory import Step
 from decentralized.communication.linear_round import Line, LinearRound, Lines, check_sources
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols.links import average_without, is_final_average
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.config.algorithm_flags import is_robust
 from decentralized.utils.config.conditions import asks_graph, check_options
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.devices import send
 from decentralized.utils.registry import PROTOCOLS, is_of_user, load
 from decentralized.utils.user_code import choose_options, list_options, parse_options, short
-from decentralized.workers.fleet import Fleet
 from decentralized.workers.mixing import without_workers
 from decentralized.workers.rounds import begin_round, end_round
+from decentralized.workers.worker_vision import Fleet
 
 
 def load_protocol(name: str | Config) -> Protocol:

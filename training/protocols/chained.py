@@ -15,10 +15,10 @@ from scipy.sparse.csgraph import shortest_path
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import Protocol, RoundPlan, local_epoch_steps
 from decentralized.training.protocols.recurrence import Carried
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.random import permutations
 from decentralized.utils.registry import CHAIN_ORDERS, load
-from decentralized.workers.fleet import Fleet
+from decentralized.workers.worker_vision import Fleet
 
 
 class Chained(Protocol):

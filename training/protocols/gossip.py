@@ -27,10 +27,10 @@ from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import Protocol, RoundPlan
 from decentralized.training.protocols.links import choose_exchange, is_final_average
 from decentralized.training.protocols.recurrence import Carried
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError
 from decentralized.workers.compression import Compressor
-from decentralized.workers.fleet import Fleet
+from decentralized.workers.worker_vision import Fleet
 
 
 class Gossip(Protocol):

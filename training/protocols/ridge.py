@@ -33,7 +33,7 @@ from decentralized.training.protocols.ridge_penalty import (
 )
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.devices import send
-from decentralized.workers.fleet import Fleet
+from decentralized.workers.worker_vision import Fleet
 
 EXACT = 1e-6  # share of the disagreement that may remain where a graph never averages exactly
 MOST_ROUNDS = 1000

@@ -23,10 +23,10 @@ from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import Protocol, Round, RoundPlan, finished, local_epoch_steps, train_round
 from decentralized.training.protocols.gossip import per_rate
 from decentralized.training.protocols.recurrence import Carried
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError
 from decentralized.utils.random import permutations
-from decentralized.workers.fleet import Fleet
+from decentralized.workers.worker_vision import Fleet
 
 
 class FedAvg(Protocol):

@@ -23,7 +23,7 @@ from typing import Any, NoReturn
 
 from decentralized.training.core.prepared_job import Execution, Job
 from decentralized.training.setup.build import build
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.config.fields import marked
 from decentralized.utils.config.from_record import absolute, recorded_fields
 from decentralized.utils.digest import digest_json

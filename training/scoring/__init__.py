@@ -8,5 +8,5 @@
     explain.py       the samples behind single predictions
     edges.py         the edges of the graph that helped
 
-``decentralized/main_pruned.py`` calls them in this order.
+``main_pruned.py`` calls them in this order.
 """

@@ -11,7 +11,7 @@ import contextlib
 import shutil
 from pathlib import Path
 
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say
 from decentralized.utils.stored.folder_reader import RunFolder

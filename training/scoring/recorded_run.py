@@ -35,9 +35,9 @@ from decentralized.utils.random import uniform
 from decentralized.utils.stored.tensor_files import Unfinished
 from decentralized.workers.derivatives import Derivatives, piece_size
 from decentralized.workers.evaluation import compute_outputs, losses_of_each
-from decentralized.workers.fleet import State
 from decentralized.workers.optimizers import Adam, moments_of
 from decentralized.workers.rounds import begin_round, end_round, sent
+from decentralized.workers.worker_vision import State
 
 PLANS = 8  # rounds whose plans are held: a matrix of many workers takes as much as their models
 DRAWN = 1000  # samples from which a large run estimates a worker's mean gradient

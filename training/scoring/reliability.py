@@ -31,7 +31,7 @@ import torch
 from torch import Tensor, nn
 from torch.utils._python_dispatch import TorchDispatchMode
 
-from decentralized.attribution.last_layer import doubt_convergence, read_last_layer
+from decentralized.attribution.if_variants import doubt_convergence, read_last_layer
 from decentralized.networks.architectures.smooth import ENLARGED, has_batch_norm
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.measuring.guessing import is_guessing

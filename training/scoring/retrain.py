@@ -31,8 +31,8 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import Progress, bar, ignored
 from decentralized.utils.random import permutations
 from decentralized.utils.stored.run_files import read_record, write_json
-from decentralized.workers.fleet import Fleet
 from decentralized.workers.optimizers import state_size
+from decentralized.workers.worker_vision import Fleet
 
 
 def retrain(job: Job, rounds: int, weights_Mn: Tensor, target: str, progress: Progress = ignored) -> Tensor:

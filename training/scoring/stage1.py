@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import dataclasses
 import json
-import shlex
 import shutil
 import warnings
 from collections.abc import Callable, Sequence
@@ -22,11 +21,12 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from decentralized.attribution.last_layer import load_ekfac
+from decentralized.attribution.if_variants import load_ekfac
 from decentralized.attribution.method import Options, load_method, score_samples
 from decentralized.data.dataset_loader import Dataset
 from decentralized.data.display import as_plotted, describe_inputs
-from decentralized.training.core.data_split import load_data, resolve_workers
+from decentralized.former_names import forward_names
+from decentralized.training.core.data_split import load_data
 from decentralized.training.core.new_labels import KINDS
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import check_differentiable, load_protocol
@@ -42,22 +42,20 @@ from decentralized.training.scoring.recorded_run import RecordedRun
 from decentralized.training.scoring.selections import choose_selection
 from decentralized.training.setup.build import build
 from decentralized.training.storage import checkpoint
-from decentralized.training.storage.legacy import use_stored_defaults
+from decentralized.training.storage.resolve import find_pruning_folder, use_model_a
 from decentralized.training.storage.run_folder import find_run_folder
 from decentralized.training.storage.same_run import check_same_run
-from decentralized.training.storage.stored_corrections import use_stored_corrections
 from decentralized.training.storage.stored_run import StoredRun, read_stored_run
 from decentralized.training.trainer import train
-from decentralized.utils.config.from_record import read_recorded, recorded_fields, stage1_at
-from decentralized.utils.config.parser import Given, as_flags, make_config
-from decentralized.utils.config.pruning_flags import EXCLUDING, IF, IMAGE_DEFAULTS, PruningCommand, PruningConfig
+from decentralized.utils.config.from_record import stage1_at
+from decentralized.utils.config.pruning_flags import IF, PruningConfig
 from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import bar, say, within
 from decentralized.utils.random import permutations
 from decentralized.utils.registry import INFLUENCE, is_of_user
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.formats import NewerFormat, Rules
+from decentralized.utils.stored.formats import NewerFormat
 from decentralized.utils.stored.run_files import read_result, write_sources
 from decentralized.utils.stored.score_files import describe_weights, read_scores, write_scores
 from decentralized.utils.stored.tensor_files import Unfinished
@@ -162,7 +160,7 @@ def open_stage1(config: PruningConfig, introduce: Introduce | None = None) -> St
 
     Raises :class:`UsageError` where it is half finished, of another configuration, or, with ``--stage1_dir``, missing.
     """
-    config = select_methods(use_model_a(config))
+    config = select_methods(config)
     check_scorable(config)
     found = open_finished_run(config, introduce)
     folder, run_dir, summary, final = found.folder, found.run_dir, found.summary, found.final
@@ -500,88 +498,4 @@ def sheet_of(job: Job, scores_m: np.ndarray) -> tuple[np.ndarray, np.ndarray, np
     return plotted_n, strata_n, scores_m, job.train_ids.numpy(), names
 
 
-# ---- the settings and the folder of stage 1 -------------------------------------------------------------------------
-
-
-def resolve_command(config: PruningCommand, given: Given) -> PruningConfig:
-    """Return the configuration that trains and scores, with the defaults of the run that the command line names."""
-    own = use_model_a(use_settings_of_run(use_stored_defaults(config, given, find_pruning_folder), given))
-    own = use_stored_corrections(own, find_pruning_folder)
-    return find_run_of_main(own, given) or own
-
-
-def find_run_of_main(own: PruningConfig, given: Given) -> PruningConfig | None:
-    """Return the configuration of the finished run that ``main.py`` makes of the same flags, where a pruning has no
-    stage 1 of its ``own`` and takes that one, or is resumed where it was begun; None elsewhere."""
-    if own.config or own.stage1_dir or own.stage == 1:
-        return None
-    own_folder = RunFolder(find_pruning_folder(own))
-    has_own = bool(own_folder.list_first_stages())
-    if has_own and (not own.only_prunes or not own.resume or own_folder.has_stage2):
-        return None
-    flags = as_flags(type(own), given)
-    plain = use_model_a(use_stored_defaults(make_config(PruningConfig, flags, varied=True), flags, find_pruning_folder))
-    folder = RunFolder(find_pruning_folder(plain))
-    runs = folder.locate_seeds(plain.seed, plain.seeds)
-    if not all(run.stage1.is_finished for run in runs):
-        return None
-    if not own.only_prunes:
-        say(describe_passed_run(own, plain, runs[0].path))
-        return None
-    if has_own and not folder.has_stage2:
-        return None
-    say(f"stage 1 is the finished run of main.py with these flags: {folder}")
-    return plain
-
-
-def describe_passed_run(own: PruningConfig, plain: PruningConfig, folder: Path) -> str:
-    """Return that a command scores a new run of its ``own``, though ``main.py`` has trained one of the same flags."""
-    flag = f"--stage1_dir {shlex.quote(str(folder))}" if plain.seeds == 1 else f"--model {plain.model}"
-    return (
-        f"not using the finished run of main.py ({plain.model}): a new run of {own.model} is scored, whose scores are "
-        f"more reliable\nto score the finished run instead, add {flag}"
-    )
-
-
-def use_model_a(config: PruningConfig) -> PruningConfig:
-    """Return the configuration with ``--model_A`` in the place of ``--model``, and the workers counted."""
-    return resolve_workers(dataclasses.replace(config, model=config.model_A or config.model))
-
-
-def find_pruning_folder(config: PruningConfig) -> Path:
-    """Return the folder that holds stage 1, its scores and stage 2. A stage 2 that is pruned again has its own inside,
-    since those beside it were made from the first."""
-    if config.stage1_dir is None:
-        return find_run_folder(dataclasses.replace(config, model=config.model_A or config.model))
-    path = stage1_at(config.stage1_dir)
-    if RunFolder(path).is_stage2:
-        return path
-    return (path.resolve() if path.name in ("", "..") else path).parent  # '.' is its own parent
-
-
-def use_settings_of_run(config: PruningCommand, given: Given) -> PruningCommand:
-    """Replace the defaults for network, optimizer and length by the settings of the run that the command line names,
-    where there is one: any run under its ``--run_name``, or one that an older version trained for the same command
-    line. (The defaults are for runs that begin: a run of ``main.py`` or of an older version is scored as it was
-    trained.)"""
-    if config.config or config.stage1_dir or (config.stage == 1 and config.overwrite):
-        return config
-    given = as_flags(type(config), given)
-    if given.keys() & EXCLUDING:
-        return config
-    if config.run_name is None and (config.rules or config.model != IMAGE_DEFAULTS["model"]):
-        return config
-    older = make_config(type(config), {**given, "rules": int(Rules.before("has_image_defaults_to_score"))}, varied=True)
-    folder = find_run_folder(config if config.run_name else use_model_a(older))
-    path = next((stage.config_path for stage in RunFolder(folder).list_first_stages()), None)
-    if path is None:
-        return config
-    try:
-        record = read_recorded(str(path))
-        if config.run_name is None and Rules(record["execution"].get("rules", 2)).has_image_defaults_to_score:
-            return config
-        found = recorded_fields(str(path), record, type(config))
-    except UsageError:
-        return config  # a damaged record is reported where the run is opened
-    taken = (name for name in (*IMAGE_DEFAULTS, "optimizer", "eps") if name in found and name not in given)
-    return dataclasses.replace(config, **{name: found[name] for name in taken})
+forward_names(__name__)

@@ -10,7 +10,7 @@ from torch import nn
 from decentralized.networks import find_head
 from decentralized.networks.architectures.hugging_face import describe_network
 from decentralized.training.core.start_model import find_meaning_of_weights, find_start, warn_unmatched
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.config.conditions import list_takers, select_taken
 from decentralized.utils.registry import NETWORKS, knows
 from decentralized.utils.user_code import is_own, parse_options, short

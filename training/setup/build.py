@@ -46,7 +46,7 @@ from decentralized.training.setup.execution import (
 from decentralized.training.setup.privacy import by_chance, make_private, privacy_of
 from decentralized.training.setup.stage_plan import record_of, stages_of
 from decentralized.training.setup.start_weights import keep_outputs, lengthen_texts, load_weights
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.config.algorithm_flags import ShapeFlags
 from decentralized.utils.config.defaults import OF_NETWORKS
 from decentralized.utils.config.fields import select_group

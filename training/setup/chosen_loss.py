@@ -9,7 +9,7 @@ from torch import nn
 
 from decentralized.data.core.batches import Samples
 from decentralized.data.tasks.own_loss import check_private_loss, replace_loss
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import LOSSES, knows, load
 from decentralized.utils.user_code import short

@@ -12,7 +12,7 @@ from torch import nn
 from decentralized.data.core.batches import Batches, Samples
 from decentralized.training.core.prepared_job import Execution
 from decentralized.training.protocols import load_protocol
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.command import undo_at_end
 from decentralized.utils.process.machine import cores

@@ -20,7 +20,7 @@ from torch import Tensor, nn
 
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import load_protocol
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError, advise_extra
 from decentralized.workers.private_step import Privacy
 from decentralized.workers.tuning import splits

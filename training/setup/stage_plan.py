@@ -12,7 +12,7 @@ from torch import nn
 
 from decentralized.training.core.prepared_job import Execution, in_processes
 from decentralized.training.protocols import load_protocol
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.config.network_flags import check_schedule
 from decentralized.utils.errors import UsageError, name_flag
 from decentralized.workers.engines.engine import IN_PARTS, cuts_batches

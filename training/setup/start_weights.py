@@ -35,7 +35,7 @@ from decentralized.training.core.start_model import (
     warn_unmatched,
 )
 from decentralized.training.setup.blueprint import has_longer_texts
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.errors import name_flag
 from decentralized.utils.registry import NETWORKS
 

@@ -23,7 +23,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from decentralized.attribution.last_layer import DAMPING
+from decentralized.attribution.if_variants import DAMPING
 from decentralized.utils.random import numpy_rng
 
 SPREAD = 0.45  # the share of the places that step 1 fills

@@ -13,16 +13,10 @@ from typing import Any
 import numpy as np
 import torch
 
-from decentralized.attribution.dice import score_worker_pairs, select_steps
+from decentralized.attribution.dice import score_worker_pairs
 from decentralized.training.scoring.own_methods import digest_method
 from decentralized.training.scoring.selections import choose_selection
-from decentralized.training.scoring.stage1 import (
-    Stage1,
-    find_pruning_folder,
-    load_pruning_scores,
-    load_scores,
-    select_fold,
-)
+from decentralized.training.scoring.stage1 import Stage1, load_pruning_scores, load_scores, select_fold
 from decentralized.training.stage2.kept_samples import select_best, select_kept_samples
 from decentralized.training.stage2.ratio_choice import count_choosing_folds
 from decentralized.training.stage2.score_table import write_score_table
@@ -36,15 +30,19 @@ from decentralized.training.stage2.stage2_run import (
     train_stage2,
 )
 from decentralized.training.stage2.stage_comparison import compare_stages, describe_training_change
+from decentralized.training.storage.resolve import find_pruning_folder
 from decentralized.training.storage.stored_run import is_continued
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.digest import digest_tensors
 from decentralized.utils.errors import UsageError
+from decentralized.utils.influence import select_steps
 from decentralized.utils.process.progress import bar, say, within
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_json, read_partition, write_json
 from decentralized.utils.stored.run_result import Metric
 from decentralized.utils.stored.score_files import describe_weights, is_outdated
+
+Trained = tuple[dict[str, Any], Path]  # the summary and the folder of a training
 
 
 def prune(
@@ -52,23 +50,27 @@ def prune(
 ) -> dict[str, Any]:
     """Train stage 2 and its controls (``--no-control``: without), compare them, and return the comparison, which
     is also written. ``reuse``: as of :func:`run_stage2`. ``shares``: how the ratio was chosen, for the record."""
-    control = control_dir = None
     if method != "noprune" and ratio < 1:
         load_pruning_scores(stage1, method)  # first: they are kept where training is interrupted
+    random_control, equal_steps = train_controls(stage1, method, ratio)
+    with within("stage 2"):
+        run_dir, pruning, files = plan_stage2(stage1, method, ratio, select_kept_samples(stage1, method, ratio))
+        stage2 = train_stage2(stage1, run_dir, pruning, files, reuse)
+    write_score_table(stage1)
+    return compare_stages(stage1, pruning["algorithm"], ratio, stage2, random_control, shares, equal_steps)
+
+
+def train_controls(stage1: Stage1, method: str, ratio: float) -> tuple[Trained | tuple[None, None], Trained | None]:
+    """Train on a random share and, with ``--stage2_epochs``, on all samples for as many steps. These come before stage
+    2, so that a control which is refused costs nothing."""
+    random_control: Trained | tuple[None, None] = (None, None)
     if stage1.config.control and method not in ("random", "noprune") and ratio < 1:
-        try:  # first, so that one which is refused costs nothing
+        try:
             with within("random control"):
-                control, control_dir = run_stage2(stage1, "random", ratio, reuse=True)
+                random_control = run_stage2(stage1, "random", ratio, reuse=True)
         except UsageError as error:
             raise UsageError(f"{error} (This is the run with random pruning; --no-control omits it.)") from error
-    equal_steps = None if method == "noprune" else train_for_equal_steps(stage1)
-    with within("stage 2"):
-        stage2 = run_stage2(stage1, method, ratio, reuse)
-    name = method
-    if stage1.describe_code(method):
-        name = read_json(RunFolder(stage2[1]).config_path)["pruning"]["algorithm"]
-    write_score_table(stage1)
-    return compare_stages(stage1, name, ratio, stage2, (control, control_dir), shares, equal_steps)
+    return random_control, None if method == "noprune" else train_for_equal_steps(stage1)
 
 
 def sweep(stage1: Stage1) -> dict[str, Any]:
@@ -104,6 +106,14 @@ def run_stage2(stage1: Stage1, method: str, ratio: float, reuse: bool = False) -
     made under the same settings without asking (the sweep does). One that was trained as a control is taken the first
     time that it is asked for, and said to be there.
     """
+    run_dir, pruning, files = plan_stage2(stage1, method, ratio, select_kept_samples(stage1, method, ratio))
+    return train_stage2(stage1, run_dir, pruning, files, reuse)
+
+
+def plan_stage2(
+    stage1: Stage1, method: str, ratio: float, ids: torch.Tensor
+) -> tuple[Path, dict[str, Any], dict[str, str]]:
+    """Return the folder of the stage 2 that keeps these samples, its record of the pruning, and its files by flag."""
     how, selection = count_steps_and_folds(stage1.config, method), describe_selection(stage1, method, ratio)
     default = choose_selection(stage1.config, stage1.job, ratio, asked=None)
     suffix = "" if selection.get("selection", default) == default else selection["selection"]
@@ -118,8 +128,6 @@ def run_stage2(stage1: Stage1, method: str, ratio: float, reuse: bool = False) -
     if is_by_old_scores and not stage1.config.overwrite:
         say(f"{run_dir} was pruned by scores that ignored the weights of the samples: --overwrite prunes it again")
         ids, weights = torch.from_numpy(np.sort(np.concatenate(read_partition(run_dir)))), {}
-    else:
-        ids = select_kept_samples(stage1, method, ratio)
     pruning = {
         "algorithm": name,
         **code,
@@ -133,7 +141,7 @@ def run_stage2(stage1: Stage1, method: str, ratio: float, reuse: bool = False) -
         **weights,
     }
     files = {} if method == "noprune" else {"keep_samples": list_kept_samples(ids, name)}
-    return train_stage2(stage1, run_dir, pruning, files, reuse)
+    return run_dir, pruning, files
 
 
 def check_stage2(config: PruningConfig) -> None:

@@ -19,7 +19,7 @@ from decentralized.training.core.run_identity import Identity
 from decentralized.training.storage.resolve import resolve_config
 from decentralized.training.storage.run_folder import find_run_folder, lock_run_folder
 from decentralized.training.storage.stored_run import check_same_data, compare_settings, is_continued
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.config.from_record import find_rules
 from decentralized.utils.config.parser import Given
 from decentralized.utils.process.command import explain_interrupt

@@ -31,8 +31,8 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.formats import FORMAT, check_format
 from decentralized.utils.stored.tensor_files import read_tensor_file, write_tensor_file
-from decentralized.workers.fleet import Fleet
 from decentralized.workers.optimizers import canonical_state, state_from_canonical
+from decentralized.workers.worker_vision import Fleet
 
 KEEP = 2
 FOLDER = RunFolder.checkpoints_path.name

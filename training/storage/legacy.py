@@ -16,7 +16,7 @@ from torch import Tensor
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.storage import checkpoint
 from decentralized.training.storage.stored_run import compare_settings, read_run_record
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.config.legacy import rules_begun
 from decentralized.utils.config.parser import Given, as_flags, make_config
 from decentralized.utils.errors import UsageError

@@ -1,7 +1,26 @@
-"""Complete the configuration of a command by what its flags do not say: the stored run, and the data."""
+"""Where a setting comes from. Of these sources, the first that has a value wins:
+
+1. A flag of the command line, or a keyword in Python. ``--model_A`` takes the place of ``--model`` (``use_model_a``).
+2. The record that ``--config`` or ``--stage1_dir`` names (``make_config`` in utils/config/parser.py).
+3. The stored run that the command continues or prunes. It keeps the defaults of its format (``use_stored_defaults``)
+   and its network and optimizer (``use_settings_of_run``). It may be a run of main.py (``find_run_of_main``).
+4. The defaults of main_pruned.py for images (``PruningCommand.choose_defaults``).
+5. The defaults of the algorithm, the recipe, the network and the kind of data, in this order (``find_defaults`` in
+   utils/config/defaults.py).
+6. The default of the flag itself (utils/args.py).
+
+The data decide what is still open, such as the number of owners or the epochs of a table (``resolve_workers``). A file
+of corrections that has gone is replaced by the run's copy (``use_stored_corrections``). Default ``--methods`` that
+cannot score the algorithm are left out (``select_methods`` in training/scoring/stage1.py).
+
+A command resolves its settings once, by ``resolve_config`` or ``resolve_command``. The functions that programs call
+with a configuration of their own, such as ``build``, ``train_seeds`` and ``open_stage1``, fill in what is open.
+"""
 
 from __future__ import annotations
 
+import dataclasses
+import shlex
 from collections.abc import Callable
 from pathlib import Path
 from typing import TypeVar
@@ -10,8 +29,14 @@ from decentralized.training.core.data_split import resolve_workers
 from decentralized.training.storage.legacy import use_stored_defaults
 from decentralized.training.storage.run_folder import find_run_folder
 from decentralized.training.storage.stored_corrections import use_stored_corrections
-from decentralized.utils.config import Config
-from decentralized.utils.config.parser import Given
+from decentralized.utils.args import Config
+from decentralized.utils.config.from_record import read_recorded, recorded_fields, stage1_at
+from decentralized.utils.config.parser import Given, as_flags, make_config
+from decentralized.utils.config.pruning_flags import EXCLUDING, IMAGE_DEFAULTS, PruningCommand, PruningConfig
+from decentralized.utils.errors import UsageError
+from decentralized.utils.process.progress import say
+from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.formats import Rules
 
 C = TypeVar("C", bound=Config)
 
@@ -21,3 +46,87 @@ def resolve_config(config: C, given: Given, find_folder: Callable[[C], Path] = f
     ``given``: the flags that it was made of."""
     config = resolve_workers(use_stored_defaults(config, given, find_folder))
     return use_stored_corrections(config, find_folder)
+
+
+def resolve_command(config: PruningCommand, given: Given) -> PruningConfig:
+    """Return the configuration that trains and scores, with the defaults of the run that the command line names."""
+    own = use_model_a(use_settings_of_run(use_stored_defaults(config, given, find_pruning_folder), given))
+    own = use_stored_corrections(own, find_pruning_folder)
+    return find_run_of_main(own, given) or own
+
+
+def find_run_of_main(own: PruningConfig, given: Given) -> PruningConfig | None:
+    """Return the configuration of the finished run that ``main.py`` makes of the same flags, where a pruning has no
+    stage 1 of its ``own`` and takes that one, or is resumed where it was begun; None elsewhere."""
+    if own.config or own.stage1_dir or own.stage == 1:
+        return None
+    own_folder = RunFolder(find_pruning_folder(own))
+    has_own = bool(own_folder.list_first_stages())
+    if has_own and (not own.only_prunes or not own.resume or own_folder.has_stage2):
+        return None
+    flags = as_flags(type(own), given)
+    plain = use_model_a(use_stored_defaults(make_config(PruningConfig, flags, varied=True), flags, find_pruning_folder))
+    folder = RunFolder(find_pruning_folder(plain))
+    runs = folder.locate_seeds(plain.seed, plain.seeds)
+    if not all(run.stage1.is_finished for run in runs):
+        return None
+    if not own.only_prunes:
+        say(describe_passed_run(own, plain, runs[0].path))
+        return None
+    if has_own and not folder.has_stage2:
+        return None
+    say(f"stage 1 is the finished run of main.py with these flags: {folder}")
+    return plain
+
+
+def describe_passed_run(own: PruningConfig, plain: PruningConfig, folder: Path) -> str:
+    """Return that a command scores a new run of its ``own``, though ``main.py`` has trained one of the same flags."""
+    flag = f"--stage1_dir {shlex.quote(str(folder))}" if plain.seeds == 1 else f"--model {plain.model}"
+    return (
+        f"not using the finished run of main.py ({plain.model}): a new run of {own.model} is scored, whose scores are "
+        f"more reliable\nto score the finished run instead, add {flag}"
+    )
+
+
+def use_model_a(config: PruningConfig) -> PruningConfig:
+    """Return the configuration with ``--model_A`` in the place of ``--model``, and the workers counted."""
+    return resolve_workers(dataclasses.replace(config, model=config.model_A or config.model))
+
+
+def find_pruning_folder(config: PruningConfig) -> Path:
+    """Return the folder that holds stage 1, its scores and stage 2. A stage 2 that is pruned again has its own inside,
+    since those beside it were made from the first."""
+    if config.stage1_dir is None:
+        return find_run_folder(dataclasses.replace(config, model=config.model_A or config.model))
+    path = stage1_at(config.stage1_dir)
+    if RunFolder(path).is_stage2:
+        return path
+    return (path.resolve() if path.name in ("", "..") else path).parent  # '.' is its own parent
+
+
+def use_settings_of_run(config: PruningCommand, given: Given) -> PruningCommand:
+    """Replace the defaults for network, optimizer and length by the settings of the run that the command line names,
+    where there is one: any run under its ``--run_name``, or one that an older version trained for the same command
+    line. (The defaults are for runs that begin: a run of ``main.py`` or of an older version is scored as it was
+    trained.)"""
+    if config.config or config.stage1_dir or (config.stage == 1 and config.overwrite):
+        return config
+    given = as_flags(type(config), given)
+    if given.keys() & EXCLUDING:
+        return config
+    if config.run_name is None and (config.rules or config.model != IMAGE_DEFAULTS["model"]):
+        return config
+    older = make_config(type(config), {**given, "rules": int(Rules.before("has_image_defaults_to_score"))}, varied=True)
+    folder = find_run_folder(config if config.run_name else use_model_a(older))
+    path = next((stage.config_path for stage in RunFolder(folder).list_first_stages()), None)
+    if path is None:
+        return config
+    try:
+        record = read_recorded(str(path))
+        if config.run_name is None and Rules(record["execution"].get("rules", 2)).has_image_defaults_to_score:
+            return config
+        found = recorded_fields(str(path), record, type(config))
+    except UsageError:
+        return config  # a damaged record is reported where the run is opened
+    taken = (name for name in (*IMAGE_DEFAULTS, "optimizer", "eps") if name in found and name not in given)
+    return dataclasses.replace(config, **{name: found[name] for name in taken})

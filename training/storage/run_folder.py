@@ -15,7 +15,7 @@ from typing import Any
 
 from decentralized.networks.model_files import complete_borrowers
 from decentralized.training.core.run_identity import list_changed_settings
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.config.conditions import asks_graph
 from decentralized.utils.config.fields import marked
 from decentralized.utils.config.from_record import file_digests

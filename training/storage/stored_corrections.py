@@ -7,7 +7,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import TypeVar
 
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.config.from_record import locate_copy
 from decentralized.utils.files import read_bytes
 from decentralized.utils.process.progress import say_once

@@ -14,11 +14,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, TypeVar
 
-from decentralized.data.dataset_loader import data_differences
+from decentralized.data.fingerprint import data_differences
 from decentralized.training.core.prepared_job import Execution
 from decentralized.training.core.run_identity import Identity
 from decentralized.training.storage.run_folder import find_run_folder, list_derived_files, list_summaries
-from decentralized.utils.config import Config, differences
+from decentralized.utils.args import Config, differences
 from decentralized.utils.config.fields import marked, read_type_hints
 from decentralized.utils.config.from_record import file_digests
 from decentralized.utils.errors import UsageError, name_flag

@@ -1,1 +1,1 @@
-../../decentralized/main.py
+../../main.py

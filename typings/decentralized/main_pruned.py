@@ -1,1 +1,1 @@
-../../decentralized/main_pruned.py
+../../main_pruned.py

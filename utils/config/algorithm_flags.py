@@ -8,7 +8,6 @@ from decentralized.utils.config.conditions import (
     EXCHANGED,
     SENDS,
     SEVERAL,
-    STEPS,
     WITHOUT_SERVER,
     asks_graph,
     has_flags_of,
@@ -27,15 +26,7 @@ from decentralized.utils.config.fields import (
     flag_group,
 )
 from decentralized.utils.errors import UsageError
-from decentralized.utils.registry import (
-    AGGREGATIONS,
-    CHAIN_ORDERS,
-    COMPRESSIONS,
-    NEIGHBOURS,
-    PROTOCOLS,
-    SERVERS,
-    TOPOLOGIES,
-)
+from decentralized.utils.registry import AGGREGATIONS, CHAIN_ORDERS, COMPRESSIONS, NEIGHBOURS, PROTOCOLS, SERVERS
 
 GRAPH = When(
     asks_graph,
@@ -212,43 +203,6 @@ class ChainFlags:
 
 
 @flag_group("graph")
-class GraphFlags:
-    """The workers, their graph, and when they average."""
-
-    mode: str = flag(
-        "ring", help="communication graph, which decides which workers are neighbours. 'all' connects every pair of "
-        "workers, and 'file' reads the graph from --topology_file", choices=TOPOLOGIES, marks="named", common=True,
-        when=(GRAPH, SEVERAL),
-    )
-    topology_file: str | None = flag(
-        None, help="with --mode file: file that holds the graph as an edge list or as a mixing matrix. Row i of the "
-        "matrix has the weights with which worker i averages", metavar="FILE", marks="file",
-        when=(GRAPH, SEVERAL, only("mode", "file")),
-    )
-    num_workers: int = flag(
-        None, help="number of workers (default: 8, or one per owner with --partition natural)", check=POSITIVE,
-        marks="named", common=True,
-    )
-    local_steps: int = flag(
-        1, help="number of training steps that a worker makes before it averages with others (algorithms with a server "
-        "use --local_epochs instead)", check=POSITIVE, common=True, when=(IN_STEPS, STEPS),
-    )
-    final_average: bool = flag(
-        False, help="after the last round, give every worker the average of all workers' models, regardless of the "
-        "graph", when=(EXCHANGED, SEVERAL),
-    )
-
-    def check_together(self: Any) -> None:
-        """Raise :class:`UsageError` where these flags contradict each other or other flags."""
-        if self.mode == "file" and not self.topology_file:
-            raise UsageError("--mode file needs --topology_file FILE, an edge list or a matrix.")
-        if self.final_average and self.order == "cta":
-            raise UsageError(
-                "--order cta adds the last steps after averaging, unlike --final_average: remove one of them."
-            )
-
-
-@flag_group("graph")
 class ShapeFlags:
     """The options of graphs: each gets all of them by name."""
 
@@ -336,13 +290,6 @@ class ClockFlags:
     bandwidth_mbps: float | None = flag(
         None, help="simulated bandwidth of a link, in Mbit/s (default: unlimited)", check=POSITIVE, when=SENDS,
     )
-
-
-class AlgorithmFlags(
-    ProtocolFlags, ChocoFlags, DiLoCoFlags, ServerFlags, AsyncFlags, ChainFlags, GraphFlags, ShapeFlags, FaultFlags,
-    ClockFlags, OptionFlags
-):
-    """All groups of this file."""
 
 
 def is_robust(config: Any) -> bool:

@@ -1,4 +1,4 @@
-"""The flags of the data: what is read and how, which samples are used, and how they are dealt out to the workers."""
+"""The flags of readers and of corrupted data, and the conditions under which flags of the data have an effect."""
 
 from __future__ import annotations
 
@@ -7,10 +7,8 @@ from typing import Any
 from decentralized.utils.config.conditions import only
 from decentralized.utils.config.fields import (
     BELOW_ONE,
-    FRACTION,
     HERTZ,
     NOT_ABOVE_ONE,
-    NOT_NEGATIVE,
     PIXELS,
     POSITIVE,
     VOCABULARY,
@@ -19,7 +17,7 @@ from decentralized.utils.config.fields import (
     flag_group,
 )
 from decentralized.utils.errors import UsageError, name_flag
-from decentralized.utils.registry import DATASETS, PARTITIONS, get_reader_name, is_table_data
+from decentralized.utils.registry import get_reader_name, is_table_data
 
 AT_HAND = ("digits", "air")
 WITH_FOLDER = When(lambda c: c.dataset_name not in AT_HAND, "{dataset_name} is installed with the project")
@@ -200,57 +198,6 @@ class ReaderFlags(
 
 
 @flag_group("data")
-class SampleFlags:
-    """The data set, and which of its samples are trained on."""
-
-    dataset_name: str = flag(
-        "digits", help="data set to train on. 'imagefolder', 'audiofolder', 'timeseries', 'text' and 'table' read your "
-        "own files from --dataset_path. If you give only --dataset_path, the kind of data is detected",
-        choices=DATASETS, marks="named", common=True,
-    )
-    dataset_path: str | None = flag(
-        None, help="folder or file that holds the data (default: ./datasets/NAME)", changes_results=False,
-        metavar="FOLDER", marks="own job", common=True, when=WITH_FOLDER,
-    )
-    sound_seconds: float = flag(
-        3.0, help="for audio: use only the first X seconds of every clip", check=POSITIVE, when=SOUND,
-    )
-    val_fraction: float = flag(
-        0.1, help="share of the training data that is held out for validation, stratified by class", check=FRACTION,
-    )
-    max_train: int | None = flag(
-        None, help="train on only N samples, stratified by class. The validation set keeps its size", check=POSITIVE,
-        common=True,
-    )
-    augment: str = flag(
-        "auto", help="data augmentation during training. Images take 'crop' (a random crop), 'flip' (a horizontal "
-        "flip) or 'crop_flip', and sequences take 'noise' or 'mask'. 'auto' means 'crop_flip' for colour photographs "
-        "('flip' with --model cnn_quick), and 'none' otherwise",
-        choices=("auto", "none", "crop", "flip", "crop_flip", "noise", "mask"),
-    )
-    scale: bool = flag(
-        True, help="standardize the inputs. With --no-scale, the network gets the inputs unchanged, and the pixels of "
-        "image files range from 0 to 1",
-    )
-    drop_samples: str | None = flag(
-        None, help="file with the ids of training samples whose loss gets the weight 0. The batches and everything "
-        "else stay the same", metavar="FILE", marks="file",
-    )
-    keep_samples: str | None = flag(
-        None, help="file with the ids of the only samples to train on. The number of training steps stays the same",
-        metavar="FILE", marks="file",
-    )
-    new_labels: str | None = flag(
-        None, help="file with new labels for training samples. Each line has a sample id, followed by a class number, "
-        "by multi-label targets or by regression targets", metavar="FILE", marks="file",
-    )
-    corrections: str | None = flag(
-        None, help="CSV file that changes labels or leaves samples out, in the training, validation and test sets. Use "
-        "the corrections.csv that you saved from the report, or a run's label_check.csv", metavar="FILE", marks="file",
-    )
-
-
-@flag_group("data")
 class CorruptionFlags:
     """Data that are made bad on purpose."""
 
@@ -269,81 +216,6 @@ class CorruptionFlags:
     def check_together(self: Any) -> None:
         """Raise :class:`UsageError` where these flags contradict each other or other flags."""
         check_one_per_worker(self, "worker_flips")
-
-
-@flag_group("partition")
-class PartitionFlags:
-    """Which partition deals out the training samples."""
-
-    dirichlet: bool | None = flag(
-        None, help="the same as --partition dirichlet, which is the default. --no-dirichlet gives an IID partition, "
-        "unless you add --nonIID", marks="named",
-    )
-    nonIID: bool | None = flag(
-        None, help="the same as --partition preference: each worker draws its own class proportions, and all workers "
-        "get the same number of samples. --no-nonIID gives an IID partition", marks="named", when=FIRST,
-    )
-    partition: str | None = flag(
-        None, help="how the training samples are divided among the workers. 'dirichlet' (the default) gives each "
-        "worker a different class mix, set by --alpha, and 'dirichlet_equal' does so with equal sizes. With "
-        "'preference', each worker draws its own class mix. 'shards' gives each worker a few classes. 'iid' divides at "
-        "random, and 'sizes' does so in the proportions of --sizes. 'natural' makes each owner a worker",
-        choices=PARTITIONS, marks="named", common=True,
-    )
-
-    def check_together(self: Any) -> None:
-        """Raise :class:`UsageError` where these flags contradict each other or other flags."""
-        for name, kind in (("dirichlet", "dirichlet"), ("nonIID", "preference")):
-            asked = getattr(self, name)
-            if asked and self.partition not in (None, kind):
-                raise UsageError(f"{name_flag(name)} contradicts --partition {self.partition}: remove one of them.")
-            if asked is False and self.partition == kind:
-                switch = name_flag(f"no-{name}")
-                raise UsageError(f"{switch} contradicts --partition {kind}, which it turns off: remove one of them.")
-
-
-@flag_group("partition")
-class ShardFlags:
-    """The options of partitions: each gets all of them by name."""
-
-    alpha: float = flag(
-        0.8, help="with --partition dirichlet: concentration of the Dirichlet distribution. The smaller it is, the "
-        "more the workers' classes differ", check=POSITIVE, marks="named", common=True, when=SKEWED,
-    )
-    min_shard: int = flag(
-        10, help="with --partition dirichlet: smallest number of samples that a worker gets. For small tables, the "
-        "default is lower", check=NOT_NEGATIVE, when=DIRICHLET,
-    )
-    self_balancing: bool = flag(
-        False, help="with --partition dirichlet: make the workers' shards more equal in size. A worker that already "
-        "has more than an equal share of the samples gets nothing of the remaining classes", when=DIRICHLET,
-    )
-    node_datasize: int | None = flag(
-        None, help="with --nonIID: number of samples per worker (default: all samples, in equal parts)", check=POSITIVE,
-        when=PREFERENCE,
-    )
-    sizes: tuple[float, ...] = flag(
-        (), help="with --partition sizes: relative number of samples of each worker, as in 1 2 4", check=POSITIVE,
-        when=only("partition", "sizes"),
-    )
-    shards_per_worker: int = flag(
-        2, help="with --partition shards: the samples are sorted by label and cut into pieces, and each worker gets N "
-        "pieces. N is roughly the number of classes per worker", check=POSITIVE, marks="named",
-        when=only("partition", "shards"),
-    )
-
-    def check_together(self: Any) -> None:
-        """Raise :class:`UsageError` where these flags contradict each other or other flags."""
-        if self.partition == "sizes" and not self.sizes:
-            raise UsageError(
-                "--partition sizes needs --sizes with the relative size of each worker, as in --sizes 1 2 4."
-            )
-        if self.partition == "sizes":
-            check_one_per_worker(self, "sizes")
-
-
-class DataFlags(ReaderFlags, SampleFlags, CorruptionFlags, PartitionFlags, ShardFlags):
-    """All groups of this file."""
 
 
 def check_one_per_worker(config: Any, name: str) -> None:

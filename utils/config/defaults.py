@@ -10,7 +10,16 @@ from typing import Any
 
 from decentralized.utils.errors import UsageError, name_flag
 from decentralized.utils.process.command import compute_once
-from decentralized.utils.registry import BUILT_IN, NETWORKS, RECOGNITION, get_reader_name, knows, load
+from decentralized.utils.registry import (
+    BUILT_IN,
+    NETWORKS,
+    RECOGNITION,
+    SERVERLESS,
+    find_built_in,
+    get_reader_name,
+    knows,
+    load,
+)
 from decentralized.utils.stored.formats import FORMAT, Rules, resolve_network
 
 SERIES = {
@@ -182,3 +191,18 @@ def models_language(model: str, rules: int = FORMAT) -> bool:
     if not Rules(rules).has_declared_language or not knows(NETWORKS, model):  # an unknown one is refused later
         return model == "gpt"
     return getattr(load(NETWORKS, model, "model"), "learns", "") == "language"
+
+
+def may_weigh_owners(flags: Mapping[str, Any]) -> bool:
+    """Return whether workers are the owners of the data under these flags, and can be weighted by their samples. Noise
+    and robust rules are made for steps of equal size, and of a user's optimizer nothing is known."""
+    is_wanted = flags.get("partition") == "natural" or flags.get("model") == "mlp_table"  # else it learns other shares
+    is_wanted |= (flags.get("model_A") or flags.get("model")) == "cnn_quick"
+    if not is_wanted or not Rules(flags.get("rules") or FORMAT).has_weighted_owners:
+        return False
+    if get_reader_name(flags.get("dataset_name")) in ("air", "timeseries"):
+        return False  # sites gain nothing by it: docs/manual/algorithms.md
+    if flags.get("dp_noise") is not None or flags.get("aggregation", "mean") != "mean" or flags.get("num_workers") == 1:
+        return False
+    is_known = flags["optimizer"] in ("sgd", "nesterov", "adam", "adamw")
+    return is_known and find_built_in(str(flags["protocol"])) in SERVERLESS

@@ -24,7 +24,7 @@ from decentralized.utils.stored.legacy import check_length, upgraded
 from decentralized.utils.user_code import file_of, is_own
 
 if TYPE_CHECKING:
-    from decentralized.utils.config import Config
+    from decentralized.utils.args import Config
 
 
 WORDS = ("bytes", "bpe")  # --tokenizer takes them, a network such as hf:NAME, or a file

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.config.from_record import read_recorded
 from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.folder_reader import RunFolder

@@ -1,13 +1,11 @@
-"""The flags of the network: its architecture, its first weights, what of it is trained, and its stages."""
+"""The flags of a network's size, and of its split into stages."""
 
 from __future__ import annotations
 
 from typing import Any
 
-from decentralized.utils.config.conditions import only
 from decentralized.utils.config.fields import POSITIVE, When, flag, flag_group
 from decentralized.utils.errors import UsageError, name_flag
-from decentralized.utils.registry import NETWORKS
 
 TRAINS = When(
     lambda c: getattr(c, "model_A", None) in (None, c.model), "--model_A {model_A} replaces it"
@@ -17,41 +15,6 @@ SIZED = When(
     "--model {model} has a fixed size",
 )
 STAGED = When(lambda c: c.stages > 1, "it needs --stages 2 or more")
-
-
-@flag_group("network")
-class ModelFlags:
-    """The network and how it begins."""
-
-    model: str = flag(
-        "cnn", help="network to train (docs/manual/networks.md)", choices=NETWORKS, marks="named", common=True,
-        when=TRAINS,
-    )
-    pretrained: bool = flag(
-        False, help="start from published weights, and normalize the inputs as these weights expect. This works for "
-        "squeezenet, shufflenet, resnet18, resnet34, resnet50, densenet121, torchvision:NAME, timm:NAME and hf:NAME",
-    )
-    weights: str | None = flag(
-        None, help="start from the weights in FILE, a state_dict saved with safetensors or torch.save. Layers whose "
-        "shapes do not match are initialized at random", metavar="FILE", marks="file",
-    )
-    trainable: str = flag(
-        "all", help="which parameters are trained. 'all' trains the whole network. 'head' trains only the last layer, "
-        "on features that are computed once. 'lora' trains small low-rank matrices beside the frozen layers",
-        choices=("all", "head", "lora"), common=True,
-    )
-    lora_rank: int = flag(
-        8, help="with --trainable lora: rank of the trained matrices", check=POSITIVE, when=only("trainable", "lora"),
-    )
-    smooth_layers: bool = flag(
-        False, help="make training smoother, so that influence scores are more reliable. This replaces ReLU with GELU "
-        "and max-pooling with average pooling, and enlarges the initial weights before BatchNorm "
-        "(docs/manual/influence.md)",
-    )
-    init: str = flag(
-        "common", help="initial parameters. With 'common', all workers start from the same parameters. With "
-        "'per_worker', each worker draws its own", choices=("common", "per_worker"),
-    )
 
 
 @flag_group("network", when=SIZED)
@@ -107,10 +70,6 @@ class PipelineFlags:
         (), help="with --stages: names of the modules at which the second and later stages begin (default: stages with "
         "about equal numbers of multiplications)",
     )
-
-
-class NetworkFlags(ModelFlags, SizeFlags, SplitFlags, PipelineFlags):
-    """All groups of this file."""
 
 
 def check_stages(config: Any) -> None:

@@ -14,13 +14,13 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, TypeVar
 
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.config.conditions import check_given, check_options, drop_unused_options
 from decentralized.utils.config.defaults import describe_recipe
 from decentralized.utils.config.fields import GROUPS, OPTION, declared, read_type_hints
 from decentralized.utils.config.from_record import read_recorded, recorded_fields, recorded_files, stage1_at
 from decentralized.utils.config.suggestions import suggest_flag
-from decentralized.utils.errors import IS_IN_API, UsageError, name_flag, spell_flags
+from decentralized.utils.errors import USER_NAMES, UsageError, name_flag, spell_flags
 from decentralized.utils.process.progress import say_once
 from decentralized.utils.registry import also_taken, spell_dataset
 from decentralized.utils.stored.folder_reader import RunFolder
@@ -91,7 +91,7 @@ class Parser(argparse.ArgumentParser):
         super().__init__(typed if is_renamed else prog, **options)
 
     def error(self, message: str) -> typing.NoReturn:
-        if IS_IN_API.get():
+        if USER_NAMES.get() is not None:
             argument, colon, reason = message.partition(":")  # argparse names the flag first, and then the value
             raise UsageError(spell_flags(argument) + colon + reason)
         raise UsageError(f"{message} ({self.lists_all} lists all flags)")

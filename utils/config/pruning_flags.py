@@ -8,7 +8,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from decentralized.utils.config import RELEASED, Config
+from decentralized.utils.args import Config
+from decentralized.utils.config import RELEASED
 from decentralized.utils.config.conditions import list_later_takers, list_training_takers, select_taken
 from decentralized.utils.config.defaults import OF_DATA
 from decentralized.utils.config.fields import (

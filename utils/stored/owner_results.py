@@ -78,9 +78,10 @@ class OwnerGains:
         return [*columns, (f"on all {self.samples:,}", self.metric, [row.all for row in rows])]
 
 
-def read_gains(runs: Sequence[RunFolder]) -> OwnerGains | None:
-    """Read the gains of a run, or of its seeds; None where its workers are not owners."""
-    return compare_owners([(result, run.alone.read_result()) for run in runs if (result := run.stage1.read_result())])
+def read_gains(stages: Sequence[RunFolder]) -> OwnerGains | None:
+    """Read the gains of a stage, or of one stage for each seed; None where its workers are not owners."""
+    results = [(stage.read_result(), stage.parent.alone.read_result()) for stage in stages]
+    return compare_owners([(together, alone) for together, alone in results if together])
 
 
 def compare_owners(seeds: Sequence[tuple[Result, Result | None]]) -> OwnerGains | None:

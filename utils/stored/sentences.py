@@ -237,14 +237,6 @@ def format_share(share: float) -> str:
     return f"{100 * share:.4g} %"
 
 
-def describe_pruning_method(pruning: Mapping[str, Any]) -> str:
-    """Return the method of a pruning with its selection, and in how many steps and by how many folds where there are
-    several."""
-    steps, folds, selection = pruning.get("steps", 1), pruning.get("folds", 1), pruning.get("selection")
-    how = (f" in {steps} steps" if steps > 1 else "") + (f" by {folds} folds" if folds > 1 else "")
-    return pruning["algorithm"] + (f" ({selection})" if selection else "") + how
-
-
 def describe_stage2_training(record: Mapping[str, Any]) -> str:
     """Return how stage 2 of a comparison or a sweep was trained differently, such as "2 epochs instead of 5"; empty
     where it was trained like stage 1."""

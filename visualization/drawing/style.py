@@ -32,7 +32,6 @@ from decentralized.visualization.drawing.fonts import (
     measure_text,
     plain as plain,  # other modules take it from here
 )
-from decentralized.visualization.drawing.png_canvas import write_png
 
 Lines = list[dict[str, Any]]
 P = ParamSpec("P")
@@ -91,7 +90,7 @@ STYLE = {
 
 VECTOR = {"pdf.fonttype": 42, "svg.fonttype": "none", "svg.hashsalt": "figure"}  # journals refuse fonts of type 3
 FORMATS: dict[str, dict[str, Any]] = {  # what savefig gets besides: no date
-    "png": {},
+    "png": {"pil_kwargs": {"compress_level": 3}},
     "pdf": {"metadata": {"CreationDate": None}},
     "svg": {"metadata": {"Date": None}},
 }
@@ -130,10 +129,8 @@ def save(figure: Figure, path: PathLike) -> Path:
     kind = path.suffix.lower().removeprefix(".")
     kind = kind if kind in FORMATS else "png"
     with style():
-        if kind == "png":
-            write_atomically(path, lambda file: write_png(figure, file, DPI))
-            return path
-        matplotlib.rcParams.update(VECTOR)
+        if kind != "png":
+            matplotlib.rcParams.update(VECTOR)
         if kind == "pdf" and has_postscript_font(figure):
             matplotlib.rcParams["pdf.fonttype"] = 3
         write_atomically(path, lambda file: figure.savefig(file, format=kind, **FORMATS[kind]))
@@ -452,9 +449,3 @@ def draw_edges(
     for sender, receiver in arrows_E2:
         axes.add_patch(FancyArrowPatch(place_N2[sender], place_N2[receiver], **gap, **look))
     return "; ".join(left_out)
-
-
-def style_own_method(name: str, methods: Iterable[str]) -> dict[str, str]:
-    """Return the colour and mark of a user's method among these: those that follow the built-in ones."""
-    k = len(METHODS) - 1 + [one for one in methods if one not in METHODS].index(name)
-    return {"color": CATEGORIES[k % len(CATEGORIES)], "marker": MARKS[k % len(MARKS)]}

@@ -22,17 +22,13 @@ from decentralized.utils.stored.stage_folders import is_stage, stages_of
 from decentralized.visualization.drawing.picture import Picture
 from decentralized.visualization.drawing.redrawing import is_up_to_date, pause_garbage_collection
 from decentralized.visualization.drawing.style import add_owner_key, save
+from decentralized.visualization.plot_utils import draw_run_losses
 from decentralized.visualization.plots.audit_plots import draw_audit, draw_sweep
 from decentralized.visualization.plots.class_plots import draw_class_mix, draw_confusion
 from decentralized.visualization.plots.graph_influence import draw_run_edges, draw_run_node_view
 from decentralized.visualization.plots.overview import draw_overview
 from decentralized.visualization.plots.prediction_plots import draw_areas, draw_run_predicted
-from decentralized.visualization.plots.pruning_plots import (
-    draw_all_comparisons,
-    draw_run_comparison,
-    draw_run_losses,
-    prunings,
-)
+from decentralized.visualization.plots.pruning_plots import draw_all_comparisons, draw_run_comparison, prunings
 from decentralized.visualization.plots.score_plots import draw_run_scores
 from decentralized.visualization.plots.training_plots import (
     draw_consensus_distance,

@@ -19,6 +19,7 @@ from matplotlib.lines import Line2D
 from matplotlib.patches import Patch
 from matplotlib.ticker import MaxNLocator
 
+from decentralized.former_names import forward_names
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.schema import Comparison
 from decentralized.utils.stored.sentences import (
@@ -30,8 +31,6 @@ from decentralized.utils.stored.sentences import (
     name_pruning,
     title_comparison,
 )
-from decentralized.utils.stored.stage_folders import is_stage
-from decentralized.visualization.drawing.loss_curves import Curve, choose_loss_kind, draw_loss_curves
 from decentralized.visualization.drawing.measures import ACCURACY, Measure, Shown, metric_scale, read_shown
 from decentralized.visualization.drawing.method_looks import style_method
 from decentralized.visualization.drawing.style import (
@@ -51,24 +50,8 @@ from decentralized.visualization.drawing.style import (
     styled,
     wrap_name,
 )
-from decentralized.visualization.plots.several_runs import (
-    LONGEST_ENTRY,
-    LONGEST_ROW_NAME,
-    UNSCORED,
-    Final,
-    common_measures,
-    draw_finals,
-    load_final,
-    style_groups,
-    was_pruned,
-)
-from decentralized.visualization.reading.compared_stages import (
-    add_random_controls,
-    limit_prunings,
-    list_prunings,
-    name_stages,
-)
-from decentralized.visualization.reading.stage_groups import StageGroup, add_progress, group_stages
+from decentralized.visualization.plots.several_runs import LONGEST_ROW_NAME, UNSCORED, Final, draw_finals, load_final
+from decentralized.visualization.reading.stage_groups import StageGroup, add_progress
 
 if TYPE_CHECKING:
     from decentralized.visualization.reading.run_records import Records
@@ -85,74 +68,6 @@ class Stage:
     runs: Sequence[Lines]  # the metrics lines of each seed
     final: Final
     look: dict[str, Any]
-
-
-# ---- the losses of both stages ------------------------------------------------------------------
-
-
-def draw_run_losses(run: Records) -> Figure | None:
-    """Draw the loss of stage 1 and of the prunings of a run; None where one of the stages is gone."""
-    stage1, prunings = _find_both_stages(run)
-    if not prunings or not all(map(is_stage, stage1.stages)):
-        return None
-    groups = [stage1, *limit_prunings(prunings, _find_latest_stage(run))]
-    notes = [f"{len(groups) - 1} of {len(prunings)} prunings"] if len(groups) <= len(prunings) else []
-    groups = add_random_controls(groups)
-    figure = draw_losses(dict(zip(name_stages(groups), groups, strict=True)), is_one_run=True, notes=notes)
-    figure.set_size_inches(6.8, 3.8 + 0.2 * len(groups))
-    return figure
-
-
-def _find_both_stages(run: Records) -> tuple[StageGroup, list[StageGroup]]:
-    """Return stage 1 and the prunings that were compared with it; those of a sweep where there is no comparison."""
-    if run.comparisons:
-        stages = [record["runs"]["stage2"] or [] for record in run.comparisons]
-        prunings = [StageGroup(seeds) for seeds in stages if seeds and all(map(is_stage, seeds))]
-        return StageGroup(run.comparisons[0]["runs"]["stage1"] or [run.stage]), prunings
-    prunings = [group for group in list_prunings(run.folder) if run.stage not in group.stages]
-    first = group_stages(run.folder).get(run.stage.name)
-    return first if first and not is_stage(run.stage) else StageGroup([run.stage]), prunings
-
-
-def _find_latest_stage(run: Records) -> str:
-    """Return the name of the stage 2 that was compared last; empty where there is none."""
-    path = run.run_folder.last_comparison_path
-    stages = RunFolder.read_comparison(path)["runs"]["stage2"] if path.is_file() else None
-    return stages[0].name if stages else ""
-
-
-def draw_losses(
-    groups: dict[str, StageGroup],
-    kinds: Sequence[str] = (),
-    is_one_run: bool = False,
-    notes: Sequence[str] = (),
-) -> Figure:
-    """Draw these kinds of loss of stages, which are given by name; by default the test loss, where it was recorded.
-    Raises UsageError where their losses differ."""
-    stages = [stage for group in groups.values() for stage in group.stages]
-    loss = common_measures(stages).loss
-    evaluations = {name: group.read_curves() for name, group in groups.items()}
-    best_kind = choose_loss_kind([lines for seeds in evaluations.values() for lines in seeds])
-    kinds = kinds or [best_kind]
-    curves = []
-    for (name, group), look in zip(groups.items(), style_groups(list(groups.values()), is_one_run), strict=True):
-        seeds = evaluations[name]
-        remarks = [group.describe_progress()]
-        if _has_other_ends(seeds):
-            remarks.append("until the first seed ends")
-        if best_kind != "test" and np.isfinite(final := load_final(group.averaged, loss).mean):
-            name += f", final test loss {final:.3g}"
-        label = add_progress(wrap_name(name, LONGEST_ENTRY), "; ".join(filter(None, remarks)))
-        curves.append(Curve(label, seeds, look))
-    if set(kinds) - {"training", "test"} and any(map(was_pruned, stages)):
-        notes = ["validation samples were used for pruning", *notes]
-    return draw_loss_curves(curves, loss, kinds, notes)
-
-
-def _has_other_ends(seeds: Sequence[Lines]) -> bool:
-    """Return whether the curves of seeds differ in length, as after early stopping or divergence."""
-    key, _ = choose_curve(seeds, "loss")
-    return len({series(lines, "round", key)[0].max(initial=0) for lines in seeds}) > 1
 
 
 # ---- one pruning --------------------------------------------------------------------------------
@@ -349,3 +264,6 @@ def _difference(axes: Axes, row: int, points_3: np.ndarray, look: dict[str, Any]
         axes.hlines(row, low, high, color=look["color"], linewidth=2.2)
     fill = look["color"] if sure else "white"
     axes.plot([mean], [row], look["marker"], color=look["color"], markerfacecolor=fill, markersize=7)
+
+
+forward_names(__name__)

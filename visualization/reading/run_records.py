@@ -22,7 +22,8 @@ from decentralized.utils.stored.run_files import read_json, read_labels, read_pa
 from decentralized.utils.stored.run_result import Result
 from decentralized.utils.stored.schema import Audit, Comparison, Corruption, Evaluation, LabelCheck, NodeView
 from decentralized.visualization.drawing.measures import Measure, Shown, read_shown
-from decentralized.visualization.reading.own_table import OwnTable, compare_own_models
+from decentralized.visualization.reading.alone_comparison import AloneComparison, choose_comparison
+from decentralized.visualization.reading.own_table import OwnTable
 from decentralized.visualization.reading.sample_scores import owners_of, read_shards
 
 
@@ -92,9 +93,14 @@ class Records:
         return compare_owners([(self.result, self.run_folder.alone.read_result())])
 
     @cached_property
+    def alone_comparison(self) -> AloneComparison:
+        """Return how the owners do alone and together."""
+        return choose_comparison([self.stage_folder])
+
+    @property
     def own_table(self) -> OwnTable | None:
         """Return each owner's models on its own test samples; None where the run has no personal models."""
-        return compare_own_models([self.stage_folder])
+        return self.alone_comparison if isinstance(self.alone_comparison, OwnTable) else None
 
     @cached_property
     def config_file(self) -> dict[str, Any]:

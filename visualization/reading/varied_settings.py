@@ -6,7 +6,7 @@ import dataclasses
 from collections import Counter
 from collections.abc import Sequence
 
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.config.conditions import without_effect
 from decentralized.utils.config.defaults import find_defaults
 from decentralized.utils.config.pruning_flags import IMAGE_DEFAULTS

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 
 from decentralized.utils.stored.owner_results import format_figure
+from decentralized.visualization.reading.alone_comparison import AloneComparison
 from decentralized.visualization.reading.own_table import (
     BASELINES,
     MODELS,
@@ -47,9 +48,9 @@ def summarize_own_table(table: OwnTable) -> list[Text]:
     return [Text(total, details=[f"{line}." for line in list_advice(table)])]
 
 
-def tabulate_own_models(table: OwnTable | None) -> list[Table | Text]:
+def tabulate_own_models(table: AloneComparison) -> list[Table | Text]:
     """Return a table of the results, one of the personal models' gains with the advice, and what they mean."""
-    if table is None:
+    if not isinstance(table, OwnTable):
         return []
     title = title_table(table)
     noun = "owner" if table.has_named_owners else "worker"

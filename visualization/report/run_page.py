@@ -61,7 +61,7 @@ def report_of(folder: Path, stage: Path) -> Report:
 
 def summarize(run: Records) -> list[Text]:
     """Return sentences on what was trained, the data that helped, and whether scores predict retraining."""
-    found = [describe_training(run), *describe_owner_gain(run.gains, run.own_table), *describe_state(run)]
+    found = [describe_training(run), *describe_owner_gain(run.alone_comparison), *describe_state(run)]
     if run.summary and (compared := compare_forecasts(run.result)):
         is_worse = WORSE in relate_to_forecasts(run.result).values()
         kind = "good" if compared[1] else "bad" if is_worse else "unknown"
@@ -92,7 +92,7 @@ def sections(run: Records) -> list[Section]:
     predictions = "Confusion and per-class accuracy" if run.metric.is_accuracy else "Predictions"
     return [
         Section("Overview", take("Overview")),
-        Section("Results by owner", training.tabulate_owners(run.gains, run.own_table)),
+        Section("Results by owner", training.tabulate_owners(run.gains, run.alone_comparison)),
         Section("Training", [*training.curves(run), *take("Training")]),
         Section("Wrong labels", [*list_check_parts(run.label_check, take("Wrong labels")), *flipped]),
         Section("Duplicates", list_copy_parts(run.run_folder, run.stage_folder)),

@@ -20,7 +20,7 @@ from decentralized.utils.stored.stage_folders import first_stage
 from decentralized.visualization.drawing.measures import Measure
 from decentralized.visualization.plots.figures import find_pictures
 from decentralized.visualization.plots.several_runs import common_measures
-from decentralized.visualization.reading.own_table import compare_own_models
+from decentralized.visualization.reading.alone_comparison import choose_comparison
 from decentralized.visualization.reading.run_records import Records
 from decentralized.visualization.reading.stage_groups import UNFINISHED, StageGroup
 from decentralized.visualization.report.html_page import Cell, Commands, Headline, Report, Section, Table, Text, number
@@ -50,9 +50,9 @@ def report_of_seeds(folder: Path, seeds: Sequence[Path]) -> Report:
     lds = lds if all(len(values) == len(seeds) for values in lds.values()) else {}
     values_S = np.array([run.result.value for run in runs], dtype=float)
     said = say_detected_over_seeds([detected(run) for run in runs])
-    gains = read_gains([run.run_folder for run in runs])
-    own_table = compare_own_models([run.stage_folder for run in runs])
-    said += [describe_training(runs[0]), *describe_owner_gain(gains, own_table), *_result(metric, values_S, runs)]
+    stage_folders = [run.stage_folder for run in runs]
+    comparison = choose_comparison(stage_folders)
+    said += [describe_training(runs[0]), *describe_owner_gain(comparison), *_result(metric, values_S, runs)]
     for run in runs:
         doubts = (*faults(run), *describe_answers(run), *describe_outdated_scores(run))
         said += [Text(f"{run.folder.name}: {doubt.text}", doubt.kind) for doubt in doubts]
@@ -78,7 +78,7 @@ def report_of_seeds(folder: Path, seeds: Sequence[Path]) -> Report:
     drawn = find_pictures(folder)
     sections = [
         Section("Seeds", [table, *drawn.pop("Seeds", [])]),
-        Section("Results by owner", tabulate_owners(gains, own_table)),
+        Section("Results by owner", tabulate_owners(read_gains(stage_folders), comparison)),
         Section("Pruning and retraining", pruned(above, metric, drawn.pop("Pruning and retraining", []))),
         # New sections; beside a single run in the same folder the other figures are of that run.
         *(Section(title, pictures) for title, pictures in drawn.items() if not above.stage.is_dir()),
@@ -87,7 +87,7 @@ def report_of_seeds(folder: Path, seeds: Sequence[Path]) -> Report:
     data = {"seeds": [{"folder": run.folder.name, "summary": run.summary} for run in runs], "lds": lds}
     data["comparisons"] = [read_json(path) for path in above.comparison_paths]
     there = [section for section in sections if section.parts]
-    headlines = [*_headlines(metric, values_S, runs[0].result.has_consensus), *list_owner_headlines(gains, own_table)]
+    headlines = [*_headlines(metric, values_S, runs[0].result.has_consensus), *list_owner_headlines(comparison)]
     return Report(folder.resolve().name, said, there, data, headlines)
 
 

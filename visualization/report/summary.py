@@ -44,6 +44,7 @@ from decentralized.utils.stored.sentences import (
 )
 from decentralized.utils.user_code import is_own
 from decentralized.visualization.drawing.measures import Measure, bytes_text
+from decentralized.visualization.reading.alone_comparison import AloneComparison, Verdict
 from decentralized.visualization.reading.own_table import OwnTable
 from decentralized.visualization.reading.run_records import Records
 from decentralized.visualization.reading.stage_groups import group_stages
@@ -66,7 +67,7 @@ def list_headlines(run: Records, interval: tuple[float, float] | None) -> list[H
     found = [Headline(f"test {metric.words}", metric.format(value), model + ends)]
     if "auroc" in run.result.others:
         found.append(Headline("test AUROC", f"{run.result.others['auroc']:.3f}", model))
-    owner_headlines = list_owner_headlines(run.gains, run.own_table)
+    owner_headlines = list_owner_headlines(run.alone_comparison)
     found += owner_headlines
     worker_N = run.result.workers_N
     if worker_N is not None and len(worker_N) > 1 and np.nanmin(worker_N, initial=np.inf) < np.nanmax(worker_N):
@@ -85,22 +86,25 @@ def list_headlines(run: Records, interval: tuple[float, float] | None) -> list[H
     return [*found, Headline("duration", f"{summary['seconds']:.3g} s", epochs)]
 
 
-def list_owner_headlines(gains: OwnerGains | None, own_table: OwnTable | None = None) -> list[Headline]:
+def list_owner_headlines(comparison: AloneComparison) -> list[Headline]:
     """Return what the owners reach on their own test samples, where that is known."""
-    if own_table:
-        return list_own_headlines(own_table)
-    if gains is None or not np.isfinite(gains.total.own).all():
+    if isinstance(comparison, OwnTable):
+        return list_own_headlines(comparison)
+    if not isinstance(comparison, OwnerGains) or not np.isfinite(comparison.total.own).all():
         return []
-    alone, together = map(gains.metric.format, gains.total.own)
-    return [Headline("each owner alone", alone, f"on its own test samples; {gains.model} {together}")]
+    alone, together = map(comparison.metric.format, comparison.total.own)
+    return [Headline("each owner alone", alone, f"on its own test samples; {comparison.model} {together}")]
 
 
-def describe_owner_gain(gains: OwnerGains | None, own_table: OwnTable | None = None) -> list[Text]:
+def describe_owner_gain(comparison: AloneComparison) -> list[Text]:
     """Return what the owners gain on their own test samples."""
-    if own_table:
-        return summarize_own_table(own_table)
-    text = describe_gain(gains) if gains else ""
-    return [Text(f"{text[0].upper()}{text[1:]}.")] if text else []
+    if isinstance(comparison, OwnTable):
+        return summarize_own_table(comparison)
+    if isinstance(comparison, OwnerGains):
+        comparison = Verdict(describe_gain(comparison))
+    if comparison is None or not comparison.text:
+        return []
+    return [Text(f"{comparison.text[0].upper()}{comparison.text[1:]}.", comparison.kind)]
 
 
 def name_data(run: Records) -> str:

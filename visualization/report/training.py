@@ -12,7 +12,7 @@ from decentralized.utils.stored.run_result import spell_metric
 from decentralized.visualization.drawing.measures import bytes_text, setting_text
 from decentralized.visualization.drawing.style import series
 from decentralized.visualization.plots.class_plots import MOST_NAMED_CLASSES
-from decentralized.visualization.reading.own_table import OwnTable
+from decentralized.visualization.reading.alone_comparison import AloneComparison
 from decentralized.visualization.reading.run_records import Records
 from decentralized.visualization.report.curves import Line, Panel
 from decentralized.visualization.report.html_page import Cell, Table, Text, number
@@ -81,9 +81,9 @@ def workers(run: Records) -> Table:
     return Table("Data and results by worker", head, list(zip(*columns, strict=False)))
 
 
-def tabulate_owners(gains: OwnerGains | None, own_table: OwnTable | None = None) -> list[Table | Text]:
+def tabulate_owners(gains: OwnerGains | None, comparison: AloneComparison = None) -> list[Table | Text]:
     """Return each owner's choice of models where it has a personal one, and then the results of the networks."""
-    return [*tabulate_own_models(own_table), *tabulate_networks(gains)]
+    return [*tabulate_own_models(comparison), *tabulate_networks(gains)]
 
 
 def tabulate_networks(gains: OwnerGains | None) -> list[Table | Text]:

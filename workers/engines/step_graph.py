@@ -136,7 +136,7 @@ class FixedBatch:
 
 
 class Recorded(Protocol):
-    """Describe the fleet (:mod:`workers.fleet`) whose steps are recorded, as far as a step needs it."""
+    """Describe the fleet (:mod:`workers.worker_vision`) whose steps are recorded, as far as a step needs it."""
 
     device: torch.device
     num_rows: int

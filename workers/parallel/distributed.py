@@ -27,8 +27,8 @@ from torch import Tensor
 from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.devices import send
-from decentralized.workers.fleet import Fleet
 from decentralized.workers.mixing import is_average, is_dense, mix_rows
+from decentralized.workers.worker_vision import Fleet
 
 JOIN, WAIT = timedelta(seconds=60), timedelta(minutes=30)  # for the connection, and for what others compute
 PLANS = 64  # matrices whose exchange is held: of a graph that changes from round to round there may be any number

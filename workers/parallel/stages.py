@@ -27,8 +27,8 @@ from decentralized.networks.blocks import blocks_of
 from decentralized.utils.errors import UsageError
 from decentralized.workers.engines.row_layout import Entry, RowLayout, constants_of, shell, ties_of
 from decentralized.workers.engines.step_batch import Batch, Gradients
-from decentralized.workers.fleet import Fleet
 from decentralized.workers.tuning import products
+from decentralized.workers.worker_vision import Fleet
 
 
 @dataclass(frozen=True, eq=False)

@@ -121,7 +121,7 @@ def _split_samples(samples: Sequence[Any]) -> Fields:
 
 def _warn_of_randomness(dataset: Any, samples: Sequence[Any]) -> None:
     """Warn where a Dataset gives other values when it is read again. Random numbers go on as without this check."""
-    with _keep_random_state():
+    with keep_random_state():
         places = np.linspace(0, len(samples) - 1, READ_AGAIN).astype(int).tolist() if samples else []
         is_random = not all(_are_equal(samples[i], dataset[i]) for i in places)
     if is_random:
@@ -134,7 +134,8 @@ def _warn_of_randomness(dataset: Any, samples: Sequence[Any]) -> None:
 
 
 @contextlib.contextmanager
-def _keep_random_state() -> Iterator[None]:
+def keep_random_state() -> Iterator[None]:
+    """Leave the random numbers of Python, NumPy and PyTorch as they were before the block."""
     of_python, of_numpy = random.getstate(), np.random.get_state()
     try:
         with torch.random.fork_rng(devices=[]):

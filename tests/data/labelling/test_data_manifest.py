@@ -10,7 +10,8 @@ from PIL import Image
 
 from decentralized import main
 from decentralized.data.core.holdout import validation_split
-from decentralized.data.dataset_loader import data_differences, load_dataset
+from decentralized.data.dataset_loader import load_dataset
+from decentralized.data.fingerprint import data_differences
 from decentralized.data.tasks.multilabel import UNKNOWN
 from decentralized.utils.errors import UsageError
 from tests.command import load as read_json, refused, train

@@ -253,7 +253,7 @@ def test_a_file_that_is_no_picture_is_told_in_words(tmp_path):
     file = tmp_path / "photo.png"
     file.write_bytes(b"no image at all")
     with pytest.raises(UsageError) as caught:
-        pictures.decode_pictures([str(file)])
+        pictures.decode_as([str(file)], pictures.Reading(None), False).whole()
     assert str(file) in one_line(caught) and "PNG" in one_line(caught) and "object at" not in one_line(caught)
 
 

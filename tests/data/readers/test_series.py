@@ -17,7 +17,7 @@ from decentralized.data.core.holdout import validation_split
 from decentralized.data.dataset_loader import load_dataset
 from decentralized.data.readers.time_series.windows import EARTH_KM, MOST_GAPS, windows
 from decentralized.training.core.data_split import resolve_workers
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.config.parser import parse
 from decentralized.utils.errors import UsageError
 from tests.command import load, same_tensors

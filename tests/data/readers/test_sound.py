@@ -15,13 +15,18 @@ from decentralized.data.core.batches import SequenceSamples, augmentation_keys
 from decentralized.data.core.transforms import MASKED_FEATURES, MASKED_STEPS, NOISE, augment_sequences
 from decentralized.data.dataset_loader import load_dataset
 from decentralized.data.readers import audio as sound
-from decentralized.data.readers.audio import BANDS, mel_bands, read_wav, spectrogram
+from decentralized.data.readers.audio import BANDS, RATE, mel_bands, read_clip, spectrogram
 from decentralized.networks import load_model
 from decentralized.utils.errors import UsageError
 from tests.command import arguments, refused, summary, train
 from tests.data.sound_files import sound_folder, tone, wav_bytes
 
 pytestmark = pytest.mark.numpy1  # also runs with NumPy 1
+
+
+def read_wav(file: str, seconds: float, rate: int = RATE) -> np.ndarray:
+    """The waveform of :func:`read_clip`: float64 [S], from -1 to 1."""
+    return read_clip(file, seconds, rate).sound_S
 
 
 @pytest.fixture

@@ -23,7 +23,7 @@ from decentralized.peers.private import private_samples
 from decentralized.peers.private.codebook import Codebook, CodedColumn
 from decentralized.peers.private.private_cells import read_number
 from decentralized.peers.private.private_samples import describe_form, is_test_person, read_private_samples
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError
 
 CLASSES = ["no", "yes"]

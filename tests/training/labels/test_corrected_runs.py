@@ -12,7 +12,7 @@ import decentralized as dl
 from decentralized import check_labels, main, main_pruned
 from decentralized.training.core.data_split import split_data
 from decentralized.training.setup.build import build
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError
 from tests.command import LONGER, arguments, load, refused, same_tensors, train, train_until_killed
 

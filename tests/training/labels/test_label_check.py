@@ -169,7 +169,7 @@ def test_kept_models_spare_the_replay_and_survive_a_kill(tmp_path, monkeypatch):
     assert [int(path.name[6:14]) for path in sorted((stage / "models").iterdir())] == choose_rounds(18)[:-1]
     expected, before = collect_outputs(whole), read_files(stage)
     with monkeypatch.context() as patch:
-        patch.setattr("decentralized.workers.fleet.Fleet.step", lambda *_: pytest.fail("it trains"))
+        patch.setattr("decentralized.workers.worker_vision.Fleet.step", lambda *_: pytest.fail("it trains"))
         assert np.array_equal(collect_outputs(stage), expected)
         assert check(stage, "--no-plots") == 0 and read_files(stage) == before
     sorted((stage / "models").iterdir())[2].write_bytes(b"damaged")

@@ -13,9 +13,10 @@ from sklearn.preprocessing import StandardScaler
 from decentralized import main, main_pruned
 from decentralized.data.dataset_loader import load_dataset
 from decentralized.training.measuring.final_result import measure_balanced_lead
-from decentralized.training.measuring.simple_models import fit_model, score_balanced_accuracy, score_simple_models
+from decentralized.training.measuring.simple_models import fit_model, score_balanced_accuracy
 from decentralized.utils.stored.run_files import read_summary
 from tests.command import arguments, refused
+from tests.training.measuring.test_simple_models import score_simple_models
 
 DIVERGING = ("--lr", "1e14", "--epochs", "6")
 

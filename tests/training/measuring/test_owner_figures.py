@@ -15,7 +15,7 @@ import decentralized as dl
 from decentralized import main, main_pruned
 from decentralized.training.core.data_split import load_data
 from decentralized.training.prediction.trained_model import open_model
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.config.parser import parse
 from decentralized.utils.stored.owner_results import compare_owners, describe_owners
 from decentralized.utils.stored.run_files import read_summary

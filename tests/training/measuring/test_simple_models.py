@@ -11,11 +11,17 @@ import decentralized as dl
 from decentralized import main
 from decentralized.data.dataset_loader import load_dataset
 from decentralized.data.tasks.classification import Classification
-from decentralized.training.measuring import simple_models
 from decentralized.training.measuring.final_result import measure_lead
+from decentralized.training.measuring.simple_models import predict_by_simple_models
 from decentralized.utils.stored.run_result import Metric, Result
 from decentralized.utils.stored.sentences import compare_forecasts
 from tests import ROOT
+
+
+def score_simple_models(data, train_ids) -> dict[str, float]:
+    """Return the first metric of each model of :func:`predict_by_simple_models` on the test samples."""
+    found = predict_by_simple_models(data, train_ids)
+    return {name: data.task.score(predicted_m, data.test_targets_m.numpy()) for name, predicted_m in found.items()}
 
 
 def write_table(folder, inputs, labels):
@@ -39,7 +45,7 @@ def test_a_lead_counts_where_its_interval_excludes_zero(gained, lost, said):
 def test_all_rows_are_used(tmp_path):
     inputs, labels = make_classification(14_200, 20, n_informative=14, n_clusters_per_class=8, random_state=0)
     data = load_dataset("table", write_table(tmp_path, inputs.round(2), labels), cache_dir=tmp_path)
-    found = simple_models.score_simple_models(data, torch.arange(len(data.targets_n)))["gradient boosting"]
+    found = score_simple_models(data, torch.arange(len(data.targets_n)))["gradient boosting"]
     trees = HistGradientBoostingClassifier(random_state=0).fit(data.inputs_n[:, 0], data.targets_n)
     assert len(data.targets_n) > 11_000 and found == trees.score(data.test_inputs_m[:, 0], data.test_targets_m)
 
@@ -47,7 +53,7 @@ def test_all_rows_are_used(tmp_path):
 @pytest.mark.slow
 def test_boosting_is_as_good_as_either_kind_of_scikit_learn(tmp_path):
     data = load_dataset("table", write_table(tmp_path, *load_diabetes(return_X_y=True)), cache_dir=tmp_path)
-    found = simple_models.score_simple_models(data, torch.arange(len(data.targets_n)))["gradient boosting"]
+    found = score_simple_models(data, torch.arange(len(data.targets_n)))["gradient boosting"]
     for kind in (GradientBoostingRegressor, HistGradientBoostingRegressor):
         trees = kind(random_state=0).fit(data.inputs_n[:, 0], data.targets_n[:, 0, 0])
         predicted = trees.predict(data.test_inputs_m[:, 0])[:, None]

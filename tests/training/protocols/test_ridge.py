@@ -15,7 +15,7 @@ from decentralized import main, main_pruned
 from decentralized.training.protocols import load_protocol
 from decentralized.training.protocols.ridge import PENALTIES, Sums, solve_ridge
 from decentralized.training.setup.build import build
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.run_files import read_json, read_summary
 from tests.command import refused

@@ -20,7 +20,7 @@ from decentralized.training.core.prepared_job import Execution
 from decentralized.training.remote.job_files import Recipe, hand_out, parse_recipe, recipes_in, result_path
 from decentralized.training.scoring.retrain import mask_samples
 from decentralized.training.setup.build import build
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.pending_results import AWAITS, ResultsMissing, run_each

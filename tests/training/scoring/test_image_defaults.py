@@ -6,9 +6,9 @@ import re
 
 import pytest
 
-from decentralized.training.scoring.stage1 import use_settings_of_run
+from decentralized.training.storage.resolve import use_settings_of_run
 from decentralized.training.storage.run_folder import find_run_folder
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.config.parser import parse, read_flags
 from decentralized.utils.config.pruning_flags import IMAGE_DEFAULTS, PruningCommand, PruningConfig
 from decentralized.utils.stored.run_files import write_json

@@ -13,7 +13,7 @@ from decentralized.data.tasks.task import task_of
 from decentralized.training.core.data_split import resolve_workers
 from decentralized.training.setup.build import build
 from decentralized.training.storage.run_folder import name_run
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.config.defaults import choose_table_epochs
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningCommand

@@ -11,7 +11,7 @@ from sklearn.datasets import load_digits
 import decentralized as dl
 from decentralized import check_labels, main, main_pruned
 from decentralized.training.core.data_split import split_data
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.stored.run_files import read_labels, read_partition
 from tests.command import arguments, load, prune, refused, same_tensors, train
 

@@ -10,7 +10,7 @@ from sklearn.datasets import load_digits
 from decentralized import main_pruned
 from decentralized.training.stage2 import growth
 from decentralized.utils.stored.run_files import read_partition
-from decentralized.workers.fleet import Fleet
+from decentralized.workers.worker_vision import Fleet
 from tests.command import Killed, arguments, load, prune, refused
 from tests.training.stage2.test_selection import NOISY, read_kept, train
 

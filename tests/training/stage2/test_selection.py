@@ -12,8 +12,9 @@ from torch import nn
 
 import decentralized as dl
 from decentralized import main, main_pruned
-from decentralized.training.scoring.stage1 import open_stage1, resolve_command
+from decentralized.training.scoring.stage1 import open_stage1
 from decentralized.training.stage2.kept_samples import judge_labels, rank_samples, suspect_labels
+from decentralized.training.storage.resolve import resolve_command
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningCommand, PruningConfig
 from decentralized.utils.stored.run_files import read_partition

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from decentralized import main, main_pruned
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.config.defaults import describe_chosen_optimizer
 from decentralized.utils.config.parser import parse
 from decentralized.utils.stored.folder_reader import RunFolder

@@ -16,7 +16,7 @@ import decentralized
 from decentralized import main, main_pruned
 from decentralized.training.storage import checkpoint
 from decentralized.training.storage.application_folder import begin_results
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.process.lock import locked
 from tests import ROOT
 from tests.command import arguments, load, prune, refused, summary, train

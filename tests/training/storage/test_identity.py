@@ -14,7 +14,7 @@ from PIL import Image
 from decentralized import main, main_pruned
 from decentralized.training.storage import checkpoint
 from decentralized.training.storage.run_folder import name_run
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.digest import digest_json
 from tests import command
 from tests.command import arguments, metrics, prune, refused, same_tensors, summary, train

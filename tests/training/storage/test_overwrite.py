@@ -14,7 +14,7 @@ import pytest
 from decentralized import main, main_pruned
 from decentralized.training.runner import each_seed
 from decentralized.training.storage.run_folder import lock_run_folder
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.config.parser import parse
 from decentralized.utils.process.lock import locked
 from tests import ROOT

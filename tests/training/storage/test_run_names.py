@@ -5,7 +5,7 @@ import dataclasses
 import pytest
 
 from decentralized.training.storage.run_folder import name_run
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.config.parser import parse
 
 NAMES = {

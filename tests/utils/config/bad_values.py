@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.config.pruning_flags import PruningConfig
 
 HUGE = "1" + "0" * 30  # more than 64 bits

@@ -9,7 +9,7 @@ import decentralized as dl
 from decentralized import main, main_pruned
 from decentralized.data.dataset_loader import load_dataset
 from decentralized.training.setup.execution import set_tf32
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningCommand
 from decentralized.utils.process.command import restore_settings
@@ -64,7 +64,7 @@ def test_squeezenet_trains_with_adamw_unless_flags_are_for_sgd(words, expected):
 def test_squeezenet_learns_the_digits(tmp_path):
     """In a fifth of the default epochs it reaches 91 %. Under SGD it stays near chance (docs/manual/networks.md)."""
     run = dl.train("digits", "squeezenet", image_size=16, epochs=8, results_dir=tmp_path, quiet=True)
-    assert run.summary["test_accuracy"] > 0.75 and len(run.history) >= 5
+    assert run.summary["test_accuracy"] > 0.85 and len(run.history) >= 5
 
 
 @pytest.mark.slow

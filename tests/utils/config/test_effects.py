@@ -11,7 +11,7 @@ from types import SimpleNamespace
 import pytest
 
 from decentralized import main_pruned
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.config.conditions import asks_graph, only
 from decentralized.utils.config.fields import POSITIVE, declared, flag, flag_group, select_group
 from decentralized.utils.config.parser import parse

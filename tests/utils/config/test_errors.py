@@ -12,7 +12,7 @@ from types import SimpleNamespace
 import pytest
 
 from decentralized import main, main_pruned
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from tests import ROOT

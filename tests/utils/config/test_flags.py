@@ -11,7 +11,7 @@ from decentralized.data import resize
 from decentralized.homogeneous.args import PaperConfig, config_class as walk_class
 from decentralized.ledger.__main__ import _parser as ledger_parser
 from decentralized.training import grid, job, predict
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.config.suggestions import FLAG, HINTS, suggest_flag

@@ -14,7 +14,7 @@ import pytest
 
 from decentralized.training.core.data_split import resolve_workers
 from decentralized.training.storage.run_folder import name_run
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningCommand
 from decentralized.utils.process.command import command, leave
@@ -109,7 +109,7 @@ def test_a_kernel_trains_and_goes_on_as_it_was(notebook, tmp_path):
     # the source as it is now
     changes = [
         ("training/run_start.py", "test samples", "test pictures"),
-        ("decentralized/main.py", "report:", "page:"),
+        ("main.py", "report:", "page:"),
     ]
     for name, old, new in changes:
         text = (tmp_path / name).read_text()

@@ -138,7 +138,7 @@ def test_a_report_needs_no_other_file_and_tells_what_each_picture_shows(pruned):
 
 @pytest.mark.slow
 def test_its_commands_are_commands(pruned):
-    from decentralized.utils.config import Config
+    from decentralized.utils.args import Config
     from decentralized.utils.config.parser import parse
 
     html = Page(pruned / "report.html").html

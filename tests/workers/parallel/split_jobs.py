@@ -42,7 +42,7 @@ CASES = {
 
 def config_of(name, folder, **settings):
     """A run of that name; ``settings`` come last."""
-    from decentralized.utils.config import Config
+    from decentralized.utils.args import Config
 
     common = dict(
         model="cnn", num_workers=1, protocol="local", dtype="float64", max_train=200, epochs=1.5, batch_size=28,

@@ -13,9 +13,9 @@ from torch import nn
 from decentralized import main
 from decentralized.networks import load_model
 from decentralized.networks.blocks import blocks_of
-from decentralized.utils.config import Config
+from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError
-from decentralized.visualization.plot_utils import plot_run
+from decentralized.visualization.plot_command import plot_run
 from decentralized.workers.engines.engine import Engine
 from decentralized.workers.engines.row_layout import RowLayout
 from decentralized.workers.parallel import distributed

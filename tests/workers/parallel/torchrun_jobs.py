@@ -32,7 +32,7 @@ MODES = ("ring", "exponential_one_peer", "random", "grid", "all", "star")
 def config_of(name, folder, **settings):
     """A short run of one topology (by default that of its name), on the engine whose bits do not depend on how rows
     are grouped."""
-    from decentralized.utils.config import Config
+    from decentralized.utils.args import Config
 
     defaults = dict(
         model="mlp", epochs=2, engine="threads", quiet=True, plots=False, max_train=500, threads=1, momentum=0.9

@@ -1,0 +1,15 @@
+"""Put the two scripts of the root folder into the package. pyproject.toml has all other settings."""
+
+from setuptools import setup
+from setuptools.command.build_py import build_py
+
+
+class BuildWithScripts(build_py):
+    def find_package_modules(self, package: str, package_dir: str) -> list[tuple[str, str, str]]:
+        modules = super().find_package_modules(package, package_dir)
+        if package == "decentralized":
+            modules += [(package, name, f"{name}.py") for name in ("main", "main_pruned")]
+        return modules
+
+
+setup(cmdclass={"build_py": BuildWithScripts})

@@ -1,0 +1,53 @@
+"""The nine files that a newcomer reads first do the work of the experiment."""
+
+import dataclasses
+import runpy
+import sys
+
+import pytest
+
+from decentralized.utils.args import Config
+from decentralized.utils.config.pruning_flags import PruningConfig
+from tests import ROOT
+from tests.command import SMALL
+
+WORK = {  # in reading order, with functions that the experiment must call
+    "main.py": "main report",
+    "utils/args.py": "choose_defaults",
+    "data/dataset_loader.py": "load_dataset",
+    "utils/dirichlet.py": "dirichlet_partition",
+    "workers/worker_vision.py": "step train_chunk mix consensus",
+    "training/trainer.py": "run _train_rounds",
+    "main_pruned.py": "main run",
+    "utils/influence.py": "score_by_last_layer score_with_ekfac",
+    "visualization/plot_utils.py": "draw_run_losses draw_loss_curves",
+}
+
+
+def test_each_file_is_short_and_names_the_next():
+    for name, following in zip(WORK, [*WORK, "docs/development/design.md"][1:], strict=True):
+        lines = (ROOT / name).read_text().splitlines()
+        assert len(lines) <= 550, name
+        assert f"Read next: {following}" in lines[0], name
+
+
+@pytest.mark.slow
+def test_both_scripts_call_functions_of_each_file(tmp_path, blank_pictures):
+    called = set()
+    flags = [*SMALL, "--threads", "1", "--results_dir", tmp_path]  # the profile sees only this thread
+    train, prune = (runpy.run_path(str(ROOT / script))["main"] for script in ("main.py", "main_pruned.py"))
+    sys.setprofile(lambda frame, *_: called.add((frame.f_code.co_filename, frame.f_code.co_name)))
+    try:
+        assert train(flags) == 0
+        assert prune([*flags, "--pruning_algorithm", "if", "--stage", "2", "--plots"]) == 0
+    finally:
+        sys.setprofile(None)
+    expected = {(str(ROOT / name), function) for name, functions in WORK.items() for function in functions.split()}
+    assert sorted(expected - called) == []
+
+
+def test_flags_keep_their_order():
+    """The names of runs follow it."""
+    orders = (ROOT / "tests" / "released" / "field_order.txt").read_text().splitlines()
+    for config_class, order in zip((Config, PruningConfig), map(str.split, orders), strict=True):
+        assert [field.name for field in dataclasses.fields(config_class) if field.name in order] == order

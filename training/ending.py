@@ -1,0 +1,180 @@
+"""End a run: go back to its best round if it stopped early, test its models, and fit personal models.
+
+Legend: N workers, D floats a row.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any, Protocol
+
+import torch
+from torch import Tensor
+
+from decentralized.data.core.batches import Samples
+from decentralized.training.core.prepared_job import Job
+from decentralized.training.measuring.best_round import (
+    copy_state_before,
+    is_averaged_at_best,
+    repeat_round,
+    restore_state_before,
+)
+from decentralized.training.measuring.evaluation_plan import EvaluationPlan
+from decentralized.training.measuring.own_tests import save_alone_tests, save_personal_tests
+from decentralized.training.measuring.run_end import FinalModels, FinalTest, RunEnd, Totals
+from decentralized.training.participants import Participants
+from decentralized.training.personal.all_owners import make_personal_models, report_obstacle, wants_personal_models
+from decentralized.training.personal.owners import Owner, list_owners
+from decentralized.training.protocols import Round
+from decentralized.training.storage import checkpoint
+from decentralized.utils.args import Config
+from decentralized.utils.early_stopping import EarlyStopping
+from decentralized.utils.errors import UsageError
+from decentralized.utils.process.progress import Progress, bar
+from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.workers.worker_vision import Fleet
+
+LONG_TEST = 20_000  # forward passes from which testing shows a bar
+
+
+class Trainer(Protocol):
+    """Describe the trainer (training/trainer.py), as far as the end of its run needs it."""
+
+    job: Job
+    config: Config
+    fleet: Fleet
+    participants: Participants
+    stopping: EarlyStopping
+    evaluations: EvaluationPlan
+    totals: Totals
+    run_dir: Path
+    notes: dict[str, Any]
+    done: int
+    rounds: int
+    lead: bool
+    shared: bool
+    stopped: bool
+    resumed: bool
+    has_consensus: bool
+    sees_all_workers: bool
+
+    def model(self) -> Tensor: ...
+    def count_costs(self, event: Round) -> None: ...
+    def write_state(self, folder: str, state: dict[str, Any], keep: int | None, more: dict | None) -> None: ...
+    def measure(
+        self, samples: Samples, ids_m: Tensor, most_of_workers: int, progress: Progress = ...
+    ) -> tuple[dict[str, Tensor], dict[str, float]]: ...
+
+
+def end_run(trainer: Trainer, models: FinalModels | None, notes: Mapping[str, Any]) -> RunEnd:
+    """Go to the state that the run ends with, and test its models."""
+    rounds_trained = trainer.done
+    _return_to_best(trainer)
+    models = models or _choose_models(trainer)
+    if trainer.sees_all_workers:
+        test = _test_all_models(trainer)
+        consensus_distance = trainer.fleet.consensus_distance().item()
+    else:
+        test = _test_one_model(trainer, models.model_1D)
+        consensus_distance = None
+    return RunEnd(
+        models=models,
+        test=test,
+        totals=trainer.totals,
+        epochs=trainer.config.epochs * trainer.done / trainer.rounds,
+        rounds=trainer.done,
+        rounds_trained=rounds_trained,
+        is_stopped_early=trainer.stopped,
+        consensus_distance=consensus_distance,
+        notes={**trainer.participants.describe_processes(trainer.fleet), **notes},
+    )
+
+
+def _return_to_best(trainer: Trainer) -> None:
+    """Put back the state after the best round, if that was not the last one, with ``--final_average`` in it. Raises
+    :class:`UsageError` where its checkpoint is damaged."""
+    if trainer.stopping.best_round in (0, trainer.done):
+        return
+    folder, run = trainer.run_dir / checkpoint.FOLDER, trainer.job.identity["digest"]
+    try:
+        found = checkpoint.read_round(folder, trainer.stopping.best_round, run)
+    except ValueError as error:
+        raise UsageError(f"{error}; --resume continues from the previous checkpoint.") from error
+    checkpoint.restore(trainer.fleet, found.tensors)
+    trainer.fleet.isolated = set(found.state["isolated"])
+    trainer.done = found.round
+    if is_averaged_at_best(trainer.job):
+        trainer.participants.wait()  # all have read the checkpoint that is replaced
+        restore_state_before(trainer.fleet, found)
+        before = copy_state_before(trainer.fleet)
+        event = repeat_round(trainer.job, trainer.fleet, found.round, is_last=True)
+        trainer.count_costs(dataclasses.replace(event, samples=0))
+        state = found.state | {"decisions": trainer.job.decisions}
+        trainer.write_state(checkpoint.FOLDER, state, keep=None, more=before)
+
+
+def _choose_models(trainer: Trainer) -> FinalModels:
+    """Return the common model or, where there is none, the best model of a worker."""
+    if trainer.has_consensus:
+        return FinalModels(trainer.model())
+    worker, model_1D = _find_best_model(trainer)
+    return FinalModels(model_1D, worker, is_mean_of_workers=True)
+
+
+def _find_best_model(trainer: Trainer) -> tuple[int, Tensor]:
+    """The worker with the lowest validation loss, and its model [1, D]."""
+    of_workers, _ = trainer.measure(trainer.job.samples, trainer.job.val_ids, trainer.evaluations.of_workers)
+    loss_N = of_workers["loss"].masked_fill(~trainer.fleet.counted(), torch.inf).nan_to_num(torch.inf)
+    best, uncounted = trainer.participants.share(int(loss_N.argmin())), trainer.fleet.uncounted
+    trainer.fleet.uncounted = frozenset(range(trainer.config.num_workers)) - {best}  # the mean of one
+    model_1D, trainer.fleet.uncounted = trainer.fleet.consensus(), uncounted
+    return best, model_1D
+
+
+def _test_all_models(trainer: Trainer) -> FinalTest:
+    """Test the run's model on all test samples, and the workers' models on as many as the plan allows."""
+    test_ids = torch.arange(len(trainer.job.test_samples.targets_n))
+    worker_samples = len(test_ids) if trainer.shared else min(trainer.evaluations.of_workers_test, len(test_ids))
+    passes = len(test_ids) + (0 if trainer.shared else trainer.config.num_workers * worker_samples)
+    with bar(passes, "testing", "sample", trainer.config.quiet or not trainer.lead or passes < LONG_TEST) as ticks:
+        of_workers, of_result = trainer.measure(trainer.job.test_samples, test_ids, worker_samples, ticks.update)
+    return FinalTest(of_result, of_workers, len(test_ids), worker_samples)
+
+
+def _test_one_model(trainer: Trainer, model_1D: Tensor) -> FinalTest:
+    """Test a real owner's final model on all of its test samples."""
+    test_ids = torch.arange(len(trainer.job.test_samples.targets_n))
+    results = trainer.fleet.evaluate(trainer.job.test_samples, test_ids, model_1D)
+    of_result = {name: value_1.item() for name, value_1 in results.items()}
+    return FinalTest(of_result, results, len(test_ids), len(test_ids))
+
+
+def list_personal_owners(trainer: Trainer) -> list[Owner]:
+    """Return the owners in this process who get a personal model."""
+    job, team = trainer.job, trainer.notes.get("team")
+    if not wants_personal_models(job, has_named_owners=team is not None or job.owners is not None):
+        return []
+    if not trainer.has_consensus:
+        if trainer.config.personal and trainer.lead and RunFolder(trainer.run_dir).is_stage1:
+            report_obstacle(job, "the workers have no averaged model")
+        return []
+    if team is None:
+        return list_owners(job)
+    name = team["owner"]
+    return [Owner(name, trainer.notes["owners"].index(name), torch.cat([job.train_ids, job.val_ids]))]
+
+
+def add_personal_models(trainer: Trainer) -> None:
+    """Give a finished run the personal models that it has ended without."""
+    stage = RunFolder(trainer.run_dir)
+    if trainer.participants.run_on_lead(stage.personal_path.is_dir) or not trainer.resumed:
+        return
+    if not trainer.participants.run_on_lead(stage.own_tests_path.is_file):
+        save_alone_tests(trainer.job, trainer.fleet, stage, trainer.lead)
+    if owners := list_personal_owners(trainer):
+        model_1D = trainer.model()  # all processes take part
+        if trainer.lead:
+            fits = make_personal_models(trainer.job, model_1D, owners, stage)
+            save_personal_tests(trainer.job, model_1D, owners, fits, stage)

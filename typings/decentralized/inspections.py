@@ -1,0 +1,1 @@
+../../decentralized/inspections.py

@@ -1,0 +1,264 @@
+"""Draw runs again, from their records alone: ``python -m visualization.plot_utils RUN [RUN ...]``.
+
+``figures.py`` lists the figures of a run.
+"""
+
+from __future__ import annotations
+
+import argparse
+from collections.abc import Callable, Sequence
+from pathlib import Path
+
+from matplotlib.figure import Figure
+
+from decentralized.utils.config.parser import Parser
+from decentralized.utils.errors import UsageError, unknown_name
+from decentralized.utils.process.command import command
+from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.run_files import PathLike
+from decentralized.utils.stored.stage_folders import first_stage, is_stage, no_run, seeds_of, stages_of, stages_of_seeds
+from decentralized.visualization.drawing.paper_figure import COLUMN, ONE_COLUMN, fit_figure
+from decentralized.visualization.drawing.style import FORMATS, save
+from decentralized.visualization.experiment_page import draw_experiment, locate_beside
+from decentralized.visualization.plot_utils import LOSS_KINDS, draw_losses, draw_stage_losses
+from decentralized.visualization.plots.figures import FIGURES, list_figures, plot_folder, plot_run
+from decentralized.visualization.plots.several_runs import (
+    EPOCHS_PANEL,
+    compare_path,
+    draw_runs,
+    draw_runs_of_seeds,
+    find_compared_stages,
+    plot_compare,
+    plot_seeds,
+    seeds_path,
+)
+from decentralized.visualization.reading.compared_stages import find_run
+
+__all__ = ["draw", "main", "plot_compare", "plot_folder", "plot_run", "plot_seeds"]
+
+SMALLEST, LARGEST = 1.0, 50.0  # inches of a figure
+
+EXAMPLES = """
+examples:
+  python -m visualization.plot_utils results/NAME             all stages of a run (of all its seeds), each to its
+                                                              plots folder; also the plots of prunings, audits
+                                                              and sweeps, and one that compares the seeds
+  python -m visualization.plot_utils results/NAME/stage1      one stage
+  python -m visualization.plot_utils results/A results/B      several runs with their prunings on one sheet, in the
+                                                              folder that they share: results/compare_A_vs_B.png (a
+                                                              folder of seeds: mean and deviation; --loss: loss)
+  python -m visualization.plot_utils results/A/stage*         the stages of a run on one sheet
+  python -m visualization.plot_utils --seeds results/A results/B --out AB.png
+                                                              runs that differ in the seed: mean and deviation
+  python -m visualization.plot_utils results/A/seed-*/stage1 results/A/seed-*/stage2_if_0.85
+                                                              a mean and deviation over seeds for each stage
+for a paper, as PDF or SVG with editable text:
+  python -m visualization.plot_utils results/NAME --loss --out loss.pdf
+                                                              the loss of stage 1 and stage 2, means over seeds
+                                                              with bands, in the size of a column
+  python -m visualization.plot_utils results/A results/B --curves workers training --out losses.pdf
+                                                              the loss of the workers' own models on the validation
+                                                              samples, and their training loss
+  python -m visualization.plot_utils results/NAME --out figure.pdf --plot training --panels 2 --width 3.4
+  python -m visualization.plot_utils results/A results/B --out AB.pdf --names "my run" baseline --title ""
+"""
+
+
+@command
+def main(argv: Sequence[str] | None = None) -> None:
+    """Draw the named runs again."""
+    parser = Parser(
+        prog="python -m visualization.plot_utils",
+        description="Draw the plots of a run again, or compare several runs in one figure (a sheet).\n"
+        "The command prints the names of the files that it writes.",
+        epilog=EXAMPLES,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
+    parser.add_argument("runs", nargs="+", metavar="RUN", help="folder of a run (results/NAME) or of one of its stages")
+    parser.add_argument(
+        "--seeds",
+        action="store_true",
+        help="treat the runs as seeds of one configuration, and draw only their mean and standard deviation",
+    )
+    parser.add_argument(
+        "--out",
+        metavar="FILE",
+        type=Path,
+        help="write the figure to this .pdf, .svg or .png file, and replace the file if it exists (default for several "
+        "runs: compare_<names>.png or seeds.png in the folder that holds the runs)",
+    )
+    parser.add_argument(
+        "--loss",
+        action="store_true",
+        help="for one run, draw the loss of both stages in one panel (default file: loss.png in the run's folder). For "
+        "several runs, draw the loss instead of the metric",
+    )
+    parser.add_argument(
+        "--curves",
+        nargs="+",
+        choices=LOSS_KINDS,
+        metavar="KIND",
+        help="like --loss, with one panel for each kind of loss that you name: test or validation (of the "
+        "averaged model), workers (mean validation loss of the workers' own models), or training",
+    )
+    paper = parser.add_argument_group("figures for a paper")
+    paper.add_argument(
+        "--plot",
+        nargs="+",
+        metavar="NAME",
+        help="which figures of one run to draw, such as overview or training. An unknown name prints all names "
+        "(default with --out: overview, or training if the run has no overview)",
+    )
+    paper.add_argument(
+        "--panels", nargs="+", type=int, metavar="N", help="draw only these panels of the figure, counted from 1"
+    )
+    paper.add_argument(
+        "--title",
+        nargs="+",
+        metavar="TEXT",
+        help='a title for the figure, or one for each panel; "" removes all titles',
+    )
+    paper.add_argument(
+        "--names",
+        nargs="+",
+        metavar="TEXT",
+        help="names of the runs or stages in the legend, in the order in which you gave them",
+    )
+    paper.add_argument(
+        "--width",
+        type=float,
+        metavar="INCHES",
+        help=f"width of the figure in inches; {ONE_COLUMN} fits one column of many journals. Up to a width of "
+        f"{COLUMN}, a figure of several runs shows only the curves over epochs, unless you give --panels",
+    )
+    paper.add_argument(
+        "--height", type=float, metavar="INCHES", help="height of the figure in inches (default: chosen from the width)"
+    )
+    args = parser.parse_args(argv)
+    if args.out and (args.out.suffix.lower().removeprefix(".") not in FORMATS or args.out.is_dir()):
+        raise UsageError(f"--out {args.out}: give the name of a .pdf, .svg or .png file, such as figure.pdf")
+    for name in ("width", "height"):
+        if getattr(args, name) is not None and not SMALLEST <= getattr(args, name) <= LARGEST:
+            raise UsageError(f"--{name} {getattr(args, name):g}: give inches from {SMALLEST:g} to {LARGEST:g}")
+    paper_words = {"panels": args.panels, "title": args.title, "width": args.width, "height": args.height}
+    given = [f"--{name}" for name, value in paper_words.items() if value is not None]
+    if args.curves and (args.seeds or args.plot):
+        raise UsageError("--curves is for the loss of both stages or of several runs, without --seeds and --plot")
+    if len(args.runs) == 1 and (experiments := RunFolder(args.runs[0]).list_experiments()):
+        print(_redraw_experiment(args, experiments[-1]))
+        return
+    is_of_stages = bool(args.curves) or (args.loss and len(args.runs) == 1 and not args.seeds and not args.plot)
+    is_sheet = len(args.runs) > 1 and not args.seeds
+    if is_of_stages:
+        args.width = args.width or ONE_COLUMN
+    elif is_sheet and args.width and args.width <= COLUMN and len(args.title or ()) <= 1:
+        args.panels = args.panels or [EPOCHS_PANEL]  # all of them below each other would be higher than a page
+
+    def write(figure: Figure, path: Path) -> Path:
+        """Fit a figure into the paper, if there is one, and write it."""
+        if given or is_of_stages:
+            fit_figure(figure, args.width, args.height, args.panels or (), args.title)
+        return save(figure, path)
+
+    if is_of_stages:
+        paths = [_draw_losses(args, write)]
+    elif args.plot or (args.out and len(args.runs) == 1 and not args.seeds and not seeds_of(args.runs[0])):
+        paths = _draw_chosen(args, given, write)
+    elif given and len(args.runs) == 1 and not args.seeds and not args.out:
+        raise UsageError(f"{given[0]} needs --out FILE: the plots of a run and its report stay as they are")
+    elif args.names and (args.seeds or len(args.runs) == 1):
+        raise UsageError("--names is for a sheet of several runs, or for the stages of one with --loss")
+    else:
+        paths = draw(args.runs, args.seeds, args.out, args.loss, args.names, write)
+    for path in paths:
+        print(str(path).encode(errors="backslashreplace").decode())  # a path need not be UTF-8
+
+
+def draw(
+    folders: Sequence[PathLike],
+    seeds: bool,
+    out: Path | None,
+    loss: bool = False,
+    names: Sequence[str] | None = None,
+    write: Callable[[Figure, Path], Path] = save,
+) -> list[Path]:
+    """Draw what a user names on the command line and return the files. ``write`` saves the sheet of several runs."""
+    if loss and (seeds or len(folders) == 1):
+        raise UsageError("--loss is for several runs or both stages of one; all other plots show the loss anyway")
+    if seeds:
+        stages = stages_of_seeds(folders)
+        return [write(draw_runs_of_seeds(stages), out or seeds_path(stages))]
+    if len(folders) > 1:
+        figure = draw_runs(folders, loss, names)
+        return [write(figure, out or compare_path([first_stage(folder) for folder in folders], loss))]
+    (folder,) = folders
+    stages, of_seeds = stages_of(folder), seeds_of(folder)
+    if not stages and not of_seeds:
+        raise no_run(folder)
+    stages += [stage for seed in of_seeds for stage in stages_of(seed)]
+    pictures = [picture for stage in stages for picture in plot_run(stage)]
+    pictures += [picture for run in (*of_seeds, folder) for picture in plot_folder(run)]
+    if of_seeds:
+        pictures.append(write(draw_runs_of_seeds(stages_of_seeds(folders)), out or Path(folder, "seeds.png")))
+    return pictures
+
+
+def _redraw_experiment(args: argparse.Namespace, record_path: Path) -> Path:
+    """Draw the figure of an experiment, and return the file."""
+    if args.seeds or args.plot or args.panels or args.title or args.names or len(args.curves or ()) > 1:
+        raise UsageError("the figure of an experiment takes only --out, --width, --height and one kind of --curves")
+    kind = args.curves[0] if args.curves else None
+    figure = draw_experiment(record_path, kind, args.width or ONE_COLUMN)
+    if args.height:
+        figure.set_figheight(args.height)
+    return save(figure, args.out or locate_beside(record_path, f"loss_{kind}.png" if kind else "loss.png"))
+
+
+def _draw_losses(args: argparse.Namespace, write: Callable[[Figure, Path], Path]) -> Path:
+    """Draw the loss curves of one run or of several, and return the file."""
+    kinds = list(dict.fromkeys(args.curves or []))
+    if len(args.runs) == 1:
+        folder = Path(args.runs[0])
+        figure = draw_stage_losses(folder, args.names, kinds)
+    else:
+        figure = draw_losses(find_compared_stages(args.runs, args.names), kinds)
+    if args.out:
+        return write(figure, args.out)
+    if len(args.runs) == 1:
+        path = find_run(folder) / "loss.png"
+    else:
+        path = compare_path([first_stage(run) for run in args.runs], loss=True)
+    return write(figure, path.with_stem("_".join([path.stem, *kinds])) if args.curves else path)
+
+
+def _draw_chosen(args: argparse.Namespace, given: Sequence[str], write: Callable[[Figure, Path], Path]) -> list[Path]:
+    """Draw some figures of a run: into --out, or where its plots are."""
+    if len(args.runs) > 1 or args.seeds or args.loss or args.names:
+        raise UsageError("--plot is for figures of one run; name one run, without --seeds, --loss and --names")
+    if given and not args.out:
+        raise UsageError(f"{given[0]} needs --out FILE: the plots of a run and its report stay as they are")
+    (folder,) = map(Path, args.runs)
+    stages, of_seeds = stages_of(folder), seeds_of(folder)
+    if not stages and not of_seeds:
+        raise no_run(folder)
+    figures = list_figures(folder)
+    if of_seeds:
+        figures["seeds"] = lambda: draw_runs_of_seeds(stages_of_seeds([folder]))
+    drawn: dict[str, Figure] = {}
+    if not args.plot and (figure := figures.get("overview", lambda: None)()):
+        drawn["overview"] = figure
+    for name in dict.fromkeys(args.plot or ["training"] * (not drawn)):
+        if name not in figures:
+            hint = f" To plot one training, name a seed, such as {of_seeds[0]}." if of_seeds else ""
+            raise UsageError(f"{unknown_name('plot', name, figures)}{hint}")
+        if (figure := figures[name]()) is None:
+            raise UsageError(f"{folder} has nothing to show in '{name}'")
+        drawn[name] = figure
+    paths, home = [], folder.parent if is_stage(folder) else folder
+    for name, figure in drawn.items():
+        is_of_stage = name in FIGURES and FIGURES[name].of == "stage" and name != "seeds"
+        path = args.out or (stages[0] / "plots" if is_of_stage else home) / f"{name}.png"
+        if args.out and len(drawn) > 1:
+            path = path.with_stem(f"{path.stem}_{name}")
+        paths.append(write(figure, path))
+    return paths
