@@ -5,12 +5,16 @@ Legend: N workers, P trainable floats, D floats a row, r hops.
 
 from __future__ import annotations
 
+from functools import partial
+
 import torch
 from torch import Tensor
 
+from decentralized.attribution.method import compute_objective
 from decentralized.attribution.trajectory import Trajectory
 from decentralized.former_names import forward_names
-from decentralized.utils.influence import DICE, allow_sampling, compute_direction, replay_states, select_steps
+from decentralized.utils.influence import DICE, allow_sampling, propagate_gradients, replay_rows, select_steps
+from decentralized.utils.process.devices import send
 from decentralized.utils.process.progress import Progress, ignored
 
 
@@ -24,17 +28,40 @@ def score_worker_pairs(trajectory: Trajectory, hops: int = 1, rounds: int = 5, p
     table_NN = torch.zeros(N, N, dtype=torch.float64)
     share_N = 1.0 / trajectory.shard_sizes_N.double()
     for t, num_steps in select_steps(trajectory.num_steps, hops, rounds):
-        states, gradients = replay_states(trajectory, t, hops, "nodes")
-        with allow_sampling(trajectory, t):
-            data_NP = trajectory.shard_gradient(states[0])
-        for k in range(N):
-            only_k = [torch.zeros_like(gradient_ND) for gradient_ND in gradients]
-            for only_ND, gradient_ND in zip(only_k, gradients, strict=True):
-                only_ND[k] = gradient_ND[k]
-            rho_NP = compute_direction(trajectory, t, states, only_k)
-            table_NN[:, k] -= (rho_NP * data_NP).sum(1).double().cpu() * share_N * num_steps
+        table_NN -= differentiate_pairs(trajectory, t, hops) * share_N[:, None] * num_steps
         progress(1)
     return table_NN
+
+
+def differentiate_pairs(trajectory: Trajectory, t: int, hops: int) -> Tensor:
+    """Return the derivative [N, N] of each receiver's objective (column) along each worker's data, at step t."""
+    states = replay_rows(trajectory, t, hops)
+    with allow_sampling(trajectory, t):
+        gradients = [compute_objective(trajectory, rows_ND, "nodes")[1].cpu() for rows_ND in states]
+        data_NP = trajectory.shard_gradient(states[0])
+
+    def select_receiver(k: int, s: int) -> Tensor:
+        gradient_ND = torch.zeros_like(states[s])
+        gradient_ND[k] = send(gradients[s][k], gradient_ND.device)
+        return gradient_ND
+
+    columns = [
+        propagate_gradients(trajectory, t, states, partial(select_receiver, k)).mul_(data_NP).sum(1)
+        for k in range(trajectory.num_workers)
+    ]
+    return torch.stack(columns, 1).double().cpu()
+
+
+def replay_states(trajectory: Trajectory, t: int, hops: int, target: str) -> tuple[list[Tensor], list[Tensor]]:
+    """Return the rows [N, D] before steps t .. t + hops, and the gradients of the objective there."""
+    states = [rows_ND.clone() for _, rows_ND in trajectory.forwards(range(t, t + hops + 1))]
+    with allow_sampling(trajectory, t):
+        return states, [compute_objective(trajectory, rows_ND, target)[1] for rows_ND in states]
+
+
+def compute_direction(trajectory: Trajectory, t: int, states: list[Tensor], gradients: list[Tensor]) -> Tensor:
+    """Return :func:`propagate_gradients` of given gradients. With only the last, that is ``cascade`` up to t + r."""
+    return propagate_gradients(trajectory, t, states, lambda s: gradients[s].clone())
 
 
 METHOD = DICE  # its released name

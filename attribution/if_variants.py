@@ -38,6 +38,7 @@ from decentralized.utils.errors import UsageError
 
 DAMPING = 0.1  # default delta as a share of G's mean eigenvalue, Grosse et al., arXiv 2308.03296
 UNRELIABLE = 0.08  # gradient ratio from which on scores predicted retraining badly (benchmarks.scores.trust)
+PYDVL_FLOATS = 1 << 23  # of the gradients of a batch, of which pyDVL holds about seven copies in float64
 NOT_FINITE = (
     "the influence scores are not finite: the features or the last layer contain NaN, infinite or very large values. "
     "Check that training did not diverge."
@@ -162,10 +163,11 @@ def load_ekfac() -> Any:
     return EkfacInfluence
 
 
-def score_with_pydvl(layer: LastLayer, damping: float, batch_size: int = 1024) -> Tensor:
+def score_with_pydvl(layer: LastLayer, damping: float, batch_size: int | None = None) -> Tensor:
     """Return what :func:`score_with_ekfac` returns, computed by pyDVL. ``damping``: delta as a share of the mean
     eigenvalue. Raises :class:`UsageError` for losses that pyDVL does not know."""
     ekfac_class = load_ekfac()
+    batch_size = batch_size or min(1024, max(1, PYDVL_FLOATS // layer.head.weight.numel()))
     weights = [one for one in (layer.train_weights, layer.val_weights) if one is not None]
     if layer.has_own_loss or layer.train_curvatures is not None or any(bool((one != 1).any()) for one in weights):
         raise UsageError("--if_backend pydvl supports only cross-entropy without class weights: remove the flag.")

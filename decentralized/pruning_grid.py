@@ -23,6 +23,7 @@ from decentralized.training.grid_plan import name_grid, plan_cells
 from decentralized.training.measuring.guessing import is_guessing
 from decentralized.training.scoring.own_methods import label_method
 from decentralized.training.scoring.reliability import introduce_pruning, warn_of_guessing, warn_of_unreliable_scores
+from decentralized.training.scoring.scoring_needs import plan_for_methods
 from decentralized.training.scoring.stage1 import Stage1, open_stage1, run_stage1
 from decentralized.training.stage2.prune import check_ratios, run_stage2
 from decentralized.training.stage2.score_table import join_score_tables, write_score_table
@@ -201,7 +202,7 @@ class Prunings:
         for change in self.changes:  # in another process, too, the user has named this code
             if is_own(change["pruning_algorithm"]):
                 allow(change["pruning_algorithm"])
-        config = use_model_a(config)
+        config = plan_for_methods(use_model_a(config), self.list_methods(config))
         with lock_run_folder(find_pruning_folder(config)):
             if config.stage == 1 and config.overwrite and not config.stage1_dir:
                 run_stage1(config)

@@ -26,9 +26,11 @@ def configure_command(given: Mapping[str, Any]) -> tuple[PruningCommand, list[st
 
 def score_seed(config: PruningConfig, methods: list[str]) -> dict[str, Any]:
     """Train stage 1 of one seed unless it is finished, and write the scores of these methods."""
+    from decentralized.training.scoring.scoring_needs import plan_for_methods
     from decentralized.training.scoring.stage1 import open_stage1, run_stage1
     from decentralized.training.stage2.score_table import write_score_table
 
+    config = plan_for_methods(config, methods)
     if config.overwrite and not config.stage1_dir:
         run_stage1(config)
     stage1 = open_stage1(config)

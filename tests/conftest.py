@@ -145,7 +145,9 @@ def pruned_run(tmp_path_factory):
     """Train the same run with the states that scoring needs, remove 5 % of its samples at random, and train again."""
     from tests.command import prune
 
-    return prune(tmp_path_factory.mktemp("pruned"), "--pruning_algorithm", "random")
+    folder = tmp_path_factory.mktemp("pruned")
+    prune(folder, "--stage", "1")
+    return prune(folder, "--pruning_algorithm", "random")
 
 
 @pytest.fixture(scope="session")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import gc
 import importlib
 import multiprocessing
 import os
@@ -51,6 +52,7 @@ def in_own_process(test: Callable[..., None]) -> Callable[..., None]:
 
 
 def _child(answer: Connection, module: str, name: str, arguments: dict) -> None:
+    gc.freeze()  # each capture of a graph collects garbage, which would copy all pages of the parent
     try:
         getattr(importlib.import_module(module), name).__wrapped__(**arguments)
         answer.send(("passed", ""))

@@ -23,7 +23,7 @@ from decentralized.utils.config.defaults import describe_chosen_optimizer
 from decentralized.utils.process.progress import say_once
 from decentralized.utils.registry import NETWORKS, is_of_user
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import write_json, write_labels, write_partition, write_sources
+from decentralized.utils.stored.run_files import read_json, write_json, write_labels, write_partition, write_sources
 from decentralized.utils.wording import count_noun
 from decentralized.workers.robust import exposed
 
@@ -49,6 +49,17 @@ def write_record(job: Job, run_dir: Path, shards: Sequence[Tensor], notes: Mappi
         write_json(folder.corruption_path, job.corruption)
     # Last: a folder with this file is a run, whole but for its training.
     write_json(folder.config_path, {**describe(job), **notes})
+
+
+def update_execution(job: Job, run_dir: Path) -> None:
+    """Record that a training goes on with another device or engine, so that it resumes and replays with these."""
+    path = RunFolder(run_dir).config_path
+    record = read_json(path)
+    now = {"device": job.execution.device, "engine": job.engine.name}
+    if not now.items() <= record["execution"].items() and not record["config"].get("ledger"):
+        record["execution"] |= now | {"threads": job.execution.threads, "batch_parts": job.execution.batch_parts}
+        record["config"] |= {"device": job.config.device, "engine": job.config.engine}
+        write_json(path, record)
 
 
 def introduce_run(job: Job, rounds: int, run_dir: Path) -> None:

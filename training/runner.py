@@ -47,10 +47,12 @@ def train_run(config: Config, run_dir: Path, make_notes: MakeNotes | None = None
     return train(job, run_dir) if make_notes is None else train(job, run_dir, notes=make_notes(job, run_dir))
 
 
-def prepare_run(config: Config, run_dir: Path, execution: Execution | None = None) -> Job | None:
+def prepare_run(
+    config: Config, run_dir: Path, execution: Execution | None = None, check: Callable[[Job], None] = check_memory
+) -> Job | None:
     """Return the job that may now be trained in ``run_dir``, or None where the run has ended. A run that
     ``--overwrite`` replaces is deleted here, after everything that could refuse the new one. ``execution``: how a run
-    that begins is executed (default: chosen for this machine).
+    that begins is executed (default: chosen for this machine). ``check`` refuses a job that does not fit into memory.
 
     Raises :class:`UsageError` where the folder holds another run, where the configuration does not fit the data or the
     machine, and where a package is missing.
@@ -59,13 +61,13 @@ def prepare_run(config: Config, run_dir: Path, execution: Execution | None = Non
     check_packages(config)
     stored = read_stored_run(config, run_dir)
     if stored is not None:
-        execution = stored.execution
+        stored.check_signed_execution()
     rules = config.rules_in_force if stored is None else stored.execution.rules
     if config.ledger and config.patience and rules.has_end_at_best_round:
         raise UsageError("--ledger signs the last round, but --patience keeps the best one: remove one of them.")
-    job = build(config if stored is None else stored.config, execution)
+    job = build(config, execution) if stored is None else stored.build_job()
     check_algorithm(job)
-    check_memory(job)
+    check(job)
     if stored is None:
         delete_run(run_dir)
         return job

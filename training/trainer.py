@@ -10,10 +10,12 @@ Legend: N workers, D floats a row, K numbers of an evaluation (the loss and the 
 from __future__ import annotations
 
 import contextlib
+import copy
 import dataclasses
 import math
 import time
 from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -44,11 +46,13 @@ from decentralized.training.protocols import Round
 from decentralized.training.protocols.links import BEST_ROUND
 from decentralized.training.run_start import (
     describe_job as describe_job,  # released programs import it from here
+    update_execution,
     write_record,
 )
 from decentralized.training.storage import checkpoint, kept_models
 from decentralized.training.storage.legacy import rename_first_tensors
 from decentralized.training.storage.same_run import check_same_run, follow_stored_rules
+from decentralized.training.storage.write_queue import WriteQueue
 from decentralized.utils.early_stopping import EarlyStopping
 from decentralized.utils.process.held_signals import HeldSignals
 from decentralized.utils.process.progress import Progress, ignored, say
@@ -73,6 +77,7 @@ class Trainer:
     observers: list[Observer]
     _losses: list[float]  # of the rounds since the last evaluation
     _late: LateLosses
+    _writes: WriteQueue
 
     def run(self) -> None:
         """Train all remaining rounds."""
@@ -81,8 +86,10 @@ class Trainer:
         if self.done == 0:
             self._evaluate(lr=self.job.learning_rate(0, self.rounds) if self.protocol.has_steps else 0.0)
         begun, first = time.monotonic(), self.done
+        is_alone_on_gpu = self.fleet.device.type == "cuda" and type(self.participants) is Participants
         with HeldSignals(lambda: self._may_end_round(begun, first)) as signals:
-            self._train_rounds(signals)
+            with self._writes.use_thread() if is_alone_on_gpu else contextlib.nullcontext():
+                self._train_rounds(signals)
 
     def _train_rounds(self, signals: HeldSignals) -> None:
         """All remaining rounds, or those until a signal arrives that is held back."""
@@ -113,7 +120,7 @@ class Trainer:
                 self.totals.seconds += time.perf_counter() - clock
                 clock = time.perf_counter()
                 self.save()
-            if self.snapshot_every and self.done % self.snapshot_every == 0 and not last:  # a checkpoint has that
+            elif self._is_snapshot_due():
                 self.write_state(checkpoint.TRAJECTORY, {}, keep=None)
             if is_ending:
                 break
@@ -187,10 +194,11 @@ class Trainer:
         self.resumed = False
         self.stopped = False
         self._best_kept = 0  # the best round of the newest checkpoint
-        self._saved = 0  # the round of the newest checkpoint
+        self._saved = 0  # the round of the newest checkpoint that is on the disk
         self._before: dict[str, Tensor] = {}  # the state before the round that is evaluated next, where it is needed
         self._losses = []
         self._late = LateLosses(self.fleet.device)
+        self._writes = WriteQueue()
         self._last_checkpoint = time.monotonic()
 
     def train(self) -> dict[str, Any]:
@@ -235,6 +243,7 @@ class Trainer:
             check_same_run(self.run_dir, self.job)
         else:
             write_record(self.job, self.run_dir, self.participants.list_shards(self.job), self.notes)
+        update_execution(self.job, self.run_dir)
 
     def _restore(self, stored: checkpoint.Checkpoint) -> None:
         """Go to the state of a checkpoint."""
@@ -257,7 +266,7 @@ class Trainer:
         self.fleet.restack()
         model_1D = self.model() if self.sees_all_workers else self.fleet.rows_RD
         if self.lead:
-            kept_models.write_model(self.job, self.run_dir, self.done, model_1D)
+            self._writes.put(partial(kept_models.write_model, self.job, self.run_dir, self.done, model_1D.cpu()))
 
     def _keep_state_before(self) -> None:
         """Copy the state where the next round may become the best one, and then has to be averaged."""
@@ -267,8 +276,8 @@ class Trainer:
     def _may_end_round(self, begun: float, first: int) -> bool:
         """Whether a run that is interrupted can end its round and write a checkpoint within seconds; say so, or else
         what is lost. ``begun``, ``first``: when and after which round this process began to train."""
-        rounds, fleet = self.done - first, self.fleet
-        state_bytes = sum(tensor.nbytes for tensor in (fleet.rows_RD, fleet.state_RS, *fleet.extra.values()))
+        rounds = self.done - first
+        state_bytes = checkpoint.count_bytes(self.fleet)
         seconds = (time.monotonic() - begun) / rounds if rounds else math.inf
         soon = self.participants.can_finish_round and seconds + state_bytes / WRITTEN_A_SECOND < LONGEST_END
         told = "finishing and saving the current round; press Ctrl-C again to stop at once" if soon else ""
@@ -348,7 +357,14 @@ class Trainer:
         """Return the run's model [1, D]: the averaged model of the workers, or the server's model."""
         return self.protocol.model(self.fleet)
 
+    def _is_snapshot_due(self) -> bool:
+        """Return whether scoring will replay from this round. The last round has a checkpoint instead."""
+        is_last = self.stopped or self.done == self.stop_after
+        return self.snapshot_every is not None and self.done % self.snapshot_every == 0 and not is_last
+
     def _checkpoint_due(self) -> bool:
+        if self._writes.is_busy() and self.config.checkpoint_every is None:
+            return False
         if self.config.checkpoint_every is not None:
             return self.done % self.config.checkpoint_every == 0
         return self.participants.share(time.monotonic() - self._last_checkpoint > SECONDS_BETWEEN_CHECKPOINTS)
@@ -365,28 +381,46 @@ class Trainer:
             "decisions": self.job.decisions,
             **self.participants.record_state(),
         }
-        self.write_state(checkpoint.FOLDER, state, more=self._before if self.done == self.stopping.best_round else None)
+        if self.lead and self.job.engine.has_fallen_back:
+            update_execution(self.job, self.run_dir)
+        before = self._before if self.done == self.stopping.best_round else None
+        self.write_state(checkpoint.FOLDER, state, more=before, is_snapshot=self._is_snapshot_due())
         self._best_kept, self._last_checkpoint = self.stopping.best_round, time.monotonic()
-        self._saved = self.done
         self.participants.notice_checkpoint(self.run_dir)
 
     def write_state(
-        self, folder: str, state: dict[str, Any], keep: int | None = checkpoint.KEEP, more: dict | None = None
+        self,
+        folder: str,
+        state: dict[str, Any],
+        keep: int | None = checkpoint.KEEP,
+        more: dict | None = None,
+        is_snapshot: bool = False,
     ) -> None:
-        """Write the workers' tensors and ``more`` into a folder of the run, which keeps the ``keep`` newest."""
+        """Write the workers' tensors and ``more`` into a folder of the run, which keeps the ``keep`` newest.
+        ``is_snapshot``: also keep the tensors for scoring."""
         self.fleet.restack()
-        if self.fleet.part is None:
-            self.participants.wait()
+        wait = self.participants.wait
+        if (part := self.fleet.part) is None:  # this process only meets those that write
+            wait()
+            if is_snapshot:
+                wait()
             return
-        tensors = checkpoint.snapshot(self.fleet) | (more or {})
-        checkpoint.write(
-            self.run_dir / folder,
-            checkpoint.Checkpoint(self.done, tensors, state, self.job.identity["digest"]),
-            keep,
-            *self.fleet.part,
-            self.participants.wait,
-            self._best_kept,
-        )
+        self._writes.wait()  # so that there is only one copy
+        tensors = checkpoint.fetch_state(self.fleet)
+        snapshot = checkpoint.Checkpoint(self.done, tensors, {}, self.job.identity["digest"])
+        state = copy.deepcopy(state)
+        best = self._best_kept
+
+        def write() -> None:
+            checkpoint.make_canonical(self.fleet, tensors)
+            whole = dataclasses.replace(snapshot, tensors=tensors | (more or {}), state=state)
+            checkpoint.write(self.run_dir / folder, whole, keep, *part, wait, best)
+            if folder == checkpoint.FOLDER:
+                self._saved = snapshot.round
+            if is_snapshot:
+                checkpoint.write(self.run_dir / checkpoint.TRAJECTORY, snapshot, None, *part, wait)
+
+        self._writes.put(write)
 
     def finish(self, models: FinalModels | None = None, notes: Mapping[str, Any] | None = None) -> dict[str, Any]:
         """Go to the state that the run ends with, test it once, save the run's model, write and return the summary.

@@ -19,7 +19,7 @@ from __future__ import annotations
 
 import contextlib
 import warnings
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 import torch
 from torch import Tensor, nn
@@ -192,9 +192,7 @@ def score_by_dice(trajectory: Trajectory, options: Options, progress: Progress) 
     At a scored step every training sample is scored at its own worker's parameters, as if it were in that batch."""
     scores_n = torch.zeros((), dtype=torch.float64)
     for t, num_steps in select_steps(trajectory.num_steps, options.dice_hops, options.dice_rounds):
-        states, gradients = replay_states(trajectory, t, options.dice_hops, options.target)
-        rho_NP = compute_direction(trajectory, t, states, gradients)
-        products_n = trajectory.sample_products(states[0], rho_NP).double().cpu()
+        products_n = differentiate_step(trajectory, t, options)
         scores_n = scores_n - products_n * weigh_samples(trajectory, num_steps)
         progress(1)
     return scores_n
@@ -210,31 +208,50 @@ DICE = Method(
 )
 
 
-def compute_direction(trajectory: Trajectory, t: int, states: list[Tensor], gradients: list[Tensor]) -> Tensor:
-    """Return rho [N, P], which is -lr times the paper's v_j, with momentum's part.
+def differentiate_step(trajectory: Trajectory, t: int, options: Options) -> Tensor:
+    """Return -lr <v_j, grad loss_i(x_j^t)> for each sample [n]."""
+    states = replay_rows(trajectory, t, options.dice_hops)
 
-    ``states[s]``, ``gradients[s]``: rows before step t + s, and the gradient [N, D] of what counts of the
-    objective there. With all but the last gradient zero this is ``cascade`` stopped at t + r.
+    def compute_gradient(s: int) -> Tensor:
+        with allow_sampling(trajectory, t):
+            return compute_objective(trajectory, states[s], options.target)[1]  # row k: q_k grad L(x_k^{t+s})
+
+    rho_NP = propagate_gradients(trajectory, t, states, compute_gradient)
+    return trajectory.sample_products(states[0], rho_NP).double().cpu()
+
+
+def propagate_gradients(
+    trajectory: Trajectory, t: int, states: list[Tensor], compute_gradient: Callable[[int], Tensor]
+) -> Tensor:
+    """Return rho [N, P], whose row j is -lr v_j.
+
+    ``states[s]``: the rows before step t + s. ``compute_gradient(s)`` returns a new tensor [N, D] with the gradient of
+    the objective there. Each is computed only when it is needed, to save memory.
     """
-    adjoint = Adjoint.from_gradient(gradients[-1], trajectory.state_size)
-    for s in range(len(states) - 2, 0, -1):
-        adjoint, _ = backpropagate_step(trajectory, t + s, states[s], adjoint)
-        adjoint.rows_ND += gradients[s]
-    _, rho_NP = compute_gradient_adjoint(trajectory, t, adjoint)
-    own_NP, step, adam = gradients[0][..., : trajectory.P], trajectory.step(t), trajectory.adam_step(t)
-    if adam is not None:
+    # The receivers' term. An adjoint is the derivative of the objective with respect to the rows and their momentum.
+    gradient_ND = compute_gradient(len(states) - 1)
+    adjoint = Adjoint(gradient_ND, gradient_ND.new_zeros(()).expand(*gradient_ND.shape[:-1], trajectory.state_size))
+    for s in range(len(states) - 2, 0, -1):  # only for more than one hop
+        adjoint = backpropagate_step(trajectory, t + s, states[s], adjoint)[0]
+        adjoint.rows_ND += compute_gradient(s)
+    rho_NP = compute_gradient_adjoint(trajectory, t, adjoint)[1]  # -lr times the transposed W times the adjoint
+    del adjoint, gradient_ND
+
+    # The term of the sample's own worker, before the averaging.
+    own_NP = compute_gradient(0)[..., : trajectory.P]
+    if (adam := trajectory.adam_step(t)) is not None:
         return rho_NP.add_(adam.slope_NP * own_NP)
+    step = trajectory.step(t)
     lr = step.lr * (1 + trajectory.momentum * trajectory.nesterov)
     active = slice(None) if step.active is None else list(step.active)
-    rho_NP[..., active, :] = torch.sub(rho_NP[..., active, :], own_NP[..., active, :], alpha=lr)
+    rho_NP[..., active, :] = rho_NP[..., active, :].sub_(own_NP[..., active, :], alpha=lr)
     return rho_NP
 
 
-def replay_states(trajectory: Trajectory, t: int, hops: int, target: str) -> tuple[list[Tensor], list[Tensor]]:
-    """Return the rows [N, D] before steps t .. t + hops, and the gradients of the objective there."""
-    states = [rows_ND.clone() for _, rows_ND in trajectory.forwards(range(t, t + hops + 1))]
-    with allow_sampling(trajectory, t):
-        return states, [compute_objective(trajectory, rows_ND, target)[1] for rows_ND in states]
+def replay_rows(trajectory: Trajectory, t: int, hops: int) -> list[Tensor]:
+    """Return the rows [N, D] before steps t .. t + hops. The last is no copy, and lasts until the next replay."""
+    replay = trajectory.forwards(range(t, t + hops + 1))
+    return [rows_ND.clone() if s < t + hops else rows_ND for s, rows_ND in replay]
 
 
 def allow_sampling(trajectory: Trajectory, t: int) -> contextlib.AbstractContextManager[None]:

@@ -35,8 +35,9 @@ from decentralized.utils.process import devices
 from decentralized.utils.process.devices import send
 from decentralized.workers.engines.engine import DEVICE_ERRORS, Engine
 from decentralized.workers.engines.step_batch import Batch
-from decentralized.workers.engines.step_graph import FixedBatch, record
+from decentralized.workers.engines.step_graph import GRAPH_ERRORS, FixedBatch, compare_with_loop, fall_back, record
 from decentralized.workers.stateless_layers import opened
+from decentralized.workers.tuning import CHECKED_ROWS
 from decentralized.workers.worker_vision import Fleet
 
 R = TypeVar("R")
@@ -91,9 +92,14 @@ class Derivatives:
         self._rates = [rates[e.name] for e in self._statistics]
         self._product: Callable | None = None  # chosen at the first transposed_step
         self._graph: AdjointGraph | None = None
+        self._may_record = True
         self._batched_backward = self._batched_samples = True
         self._has_forward_mode = True  # in evaluation mode, until an operator turns out to have none
         self._kept: int | None = None  # measured when it is first asked for
+
+    def close(self) -> None:
+        """Drop what refers back to this object, so that its fleet need not wait for a garbage collection."""
+        self._graph = self._product = None
 
     # ---- the network as a function ----------------------------------------------------------------
 
@@ -181,6 +187,11 @@ class Derivatives:
         size, threads = self._differentiated_at_once(samples, len(chunks[0])), self.engine.threads
         if len(chunks) < threads:  # threads share the samples
             size = min(size, -(-len(ids_n) // threads))
+        return devices.halve_until_fit(functools.partial(self._average_gradients, rows_RD, samples, ids_n), size)
+
+    def _average_gradients(self, rows_RD: Tensor, samples: Samples, ids_n: Tensor, size: int) -> tuple[Tensor, Tensor]:
+        chunks = self.engine.chunks(range(len(rows_RD)))
+        threads = self.engine.threads
         pieces = list(ids_n.split(size))
         groups = 1 if len(chunks) >= threads else min(threads, len(pieces))
         tasks = [(chunk, pieces[g::groups], g == 0) for chunk in chunks for g in range(groups)]
@@ -231,7 +242,8 @@ class Derivatives:
         shards_NL = pad_sequence(shards, batch_first=True, padding_value=PADDING)
         shards_NL = send(shards_NL, rows_ND.device)
 
-        def run(chunk: list[int]) -> None:
+        @torch.no_grad()
+        def run(chunk: list[int], size: int) -> None:
             part = slice(chunk[0], chunk[-1] + 1)
             derivative = self._along if self._has_forward_mode else self._along_by_double_backward
             losses_along = derivative(rows_ND[part], direction_NP[part], samples.task)
@@ -245,7 +257,7 @@ class Derivatives:
         # One dual level entered outside the pool serves all threads; each thread entering its own does not.
         try:
             with torch.no_grad(), forward_ad.dual_level():
-                self.engine.map(torch.no_grad()(run), chunks)
+                devices.halve_until_fit(lambda size: self.engine.map(run, chunks, [size] * len(chunks)), size)
         except RuntimeError as error:
             if isinstance(error, DEVICE_ERRORS) or not self._has_forward_mode:
                 raise
@@ -326,12 +338,16 @@ class Derivatives:
         self._check_second_derivative()
         ids_NB, keys_NB = self.fleet.schedule(steps_N)
         P = self.layout.P
-        if self.engine.recorded and workers is None:
+        if self.engine.recorded and self._may_record and workers is None:
             batch = self.fleet.batch(list(range(len(rows_ND))), ids_NB, keys_NB)
             self._product = self._product or self._trusted(rows_ND[:1], batch)
-            self._graph = self._graph or AdjointGraph(self, rows_ND, batch)
-            ids_NB = send(ids_NB, rows_ND.device)
-            return *self._graph(rows_ND, rho_NP, statistics_NS, batch), ids_NB
+            try:
+                self._graph = self._graph or AdjointGraph(self, rows_ND, batch)
+                return *self._graph(rows_ND, rho_NP, statistics_NS, batch), send(ids_NB, rows_ND.device)
+            except GRAPH_ERRORS as error:
+                self._graph = None
+                self._may_record = False
+                fall_back(error, self.engine.may_fall_back)
         result_ND = self.layout.unfilled(rows_ND)  # the chunks fill it
         if workers is not None:
             result_ND[:, :P] = 0.0
@@ -610,6 +626,7 @@ class AdjointGraph:
         self._products_NB = torch.zeros(batch.ids.shape, dtype=rows_ND.dtype, device=rows_ND.device)
         self._batch = FixedBatch(derivatives.fleet.row_sizes, batch)
         self._rows_ND.copy_(rows_ND)
+        self._is_checked = False
         with forward_ad.dual_level():
             self._replay = record(rows_ND.device, len(rows_ND), self._row, self._row)
 
@@ -622,7 +639,20 @@ class AdjointGraph:
         self._batch.put(batch)
         with forward_ad.dual_level():
             self._replay()
+            if not self._is_checked:
+                self._check()
         return self._back_ND, self._products_NB
+
+    def _check(self) -> None:
+        """Compare the last rows with plain passes, by the same deterministic kernels. An adjoint of zero, as after a
+        step with learning rate 0, shows nothing."""
+        results = self._back_ND[-CHECKED_ROWS:], self._products_NB[-CHECKED_ROWS:]
+        recorded = [result.clone() for result in results]
+        for row in range(len(self._rows_ND))[-CHECKED_ROWS:]:
+            self._row(row)
+        for recorded_RX, plain_RX in zip(recorded, results, strict=True):
+            compare_with_loop(recorded_RX, plain_RX, "derivatives")
+        self._is_checked = bool(self._rho_NP.any())
 
     def _row(self, row: int) -> None:
         part, batch = slice(row, row + 1), self._batch.row(row)

@@ -89,7 +89,7 @@ def _evaluate(
         outputs = max(1, math.prod(samples.task.output_shape(samples.shape)))
         batch_size = max(1, min(batch_size, MOST_OUTPUTS // outputs))
     chunks = engine.chunks(range(len(rows_RD)))
-    pieces = list(send(ids_m, samples.targets_n.device).split(batch_size))
+    ids_m = send(ids_m, samples.targets_n.device)
 
     def run(chunk: list[int], piece: Tensor) -> Tensor:
         inputs, targets_B = samples.plain(piece)
@@ -98,9 +98,12 @@ def _evaluate(
         outputs_nBC = engine.outputs(leaves, rows_nD, inputs.expand(len(chunk), *inputs.shape), train=False)
         return reduce(outputs_nBC, targets_B.expand(len(chunk), *targets_B.shape))
 
-    tasks = [(chunk, piece) for piece in pieces for chunk in chunks]
-    results = []
-    for task, result in zip(tasks, engine.each(torch.no_grad()(run), *zip(*tasks, strict=True)), strict=True):
-        results.append(result)
-        progress(len(task[0]) * len(task[1]))
-    return [torch.cat(results[i : i + len(chunks)]) for i in range(0, len(results), len(chunks))]
+    def run_all(size: int) -> list[Tensor]:
+        tasks = [(chunk, piece) for piece in ids_m.split(size) for chunk in chunks]
+        results = []
+        for task, result in zip(tasks, engine.each(torch.no_grad()(run), *zip(*tasks, strict=True)), strict=True):
+            results.append(result)
+            progress(len(task[0]) * len(task[1]))
+        return [torch.cat(results[i : i + len(chunks)]) for i in range(0, len(results), len(chunks))]
+
+    return devices.halve_until_fit(run_all, batch_size)

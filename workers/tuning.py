@@ -20,9 +20,11 @@ from torch import Tensor, nn
 from decentralized.data.core.batches import Batches, Samples
 from decentralized.networks import blank
 from decentralized.utils.errors import UsageError
+from decentralized.utils.process.command import restore_settings
+from decentralized.utils.process.devices import make_cudnn_deterministic, set_tf32
 from decentralized.workers.engines.engine import DEVICE_ERRORS, Engine, cuts_batches
 from decentralized.workers.engines.row_layout import RowLayout
-from decentralized.workers.engines.step_graph import RecordingFailed
+from decentralized.workers.engines.step_graph import GRAPH_ERRORS, RecordingFailed, compare_with_loop, fall_back
 from decentralized.workers.optimizers import SGD, Optimizer
 from decentralized.workers.worker_vision import Fleet
 
@@ -39,8 +41,8 @@ RECURRENT_BATCH = 64
 # (128), wide MLP 1.6 (32), 1.33 (128) and 1.12 (512).
 PART_PRODUCTS, PART_PRODUCTS_A_WEIGHT = 20_000_000, 64
 TRIAL_ROWS, GPU_TRIAL_ROWS = 128, 64
+CHECKED_ROWS = 3  # workers on which a graph is compared with the loop
 TRIAL = SGD(0.9)  # what a step is timed with unless somebody says otherwise
-MOST_DEVIATION = 0.01  # of a recorded step from a plain one; a step left out would be 0.3
 
 
 def choose_execution(
@@ -83,8 +85,20 @@ def choose_execution(
                 raise UsageError(f"--engine vmap does not support this network ({reason}): use --engine threads.")
             name = "graph" if device.type == "cuda" and not private else "threads"
     if name == "graph":
-        check_recording(trial, layout)
+        try:
+            check_recording(trial, layout)
+        except GRAPH_ERRORS as error:
+            fall_back(error, is_allowed=engine == "auto")
+            name = "loop"
     return name, layout
+
+
+def adapt_engine(name: str, device_type: str, is_signed: bool = False) -> str:
+    """Return an engine that the user did not ask for, or what replaces it. A graph needs a GPU. A signed run takes
+    none, since it could not fall back."""
+    if name == "graph" and device_type != "cuda":
+        return "threads"
+    return "loop" if name == "graph" and is_signed else name
 
 
 def rule(
@@ -182,24 +196,24 @@ class Trial:
 
 
 def check_recording(trial: Trial, channels_last: bool) -> None:
-    """Raises :class:`UsageError` where this network's steps cannot be recorded, or recorded ones do not do what plain
-    ones do: a bad recording would train on in silence. Compared are all rows of a part of the fleet, and their
-    optimizers' state, after three steps and two mixes, by how far they moved."""
-    ends = {}
-    for name in ("loop", "graph"):
-        fleet = dataclasses.replace(trial, threads=1).fleet(name, channels_last)
-        start_RD, rows = fleet.rows_RD.clone(), fleet.num_rows
+    """Raise RecordingFailed unless recorded steps move a few workers and their momentum as plain steps do."""
+    batches = Batches(trial.batches.shards[:CHECKED_ROWS], trial.batches.batch_size, trial.batches.seed)
+
+    def train_by(name: str) -> Tensor:
+        fleet = dataclasses.replace(trial, threads=1, batches=batches).fleet(name, channels_last)
+        start_D, rows = fleet.rows_RD[0].clone(), fleet.num_rows
         ring = sparse.csr_array((np.eye(rows) + np.roll(np.eye(rows), 1, 1)) / 2)
         for t in range(3):
             fleet.step(torch.full((fleet.num_workers,), t), 1e-3)
             if t < 2:
                 fleet.mix(ring)
-        ends[name] = torch.cat([fleet.rows_RD - start_RD, fleet.state_RS], 1)
-    error_R, moved_R = (ends["graph"] - ends["loop"]).norm(dim=1), ends["loop"].norm(dim=1)
-    if not bool((error_R <= MOST_DEVIATION * moved_R).all()):
-        raise UsageError(
-            "the steps of this network give different results when recorded as a CUDA graph: use --engine loop."
-        )
+        return torch.cat([(fleet.rows_RD - start_D).cpu(), fleet.state_RS.cpu()], 1)
+
+    with restore_settings():
+        set_tf32(False)
+        make_cudnn_deterministic()  # with cuDNN's defaults, two equal steps of a ResNet differ by over 1 %
+        plain_RX = train_by("loop")
+        compare_with_loop(train_by("graph"), plain_RX, "steps")
 
 
 def fastest(trial: Trial, candidates: list[tuple[str, bool]]) -> tuple[str, bool]:
@@ -208,7 +222,7 @@ def fastest(trial: Trial, candidates: list[tuple[str, bool]]) -> tuple[str, bool
     for candidate in candidates:
         try:
             seconds[candidate] = time_step(trial, candidate)
-        except RecordingFailed:  # not to be followed by anything in this process
+        except RecordingFailed:
             raise
         except UsageError as error:
             problem = error

@@ -36,7 +36,7 @@ from decentralized.utils.process.devices import send
 from decentralized.utils.process.progress import Progress, ignored
 from decentralized.workers.engines.engine import Engine
 from decentralized.workers.engines.step_batch import Batch, Gradients, added
-from decentralized.workers.engines.step_graph import StepGraph
+from decentralized.workers.engines.step_graph import GRAPH_ERRORS, StepGraph
 from decentralized.workers.evaluation import evaluate_rows
 from decentralized.workers.mixing import mix_replicas, mix_rows, without_workers
 from decentralized.workers.optimizers import SGD, Optimizer, descend, state_size
@@ -115,8 +115,12 @@ class Fleet:
         rows = self.rows_of(workers)
         schedule = self.schedule(steps_N)  # which samples each worker draws
         if self.engine.recorded and workers is None:  # a GPU replays a recording of train_chunk
-            self._step_graph = self._step_graph or StepGraph(self)
-            return self._step_graph(self, self.batch(rows, *schedule), lr)
+            try:
+                self._step_graph = self._step_graph or StepGraph(self)
+                return self._step_graph(self, self.batch(rows, *schedule), lr)
+            except GRAPH_ERRORS as error:
+                self._step_graph = None
+                self.engine.give_up_graph(error)
         losses_R = torch.zeros(self.num_rows, device=self.device)
         if self.engine.parts > 1 and 0 < len(rows) < self.engine.threads:
             self._train_in_parts(rows, schedule, lr, losses_R)

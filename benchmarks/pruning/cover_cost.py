@@ -67,11 +67,16 @@ def open_run(config: PruningConfig) -> Callable[[], dict[str, float]]:
 def watch_memory() -> Iterator[list[int]]:
     """Yield a list to which the resident bytes of this process are added while the block runs."""
     process, ended = psutil.Process(), threading.Event()
-    sizes = [process.memory_info().rss]
+
+    def measure() -> int:
+        memory = process.memory_info()
+        return memory.rss - getattr(memory, "shared", 0)  # the system can drop pages of files
+
+    sizes = [measure()]
 
     def watch() -> None:
         while not ended.wait(0.005):
-            sizes.append(process.memory_info().rss)
+            sizes.append(measure())
 
     watcher = threading.Thread(target=watch)
     watcher.start()

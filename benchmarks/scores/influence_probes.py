@@ -19,6 +19,7 @@ from typing import Any
 import torch
 from torch import Tensor
 
+from decentralized.attribution.dice import compute_direction, replay_states
 from decentralized.attribution.method import Options, compute_objective, score_samples, weigh_workers
 from decentralized.benchmarks.common import peak_memory, repeat_for
 from decentralized.benchmarks.scores.influence_if_part import compare_if
@@ -29,7 +30,7 @@ from decentralized.training.scoring.recorded_run import RecordedRun
 from decentralized.training.setup.build import build
 from decentralized.training.storage import checkpoint
 from decentralized.utils.args import Config
-from decentralized.utils.influence import compute_direction, replay_states, score_with_ekfac, select_steps
+from decentralized.utils.influence import score_with_ekfac, select_steps
 from decentralized.utils.process.progress import Progress, ignored
 from decentralized.workers.derivatives import piece_size
 from decentralized.workers.engines.engine import Engine

@@ -13,25 +13,32 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.process.machine import free_memory
 from decentralized.workers.parallel import distributed
 
-SPARE = 0.9  # of what is free may be taken by as many workers as a message names: batches and layers need some too
+SPARE = 0.9  # of what is free may be taken by as many workers as a message names
 
 
-def check_room(config: Config, least: int, most: int, device: torch.device) -> None:
-    """The same for so many bytes a worker on a device: at ``least``, and at ``most``."""
+def check_room(
+    config: Config, least: int, most: int, device: torch.device, shared: tuple[int, int] = (0, 0), purpose: str = "",
+    remedy: str = "",
+) -> None:  # fmt: skip
+    """Refuse workers that cannot have their ``least`` bytes each, and warn if they cannot have their ``most``.
+    ``shared``: the least and the most bytes that they need together besides. ``remedy``: other flags that help."""
     N, world = config.num_workers, distributed.world()
     here = -(-N // world)
+    minimum = here * least + shared[0]
+    estimate = here * most + shared[1]
     free = free_on(device)
-    if here * least > free:  # what an earlier run has left behind is not gone before somebody looks
+    if estimate > free:  # what an earlier run has left behind is not gone before somebody looks
         gc.collect()
         free = free_on(device)
-    if here * most <= free:
+    if estimate <= free:
         return
-    fit, where = int(SPARE * free / most) * world, "memory" if device.type == "cpu" else "the GPU's memory"
-    fitting = f"--num_workers {fit} fits" if fit else "use a smaller --model or --image_size"
-    needed, certain = (least, "need") if here * least > free else (most, "may need up to")
-    text = f"{N} workers with {config.model} {certain} {here * needed / 1e9:.2g} GB of {where}, but only "
-    text += f"{free / 1e9:.2g} GB are free: {fitting}."
-    if here * least > free:
+    fit = int((SPARE * free - shared[1]) / most) * world
+    fitting = f"--num_workers {fit} fits" if fit > 0 else "use a smaller --model, --image_size or --batch_size"
+    where = "memory" if device.type == "cpu" else "the GPU's memory"
+    needed = f"need at least {minimum / 1e9:.3g}" if minimum > free else f"may need up to {estimate / 1e9:.3g}"
+    text = f"{N} workers with {config.model} {needed} GB of {where}{purpose}, but only {free / 1e9:.3g} GB are free: "
+    text += f"{fitting}{remedy}."
+    if minimum > free:
         raise UsageError(text)
     warnings.warn(text, stacklevel=1)
 

@@ -1,7 +1,8 @@
 """A recorded run as the influence methods see it: its plan, its states by replay, its derivatives.
 
 A run is a pure function of (config, seed, step), so any state is had by replaying from the nearest
-snapshot: those that stage 1 kept on disk, and the start of the run.
+snapshot: those that stage 1 kept on disk, and the start of the run. Other kernels may round in another way and drift
+away, so a replay is compared with what the training has stored.
 
 Legend: N workers, P trainable floats, D floats a row, T local steps, n samples.
 """
@@ -11,9 +12,10 @@ from __future__ import annotations
 import contextlib
 import copy
 import threading
+import warnings
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator
-from functools import cached_property, lru_cache
+from functools import cached_property, lru_cache, partial
 from itertools import accumulate, islice
 from pathlib import Path
 
@@ -28,6 +30,7 @@ from decentralized.training.core.prepared_job import Job
 from decentralized.training.measuring.evaluation_plan import is_large_run
 from decentralized.training.protocols import check_differentiable, load_protocol
 from decentralized.training.storage import checkpoint
+from decentralized.training.storage.kept_models import choose_rounds, read_model
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.devices import is_accelerator, send
 from decentralized.utils.process.progress import Progress, ignored
@@ -35,11 +38,12 @@ from decentralized.utils.random import uniform
 from decentralized.utils.stored.tensor_files import Unfinished
 from decentralized.workers.derivatives import Derivatives, piece_size
 from decentralized.workers.evaluation import compute_outputs, losses_of_each
-from decentralized.workers.optimizers import Adam, moments_of
+from decentralized.workers.optimizers import Adam, moments_of, state_size
 from decentralized.workers.rounds import begin_round, end_round, sent
-from decentralized.workers.worker_vision import State
+from decentralized.workers.worker_vision import Fleet, State
 
 PLANS = 8  # rounds whose plans are held: a matrix of many workers takes as much as their models
+MOST_DRIFT = 1e-4  # of a replay, relative to the norm of the parameters; rounding alone stays far below
 DRAWN = 1000  # samples from which a large run estimates a worker's mean gradient
 NUDGE = 1e-4  # the step of a central difference, relative to the norm of a worker's parameters
 
@@ -58,26 +62,23 @@ class RecordedRun:
         self._each = False
         self._draw: int | None = None  # the key of the samples that stand for all
         self._embedded: dict[tuple[float, ...], tuple[Tensor, Tensor, Tensor]] = {}  # by the weights of the workers
-        self.fleet = job.make_fleet(job.sample_weights_n[None])  # whole: stages change no number
-        self.derivatives = Derivatives(self.fleet)
-        self.num_workers, self.P = self.fleet.num_workers, self.fleet.layout.P
-        optimizer = self.fleet.optimizer
+        self.device = job.initial_ND.device
+        self.num_workers, self.P = len(job.batches.lengths_N), job.engine.layout.P
+        optimizer = job.optimizer
         self._adam = optimizer if isinstance(optimizer, Adam) else None
         self.momentum, self.nesterov = optimizer.momentum, getattr(optimizer, "nesterov", False)
         self.weight_decay = 0.0 if self._adam and self._adam.decoupled else optimizer.weight_decay
-        self.state_size = self.fleet.state_RS.shape[1]
+        self.state_size = state_size(optimizer, job.engine.layout)
         self._protocol = load_protocol(job.config)
         check_differentiable(job.config)
         self.rounds = rounds
-        self._plan = lru_cache(PLANS)(lambda r: self._protocol.plan(job, r))
+        self._plan = lru_cache(PLANS)(partial(self._protocol.plan, job))
         least = int(self._protocol.has_steps)  # a round in which all workers are absent still has its beginning and end
         self._first_step = [0, *accumulate(max(least, self._plan(r).num_steps) for r in range(rounds))]
         self.num_steps = self._first_step[-1]
-        state_floats = self.fleet.rows_RD.numel() + (3 * self.fleet.num_rows * self.P if self._adam else 0)
-        state_bytes = state_floats * self.fleet.rows_RD.element_size()
-        self.states_in_memory = max(2, int(min(memory_limit / state_bytes, 1e12)))
-        self._protocol.start(self.fleet, job)
-        self._start = self.fleet.copied()
+        self._memory_limit = memory_limit
+        self._run_dir = run_dir
+        self._checked_rounds: dict[int, int] = {}  # by step: rounds whose stored state a replay has yet to meet
         self._now = 0
         self._on_disk: dict[int, Path] = {}
         if run_dir is not None:
@@ -89,6 +90,37 @@ class RecordedRun:
         self._sent: dict[int, Sent] | None = None  # what was sent after steps, where that is asked for
         self._adam_steps: dict[int, AdamStep] = {}
         self._watched = range(0)  # steps of which what was sent, and what Adam did, is held
+
+    # ---- memory -----------------------------------------------------------------------------------
+
+    @cached_property
+    def fleet(self) -> Fleet:
+        """Return the workers that replay the run. They take no memory until a method asks for them."""
+        fleet = self.job.make_fleet(self.job.sample_weights_n[None])  # whole: stages change no number
+        self._start = State(fleet.rows_RD[: len(self.job.initial_ND)].clone(), fleet.state_RS[:1].clone(), {}, {})
+        self._protocol.start(fleet, self.job)
+        return fleet
+
+    @cached_property
+    def derivatives(self) -> Derivatives:
+        """Return the derivatives of the workers' steps and losses."""
+        return Derivatives(self.fleet)
+
+    @cached_property
+    def states_in_memory(self) -> int:
+        """Return how many states may be held at once."""
+        state_floats = self.fleet.rows_RD.numel() + (3 * self.fleet.num_rows * self.P if self._adam else 0)
+        return max(2, int(min(self._memory_limit / (state_floats * self.fleet.rows_RD.element_size()), 1e12)))
+
+    def release(self) -> None:
+        """Give the device's memory back, for stage 2. What is needed again is built again."""
+        if derivatives := vars(self).pop("derivatives", None):
+            derivatives.close()
+        vars(self).pop("fleet", None)
+        self._adam_steps.clear()
+        self._now = 0
+        if self._final is not None:
+            self._final = self._final.cpu()
 
     # ---- the plan ---------------------------------------------------------------------------------
 
@@ -137,6 +169,32 @@ class RecordedRun:
             end_round(self.fleet, step.round)
         self._replayed(self._now)
         self._now += 1
+        if done := self._checked_rounds.pop(self._now, None):
+            self._compare_with_stored(done)
+
+    def _compare_with_stored(self, done: int) -> None:
+        """Warn once if the replay has missed the final rows, or a model that the training has kept."""
+        if done == self.rounds:
+            stored_RD, replayed_RD = self._final, self.fleet.rows_RD
+        else:
+            stored_RD, replayed_RD = read_model(self.job, self._run_dir, done), self._protocol.model(self.fleet)
+        if stored_RD is None:
+            return
+        pairs = zip(stored_RD.cpu()[:, : self.P], replayed_RD.cpu()[:, : self.P], strict=True)
+        drifts = [(replayed_P - stored_P).norm() / stored_P.norm().clamp(min=1e-12) for stored_P, replayed_P in pairs]
+        if not (drift := float(torch.stack(drifts).max())) <= MOST_DRIFT:
+            self._checked_rounds.clear()
+            warnings.warn(
+                f"the replay differs from the stored run by {100 * drift:.2g} % after round {done}, so the scores "
+                "describe another training: score with the run's own device and engine, train with --deterministic, or "
+                "use --pruning_algorithm if",
+                stacklevel=2,
+            )
+
+    def finish_replay(self) -> None:
+        """Continue a replay to the end of the run, unless one has been compared with that end."""
+        if self._now > 0 and self.num_steps in self._checked_rounds:
+            self._go(self.num_steps)
 
     def _train(self, step: Step) -> None:
         """Make a local step, without what precedes and follows it in its round."""
@@ -162,10 +220,13 @@ class RecordedRun:
         if not best <= self._now <= t:
             if best in held or best == 0 and 0 not in self._on_disk:
                 self.fleet.put_back(held.get(best, self._start))
+                if best not in held:
+                    self._protocol.start(self.fleet, self.job)
             else:
                 try:
                     found = checkpoint.read(self._on_disk[best], self.job.identity["digest"])
                     checkpoint.restore(self.fleet, found.tensors)
+                    del found
                 except ValueError:  # damaged, or of another run: the one before it serves as well
                     del self._on_disk[best]
                     return self._go(t, held)
@@ -189,6 +250,7 @@ class RecordedRun:
             finally:
                 self._replayed = ignored
             self._final = self.fleet.rows_RD.clone()
+        self._final = self._final.to(self.device)
         return self._final
 
     @contextlib.contextmanager
@@ -220,7 +282,9 @@ class RecordedRun:
 
     def set_final(self, tensors: dict[str, Tensor]) -> None:
         """Take the end of the run from its last checkpoint instead of replaying to it."""
-        self._final = self.fleet.layout.from_canonical(tensors["rows"].to(self.fleet.device)).clone()
+        self._final = self.job.engine.layout.from_canonical(tensors["rows"])  # on the CPU, until it is asked for
+        if self._run_dir is not None:
+            self._checked_rounds = {self._first_step[done]: done for done in choose_rounds(self.rounds)}
         self._embedded = {}
 
     def forwards(self, steps: Iterable[int]) -> Iterator[tuple[int, Tensor]]:
@@ -282,7 +346,7 @@ class RecordedRun:
             for t in range(start, stop):
                 self._go(t, held)
                 states.append(self.fleet.rows_RD.clone())
-            if self._sent is not None or self._adam:
+            if self._sent is not None or self._adam or stop in self._checked_rounds:
                 self._advance()  # through the end of the last round, too, though its state may be on the disk
             while states:
                 yield start + len(states) - 1, states.pop()
@@ -373,7 +437,7 @@ class RecordedRun:
         """<direction_j, grad loss_i(rows_j)> for every training sample [n]."""
         if direction_NP.dim() == 3:
             return self.derivatives.products_of_each(rows_ND, direction_NP, self.job.samples, self.job.shards)
-        has_all_digits = not is_accelerator(self.fleet.device) and self.job.engine.autocast is None
+        has_all_digits = not is_accelerator(self.device) and self.job.engine.autocast is None
         # A user's loss may stop gradients, which a difference would not notice.
         if has_all_digits and not self.job.samples.task.has_own_loss and is_large_run(self.job):
             return self._differentiate_losses(rows_ND, direction_NP)
@@ -403,11 +467,11 @@ class RecordedRun:
     def last_layer(self, weights_N: Tensor) -> LastLayer:
         """The last linear layer of the model that is this average of the final rows."""
         samples, task, judge = self.job.samples, self.job.samples.task, self.judges.task
-        model = copy.deepcopy(self.job.model).to(samples.dtype).to(self.fleet.device).eval()
+        model = copy.deepcopy(self.job.model).to(samples.dtype).to(self.device).eval()
         final_ND = self.final()  # may be replayed, hence not inside no_grad
         even = bool((weights_N == weights_N[0]).all())
         row_D = final_ND.mean(0) if even else (send(weights_N, final_ND.device).to(final_ND)[:, None] * final_ND).sum(0)
-        self.fleet.layout.attach(model, row_D)
+        self.job.engine.layout.attach(model, row_D)
         seen = threading.local()  # as networks.features, for threads that share the module
         hook = head(model).register_forward_pre_hook(lambda _, inputs: setattr(seen, "inputs", inputs[0]))
 
@@ -417,8 +481,8 @@ class RecordedRun:
                 outputs = model(samples.plain(piece)[0])
                 return seen.inputs, outputs
 
-            ids_m = send(ids_m, self.fleet.device)
-            parts = self.fleet.engine.map(of_piece, ids_m.split(piece_size(samples)))
+            ids_m = send(ids_m, self.device)
+            parts = self.job.engine.map(of_piece, ids_m.split(piece_size(samples)))
             features_mF, outputs_mC = (torch.cat(part) for part in zip(*parts, strict=True))
             return features_mF, outputs_mC, samples.targets_n[ids_m]
 
@@ -440,7 +504,7 @@ class RecordedRun:
         outputs [k, C], on the CPU. Without such a layer the outputs stand for its inputs. ``rows_ND``: other models
         than the final ones."""
         samples = self.job.samples
-        model = copy.deepcopy(self.job.model).to(samples.dtype).to(self.fleet.device).eval()
+        model = copy.deepcopy(self.job.model).to(samples.dtype).to(self.device).eval()
         seen = threading.local()  # threads share the module
         with contextlib.suppress(UsageError):
             head(model).register_forward_pre_hook(lambda _, inputs: setattr(seen, "inputs", inputs[0]))
@@ -453,7 +517,7 @@ class RecordedRun:
             return (seen.inputs if has_rows else outputs_bC).flatten(1).float().cpu(), outputs_bC.double().cpu()
 
         for row_D, shard in zip(self.final() if rows_ND is None else rows_ND, self.job.shards, strict=True):
-            self.fleet.layout.attach(model, row_D)
-            pieces = self.fleet.engine.map(embed_piece, send(shard, self.fleet.device).split(piece_size(samples)))
+            self.job.engine.layout.attach(model, row_D)
+            pieces = self.job.engine.map(embed_piece, send(shard, self.device).split(piece_size(samples)))
             features_kF, outputs_kC = (torch.cat(part) for part in zip(*pieces, strict=True))
             yield features_kF, outputs_kC

@@ -14,6 +14,7 @@ import shutil
 import warnings
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any, cast
 
@@ -39,6 +40,12 @@ from decentralized.training.scoring.own_methods import (
     list_own_options,
 )
 from decentralized.training.scoring.recorded_run import RecordedRun
+from decentralized.training.scoring.scoring_needs import (
+    check_command_memory,
+    check_scoring_memory,
+    has_room_for_states,
+    is_replayed,
+)
 from decentralized.training.scoring.selections import choose_selection
 from decentralized.training.setup.build import build
 from decentralized.training.storage import checkpoint
@@ -59,7 +66,6 @@ from decentralized.utils.stored.formats import NewerFormat
 from decentralized.utils.stored.run_files import read_result, write_sources
 from decentralized.utils.stored.score_files import describe_weights, read_scores, write_scores
 from decentralized.utils.stored.tensor_files import Unfinished
-from decentralized.workers.optimizers import state_size
 
 FEW_VALIDATION_SAMPLES = 30
 
@@ -194,7 +200,7 @@ def open_finished_run(config: PruningConfig, introduce: Introduce | None = None)
     run_dir = RunFolder(folder).stage1.path if config.stage1_dir is None else stage1_at(config.stage1_dir)
     stored = finish_stage1(config, run_dir, introduce)
     config, summary = cast(PruningConfig, stored.config), read_result(run_dir)
-    job = build(config, stored.execution)
+    job = stored.build_job()
     check_same_run(run_dir, job)
     final = read_final_state(run_dir, job, summary)
     job.decisions.update(final.state.get("decisions", {}))
@@ -262,13 +268,13 @@ def run_stage1(
     if not config.wrong_labels:
         check_scorable(config)
     run_dir = run_dir or RunFolder(find_run_folder(config)).stage1.path
-    job = prepare_run(config, run_dir)
+    job = prepare_run(config, run_dir, check=partial(check_command_memory, config))
     if job is None:
         return read_result(run_dir)
     if introduce:
         introduce(config, job)
     with within("stage 1"):
-        return train(job, run_dir, snapshots=not config.wrong_labels and has_room_for_states(job, run_dir))
+        return train(job, run_dir, snapshots=is_replayed(config) and has_room_for_states(job, run_dir))
 
 
 def check_scorable(config: PruningConfig) -> None:
@@ -317,27 +323,6 @@ def describe_missing_steps(method: str, config: PruningConfig) -> str:
     )
 
 
-def has_room_for_states(job: Job, run_dir: Path) -> bool:
-    """Return whether sqrt(T) states fit on the disk. Say how much they take where that is much."""
-    steps = max(1, round(job.total_steps**0.5))
-    floats = job.engine.layout.D + state_size(job.optimizer, job.engine.layout)
-    state_bytes = job.config.num_workers * floats * job.initial_ND.element_size()
-    existing = next(path for path in (run_dir.absolute(), *run_dir.absolute().parents) if path.exists())
-    free = shutil.disk_usage(existing).free
-    if steps * state_bytes > 1e9:
-        say(
-            f"scoring needs {steps} states of {state_bytes / 1e9:.2f} GB on disk ({steps * state_bytes / 1e9:.1f} GB "
-            f"in total; {free / 1e9:.0f} GB are free)"
-        )
-    if steps * state_bytes > 0.8 * free:
-        say(
-            "not enough disk space for the states: scoring replays the training from the start instead (up to one more "
-            "training)"
-        )
-        return False
-    return True
-
-
 # ---- scores ---------------------------------------------------------------------------------------------------------
 
 
@@ -362,6 +347,7 @@ def load_scores(stage1: Stage1, method: str, fold: tuple[int, int] | None = None
             scores_n = torch.zeros(len(worker_n), dtype=torch.float64)
             scores_n[torch.from_numpy(stored["sample_id"])] = torch.from_numpy(stored["scores"])
             return scores_n, path
+    check_scoring_memory(config, stage1.job, method)
     label = name if fold is None else f"{name}, fold {fold[0] + 1} of {fold[1]}"
     judges = run.val_ids if fold is None else select_fold(run, *fold)
     options = select_options(config)
@@ -370,6 +356,8 @@ def load_scores(stage1: Stage1, method: str, fold: tuple[int, int] | None = None
     with bar(load_method(method).ticks(run, options), f"scoring with {label}", "step", config.quiet) as ticks:
         with run.judged_by(judges, unfinished=unfinished):
             scores_n = score_samples(method, run, options, ticks.update)
+        run.finish_replay()
+    run.release()
     ids = (worker_n >= 0).nonzero()[:, 0]
     if not bool(scores_n[ids].isfinite().all()):
         raise UsageError(

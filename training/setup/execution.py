@@ -3,24 +3,25 @@
 from __future__ import annotations
 
 import os
+from dataclasses import replace
 from functools import partial
-from typing import Any
 
 import torch
 from torch import nn
 
 from decentralized.data.core.batches import Batches, Samples
-from decentralized.training.core.prepared_job import Execution
+from decentralized.training.core.prepared_job import Execution, Job
 from decentralized.training.protocols import load_protocol
 from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.command import undo_at_end
+from decentralized.utils.process.devices import make_cudnn_deterministic, set_tf32
 from decentralized.utils.process.machine import cores
 from decentralized.utils.registry import OPTIMIZERS, load
 from decentralized.workers.engines.engine import IN_PARTS, Engine, cuts_batches
 from decentralized.workers.optimizers import Optimizer
 from decentralized.workers.parallel import distributed
-from decentralized.workers.tuning import batch_parts, choose_execution, splits
+from decentralized.workers.tuning import adapt_engine, batch_parts, choose_execution, splits
 
 
 def configure_torch(config: Config) -> None:
@@ -33,23 +34,9 @@ def configure_torch(config: Config) -> None:
     undo_at_end(partial(torch.set_num_threads, torch.get_num_threads()))
     torch.set_num_threads(1)  # workers run in parallel, operators do not: two OpenMP threads spin
     set_tf32(config.tf32)
+    make_cudnn_deterministic()
     undo_at_end(partial(torch.backends.mha.set_fastpath_enabled, torch.backends.mha.get_fastpath_enabled()))
     torch.backends.mha.set_fastpath_enabled(False)  # attention's kernel for evaluation has no derivative
-
-
-def set_tf32(is_allowed: bool) -> None:
-    """Allow or forbid TensorFloat-32 in cuDNN, by both of PyTorch's switches: it refuses to read the older one,
-    ``allow_tf32``, while the newer ones say something else."""
-    cudnn: Any = torch.backends.cudnn
-    for operators in (cudnn.conv, cudnn.rnn):
-        undo_at_end(partial(setattr, operators, "fp32_precision", operators.fp32_precision))
-    try:
-        was_allowed = cudnn.allow_tf32
-    except RuntimeError:  # the program has set only the newer ones
-        was_allowed = True
-    undo_at_end(partial(setattr, cudnn, "allow_tf32", was_allowed))
-    cudnn.allow_tf32 = is_allowed
-    cudnn.conv.fp32_precision = cudnn.rnn.fp32_precision = "tf32" if is_allowed else "ieee"
 
 
 def find_device(name: str) -> torch.device:
@@ -62,6 +49,8 @@ def find_device(name: str) -> torch.device:
         device = torch.device(name)
     except RuntimeError:
         device = None
+    if device is not None and device.type == "mps":
+        raise UsageError("Apple's GPUs (mps) are not supported, because scoring needs float64: use --device cpu.")
     if device is None or device.type not in ("cpu", "cuda"):
         raise UsageError(f"unknown device '{name}': use auto, cpu, cuda or cuda:K.")
     if device.type == "cuda" and (device.index or 0) >= torch.cuda.device_count():
@@ -75,19 +64,53 @@ def find_device(name: str) -> torch.device:
 def choose_new_execution(config: Config, model: nn.Module, samples: Samples, batches: Batches) -> Execution:
     """Return how a run that begins now is executed. Rank 0 decides for all processes."""
     device = find_device(config.device)
-    processes = int(os.environ.get("LOCAL_WORLD_SIZE", "1"))
-    threads = config.threads or max(1, cores() // processes)
-    if device.type == "cuda":
-        threads = processes = 1  # one thread feeds it, and what it batches does not depend on the cores beside it
+    threads = count_threads(config, device)
+    processes = 1 if device.type == "cuda" else int(os.environ.get("LOCAL_WORLD_SIZE", "1"))
     engine = IN_PARTS[0] if config.stages > 1 and config.engine == "auto" else config.engine
     chosen = choose_execution(
         model, samples, batches, engine, config.channels_last, threads, device, autocast_of(config),
         make_optimizer(config), config.dp_noise is not None,
     )  # fmt: skip
     engine, channels_last = distributed.share_json(chosen)
+    if config.engine == "auto":
+        engine = adapt_engine(engine, device.type, is_signed=bool(config.ledger))
     parts = choose_batch_parts(config, model, samples, batches, engine, threads * processes)
-    own = "cuda" if device.type == "cuda" and "LOCAL_RANK" in os.environ else str(device)
-    return Execution(own, engine, threads, channels_last, parts, config.rules_in_force)
+    return Execution(name_device(device), engine, threads, channels_last, parts, config.rules_in_force)
+
+
+def name_device(device: torch.device) -> str:
+    """Return a device as records name it. Under torchrun, "cuda" is the GPU of each process."""
+    return "cuda" if device.type == "cuda" and "LOCAL_RANK" in os.environ else str(device)
+
+
+def count_threads(config: Config, device: torch.device) -> int:
+    """Return the threads of this process. One thread feeds a GPU."""
+    processes = int(os.environ.get("LOCAL_WORLD_SIZE", "1"))
+    return 1 if device.type == "cuda" else config.threads or max(1, cores() // processes)
+
+
+def follow_flags(config: Config, execution: Execution) -> Execution:
+    """Return a recorded execution with ``--device`` and ``--engine``. "auto" keeps what this machine can keep."""
+    try:
+        device = find_device(execution.device if config.device == "auto" else config.device)
+    except UsageError:
+        device = find_device(config.device)
+    if name_device(device).removesuffix(":0") != execution.device.removesuffix(":0"):
+        engine = adapt_engine(execution.engine, device.type)
+        execution = replace(execution, device=name_device(device), engine=engine, threads=count_threads(config, device))
+    if config.engine not in ("auto", "measure", execution.engine):
+        parts = execution.batch_parts if cuts_batches(config.engine) else 1
+        execution = replace(execution, engine=config.engine, batch_parts=parts)
+    return execution
+
+
+def check_engine(job: Job) -> None:
+    """Raise :class:`UsageError` where the engine of a job does not suit its device or its network."""
+    execution = job.execution
+    choose_execution(
+        job.model, job.samples, job.batches, execution.engine, execution.channels_last, execution.threads,
+        find_device(execution.device), job.engine.autocast, job.optimizer, job.privacy is not None,
+    )  # fmt: skip
 
 
 def choose_batch_parts(
@@ -118,6 +141,7 @@ def make_engine(config: Config, model: nn.Module, execution: Execution, may_pad_
         find_device(execution.device), model, execution.engine, execution.threads, execution.channels_last,
         autocast_of(config), execution.batch_parts, may_pad_rows,
     )  # fmt: skip
+    engine.may_fall_back = config.engine == "auto" and not config.ledger
     if engine.batched or config.dp_noise is not None:  # fused attention cannot be batched
         undo_at_end(partial(torch.backends.cuda.enable_flash_sdp, torch.backends.cuda.flash_sdp_enabled()))
         torch.backends.cuda.enable_flash_sdp(False)

@@ -1,18 +1,32 @@
 """Whether the workers of a run fit into memory, asked before it is taken: a process that takes too much is killed, and
-says nothing.
-
-Legend: D floats a row, P trainable ones.
-"""
+says nothing."""
 
 from __future__ import annotations
 
-import torch
+import contextlib
+import copy
+from typing import NamedTuple
 
-from decentralized.training.core.free_memory import check_room
+import torch
+from torch import Tensor, nn
+
+from decentralized.networks import blank
+from decentralized.training.core.free_memory import check_room, free_on
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import load_protocol
+from decentralized.workers.engines.step_graph import STREAMS
 from decentralized.workers.optimizers import state_size
 from decentralized.workers.parallel import distributed
+
+BACKWARD = 1.5  # the peak of a backward pass, over the activations that it starts with
+
+
+class MemoryNeeds(NamedTuple):
+    """Hold the certain minimum and the estimate, in bytes: for each worker, and for the passes of all workers."""
+
+    least: int
+    most: int
+    passes: tuple[int, int]
 
 
 def check_memory(job: Job) -> None:
@@ -21,17 +35,59 @@ def check_memory(job: Job) -> None:
 
 
 def _check(job: Job) -> None:
-    """What is held of a worker at least: its row, its twin for gossip and the optimizer's state; at most also what the
-    protocol keeps, which depends on its settings, a row that it works in, and the gradients of those that train."""
-    layout, engine, N = job.engine.layout, job.engine, job.config.num_workers
-    further = load_protocol(job.config).further_rows * layout.P
-    stored = layout.D + state_size(job.optimizer, layout)  # in a checkpoint
-    least = layout.D + stored + min(0, further)
-    most = layout.D + stored + further + layout.D + 2 * layout.D * min(N, engine.workers_a_chunk * engine.threads) // N
-    copied = 0 if layout.is_canonical else stored  # while a checkpoint is written
-    device, itemsize = torch.device(job.execution.device), job.samples.dtype.itemsize
-    if device.type == "cpu":
-        check_room(job.config, (least + copied) * itemsize, (most + copied) * itemsize, device)
-    else:
-        check_room(job.config, least * itemsize, most * itemsize, device)
-        check_room(job.config, (stored + copied) * itemsize, (stored + copied) * itemsize, torch.device("cpu"))
+    device = job.initial_ND.device
+    needs = estimate_training(job)
+    here = -(-job.config.num_workers // distributed.world())
+    if job.engine.recorded and job.engine.may_fall_back and here * needs.most + needs.passes[1] > free_on(device):
+        job.engine.give_up_graph(torch.OutOfMemoryError())
+        needs = estimate_training(job)
+    check_room(job.config, needs.least, needs.most, device, needs.passes)
+    if device.type != "cpu":  # a checkpoint is copied, and then reordered matrix by matrix
+        check_room(job.config, count_stored_bytes(job), 2 * count_stored_bytes(job), torch.device("cpu"))
+
+
+def estimate_training(job: Job) -> MemoryNeeds:
+    """Return what a training holds on its device.
+
+    A worker has its row, a twin for gossip and the optimizer's state. It may also have what the algorithm keeps, and a
+    row to work in. Workers that train at the same time each have activations and a gradient.
+    """
+    engine = job.engine
+    row = job.initial_ND[0].nbytes
+    further = load_protocol(job.config).further_rows * row
+    held = row + count_stored_bytes(job)
+    if job.initial_ND.device.type == "cpu" and not engine.layout.is_canonical:
+        held += count_stored_bytes(job)  # while a checkpoint is written
+    at_once = min(job.config.num_workers, STREAMS if engine.recorded else engine.workers_a_chunk * engine.threads)
+    batch = int(job.batches.sizes_N.max()) * count_activation_bytes(job)
+    smallest_pass = 0 if job.privacy else batch // (2 * engine.parts * job.config.stages)  # half, in mixed precision
+    passes = smallest_pass, at_once * int(BACKWARD * batch + 2 * row)
+    return MemoryNeeds(held + min(0, further), held + further + row, passes)
+
+
+def count_stored_bytes(job: Job) -> int:
+    """Return the bytes of a worker's row and of its optimizer's state."""
+    return (job.engine.layout.D + state_size(job.optimizer, job.engine.layout)) * job.samples.dtype.itemsize
+
+
+def count_activation_bytes(job: Job) -> int:
+    """Return the bytes that a forward pass keeps for its backward pass, for each sample."""
+
+    def count_saved(model: nn.Module, samples: int) -> int:
+        storages = {}
+
+        def keep(tensor: Tensor) -> None:
+            if tensor.layout == torch.strided:
+                storages[tensor.untyped_storage().data_ptr()] = tensor.untyped_storage()
+
+        with torch.enable_grad(), torch.autograd.graph.saved_tensors_hooks(keep, lambda nothing: nothing):
+            model(torch.cat([blank(model, job.samples.shape)] * samples))
+        return sum(storage.nbytes() for storage in storages.values())
+
+    def measure() -> int:
+        model = copy.deepcopy(job.model).eval()
+        with contextlib.suppress(RuntimeError):  # an estimate must not stop a network that dislikes the hooks
+            return max(0, count_saved(model, 3) - count_saved(model, 2))  # the weights cancel
+        return 0
+
+    return job.once("activation bytes", measure)

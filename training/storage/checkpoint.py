@@ -59,12 +59,28 @@ def checksum(tensors: dict[str, Tensor], metadata: dict[str, str]) -> str:
 
 def snapshot(fleet: Fleet) -> dict[str, Tensor]:
     """The fleet's state as CPU tensors in canonical layout, put there on the CPU: a GPU has no room for more rows."""
-    extra = {f"extra.{name}": fleet.layout.canonical(tensor.cpu()) for name, tensor in fleet.extra.items()}
-    return {
-        "rows": fleet.layout.canonical(fleet.rows_RD.cpu()),
-        "momentum": canonical_state(fleet.optimizer, fleet.layout, fleet.state_RS.cpu()),
-        **extra,
-    }
+    return make_canonical(fleet, fetch_state(fleet))
+
+
+def fetch_state(fleet: Fleet) -> dict[str, Tensor]:
+    """Return the fleet's matrices on the CPU, by their names in a checkpoint. Only those of a GPU are copies."""
+    extra = {f"extra.{name}": tensor.cpu() for name, tensor in fleet.extra.items()}
+    return {"rows": fleet.rows_RD.cpu(), "momentum": fleet.state_RS.cpu(), **extra}
+
+
+def make_canonical(fleet: Fleet, tensors: dict[str, Tensor]) -> dict[str, Tensor]:
+    """Replace each fetched matrix by its canonical layout, and return them."""
+    for name, tensor in tensors.items():
+        if name == "momentum":
+            tensors[name] = canonical_state(fleet.optimizer, fleet.layout, tensor)
+        else:
+            tensors[name] = fleet.layout.canonical(tensor)
+    return tensors
+
+
+def count_bytes(fleet: Fleet) -> int:
+    """Return the size of a checkpoint of the fleet."""
+    return sum(tensor.nbytes for tensor in (fleet.rows_RD, fleet.state_RS, *fleet.extra.values()))
 
 
 def restore(fleet: Fleet, tensors: dict[str, Tensor]) -> None:
@@ -79,7 +95,7 @@ def restore(fleet: Fleet, tensors: dict[str, Tensor]) -> None:
         block = fleet.block_of(len(tensor))
         return tensor[block.start : block.stop]
 
-    fleet.rows_RD.copy_(placed(here(tensors["rows"])))  # in place: a recorded step knows where the rows lie
+    fleet.rows_RD.copy_(fleet.layout.from_canonical(here(tensors["rows"])))  # in place, for recorded steps
     fleet.state_RS.copy_(state_from_canonical(fleet.optimizer, fleet.layout, here(tensors["momentum"])))
     extra = {n.removeprefix("extra."): t for n, t in tensors.items() if n.startswith("extra.")}
     fleet.extra = {name: placed(here(tensor)).clone() for name, tensor in extra.items()}

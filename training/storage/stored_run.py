@@ -15,13 +15,16 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from decentralized.data.fingerprint import data_differences
-from decentralized.training.core.prepared_job import Execution
+from decentralized.training.core.prepared_job import Execution, Job
 from decentralized.training.core.run_identity import Identity
+from decentralized.training.setup.build import build
+from decentralized.training.setup.execution import check_engine, follow_flags
 from decentralized.training.storage.run_folder import find_run_folder, list_derived_files, list_summaries
 from decentralized.utils.args import Config, differences
 from decentralized.utils.config.fields import marked, read_type_hints
 from decentralized.utils.config.from_record import file_digests
 from decentralized.utils.errors import UsageError, name_flag
+from decentralized.utils.process.progress import say_once
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.legacy import check_length, upgraded
 from decentralized.utils.stored.run_files import read_json, read_record
@@ -37,6 +40,28 @@ class StoredRun:
     config: Config
     execution: Execution
     is_finished: bool
+    recorded: Execution | None = None  # where --device or --engine have changed the execution
+    is_signed: bool = False
+
+    def build_job(self) -> Job:
+        """Build the run, and say if it is executed in another way than before."""
+        job = build(self.config, self.execution)
+        if self.recorded is not None:
+            if self.config.engine != "auto":
+                check_engine(job)
+            say_once(
+                f"the run was trained on {self.recorded.device} with the engine {self.recorded.engine}, and now uses "
+                f"{self.execution.device} with {self.execution.engine}: the last bits of its results may differ"
+            )
+        return job
+
+    def check_signed_execution(self) -> None:
+        """Raise :class:`UsageError` where a ledger has signed another execution."""
+        if self.is_signed and self.recorded is not None:
+            raise UsageError(
+                "a run with --ledger signs its device and its engine, so that others can replay it: continue it with "
+                f"--device {self.recorded.device} --engine {self.recorded.engine}, or start another run."
+            )
 
 
 def read_stored_run(config: Config, run_dir: Path) -> StoredRun | None:
@@ -60,7 +85,10 @@ def read_stored_run(config: Config, run_dir: Path) -> StoredRun | None:
     if record is None:
         return None
     is_finished = distributed.run_on_rank_0(lambda: RunFolder(run_dir).is_finished)
-    return StoredRun(use_length(record), Execution(**record["execution"]), is_finished)
+    recorded = Execution(**record["execution"])
+    execution = follow_flags(config, recorded)
+    is_signed = bool(record["config"].get("ledger"))
+    return StoredRun(use_length(record), execution, is_finished, None if execution == recorded else recorded, is_signed)
 
 
 def is_continued(config: Config, run_dir: Path) -> bool:

@@ -285,6 +285,8 @@ def make_config(config_class: type[C], given: Mapping[str, Any], varied: bool = 
         record = read_recorded(source)
         flag = name_flag("config" if "config" in given else "stage1_dir")
         recorded = recorded_fields(f"{flag} {source}", record, config_class)
+        if given.get("device") in ("cpu", "auto") and record["execution"].get("device", "cpu") != "cpu":
+            recorded |= {"engine": "auto", "threads": None}  # they were chosen for a GPU
         if "train_ratio" in given:
             recorded.pop("choose_ratio", None)  # which would choose it
         if given.keys() & {"pruning_algorithm", "audit", "smoothness", "sweep", "edges", "explain"}:

@@ -111,7 +111,8 @@ class MachineFlags:
     """Where and how steps are computed."""
 
     device: str = flag(
-        "auto", help="where to train: cpu, cuda (a GPU), cuda:K (GPU number K), or auto (a GPU if there is one)",
+        "auto", help="where to train: cpu, cuda (a GPU), cuda:K (GPU number K), or auto (a GPU if there is one; "
+        "a stored run keeps its device if that is there)",
         changes_results=False, marks="own", common=True,
     )
     amp: bool = flag(False, help="train in mixed precision with bfloat16", when=FLOAT32)
@@ -131,7 +132,8 @@ class MachineFlags:
     engine: str = flag(
         "auto", help="how the workers' steps are computed. 'threads' spreads the workers over several threads, and "
         "'loop' uses one thread. 'vmap' computes all workers in one batch, and 'graph' replays a CUDA graph. 'auto' "
-        "chooses by a rule for the network and the device, and 'measure' times the engines and takes the fastest",
+        "chooses by a rule for the network and the device, and uses 'loop' if a graph fails. 'measure' times the "
+        "engines and takes the fastest",
         changes_results=False, choices=ENGINES,
     )
     channels_last: bool | None = flag(

@@ -7,12 +7,19 @@ lets the CPU follow the accelerator's way and compares.
 
 from __future__ import annotations
 
+import contextlib
 import ctypes
 import os
-from functools import cache
+from collections.abc import Callable
+from functools import cache, partial
+from typing import Any, TypeVar
 
 import torch
 from torch import Tensor
+
+from decentralized.utils.process.command import undo_at_end
+
+T = TypeVar("T")
 
 FREED = 1 << 30  # bytes of freed memory that a process holds on to
 LARGE = 1 << 25  # bytes from which a tensor gets a mapping of its own; glibc takes no more
@@ -50,3 +57,34 @@ def fetch(tensor: Tensor) -> Tensor:
     """A copy of a tensor of a GPU on the CPU, which holds its values once an event recorded now has passed."""
     there = torch.empty(tensor.shape, dtype=tensor.dtype).pin_memory()
     return there.copy_(tensor, non_blocking=True)
+
+
+def make_cudnn_deterministic() -> None:
+    """Let cuDNN choose only kernels that repeat their results, so that a replay is the same training."""
+    for name, value in {"deterministic": True, "benchmark": False}.items():
+        undo_at_end(partial(setattr, torch.backends.cudnn, name, getattr(torch.backends.cudnn, name)))
+        setattr(torch.backends.cudnn, name, value)
+
+
+def set_tf32(is_allowed: bool) -> None:
+    """Allow or forbid TensorFloat-32 in cuDNN, by both of PyTorch's switches: it refuses to read the older one,
+    ``allow_tf32``, while the newer ones say something else."""
+    cudnn: Any = torch.backends.cudnn
+    for operators in (cudnn.conv, cudnn.rnn):
+        undo_at_end(partial(setattr, operators, "fp32_precision", operators.fp32_precision))
+    try:
+        was_allowed = cudnn.allow_tf32
+    except RuntimeError:  # the program has set only the newer ones
+        was_allowed = True
+    undo_at_end(partial(setattr, cudnn, "allow_tf32", was_allowed))
+    cudnn.allow_tf32 = is_allowed
+    cudnn.conv.fp32_precision = cudnn.rnn.fp32_precision = "tf32" if is_allowed else "ieee"
+
+
+def halve_until_fit(compute: Callable[[int], T], batch_size: int) -> T:
+    """Return ``compute(batch_size)``. If the GPU runs out of memory, try again with half the batch."""
+    while batch_size > 1:
+        with contextlib.suppress(torch.OutOfMemoryError):
+            return compute(batch_size)
+        batch_size //= 2
+    return compute(1)

@@ -35,6 +35,7 @@ from decentralized.utils.process import devices
 from decentralized.utils.registry import ENGINES
 from decentralized.workers.engines.row_layout import GPU_ALIGNMENT, Entry, RowLayout, constants_of, shell, ties_of
 from decentralized.workers.engines.step_batch import Batch
+from decentralized.workers.engines.step_graph import fall_back
 
 R = TypeVar("R")
 
@@ -74,6 +75,8 @@ class Engine:
     _ties: dict[str, str] = field(default_factory=dict, repr=False)
     _constants: dict[str, Tensor] = field(default_factory=dict, repr=False)
     _constants_like: dict[tuple[torch.device, torch.dtype], dict[str, Tensor]] = field(default_factory=dict, repr=False)
+    may_fall_back: bool = False  # a graph that fails gives way to the loop
+    has_fallen_back: bool = False
 
     def __post_init__(self) -> None:
         if self.name not in ENGINES[2:]:
@@ -121,6 +124,12 @@ class Engine:
     def recorded(self) -> bool:
         """Whether a step of all workers is recorded (:mod:`workers.engines.step_graph`)."""
         return self.name == "graph"
+
+    def give_up_graph(self, error: Exception) -> None:
+        """Become the plain loop after this error of a graph, or raise it."""
+        fall_back(error, self.may_fall_back)
+        self.name = "loop"
+        self.has_fallen_back = True
 
     @property
     def busy_rows(self) -> int:

@@ -14,8 +14,11 @@ Legend: N workers, R rows, D floats a row, S floats of an optimizer's state, B b
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
-from collections.abc import Callable
+import gc
+import warnings
+from collections.abc import Callable, Iterator
 from functools import cache, partial
 from typing import NamedTuple, Protocol
 
@@ -30,10 +33,33 @@ STREAMS = 8  # branches of a graph; each holds the activations of one worker at 
 GRAPHED_ROWS = 512  # rows of one graph: it has every kernel of every row
 Pool = tuple[int, int] | None
 MATRICES = 4  # gossip writes to a second matrix, and the two take turns: each is recorded
+MOST_DEVIATION = 0.01  # of a recorded step from a plain one; a step left out would be 0.3
+USE_LOOP = ": use --engine loop."
 
 
 class RecordingFailed(UsageError):
-    """A step could not be recorded; nobody knows the state of CUDA, so the process should end."""
+    """A step could not be recorded, or its recording computes something else."""
+
+
+GRAPH_ERRORS = (RecordingFailed, torch.OutOfMemoryError)
+
+
+def fall_back(error: Exception, is_allowed: bool) -> None:
+    """Warn that the plain loop replaces a graph that has failed. Raise the error if the user asked for the graph."""
+    if not is_allowed:
+        raise error
+    reason = "a CUDA graph does not fit into the GPU's memory"
+    if isinstance(error, RecordingFailed):
+        reason = str(error).removesuffix(USE_LOOP)
+    warnings.warn(f"{reason}: going on with --engine loop, which may be slower", stacklevel=1)
+
+
+def compare_with_loop(recorded_RX: Tensor, plain_RX: Tensor, what: str) -> None:
+    """Raise RecordingFailed unless a graph gave each row the loop's result. A bad graph would go on in silence."""
+    error_R = (recorded_RX - plain_RX).norm(dim=1)
+    size_R = plain_RX.norm(dim=1)
+    if not bool(((error_R <= MOST_DEVIATION * size_R) | ~size_R.isfinite()).all()):  # divergence has its own error
+        raise RecordingFailed(f"the {what} of this network give different results when recorded as a graph{USE_LOOP}")
 
 
 class Streams(NamedTuple):
@@ -65,7 +91,7 @@ def record(
     streams, graphs = streams_of(device), []
     pool = pool or torch.cuda.graph_pool_handle()
     try:
-        with torch.cuda.device(device):
+        with torch.cuda.device(device), _guard_captures(device, pool):
             for first in range(0, rows, GRAPHED_ROWS):
                 block = range(first, min(first + GRAPHED_ROWS, rows))
                 _on_branches(device, streams, block, rehearse)
@@ -80,11 +106,30 @@ def record(
             raise first from None  # the network is not to blame
         if NOT_DETERMINISTIC in str(first):
             raise first from None  # another engine would end with it too
-        reason = str(first).splitlines()[0]
+        reason = str(first).partition("\n")[0]
         raise RecordingFailed(
-            f"the steps of this network cannot be recorded as a CUDA graph ({reason}): use --engine loop."
+            f"the steps of this network cannot be recorded as a CUDA graph ({reason}){USE_LOOP}"
         ) from error
     return lambda: [graph.replay() for graph in graphs]
+
+
+@contextlib.contextmanager
+def _guard_captures(device: torch.device, pool: Pool) -> Iterator[None]:
+    """Keep the garbage collector out of the block, and leave the device usable if a capture fails."""
+    was_collecting = gc.isenabled()
+    gc.collect()  # destroying an old graph during a capture would abort it (PyTorch pull request 161037)
+    gc.disable()
+    try:
+        with torch.cuda.stream(torch.cuda.current_stream(device)):  # PyTorch stays on a failed capture's stream
+            yield
+    except RuntimeError:
+        with contextlib.suppress(AttributeError, RuntimeError):  # and it may go on allocating for that capture
+            torch._C._cuda_endAllocateToPool(torch.cuda.current_device(), pool)
+        torch.cuda.synchronize(device)  # the branches of a rehearsal were not joined
+        raise
+    finally:
+        if was_collecting:
+            gc.enable()
 
 
 def _first_of(error: BaseException) -> BaseException:
@@ -193,6 +238,8 @@ class StepGraph:
         """The step of one row, undone."""
         rows_D, state_S = fleet.rows_RD[row], fleet.state_RS[row]
         before_D, before_S = rows_D.clone(), state_S.clone()
-        self._step_row(fleet, row)
-        rows_D.copy_(before_D)
-        state_S.copy_(before_S)
+        try:
+            self._step_row(fleet, row)
+        finally:  # after an error, the plain loop makes this step
+            rows_D.copy_(before_D)
+            state_S.copy_(before_S)

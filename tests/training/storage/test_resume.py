@@ -352,7 +352,7 @@ def test_changed_contents_of_a_named_file_are_noticed(tmp_path, capsys):
 
 def test_what_does_not_change_the_numbers_may_differ(tmp_path, whole, copy_run, killed_run):
     copy_run(killed_run)
-    run_dir = train(tmp_path, *LONGER, "--resume", "--engine", "loop", "--threads", "1", "--checkpoint_every", "5")
+    run_dir = train(tmp_path, *LONGER, "--resume", "--engine", "auto", "--threads", "1", "--checkpoint_every", "5")
     assert metrics(run_dir) == metrics(whole)
     assert command.load(run_dir / "config.json")["execution"]["engine"] == "vmap"
 
