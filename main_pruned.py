@@ -94,7 +94,7 @@ def run(config: PruningConfig) -> dict[str, Any]:
     stage1 = open_stage1(config, introduce_pruning)
     results = inspect_stage1(stage1)  # --audit, --sweep, --edges and --explain
     run_dir = None
-    if method := config.prunes_by:
+    if method := config.prunes_by:  # --pruning_algorithm, by default cascade
         ratio, tried_shares = choose_ratio(stage1, method) if config.chooses else (config.train_ratio, None)
 
         # 2. Score each training sample (utils/influence.py). The scores are stored, and step 3 reads them.
@@ -103,11 +103,14 @@ def run(config: PruningConfig) -> dict[str, Any]:
         random_control, equal_steps = train_controls(stage1, method, ratio)  # as many samples, kept at random
 
         with within("stage 2"):
-            # 3. Each worker keeps the share `ratio` of its own shard. --selection says how:
+            # 3. Each worker keeps the share `ratio` (default 0.95) of its own shard. --selection says how:
             #    top        The highest scores.
-            #    influence  Within each class, the largest absolute scores are safe, and so is an even spread of the
-            #               others. Of the rest, samples are removed so that their gradients cancel.
-            #    cover      Samples that represent the whole shard. The scores only weight them.
+            #    influence  Each class keeps its share. 45 % of its places go to samples spread evenly along the order
+            #               of the absolute scores, and 25 % to the largest ones. Misclassified samples get neither.
+            #               Of the others, the next to go is the one that leaves the sum of the removed last-layer
+            #               gradients shortest. So the model changes as little as possible, for better or worse.
+            #    cover      The next sample to stay is the one that most lowers the distance of its class to the kept
+            #               samples, in the network's features. The scores only weight these distances.
             # The default is `influence` from 60 % kept on, and `cover` below. Both first remove labels that seem wrong.
             kept_ids = select_kept_samples(stage1, method, ratio)
 

@@ -1,15 +1,16 @@
 """Score each training sample by IF, DICE or Delete. Read next: visualization/plot_utils.py.
 
 A score estimates by how much the validation objective L would rise if the sample were left out. So a positive score
-means that the sample helps. L is the expected error for classes, and the loss for other tasks (--objective).
+means that the sample helps. For classes, L is the mean of 1 - p(label). Its gradient is that of the cross-entropy with
+the weight p(label) for each sample. For other tasks, L is the loss (--objective).
 
 Each method gets the finished stage 1 as a ``Trajectory`` (attribution/trajectory.py), which replays it and computes
 gradients. Its ``sample_products(rows, directions)`` returns <direction_j, grad loss_i(row_j)> for every sample.
 The exact derivative of the whole training, ``cascade``, is in attribution/cascade.py.
 
 In the formulas, worker j holds sample i among its n_j samples. x_j^t are its parameters before step t, and W is the
-mixing matrix. w_i is the weight of the sample in training, and q_j = 1/N that of the worker in the objective. A scored
-step stands for S_t steps of the training.
+mixing matrix. w_i is the weight of the sample in training, and q_j = 1/N that of the worker in the objective (--target
+can name one worker instead). A scored step stands for S_t steps of the training.
 
 Legend: N workers, P trainable floats, D floats a row, n training samples, v validation samples, B batch, F features,
 A = F + 1 with a bias, C outputs.
@@ -175,10 +176,11 @@ def score_with_ekfac(
 # ---- DICE: the influence that spreads to the neighbours --------------------------------------------------------------
 #
 #     score_i = (w_i / n_j) sum_t S_t lr_t <v_j, grad loss_i(x_j^t)>                (Zhu et al., ICLR 2025)
-#     v_j = q_j grad L(x_j^t) + sum_k q_k W[k, j] grad L(x_k^{t+1})                 (one hop, plain SGD)
+#     v_j = q_j grad L(x_j^t) + sum_k q_k W[k, j] grad L(x_k^{t+1})                 (one hop)
 #
 # A step on sample i moves worker j, and the averaging passes the share W[k, j] of that move on to worker k. DICE adds
-# up by how much L falls at j and at all receivers. It scores --dice_rounds evenly spaced steps t.
+# up by how much L falls at j before the averaging, and at all receivers after it, j included. It scores --dice_rounds
+# evenly spaced steps t (default 5). With the default of one hop, momentum has not yet acted on the sample's gradient.
 #
 # For r = --dice_hops > 1, the gradients of L after up to r rounds are propagated back to step t, through the averaging,
 # the momentum and the Hessians of the steps between (attribution/adjoint.py). That costs r Hessian-vector products for
@@ -279,7 +281,7 @@ def weigh_samples(trajectory: Trajectory, num_steps: float) -> Tensor:
 
 # ---- Delete: what the steps on a sample did, to first order ----------------------------------------------------------
 #
-#     score_i = (w_i q_j / n_j) sum_t S_t lr_t <grad L(averaged model at t), grad loss_i(x_j^t)>
+#     score_i = (w_i / (N n_j)) sum_t S_t lr_t <grad L(averaged model at t), grad loss_i(x_j^t)>
 #
 # The sum runs over --delete_checkpoints steps t. This is TracIn (Pruthi et al., NeurIPS 2020): it estimates the effect
 # of deleting a sample without retraining, and knows neither curvature nor neighbours. Under Adam, the derivative of

@@ -11,7 +11,7 @@ is a row of a second matrix (``state_RS``). One network is called with views int
    momentum. On a ring, row k of W has 1/3 for the worker and for each of its two neighbours. With all-to-all, every
    entry is 1/N. communication/named_graphs.py builds these matrices.
 
-The model of a run is the mean of all rows (``Fleet.consensus``).
+The model of a run is the mean of all rows (``Fleet.consensus``), without those of faulty workers.
 
 An audit trains M replicas of all workers side by side. They have the same batches, but other sample weights.
 

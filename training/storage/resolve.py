@@ -1,20 +1,21 @@
 """Where a setting comes from. Of these sources, the first that has a value wins:
 
 1. A flag of the command line, or a keyword in Python. ``--model_A`` takes the place of ``--model`` (``use_model_a``).
-2. The record that ``--config`` or ``--stage1_dir`` names (``make_config`` in utils/config/parser.py).
-3. The stored run that the command continues or prunes. It keeps the defaults of its format (``use_stored_defaults``)
-   and its network and optimizer (``use_settings_of_run``). It may be a run of main.py (``find_run_of_main``).
-4. The defaults of main_pruned.py for images (``PruningCommand.choose_defaults``).
-5. The defaults of the algorithm, the recipe, the network and the kind of data, in this order (``find_defaults`` in
-   utils/config/defaults.py).
+2. The record that ``--config`` or ``--stage1_dir`` names (``make_config``). It replaces sources 3 to 5.
+3. The stored run that the command continues. It keeps the defaults of its format (``use_stored_defaults``).
+   main_pruned.py also takes its network, optimizer and length (``use_settings_of_run``, ``find_run_of_main``).
+4. The defaults of main_pruned.py for images (``PruningCommand.choose_defaults``). A single flag for the network, the
+   optimizer or the length switches all of them off, and ``use_settings_of_run`` too.
+5. What ``--columns`` implies. Then the defaults of ridge, the recipe, LoRA, the network and the kind of data, in this
+   order (``find_defaults`` in utils/config/defaults.py).
 6. The default of the flag itself (utils/args.py).
 
 The data decide what is still open, such as the number of owners or the epochs of a table (``resolve_workers``). A file
 of corrections that has gone is replaced by the run's copy (``use_stored_corrections``). Default ``--methods`` that
 cannot score the algorithm are left out (``select_methods`` in training/scoring/stage1.py).
 
-A command resolves its settings once, by ``resolve_config`` or ``resolve_command``. The functions that programs call
-with a configuration of their own, such as ``build``, ``train_seeds`` and ``open_stage1``, fill in what is open.
+A command resolves its settings once, by ``resolve_config`` or ``resolve_command``. Cells of a grid, and functions
+that programs call, such as ``build``, ``train_seeds`` and ``open_stage1``, only fill in what the data decide.
 """
 
 from __future__ import annotations
