@@ -1,21 +1,16 @@
 # This script runs the two stages. Read next: utils/influence.py, which scores. The text below is also its --help.
-"""Train N workers without a server (stage 1), score each training sample by its effect on the trained models, keep
-a share of the samples, retrain (stage 2) and compare. An audit checks the scores against actual retraining.
+"""Train N workers without a server (stage 1), score each training sample, keep a share of the samples, retrain (stage
+2) and compare. A positive score means that the sample lowers the expected error on the validation samples, or their
+loss for data without classes.
 
-    python main_pruned.py --train_ratio 0.2             keep 20 % of the samples, retrain, compare
-    python main_pruned.py --pruning_algorithm if dice   several values: one table and one figure
-    python main_pruned.py --wrong_labels drop           retrain without the labels that seem wrong (or: relabel)
-    python main_pruned.py --audit                       compare the scoring methods with retraining
-    python main_pruned.py --smoothness                  will scores be reliable here?
-    python main_pruned.py --sweep 0.9 0.8 0.6 0.4 0.2   accuracy for several shares and methods
-    python main_pruned.py --edges                       which edges of the graph helped, and when?
-    python main_pruned.py --explain wrong               which samples caused wrong predictions?
+    python main_pruned.py --pruning_algorithm if --train_ratio 0.6   one method
+    python main_pruned.py --pruning_algorithm if dice delete         compare methods
+    python main_pruned.py --wrong_labels drop                        drop wrong labels
+    python main_pruned.py --audit                                    test the scores
 
-A positive score means that the sample helps: it lowers the expected error on the validation samples, or their loss for
-data without classes (--objective). The flags of main.py configure stage 1. For images the defaults are --model
-cnn_smooth_stem --batch_size 8 --lr 0.004 --wd 0.02 --epochs 20, which make scores reliable. These defaults do not apply
-if you set the network, the optimizer or the number of epochs, or if you prune a finished run of main.py with the same
-flags.
+For images the defaults are --model cnn_smooth_stem --batch_size 8 --lr 0.004 --wd 0.02 --epochs 20, which make scores
+reliable. None of them applies if you set the network, the length or a setting of the optimizer, or if you prune a
+finished run of main.py with the same flags.
 """
 
 from __future__ import annotations

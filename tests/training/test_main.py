@@ -12,7 +12,7 @@ import safetensors.torch
 import torch
 
 import decentralized
-from decentralized import main, networks
+from decentralized import main, main_pruned, networks
 from decentralized.attribution.method import Method
 from decentralized.data.core.batches import Samples
 from decentralized.data.dataset_loader import load_dataset
@@ -71,7 +71,23 @@ def help_of(kind, capsys, flag="--help"):
     return shown
 
 
-@pytest.mark.parametrize("kind", CONFIGURATIONS)
+@pytest.mark.parametrize("columns", ["80", "200"])
+@pytest.mark.parametrize("script, first", [(main, "dataset_name"), (main_pruned, "pruning_algorithm")])
+def test_the_help_of_a_script_fits_on_two_screens(script, first, columns, capsys, monkeypatch):
+    monkeypatch.setenv("COLUMNS", columns)
+    with pytest.raises(SystemExit):
+        script.main(["--help"])
+    shown = capsys.readouterr().out
+    assert len(shown.splitlines()) <= 100
+    flags = re.findall(r"(?m)^  --(\w+)", shown)
+    assert flags[0] == first and {"model", "num_workers", "mode", "alpha"} <= set(flags[:12])
+
+
+def test_a_long_list_of_choices_is_printed_once(capsys):
+    assert help_of(PruningConfig, capsys, "--help_all").count("cnn_20_50") == 1
+
+
+@pytest.mark.parametrize("kind", CONFIGURATIONS[2:])
 def test_help_has_the_flags_of_a_command_and_then_the_common_ones(kind, capsys):
     shown = re.findall(r"(?m)^  --(\w+)", help_of(kind, capsys))
     of_main = {f.name for f in dataclasses.fields(Config)}

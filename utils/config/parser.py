@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 import dataclasses
 import os
+import re
 import shutil
 import sys
 import textwrap
@@ -42,6 +43,15 @@ EPILOG = (
     "error."
 )
 
+SCRIPTS = ("Config", "PruningConfig", "PruningCommand")  # the configurations of the two scripts
+OVERVIEW = {  # what their --help shows, as far as a script has these flags
+    "the experiment": "pruning_algorithm train_ratio selection stage dataset_name dataset_path download model "
+    "num_workers mode alpha epochs seeds",
+    "other data and training": "label_column image_size batch_size lr protocol device",
+    "the run's folder": "run_name stage1_dir resume overwrite",
+}
+LONG_LIST = 8  # so many choices are printed only for the first flag that takes them
+
 
 class Help(argparse.RawDescriptionHelpFormatter):
     """The flags in one column and what they do in another."""
@@ -72,6 +82,24 @@ class _ShowHelp(argparse.Action):
         if self.const:
             parser.epilog += f"\n\nThis list has the most common flags: --help_all shows {len(self.const)} more."
         parser.print_help()
+        parser.exit()
+
+
+class _ShowOverview(argparse.Action):
+    """Print the flags of OVERVIEW, each with the first sentence of its help, and end. ``const``: the configuration."""
+
+    def __call__(self, parser, namespace, values, option_string=None):
+        fields, hints = self.const.__dataclass_fields__, read_type_hints(self.const)
+        epilog = f"Square brackets show defaults. --help_all explains all {len(fields)} flags in full."
+        overview = Parser(
+            parser.prog, usage=parser.usage, description=parser.description, epilog=epilog, formatter_class=Help,
+            add_help=False,
+        )  # fmt: skip
+        for title, names in OVERVIEW.items():
+            group = overview.add_argument_group(title)
+            for name in filter(fields.get, names.split()):
+                add_flag(group, fields[name], hints[name], is_short=True)
+        overview.print_help()
         parser.exit()
 
 
@@ -142,10 +170,17 @@ def unknown_flag(words: Sequence[str], names: Iterable[str], lists_all: str = Pa
     return UsageError(f"{what}{f' {hint}' if hint else ''} ({lists_all} lists all flags)")
 
 
-def add_flag(group: Any, f: dataclasses.Field, hint: Any) -> None:
-    """One flag. Nothing is stored unless the user gives it, so that --config can be overridden."""
+def add_flag(group: Any, f: dataclasses.Field, hint: Any, is_short: bool = False, like: str = "") -> None:
+    """One flag. Nothing is stored unless the user gives it, so that --config can be overridden.
+    ``like``: an earlier flag with the same choices."""
     text = f.metadata["help"]
-    if f.metadata["choices"]:
+    if is_short:  # the first sentence, and the first clause of a default that is stated later
+        text, _, rest = text.partition(". ")
+        if default := re.search(r"\(default: ([^;)]*)", rest):
+            text += f" (default: {default[1]})"
+    if like:
+        text += f"; choices: as for --{like}"
+    elif f.metadata["choices"]:
         text += f"; choices: {', '.join([*f.metadata['choices'], *also_taken(f.metadata['choices'])])}"
     if f.default is not None and f.default is not False and f.default != ():
         text += f" [{' '.join(f.default) if isinstance(f.default, tuple) else f.default}]"
@@ -220,18 +255,23 @@ def _stage1_record(given: Mapping[str, Any]) -> str | None:
     return str(path) if given.get("stage1_dir") and path.is_file() else None
 
 
-def add_flags(parser: Parser, config_class: type[Config]) -> None:
+def add_flags(parser: Parser, config_class: type[Config], has_overview: bool = False) -> None:
     """All flags of a configuration in their groups, a command's own groups and the common flags first."""
     fields, hints = dataclasses.fields(config_class), read_type_hints(config_class)
     rare = rare_flags(config_class)
     show: dict[str, Any] = {"action": _ShowHelp, "nargs": 0, "dest": "help", "default": argparse.SUPPRESS}
-    parser.add_argument("-h", "--help", const=rare, help="show the common flags", **show)
+    short = {"action": _ShowOverview, "const": config_class} if has_overview else {"const": rare}
+    parser.add_argument("-h", "--help", help="show the common flags", **show | short)
     parser.add_argument("--help_all", const=(), help=f"show all {len(fields)} flags", **show)
     names = dict.fromkeys(f.metadata["group"] for f in fields)
     names = [*(name for name in names if name not in GROUPS), *(name for name in GROUPS if name in names)]
     groups = {name: parser.add_argument_group(name) for name in names}
+    first_flags: dict[tuple[str, ...], str] = {}
     for f in sorted(fields, key=lambda f: f.name in rare):
-        add_flag(groups[f.metadata["group"]], f, hints[f.name])
+        choices = tuple(f.metadata["choices"] or ())
+        add_flag(groups[f.metadata["group"]], f, hints[f.name], like=first_flags.get(choices, ""))
+        if len(choices) >= LONG_LIST:
+            first_flags.setdefault(choices, f.name)
 
 
 def make_parser(config_class: type[Config], description: str) -> Parser:
@@ -248,7 +288,7 @@ def make_parser(config_class: type[Config], description: str) -> Parser:
         add_help=False,
     )
     parser.lists_all = "--help_all"
-    add_flags(parser, config_class)
+    add_flags(parser, config_class, has_overview=config_class.__name__ in SCRIPTS)
     return parser
 
 

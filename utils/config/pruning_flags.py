@@ -105,8 +105,8 @@ class StageFlags:
     """Which run is scored, and whether it is only trained."""
 
     stage: int = flag(
-        2, help="1 only trains a run, and writes the scores of --pruning_algorithm or --methods if you name any. 2 "
-        "scores the samples, prunes, retrains and compares; it runs stage 1 first if needed", check=STAGE,
+        2, help="1 only trains a run, and 2 also scores, prunes, retrains and compares. Stage 1 writes the scores of "
+        "--pruning_algorithm or --methods if you name any. Stage 2 reuses a finished stage 1", check=STAGE,
     )
     model_A: str | None = flag(
         None, help="network of stage 1, the run whose samples are scored (default: --model)", choices=NETWORKS,
