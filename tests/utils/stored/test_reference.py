@@ -1,4 +1,4 @@
-"""docs/manual/recorded-values.md names every value that runs record, and no others."""
+"""docs/details/files.md names every value that runs record, and no others."""
 
 import re
 
@@ -21,7 +21,7 @@ METRICS = re.compile("_(accuracy|rmse|mae|skill)(?=$|_)")
 
 def read_fields(heading: str) -> set[str]:
     """Return the names in the first column of the table that follows a line of the page."""
-    page = (ROOT / "docs" / "manual" / "recorded-values.md").read_text()
+    page = (ROOT / "docs" / "details" / "files.md").read_text()
     table = page[page.index(heading) :].split("\n\n")[1]
     names = [name for row in table.splitlines()[2:] for name in re.findall("`([^`]+)`", row.split("|")[1])]
     return {METRICS.sub("_METRIC", name) for name in names}
