@@ -112,12 +112,12 @@ class SampleFlags:
         "image files range from 0 to 1",
     )
     drop_samples: str | None = flag(
-        None, help="file with the ids of training samples whose loss gets the weight 0. The batches and everything "
-        "else stay the same", metavar="FILE", marks="file",
+        None, help="file with the ids or sources of training samples whose loss gets the weight 0. The batches and "
+        "everything else stay the same", metavar="FILE", marks="file",
     )
     keep_samples: str | None = flag(
-        None, help="file with the ids of the only samples to train on. The number of training steps stays the same",
-        metavar="FILE", marks="file",
+        None, help="file with the ids or sources of the only samples to train on, such as kept_samples.txt or some "
+        "rows of scores.csv. The number of training steps stays the same", metavar="FILE", marks="file",
     )
     new_labels: str | None = flag(
         None, help="file with new labels for training samples. Each line has a sample id, followed by a class number, "

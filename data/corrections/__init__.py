@@ -4,6 +4,7 @@
     label_cells.py        names and labels, as spreadsheets save them
     matching.py           which sample each row names, and what becomes of it
     corrected_data.py     the data set with these corrections
+    sample_lists.py       lists of samples to keep or drop, which name samples in the same ways
 
 Nothing here knows of workers or runs: one owner's samples are enough.
 """

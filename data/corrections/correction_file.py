@@ -27,10 +27,10 @@ class CorrectionRow:
     part: str
     sample: str
     source: str
-    original: str
-    label: str
-    suggested: str
-    leave_out: str
+    original: str = ""
+    label: str = ""
+    suggested: str = ""
+    leave_out: str = ""
 
     @property
     def is_left_out(self) -> bool:

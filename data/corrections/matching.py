@@ -14,9 +14,10 @@ import torch
 
 from decentralized.data.core.arrays import Arrays
 from decentralized.data.corrections.correction_file import BadRow, CorrectionFile, CorrectionRow
-from decentralized.data.corrections.label_cells import LabelReader, NameIndex, make_label_reader
+from decentralized.data.corrections.label_cells import LabelReader, NameIndex, make_label_reader, spell_loosely
 from decentralized.data.tables.notation import spell_value
 from decentralized.data.tables.table_files import shortened
+from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError, name_flag
 
 PARTS = ("train", "val", "test")
@@ -51,6 +52,12 @@ class Corrections:
     def kept_tests(self) -> np.ndarray:
         """Return the numbers that the remaining test samples had before the corrections."""
         return np.flatnonzero(~self.is_left_out_s[self.first_test :])
+
+    def digest_tests(self) -> str:
+        """Return a digest of the corrected test set; '' if it stays as it was."""
+        if not (self.is_changed_s | self.is_left_out_s)[self.first_test :].any():
+            return ""
+        return digest_json([self.left_out_tests.tolist(), self.new_labels_s[self.first_test :].tobytes().hex()])
 
 
 def match_corrections(file: CorrectionFile, data: Arrays) -> Corrections:
@@ -115,6 +122,14 @@ def name_sample(row: CorrectionRow) -> str:
     return shortened(row.source or f"{row.part} {row.sample}")
 
 
+def parse_whole(word: str) -> int | None:
+    """Return the whole number that a word spells, also as NumPy saves it (1.2e+01); None for other words."""
+    try:
+        return int(float(word)) if float(word).is_integer() and "_" not in word else None
+    except ValueError:
+        return None
+
+
 class SampleIndex:
     """Find samples by their source, or else by ``part`` and ``sample``."""
 
@@ -129,11 +144,31 @@ class SampleIndex:
             return None
         return NameIndex(source.partition("row ")[2] for source in self.sources.names)
 
+    @cached_property
+    def _file_names(self) -> NameIndex:
+        return NameIndex(spell_loosely(source).rpartition("/")[2] for source in self.sources.names)
+
+    def _find_path(self, row: CorrectionRow) -> list[int]:
+        """Return the places of the samples whose source is that of the row, but for more or fewer folders in front."""
+        path = "/" + spell_loosely(row.source).removeprefix("./")
+        namesakes = self._file_names.find(path.rpartition("/")[2])
+        lengths = {}
+        for place in namesakes:
+            source = "/" + spell_loosely(self.sources.names[place])
+            is_other_part = path.endswith((f"/test{source}", f"/val{source}"))  # which may number its files alike
+            if source.endswith(path) or (path.endswith(source) and not is_other_part):
+                lengths[place] = min(len(source), len(path))
+        if namesakes and not lengths:
+            raise BadRow(f"no sample is called {name_sample(row)}: the data have {self.sources.names[namesakes[0]]!r}")
+        return [place for place in lengths if lengths[place] == max(lengths.values())]
+
     def find(self, row: CorrectionRow) -> list[int]:
         """Return the places of the samples that a row may mean. Raise :class:`BadRow` where there is none."""
         if row.source:
-            places = self.sources.find(row.source)
+            places = self.sources.find(row.source) or self._find_path(row)
             places = self._select_part(row, places) or places  # other data may have moved it to another part
+        elif row.sample and not row.part and self._row_names is not None:
+            places = self._row_names.find(row.sample)
         elif row.part.lower() not in PARTS or not row.sample:
             raise BadRow("the row names no sample: write its source, or its part (train, val or test) and sample")
         elif self._row_names is not None:
@@ -152,10 +187,10 @@ class SampleIndex:
 
     def _find_number(self, row: CorrectionRow) -> list[int]:
         """Return the place of a sample id, or of the number of a test sample."""
-        number = spell_value(row.sample)
-        if not number.isdecimal() or len(number) > 18:
+        number = parse_whole(spell_value(row.sample))
+        if number is None or number < 0:
             return []
-        place = int(number) + (self.first_test if row.part.lower() == "test" else 0)
+        place = number + (self.first_test if row.part.lower() == "test" else 0)
         return [place] if place < len(self.sources.names) else []
 
     def _select_part(self, row: CorrectionRow, places: list[int]) -> list[int]:

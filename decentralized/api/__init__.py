@@ -15,6 +15,7 @@ from torch import nn
 from decentralized.api.behaviour import record_behaviour
 from decentralized.api.changed_code import check_same_code, choose_run, has_own_code, is_own_code
 from decentralized.api.correction_table import save_corrections
+from decentralized.api.inputs.chosen_rows import is_choice, save_choice
 from decentralized.api.inputs.containers import gather_data
 from decentralized.api.inputs.data_choice import hold_data, unpack_column
 from decentralized.api.inputs.given_parts import Gathered, fill_owners
@@ -41,6 +42,7 @@ from decentralized.data.core.arrays import Arrays, ReadOptions
 from decentralized.data.readers.tokens import rules_of
 from decentralized.networks.model_files import read_metadata
 from decentralized.networks.weight_files import has_table_network
+from decentralized.training.core.data_split import load_data
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.runner import train_seeds
 from decentralized.training.storage.legacy import use_stored_defaults
@@ -57,7 +59,7 @@ from decentralized.utils.registry import DATASETS, NETWORKS, get_reader_name, kn
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.formats import FORMAT, Rules
 from decentralized.utils.stored.sentences import DRAWING
-from decentralized.utils.user_code import is_own
+from decentralized.utils.user_code import allow_all, is_own, short
 
 OF_TABLES = ("owner_column", "label_kind", *read_type_hints(DescriptionFlags))  # flags that arrays do not have
 
@@ -77,7 +79,8 @@ def train(
     - ``owners``: the owner of each sample. Each owner becomes a worker.
     - ``flags``: any flag of ``main.py`` as a keyword, such as ``epochs``, ``lr``, ``alpha``, ``protocol`` (the
       algorithm), ``seed`` or ``run_name``. ``corrections`` takes the file that you saved from a report, or a DataFrame
-      such as ``run.check_labels()`` returns.
+      such as ``run.check_labels()`` returns. ``keep_samples`` and ``drop_samples`` take a file, or rows of ``data``
+      as a list, an array, a pandas index or a boolean mask.
 
     If a run with the same data and settings exists, it is continued or, if it has ended, returned. Pass
     ``overwrite=True`` to train it again. If your own code behaves differently than it did in that run, the new run gets
@@ -94,6 +97,7 @@ def train(
         settings = name_objects(model, graph, workers, settings)
         given, settings = take_data(data, owners, settings)
         settings = fit_inputs(model, settings)
+        settings |= save_choices(given, settings)
         if given is not None and not isinstance(data, Arrays) and count_dimensions(graph):
             graph_of_owners = match_owners(graph, configure_run(settings))
             settings["mode"], _ = register_graph(graph_of_owners, settings.get("num_workers"))
@@ -119,6 +123,19 @@ def name_objects(model: Any, graph: Any, workers: int | None, settings: dict[str
     if isinstance(settings.get("label_column"), list | tuple):
         settings["label_column"] = ",".join(map(str, settings["label_column"]))
     return settings
+
+
+def save_choices(given: GivenData | HeldData | None, settings: dict[str, Any]) -> dict[str, str]:
+    """Return a file for each keyword that holds rows to keep or to drop."""
+    keywords = [name for name in ("keep_samples", "drop_samples") if is_choice(settings.get(name))]
+    if not keywords:
+        return {}
+    as_new_run = {"overwrite": True, "resume": False}  # a stored run on all rows may have another format
+    config = configure_run(settings | dict.fromkeys(keywords) | as_new_run)
+    data = load_data(config)
+    if isinstance(given, HeldData):
+        given = given.describe(ReadOptions())  # as they were just read
+    return {name: save_choice(name, settings[name], data, given, config.results_dir) for name in keywords}
 
 
 def train_in_folder(config: Config, model: Any, given: GivenData | HeldData | None) -> Run:
@@ -255,7 +272,7 @@ def train_with_records(config: Config) -> None:
 
 def open_run(
     folder: str | os.PathLike[str], *, data: Any = None, model: Any = None, label_column: Any = None,
-    owners: Any = None, owner_column: Any = None, ignore_columns: Any = None, **ideas: Any,
+    owners: Any = None, owner_column: Any = None, ignore_columns: Any = None, code: Any = (), **ideas: Any,
 ) -> Run:  # fmt: skip
     """Open the run in ``folder``, such as results/NAME, and return it.
 
@@ -263,13 +280,18 @@ def open_run(
     check labels, score, explain, prune or audit:
 
     - ``data``: the same data, with the same ``owners``, ``label_column``, ``owner_column`` and ``ignore_columns``.
-    - ``model``: a module with the same code, or the function that built it.
+    - ``model``: a module with the same code, the function that built it, or its ``FILE.py:FUNCTION``.
+    - ``code``: one or several ``FILE.py:FUNCTION`` that the run refers to. Your files run only if you name them.
     - ``ideas``: your own algorithm or loss, as ``protocol=`` or ``loss=``.
     """
     with restore_settings(), name_keywords(folder, data), hold_leases():
         run = Run(folder := Path(folder).expanduser())
         for stage in [seed.stage for seed in run.seeds] or [run.stage]:
             reopen_graph(run.config["mode"], stage)
+        if is_own(model) and short(model) != short(run.config["model"]):
+            raise UsageError(f"the run was trained with the network {run.config['model']}, not {model}: pass that one.")
+        allow_all([code] if isinstance(code, str) else code)
+        allow_all(filter(is_own, (model, data)))
         reopen_ideas(run.config, ideas)
         columns = {"label_column": label_column, "owner_column": owner_column, "ignore_columns": ignore_columns}
         given = None if data is None else reopen_data(run, data, owners, columns)
@@ -290,7 +312,7 @@ def reopen_data(run: Run, data: Any, owners: Any, columns: dict[str, Any]) -> Gi
         if get_reader_name(name) != name:
             held = hold_data(data, flags | {"dataset_name": get_reader_name(name)}, read_reading(run).get("given"))
     given, found = name_data(data, flags) if held is None else (None, {"dataset_name": held.register()})
-    if found.get("dataset_name", name) != name:
+    if short(found.get("dataset_name", name)) != short(name):
         has_lost_owners = run.config.get("partition") == "natural" and not getattr(data, "has_owners", True)
         advice = ": pass the same owners= too, if it had some" if has_lost_owners else ""
         raise UsageError(

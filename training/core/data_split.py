@@ -16,12 +16,14 @@ from typing import Any, TypeVar
 import torch
 from torch import Tensor
 
+from decentralized.data.core.file_search import listed
 from decentralized.data.core.given_form import Unscaled
 from decentralized.data.core.holdout import subset, validation_split
 from decentralized.data.core.legacy import first_subset
 from decentralized.data.corrections.corrected_data import apply_corrections, remove_left_out
 from decentralized.data.corrections.correction_file import read_corrections
 from decentralized.data.corrections.matching import Corrections, match_corrections
+from decentralized.data.corrections.sample_lists import check_stamp, match_list, stamp_data
 from decentralized.data.corruption import corrupt
 from decentralized.data.dataset_loader import Dataset, load_dataset
 from decentralized.data.partition import owners_by_size, partition
@@ -36,8 +38,10 @@ from decentralized.utils.config.fields import select_group
 from decentralized.utils.errors import UsageError, name_flag, spell_flags
 from decentralized.utils.files import read_lines
 from decentralized.utils.process.command import compute_once
+from decentralized.utils.process.progress import say_once
 from decentralized.utils.random import derive_seed
 from decentralized.utils.registry import NETWORKS, get_reader_name
+from decentralized.utils.wording import count_noun
 
 C = TypeVar("C", bound=Config)
 
@@ -164,9 +168,13 @@ def split_data(config: Config) -> DataSplit:
     )
     split = DataSplit(dataset, train_ids, val_ids, shards, owners, corruption)
     if config.corrections:  # after all draws, so that parts and shards are those of the run that was reviewed
-        split = correct_split(split, match_corrections(read_corrections(config.corrections), dataset))
+        corrections = match_corrections(read_corrections(config.corrections), dataset)
+        split = correct_split(split, corrections)
+        is_corrected_s = corrections.is_changed_s | corrections.is_left_out_s
+        say_samples(config, "corrections", is_corrected_s.nonzero()[0].tolist(), dataset)
     if config.new_labels:
         ids, labels = read_new_labels(config.new_labels, split.dataset)
+        say_samples(config, "new_labels", ids.tolist(), dataset)
         warn_of_other_ids("--new_labels", ids, split.train_ids)
         is_trained = torch.isin(ids, split.train_ids)
         dataset = replace_labels(split.dataset, config.new_labels, ids[is_trained], labels[is_trained])
@@ -210,14 +218,31 @@ def prune_shards(config: Config, split: DataSplit, kept_ids: Tensor | None) -> l
     """Return the shards without the samples that are not among ``kept_ids`` (default: what ``--keep_samples`` names, or
     all)."""
     if kept_ids is None and config.keep_samples:
-        kept_ids = read_sample_ids("keep_samples", config.keep_samples, len(split.dataset.targets_n))
-        warn_of_other_ids("--keep_samples", kept_ids, split.train_ids)
+        kept_ids = resolve_samples(config, "keep_samples", split.dataset, split.train_ids)
     shards = split.shards if kept_ids is None else [s[torch.isin(s, kept_ids)] for s in split.shards]
     empty = [k for k, s in enumerate(shards) if len(s) == 0]
     if empty:
         kept = "keep samples of every worker with --keep_samples" if kept_ids is not None else "change --sizes"
         raise UsageError(f"worker {empty[0]} has no samples: use fewer workers or {kept}.")
     return shards
+
+
+def resolve_samples(config: Config, flag: str, dataset: Dataset, train_ids: Tensor) -> Tensor:
+    """Return the ids that the file of a flag names, and say which samples they are. Test samples have none."""
+    path = getattr(config, flag)
+    check_stamp(f"--{flag}", path, stamp_data(dataset.fingerprint, dataset.sources))
+    ids = torch.tensor(match_list(f"--{flag}", path, dataset), dtype=torch.int64)
+    say_samples(config, flag, ids.tolist(), dataset)
+    warn_of_other_ids(f"--{flag}", ids, train_ids)
+    return ids[ids < len(dataset.targets_n)]
+
+
+def say_samples(config: Config, flag: str, ids: list[int], dataset: Dataset) -> None:
+    """Say which samples the file of a flag names, unless a stage 2 has just written it for itself."""
+    if ids and not config.quiet and not getattr(config, flag).endswith(".tmp"):
+        sources = [*(f"{source} (id {i})" for i, source in enumerate(dataset.sources)), *dataset.test_sources]
+        examples = listed([sources[i] for i in ids], 3, "; ")
+        say_once(f"--{flag} names {count_noun(len(set(ids)), 'sample')}: {examples}")
 
 
 def read_sample_ids(flag: str, path: str, count: int) -> Tensor:

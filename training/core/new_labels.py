@@ -13,6 +13,8 @@ import dataclasses
 import torch
 from torch import Tensor
 
+from decentralized.data.corrections.matching import parse_whole
+from decentralized.data.corrections.sample_lists import check_stamp, stamp_data
 from decentralized.data.dataset_loader import Dataset
 from decentralized.utils.errors import UsageError, name_flag
 from decentralized.utils.files import read_lines
@@ -38,6 +40,7 @@ def read_new_labels(path: str, dataset: Dataset) -> tuple[Tensor, Tensor]:
     task = dataset.task
     if task.kind not in KINDS:
         raise UsageError("--new_labels needs classes, multi-label or regression targets: remove the flag.")
+    check_stamp("--new_labels", path, stamp_data(dataset.fingerprint, dataset.sources))
     old_labels_n = view_labels(dataset.targets_n, task.kind)
     highest_label = task.num_outputs - 1 if task.one_class else 255
     labels_by_id = {}
@@ -63,14 +66,14 @@ def _parse_line(line: str, old_labels_n: Tensor, highest_label: int) -> tuple[in
     """Return the sample id and the labels of a line, or None if they cannot replace one of the old labels."""
     id_word, *label_words = line.split()
     is_regression = old_labels_n.is_floating_point()
+    sample_id = parse_whole(id_word)
     try:
-        sample_id = int(id_word)
-        labels = [float(word) if is_regression else int(word) for word in label_words]
+        labels = [float(word) for word in label_words]
     except ValueError:
         return None
-    if not 0 <= sample_id < len(old_labels_n) or len(labels) != old_labels_n[0].numel():
+    if sample_id is None or not 0 <= sample_id < len(old_labels_n) or len(labels) != old_labels_n[0].numel():
         return None
-    if not is_regression and not all(0 <= label <= highest_label for label in labels):
+    if not is_regression and not all(label.is_integer() and 0 <= label <= highest_label for label in labels):
         return None
     return sample_id, labels
 

@@ -7,12 +7,14 @@
 from __future__ import annotations
 
 import dataclasses
+import hashlib
 import operator
 from pathlib import Path
 from typing import Any
 
 from torch import Tensor
 
+from decentralized.data.corrections.sample_lists import stamp_data
 from decentralized.training.runner import prepare_run
 from decentralized.training.scoring.own_methods import label_method, list_own_options
 from decentralized.training.scoring.stage1 import FinishedRun, Stage1
@@ -30,7 +32,7 @@ from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say, within
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.run_files import read_json, read_result, write_atomically
+from decentralized.utils.stored.run_files import read_json, read_result, read_sources, write_atomically
 from decentralized.utils.stored.sentences import CLEANINGS
 
 WITHOUT_SHARE = ("noprune", *CLEANINGS)  # stages 2 whose names have none
@@ -54,6 +56,7 @@ def train_stage2(
         raise UsageError(f"{run_dir} was pruned with other settings: replace it with --overwrite.")
     try:
         for flag, text in files.items():
+            text = stamp_list(stage1, folder, flag, text)
             write_atomically(unfinished[flag], operator.methodcaller("write", text.encode()))
         if is_same and not (config.resume or config.overwrite) and is_only_control(run_dir):
             if not list_other_settings(config, read_json(folder.config_path)):
@@ -73,6 +76,15 @@ def train_stage2(
         for path in unfinished.values():
             path.unlink(missing_ok=True)
     return train(job, run_dir, notes={"pruning": pruning}), run_dir
+
+
+def stamp_list(stage1: Stage1 | FinishedRun, stage2: RunFolder, flag: str, text: str) -> str:
+    """Return a list with the stamp of its data, unless the stored stage 2 is bound to the list without one."""
+    if stage2.has_run and not stage1.config.overwrite:
+        if read_run_record(stage2.path)["files"].get(flag) == hashlib.sha256(text.encode()).hexdigest():
+            return text
+    sources = read_sources(stage1.run_dir)  # as recorded, so that the list stays the same if a file is renamed
+    return text.replace("\n", f"; data {stamp_data(stage1.job.dataset.fingerprint, sources)}\n", 1)
 
 
 def train_for_equal_steps(stage1: Stage1 | FinishedRun) -> tuple[dict[str, Any], Path] | None:

@@ -20,22 +20,25 @@ that programs call, such as ``build``, ``train_seeds`` and ``open_stage1``, only
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import shlex
+import warnings
 from collections.abc import Callable
 from pathlib import Path
 from typing import TypeVar
 
 from decentralized.training.core.data_split import resolve_workers
 from decentralized.training.storage.legacy import use_stored_defaults
-from decentralized.training.storage.run_folder import find_run_folder
+from decentralized.training.storage.run_folder import find_run_folder, name_run
 from decentralized.training.storage.stored_corrections import use_stored_corrections
 from decentralized.utils.args import Config
 from decentralized.utils.config.from_record import read_recorded, recorded_fields, stage1_at
+from decentralized.utils.config.legacy import rules_begun
 from decentralized.utils.config.parser import Given, as_flags, make_config
 from decentralized.utils.config.pruning_flags import EXCLUDING, IMAGE_DEFAULTS, PruningCommand, PruningConfig
 from decentralized.utils.errors import UsageError
-from decentralized.utils.process.progress import say
+from decentralized.utils.process.progress import say, say_once
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.formats import Rules
 
@@ -46,14 +49,42 @@ def resolve_config(config: C, given: Given, find_folder: Callable[[C], Path] = f
     """Return the configuration that is run: with the defaults that its stored run began with, and its workers counted.
     ``given``: the flags that it was made of."""
     config = resolve_workers(use_stored_defaults(config, given, find_folder))
-    return use_stored_corrections(config, find_folder)
+    return avoid_other_rules(use_stored_corrections(config, find_folder), find_folder)
+
+
+def avoid_other_rules(config: C, find_folder: Callable[[C], Path]) -> C:
+    """Return the configuration with a folder of its own, if the usual one holds a run of other ``--rules``. Warn if the
+    user has chosen that folder."""
+    stored_rules = rules_begun(find_folder(config), config) if config.rules else None
+    if stored_rules in (None, max(2, config.rules_in_force)):
+        return config
+    if not (config.run_name or getattr(config, "stage1_dir", None)):
+        return dataclasses.replace(config, run_name=f"{name_run(config.training())}_rules{config.rules}")
+    if not config.overwrite:
+        remedy = f"--rules {config.rules} needs a new run with another --run_name"
+        warnings.warn(f"{find_folder(config)} keeps the rules of format {stored_rules}: {remedy}", stacklevel=2)
+    return config
 
 
 def resolve_command(config: PruningCommand, given: Given) -> PruningConfig:
     """Return the configuration that trains and scores, with the defaults of the run that the command line names."""
     own = use_model_a(use_settings_of_run(use_stored_defaults(config, given, find_pruning_folder), given))
-    own = use_stored_corrections(own, find_pruning_folder)
+    own = avoid_other_rules(use_stored_corrections(own, find_pruning_folder), find_pruning_folder)
+    has_chosen_data = as_flags(type(own), given).keys() & {"dataset_name", "dataset_path", "config", "stage1_dir"}
+    if own.stage == 2 and not has_chosen_data:
+        suggest_last_run(own)
     return find_run_of_main(own, given) or own
+
+
+def suggest_last_run(config: PruningConfig) -> None:
+    """Say how to prune the run that finished last, if its data are not those of the command."""
+    runs = map(RunFolder, Path(config.results_dir).glob("*/"))
+    with contextlib.suppress(UsageError, OSError):  # another run's damage does not concern this one
+        stages = [stage for run in runs for stage in run.list_first_stages() if stage.is_finished]
+        last = max(stages, key=lambda stage: stage.summary_path.stat().st_mtime, default=None)
+        if last and (name := last.read_setup()["config"].get("dataset_name")) != config.dataset_name:
+            flag = f"--stage1_dir {shlex.quote(str(last.path.parent))}"
+            say_once(f"using the default data, {config.dataset_name}; to use your last run ({name}), add {flag}")
 
 
 def find_run_of_main(own: PruningConfig, given: Given) -> PruningConfig | None:
@@ -67,6 +98,7 @@ def find_run_of_main(own: PruningConfig, given: Given) -> PruningConfig | None:
         return None
     flags = as_flags(type(own), given)
     plain = use_model_a(use_stored_defaults(make_config(PruningConfig, flags, varied=True), flags, find_pruning_folder))
+    plain = avoid_other_rules(plain, find_pruning_folder)
     folder = RunFolder(find_pruning_folder(plain))
     runs = folder.locate_seeds(plain.seed, plain.seeds)
     if not all(run.stage1.is_finished for run in runs):

@@ -204,4 +204,6 @@ def name_data(rows: Sequence[Row]) -> list[str]:
         if is_own(name):
             name = ", ".join(filter(None, (short(name), file)))
         names.setdefault(number, file if file and name in READERS else name)
+    for number in {number for number, row in zip(numbers, rows, strict=True) if row.test_corrections}:
+        names[number] += ", corrected"
     return number_alike([names[number] for number in numbers], numbers)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import math
 import os
@@ -42,7 +43,8 @@ class Row:
     """Hold a run, or its seeds together. ``values``: the result of each seed, in the unit of ``metric``.
     ``test_digests``: those of the inputs and the labels of its test set, where they are recorded.
     ``unfinished``: how many seeds have begun and not ended; ``progress`` says it in words. ``options``: the keys of
-    ``config`` that are options of the user's code."""
+    ``config`` that are options of the user's code. ``test_corrections``: a digest of what corrections did to the test
+    set, or ''."""
 
     name: str
     folder: Path
@@ -57,6 +59,7 @@ class Row:
     unfinished: int = 0
     progress: str = ""
     options: tuple[str, ...] = ()
+    test_corrections: str = ""
 
     @property
     def source(self) -> tuple[str, str]:
@@ -151,8 +154,14 @@ def read_row(label: str, folder: Path, stages: Sequence[RunFolder]) -> Row:
         return statistics.mean(known) if known else math.nan
 
     costs = mean("rounds"), mean("bytes"), mean("seconds")
-    digests = _read_test_digests(stages[0])
-    return Row(label, folder, config, metric, values, *costs, test_digests=digests, options=options)
+    row = Row(label, folder, config, metric, values, *costs, options=options)
+    record = read_json(stages[0].config_path) if stages[0].has_run else {}
+    with contextlib.suppress(KeyError, TypeError):  # the record has no digests
+        data = record["identity"]["data"]
+        row.test_digests = str(data["test_inputs"]), str(data["test_labels"])
+        if config.get("corrections"):  # older runs do not record which part these changed
+            row.test_corrections = str(record.get("test_corrections", record["files"]["corrections"]))
+    return row
 
 
 def read_settings(stage: RunFolder) -> tuple[dict[str, Any], tuple[str, ...]]:
@@ -176,20 +185,11 @@ def _name_column(option: str) -> str:
     return f"option.{option}" if is_taken else name_option(option, PruningConfig)
 
 
-def _read_test_digests(stage: RunFolder) -> tuple[str, str] | None:
-    """Read the digests of the test inputs and labels; None where the record has none."""
-    if not stage.has_run:
-        return None
-    try:
-        data = read_json(stage.config_path)["identity"]["data"]
-        return str(data["test_inputs"]), str(data["test_labels"])
-    except (KeyError, TypeError):
-        return None
-
-
 def has_same_data(a: Row, b: Row) -> bool:
     """Return whether two runs were tested on the same samples, be they moved or prepared in another way. Without
     recorded digests, name and path decide."""
+    if a.test_corrections != b.test_corrections:
+        return False
     if a.test_digests is None or b.test_digests is None:
         return a.source == b.source
     if a.test_digests == b.test_digests:

@@ -37,7 +37,7 @@ from decentralized.data.columns.cell_counts import counts_rows
 from decentralized.data.columns.encoding import encode_given
 from decentralized.data.columns.row_parts import NOBODY
 from decentralized.data.columns.row_sources import tabulate_frame
-from decentralized.data.core.arrays import Arrays, Owners
+from decentralized.data.core.arrays import Arrays, Owners, ReadOptions
 from decentralized.data.core.file_search import listed
 from decentralized.data.core.holdout import split_validation
 from decentralized.data.core.kinds import arrange_channels as arrange_channels, describe_samples, quantize_pixels
@@ -94,9 +94,16 @@ def register_data(data: Any, label_column: str | None = None) -> GivenData:
     if isinstance(data, Gathered) and (data.has_owners or data.parts[0].val_count):
         content += [data.list_owners(), data.parts[0].val_count, *data.owner_order]
     name = f"data-{digest_json(content)[:6]}"
-    register_entry(DATASETS, name, lambda path, options: arrays)
+    register_entry(DATASETS, name, lambda path, options: _choose_fit(arrays, options))
     input_field = data.parts[0].input_field if isinstance(data, Gathered) else None
     return GivenData(name, arrays, index, rows, test_index, input_field)
+
+
+def _choose_fit(arrays: Arrays, options: ReadOptions) -> Arrays:
+    """Return images with the ``image_fit`` that is asked for. The name of the data does not depend on it."""
+    if options.image_fit and "fit" in arrays.reading and options.rules.has_fitted_arrays:
+        return replace(arrays, reading={**arrays.reading, "fit": options.image_fit})
+    return arrays
 
 
 def _read(data: Any, label_column: str | None) -> tuple[Arrays, pd.Index, np.ndarray, pd.Index]:

@@ -1,0 +1,113 @@
+"""Read lists of samples: ids, sources, or a table with a column of either.
+
+An id is a place in the data, so it names another sample once they change. The first line of a list that this project
+writes therefore ends in a stamp of its data. The other lines stay bare numbers, which users' programs read.
+"""
+
+from __future__ import annotations
+
+import re
+import warnings
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+from decentralized.data.core.arrays import Arrays
+from decentralized.data.corrections.correction_file import BadRow, CorrectionRow
+from decentralized.data.corrections.label_cells import spell_loosely
+from decentralized.data.corrections.matching import SampleIndex, name_sample, parse_whole
+from decentralized.data.tables.table_files import SHEETS, plain_name, read_table
+from decentralized.utils.digest import digest_json
+from decentralized.utils.errors import UsageError
+from decentralized.utils.files import read_bytes, read_lines
+from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.run_files import read_json, read_sources
+
+STAMP = re.compile(r"^#.*; data (\w{12}-\w{12})\s*$", re.MULTILINE)
+KEYS = ("source", "path", "file", "filename", "sample", "id", "0")  # the best column first; pandas calls an unnamed 0
+
+
+def stamp_data(fingerprint: Mapping[str, Any], sources: Sequence[str] | None) -> str:
+    """Return a digest of the inputs, and one of sources and labels. Ids keep their meaning while either stays."""
+    return f"{fingerprint['inputs'][:12]}-{digest_json([sources, fingerprint['labels']])[:12]}"
+
+
+def check_stamp(flag: str, path: str, stamp: str) -> None:
+    """Refuse a list whose stamp is that of other data. Warn of an older list, if the run beside it had other data."""
+    match = STAMP.search(read_bytes(path, flag).decode("utf-8-sig", "replace"))
+    written = match[1] if match else stamp
+    run = RunFolder(Path(path).parent)
+    if not match and run.has_run and Path(path) in (run.kept_samples_path, run.new_labels_path):
+        if identity := read_json(run.config_path).get("identity"):
+            written = stamp_data(identity["data"], read_sources(run.path))
+    change = f"{flag} {path}: the data have changed since this list was written"
+    if set(written.split("-")).isdisjoint(stamp.split("-")):
+        message = f"{change}, so its ids name other samples: make it again, or name the samples by their sources"
+        if match:
+            raise UsageError(f"{message}.")
+        warnings.warn(message, stacklevel=2)  # stored runs may have begun with it
+    elif written[:12] != stamp[:12]:
+        warnings.warn(f"{change}, or are prepared in another way; their sources and labels are the same", stacklevel=2)
+
+
+def read_entries(flag: str, path: str) -> list[tuple[int, dict[str, str]]]:
+    """Return the line and the cells of each entry of a list."""
+    if Path(path).suffix.lower() not in (".parquet", *SHEETS):
+        lines = [(number, line.strip()) for number, line in read_lines(path, flag) if line.strip()]
+        word_pattern = r"[^\s,\[\]]+" if len(lines) == 1 else r"\S+"  # on several lines, commas separate columns
+        words = [(number, word) for number, line in lines for word in re.findall(word_pattern, line)]
+        if all(parse_whole(word) is not None for number, word in words if number == lines[0][0]):
+            return [(number, {"id": word}) for number, word in words]
+        header = [plain_name(cell.strip('"')) for cell in re.split("[,;\t]", lines[0][1])]
+        has_header = not header[0].isdecimal() and not set(header).isdisjoint(KEYS)
+        if not has_header or len(header) == 1:
+            key, lines = (header[0], lines[1:]) if has_header else ("source", lines)
+            whole_lines = read_bytes(path, flag).decode("utf-8-sig").splitlines()  # a name may contain #
+            return [(number, {key: whole_lines[number - 1].strip().strip('"')}) for number, _ in lines]
+    table = read_table(Path(path))
+    return list(table.below(0, [plain_name(name) for name in table.cells[:1].to_numpy().flat]).rows())
+
+
+def match_list(flag: str, path: str, data: Arrays) -> list[int]:
+    """Return the ids of the samples of a list. Test samples are numbered after all others."""
+    index = SampleIndex(data)
+    ids = []
+    changed_lines = []
+    for line, cells in read_entries(flag, path):
+        try:
+            ids.append(find_entry(index, line, cells))
+        except BadRow as fault:
+            raise UsageError(f"{flag} {path}, line {line}: {fault}.") from fault
+        if "source" in cells and has_changed(cells, ids[-1], data):
+            changed_lines.append(line)
+    if changed_lines:
+        change = f"line {changed_lines[0]}: the sample has another id or label now, so the data may have changed"
+        warnings.warn(f"{flag} {path}, {change}; samples are found by their sources", stacklevel=2)
+    if len(ids) > 2 and max(ids) <= 1:
+        warnings.warn(f"{flag} {path} looks like a mask, but is read as ids: list the samples instead", stacklevel=2)
+    return ids
+
+
+def find_entry(index: SampleIndex, line: int, cells: Mapping[str, str]) -> int:
+    """Return the id of the one sample that an entry names."""
+    key = next((key for key in KEYS if cells.get(key)), "")
+    name = cells.get(key, "")
+    if key in ("id", "0") and (sample_id := parse_whole(name)) is not None:
+        if not 0 <= sample_id < index.first_test:
+            raise BadRow(f"sample ids must be from 0 to {index.first_test - 1}; they skip the rows of the test set")
+        return sample_id
+    row = CorrectionRow(line, cells.get("part", ""), sample=name, source="" if key == "sample" else name)
+    places = index.find(row)
+    if len(places) > 1:
+        raise BadRow(f"{name_sample(row)} names {len(places)} samples: write its whole source, or list ids")
+    return places[0]
+
+
+def has_changed(cells: Mapping[str, str], sample_id: int, data: Arrays) -> bool:
+    """Return whether a table gives a training sample another id or class than it has."""
+    if sample_id >= len(data.targets_n):
+        return "id" in cells
+    now = {"id": str(sample_id)}
+    if data.task.one_class:
+        now["label"] = data.task.names[int(data.targets_n[sample_id])]
+    return any(spell_loosely(cells.get(column, cell)) != spell_loosely(cell) for column, cell in now.items())
