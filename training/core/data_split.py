@@ -6,7 +6,6 @@ Legend: N workers, n training samples (all that the data set has, by sample id).
 from __future__ import annotations
 
 import dataclasses
-import reprlib
 import warnings
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -35,8 +34,7 @@ from decentralized.utils.args import Config, ShardFlags
 from decentralized.utils.config.data_flags import ReaderFlags
 from decentralized.utils.config.defaults import choose_table_epochs, models_language
 from decentralized.utils.config.fields import select_group
-from decentralized.utils.errors import UsageError, name_flag, spell_flags
-from decentralized.utils.files import read_lines
+from decentralized.utils.errors import UsageError, spell_flags
 from decentralized.utils.process.command import compute_once
 from decentralized.utils.process.progress import say_once
 from decentralized.utils.random import derive_seed
@@ -243,20 +241,6 @@ def say_samples(config: Config, flag: str, ids: list[int], dataset: Dataset) -> 
         sources = [*(f"{source} (id {i})" for i, source in enumerate(dataset.sources)), *dataset.test_sources]
         examples = listed([sources[i] for i in ids], 3, "; ")
         say_once(f"--{flag} names {count_noun(len(set(ids)), 'sample')}: {examples}")
-
-
-def read_sample_ids(flag: str, path: str, count: int) -> Tensor:
-    """Read sample ids, each in [0, count), from a text file (separated by white space, # comments)."""
-    words = [word for _, line in read_lines(path, f"--{flag}") for word in line.split()]
-    odd = next((w for w in words if not (w.isascii() and w.isdigit() and len(w) < 19)), None)
-    if odd is not None:
-        raise UsageError(
-            f"{name_flag(flag)} {path}: {reprlib.repr(odd)} is not a sample id (a whole number of 0 or more)."
-        )
-    ids = torch.tensor([int(w) for w in words], dtype=torch.int64)
-    if len(ids) and int(ids.max()) >= count:
-        raise UsageError(f"{name_flag(flag)} {path}: sample ids must be from 0 to {count - 1}.")
-    return ids
 
 
 def warn_of_other_ids(flag: str, ids: Tensor, train_ids: Tensor) -> None:

@@ -21,7 +21,7 @@ from decentralized.communication.virtual_time import VirtualTime
 from decentralized.data.core.batches import Batches, Samples
 from decentralized.data.corrections.matching import Corrections
 from decentralized.data.dataset_loader import Dataset
-from decentralized.training.core.data_split import read_sample_ids, warn_of_other_ids
+from decentralized.training.core.data_split import resolve_samples
 from decentralized.training.core.frozen_features import FrozenNetwork
 from decentralized.training.core.run_identity import Identity
 from decentralized.utils.args import Config
@@ -229,8 +229,7 @@ class Job:
         for shard, weight in zip(self.shards, self.worker_weights_N, strict=False):
             weights_n[shard] = weight
         if self.config.drop_samples:
-            ids = read_sample_ids("drop_samples", self.config.drop_samples, len(weights_n))
-            warn_of_other_ids("--drop_samples", ids, self.train_ids)
+            ids = resolve_samples(self.config, "drop_samples", self.dataset, self.train_ids)
             weights_n[ids] = 0.0
             if not bool(weights_n[self.train_ids].any()):
                 raise UsageError(

@@ -400,6 +400,7 @@ def describe(job: Job) -> dict[str, Any]:
         record["published"] = job.published
     if job.corrections is not None:
         record["left_out_tests"] = job.corrections.left_out_tests.tolist()
+        record["test_corrections"] = job.corrections.digest_tests()
     if job.stages:
         record["stages"] = record_of(job.stages)
     if job.owners is not None and job.dataset.owners is not None:
