@@ -70,6 +70,7 @@ def introduce_run(job: Job, rounds: int, run_dir: Path) -> None:
         if optimizer_line := describe_chosen_optimizer(vars(job.config)):
             say_once(optimizer_line)
         say_columns(job)
+        announce_mirroring(job)
     for note in job.dataset.skipped:
         say_once(f"left out: {note}")
     for note in list_data_notes(job):
@@ -79,6 +80,12 @@ def introduce_run(job: Job, rounds: int, run_dir: Path) -> None:
     if slowness := describe_slow_training(job, rounds):
         say_once(slowness)
     warn_of_exposed_workers(job)
+
+
+def announce_mirroring(job: Job) -> None:
+    """Say that images are mirrored by default, which erases classes such as left and right."""
+    if job.config.augment == "auto" and "flip" in job.samples.augmentation:
+        say_once("training images are mirrored at random: if left and right matter, use --augment crop or none")
 
 
 def describe_slow_training(job: Job, rounds: int) -> str | None:

@@ -43,6 +43,8 @@ def train_stage2(
 ) -> tuple[dict[str, Any], Path]:
     """Train or finish the stage 2 that the record ``pruning`` describes, and return its summary and its folder.
     ``files``: the texts of the files by which it differs from stage 1, by their flags."""
+    if isinstance(stage1, Stage1):
+        stage1.run.release()
     folder = RunFolder(run_dir)
     stored = read_json(folder.config_path).get("pruning") if folder.has_run else None
     paths = {"keep_samples": folder.kept_samples_path, "new_labels": folder.new_labels_path}
