@@ -5,11 +5,13 @@ from __future__ import annotations
 import argparse
 import os
 import sys
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 from decentralized.ledger.checking.dispute import judge, most_comparisons
 from decentralized.ledger.checking.opening import judge_opening, open_round, read_opening
-from decentralized.ledger.checking.replay import CannotJudge, Replay, anchors_of, chosen, job_of, shards_fit
+from decentralized.ledger.checking.replay import CannotJudge, Replay, chosen, job_of, shards_fit
 from decentralized.ledger.checking.verify import Wrong, check_store, read_anchors, verify
 from decentralized.ledger.demo import demo
 from decentralized.ledger.payment import paying
@@ -18,6 +20,7 @@ from decentralized.ledger.payment.audited_values import METHODS, audited
 from decentralized.ledger.payment.paying import claim
 from decentralized.ledger.plots import plot_payout
 from decentralized.ledger.signing.keys import make_keys, read_keys, read_public
+from decentralized.ledger.signing.signed_records import Ledger
 from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.utils.process.progress import bar
 from decentralized.utils.stored.folder_reader import RunFolder
@@ -36,34 +39,35 @@ def make(arguments: argparse.Namespace) -> int:
     return 0
 
 
+def run_check(check: Callable[[argparse.Namespace], int], arguments: argparse.Namespace) -> int:
+    """Run a command that checks a ledger. The first thing that is wrong, or cannot be judged, ends it with a line."""
+    try:
+        return check(arguments)
+    except (CannotJudge, Wrong) as error:
+        print(error)
+        return WRONG
+
+
 def check_ledger(arguments: argparse.Namespace) -> int:
     """``verify``"""
     folder = Path(arguments.ledger)
     anchors = read_anchors(Path(arguments.anchor)) if arguments.anchor else []
     known = read_public(Path(arguments.keys))[0] if arguments.keys else None
-    try:
-        checked = verify(folder, known, anchors)
-        said = [f"{checked.describe_size()}: signatures, hash chains and roots are valid"]
-        said.append(f"all {check_store(folder)} stored objects are intact")
-        job = job_of(checked, arguments.dataset_path) if arguments.replay or arguments.private else None
-        if job is not None and arguments.private:
-            N = range(checked.workers)
-            keys = read_keys(Path(arguments.private), N, os.environ.get("LEDGER_PASSPHRASE"))
-            shards_fit(checked, job, {k: keys.salt(k) for k in N})
-            said.append("the commitments of all workers match the samples of their shards")
-        if job is not None and arguments.replay:
-            rounds = chosen(arguments.replay, checked)
-            replay = Replay(checked, job)
-            with bar(len(rounds), "replay", "round", arguments.quiet) as ticks:
-                try:
-                    compared = replay.check(rounds, ticks.update)
-                except CannotJudge as error:
-                    print(error)
-                    return WRONG
-            said.append(f"{len(rounds)} rounds recomputed: {compared} records are bitwise identical")
-    except Wrong as error:
-        print(error)
-        return WRONG
+    checked = verify(folder, known, anchors)
+    said = [f"{checked.describe_size()}: signatures, hash chains and roots are valid"]
+    said.append(f"all {check_store(folder)} stored objects are intact")
+    job = job_of(checked, arguments.dataset_path) if arguments.replay or arguments.private else None
+    if job is not None and arguments.private:
+        N = range(checked.workers)
+        keys = read_keys(Path(arguments.private), N, os.environ.get("LEDGER_PASSPHRASE"))
+        shards_fit(checked, job, {k: keys.salt(k) for k in N})
+        said.append("the commitments of all workers match the samples of their shards")
+    if job is not None and arguments.replay:
+        rounds = chosen(arguments.replay, checked)
+        replay = Replay(checked, job)
+        with bar(len(rounds), "replay", "round", arguments.quiet) as ticks:
+            compared = replay.check(rounds, ticks.update)
+        said.append(f"{len(rounds)} rounds recomputed: {compared} records are bitwise identical")
     if not checked.ended:
         said.append("there is no closing record: the run has not ended, or records are missing")
     print("; ".join(said))
@@ -72,17 +76,14 @@ def check_ledger(arguments: argparse.Namespace) -> int:
 
 def anchors(arguments: argparse.Namespace) -> int:
     """``anchor``"""
-    print("\n".join(anchors_of(Path(arguments.ledger))))
+    for line in Ledger(Path(arguments.ledger)).rounds():
+        print(line["round"], line["chain"])
     return 0
 
 
 def show(arguments: argparse.Namespace) -> int:
     """``open``"""
-    try:
-        checked = verify(Path(arguments.ledger))
-    except Wrong as error:
-        print(error)
-        return WRONG
+    checked = verify(Path(arguments.ledger))
     k = arguments.worker
     if not 0 <= k < checked.workers:
         raise UsageError(f"--worker {k}: the run has workers 0 to {checked.workers - 1}.")
@@ -106,12 +107,8 @@ def decide(arguments: argparse.Namespace) -> int:
         )
         return WRONG
     opening = read_opening(Path(arguments.opening))
-    try:
-        checked = verify(Path(arguments.ledger))
-        print(judge_opening(checked, job_of(checked, arguments.dataset_path), opening))
-    except (CannotJudge, Wrong) as error:
-        print(error)
-        return WRONG
+    checked = verify(Path(arguments.ledger))
+    print(judge_opening(checked, job_of(checked, arguments.dataset_path), opening))
     return 0
 
 
@@ -155,12 +152,8 @@ def demonstrate(arguments: argparse.Namespace) -> int:
 
 def settle(arguments: argparse.Namespace) -> int:
     """``dispute``"""
-    try:
-        mine, theirs = (verify(Path(folder)) for folder in (arguments.ledger, arguments.theirs))
-        found = judge(mine, theirs, job_of(mine, arguments.dataset_path))
-    except Wrong as error:
-        print(error)
-        return WRONG
+    mine, theirs = (verify(Path(folder)) for folder in (arguments.ledger, arguments.theirs))
+    found = judge(mine, theirs, job_of(mine, arguments.dataset_path))
     if found.round is None:
         print(f"{found.verdict}: {found.why}")
         return 0
@@ -171,12 +164,12 @@ def settle(arguments: argparse.Namespace) -> int:
 
 COMMANDS = {
     "keys": make,
-    "verify": check_ledger,
+    "verify": partial(run_check, check_ledger),
     "anchor": anchors,
-    "open": show,
-    "judge": decide,
+    "open": partial(run_check, show),
+    "judge": partial(run_check, decide),
     "pay": pay_run,
     "claim": claim_one,
     "demo": demonstrate,
-    "dispute": settle,
+    "dispute": partial(run_check, settle),
 }

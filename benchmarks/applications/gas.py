@@ -33,7 +33,7 @@ def measure(workers: int, evaluators: int) -> dict[str, int]:
     token, rewards, gas = deploy(chain, owner, bond=BOND, supply=SUPPLY)
 
     def send(function: str, *arguments: object, sender: str = owner, pick: Callable = max) -> None:
-        used = chain.send(rewards, function, *arguments, sender=sender).gas
+        used = chain.send(rewards, function, *arguments, sender=sender)
         gas[function] = pick(used, gas.get(function, used))
 
     for account in (owner, poster, *panel):

@@ -16,7 +16,6 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from pathlib import Path
 
 import torch
 
@@ -24,7 +23,7 @@ from decentralized.ledger.checking.verify import Checked, Wrong
 from decentralized.ledger.signing import merkle, state_digests as state
 from decentralized.ledger.signing.observer import senders_of
 from decentralized.ledger.signing.sample_digests import shard_entries
-from decentralized.ledger.signing.signed_records import Ledger, Record
+from decentralized.ledger.signing.signed_records import Record
 from decentralized.ledger.signing.store import Store
 from decentralized.training.core.prepared_job import Execution, Job
 from decentralized.training.protocols import load_protocol
@@ -53,7 +52,7 @@ class Again:
     senders: dict[int, list[tuple[int, float]]]
 
 
-def job_of(checked: Checked, dataset_path: str | None = None, threads: int | None = None) -> Job:
+def job_of(checked: Checked, dataset_path: str | None = None) -> Job:
     """The run of a ledger, built here. Raises :class:`UsageError` where the data are not here, or others."""
     path = str(RunFolder(checked.folder).config_path)
     record = read_recorded(path)
@@ -61,8 +60,6 @@ def job_of(checked: Checked, dataset_path: str | None = None, threads: int | Non
     config = Config(**{**recorded_fields(path, record, Config), **given})
     config = dataclasses.replace(config, **recorded_files(path, record, config, given), ledger=None, quiet=True)
     execution = Execution(**checked.config["execution"])
-    if threads:
-        execution = dataclasses.replace(execution, threads=threads)
     job = build(config, execution)
     if job.identity["digest"] != checked.config["identity"]["digest"]:
         raise UsageError(
@@ -260,8 +257,3 @@ def shards_fit(checked: Checked, job: Job, salts: dict[int, bytes]) -> None:
                 raise Wrong(
                     f"round {line['round']}: worker {k} committed to samples that are not in its shard: convicted", k
                 )
-
-
-def anchors_of(folder: Path) -> list[str]:
-    """'round chain-hash' of every round, to be put elsewhere."""
-    return [f"{line['round']} {line['chain']}" for line in Ledger(folder).rounds()]

@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from decentralized.ledger.signing.keys import PUBLIC, read_public
+from decentralized.ledger.signing.keys import PUBLIC, is_digest, read_public
 from decentralized.ledger.signing.signed_records import (
     NO_RECORD,
     Ledger,
@@ -253,7 +253,7 @@ def read_anchors(path: Path) -> list[str]:
     for number, line in read_lines(path, "--anchor"):
         words = line.split()
         if words:
-            if len(words[-1]) != 64 or set(words[-1]) - set("0123456789abcdef"):
+            if not is_digest(words[-1]):
                 raise UsageError(
                     f"--anchor {path}, line {number}: the line must end with a chain hash of 64 hexadecimal digits."
                 )

@@ -12,7 +12,6 @@ import logging
 import sys
 import time
 from collections.abc import Sequence
-from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -37,14 +36,6 @@ class Refused(UsageError):
     def __init__(self, action: str, reason: str) -> None:
         super().__init__(f"the contract refused {action}: {reason}")
         self.reason = reason
-
-
-@dataclass(frozen=True)
-class Receipt:
-    """What became of a transaction: the gas that it used, and the events of its contract as (name, arguments)."""
-
-    gas: int
-    events: list[tuple[str, dict[str, Any]]]
 
 
 class Chain:
@@ -96,12 +87,12 @@ class Chain:
             raise UsageError(f"--rpc {url}: no Ethereum node answers at this URL.")
         return cls(web3, keys)
 
-    def deploy(self, name: str, *arguments: Any, sender: str, folder: Path = CONTRACTS) -> tuple[Contract, Receipt]:
-        """A new contract of ``folder/NAME.vy``."""
+    def deploy(self, name: str, *arguments: Any, sender: str, folder: Path = CONTRACTS) -> tuple[Contract, int]:
+        """A new contract of ``folder/NAME.vy``, and the gas that it used."""
         code = compiled(name, folder)
         factory = self.web3.eth.contract(abi=code["abi"], bytecode=code["bytecode"])
-        address, receipt = self._transact(f"deploying {name}", factory.constructor(*arguments), factory, sender)
-        return self.web3.eth.contract(address, abi=code["abi"]), receipt
+        address, gas = self._transact(f"deploying {name}", factory.constructor(*arguments), sender)
+        return self.web3.eth.contract(address, abi=code["abi"]), gas
 
     def at(self, name: str, address: str) -> Contract:
         """The contract NAME that is already on the chain at ``address``. Raises UsageError where none is."""
@@ -109,10 +100,10 @@ class Chain:
             raise UsageError(f"there is no contract at {address} on this chain.")
         return self.web3.eth.contract(self.web3.to_checksum_address(address), abi=compiled(name)["abi"])
 
-    def send(self, contract: Contract, function: str, *arguments: Any, sender: str) -> Receipt:
-        """Calls a function in a transaction. Raises Refused, with the contract's reason, where it reverts."""
+    def send(self, contract: Contract, function: str, *arguments: Any, sender: str) -> int:
+        """Calls a function in a transaction; its gas. Raises Refused, with the contract's reason, where it reverts."""
         call = contract.functions[function](*self._arguments(arguments))
-        return self._transact(function, call, contract, sender)[1]
+        return self._transact(function, call, sender)[1]
 
     def call(self, contract: Contract, function: str, *arguments: Any) -> Any:
         """What a function returns, as of the last block. Raises Refused where it reverts."""
@@ -140,14 +131,14 @@ class Chain:
             for value in arguments
         ]  # fmt: skip
 
-    def _transact(self, action: str, call: Any, contract: Any, sender: str) -> tuple[str, Receipt]:
+    def _transact(self, action: str, call: Any, sender: str) -> tuple[str, int]:
         options = {"from": sender} | ({"gas": self.gas} if self.gas else {})
         with _refusals(action):  # without a limit of gas the node tries it first, and refuses what reverts
             receipt = self._receipt(action, call.transact(options))
             if not receipt["status"]:
                 getattr(call, "call", call.estimate_gas)(options)  # to hear why; a constructor has no call
                 raise Refused(action, "")
-        return receipt["contractAddress"], Receipt(receipt["gasUsed"], _events(contract, receipt))
+        return receipt["contractAddress"], receipt["gasUsed"]
 
     def _receipt(self, action: str, sent: HexBytes) -> Any:
         """What became of a transaction, however long it takes to get into a block."""
@@ -197,13 +188,6 @@ class Chain:
             tester.time_travel(moment)
         return tester is not None
 
-    def snapshot(self) -> Any:
-        """The state of a chain for tests, for ``revert``."""
-        return self._test_call("evm_snapshot")
-
-    def revert(self, snapshot: Any) -> None:
-        self._test_call("evm_revert", snapshot)
-
     def _test_call(self, method: str, *arguments: Any) -> Any:
         """What a chain for tests answers; None where the chain knows no such method."""
         with contextlib.suppress(NotImplementedError):
@@ -228,12 +212,8 @@ def _refusals(action: str):
 
     try:
         yield
-    except ContractLogicError as error:
+    except (ContractLogicError, Web3RPCError) as error:
         raise Refused(action, _reason(error)) from None
-    except Web3RPCError as error:
-        raise Refused(action, _reason(error)) from None
-    except Refused:
-        raise
     except Exception as error:
         if type(error).__name__ != "TransactionFailed":  # eth-tester's, which need not be installed
             raise
@@ -243,15 +223,3 @@ def _refusals(action: str):
 def _reason(error: Exception) -> str:
     text = str(getattr(error, "message", None) or error).removeprefix("execution reverted").strip(": ")
     return text if text and text != "b''" else "no reason given"
-
-
-def _events(contract: Any, receipt: Any) -> list[tuple[str, dict[str, Any]]]:
-    from web3.logs import DISCARD
-
-    address = receipt["contractAddress"] or contract.address
-    logs = receipt["logs"] if any(log["address"] == address for log in receipt["logs"]) else []
-    found = []
-    for event in contract.events if logs else ():
-        found += event().process_receipt(receipt, errors=DISCARD)
-    ordered = sorted((entry for entry in found if entry["address"] == address), key=lambda entry: entry["logIndex"])
-    return [(entry["event"], dict(entry["args"])) for entry in ordered]

@@ -32,17 +32,13 @@ def same_recursion_limit() -> Iterator[None]:
 
 
 @functools.cache
+@same_recursion_limit()
 def compiled(name: str, folder: Path = CONTRACTS) -> dict[str, Any]:
     """``abi`` and ``bytecode`` of the contract ``folder/NAME.vy``.
 
     That of Rewards takes the compiler seconds, so what came out is kept in the house's cache, under a digest of the
     folder's sources and the compiler's version. Raises UsageError where there is no compiler.
     """
-    with same_recursion_limit():
-        return _compiled(name, folder)
-
-
-def _compiled(name: str, folder: Path) -> dict[str, Any]:
     try:
         import vyper
         from vyper.cli.vyper_compile import compile_files

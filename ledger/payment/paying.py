@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -58,7 +58,7 @@ def contracts(chain: Chain, rewards: str | None) -> tuple[Contract, Contract, di
 
 def pay(
     folder: Path, found: Audited, budget: int, *, rpc: str | None = None, rewards: str | None = None,
-    accounts: Sequence[str] | None = None, nonce: int = 0, claims: bool = True,
+    accounts: Sequence[str] | None = None, nonce: int = 0,
 ) -> dict[str, Any]:
     """Pay workers by their audited values; what payout.json holds. Called again it goes on where it was stopped, and
     pays nothing twice. Raises :class:`UsageError` where one has no address (on the chain in this process each gets
@@ -87,13 +87,13 @@ def pay(
     store = Store(folder / "payout")
     paid = payout.pay(
         chain, contract, token, budget, [found.values_N.tolist()] * len(evaluators), where,
-        bytes.fromhex(found.run), nonce, evaluators=evaluators, secret=secret_of(folder, nonce), put=kept_in(store),
+        bytes.fromhex(found.run), nonce, evaluators=evaluators, secret=secret_of(folder, nonce),
+        put=lambda content: cid(store.put(content)),
     )  # fmt: skip
     record = record_of(paid, found, gas, rpc, before)
     write_json(folder / PAYOUT, record)  # from now on everybody can claim
-    if claims:
-        record = record_of(payout.claim_all(chain, contract, paid), found, gas, rpc, before)
-        write_json(folder / PAYOUT, record)
+    record = record_of(payout.claim_all(chain, contract, paid), found, gas, rpc, before)
+    write_json(folder / PAYOUT, record)
     return record
 
 
@@ -104,11 +104,6 @@ def contract_of(path: Path, chain: Chain) -> str | None:
     record = read_record(path, "chain_id", "rewards")
     there = record["chain_id"] == chain.chain_id and chain.web3.eth.get_code(record["rewards"])
     return record["rewards"] if there else None  # a chain for tests forgets
-
-
-def kept_in(store: Store) -> Callable[[bytes], str]:
-    """Keeps content in a store; its CID."""
-    return lambda content: cid(store.put(content))
 
 
 def secret_of(folder: Path, nonce: int) -> bytes:

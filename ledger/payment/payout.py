@@ -184,9 +184,9 @@ def deploy(
     chain: Chain, owner: str, bond: int = 10**18, periods: Periods | None = None, supply: int = 10**27
 ) -> tuple[Contract, Contract, dict[str, int]]:
     """A token whose whole supply is ``owner``'s and the contract of rewards in it, with the gas of both."""
-    token, token_made = chain.deploy("VNX", supply, sender=owner)
-    rewards, made = chain.deploy("Rewards", token.address, bond, tuple(periods or Periods()), sender=owner)
-    return token, rewards, {"deploy VNX": token_made.gas, "deploy Rewards": made.gas}
+    token, token_gas = chain.deploy("VNX", supply, sender=owner)
+    rewards, rewards_gas = chain.deploy("Rewards", token.address, bond, tuple(periods or Periods()), sender=owner)
+    return token, rewards, {"deploy VNX": token_gas, "deploy Rewards": rewards_gas}
 
 
 @dataclass(frozen=True)
@@ -252,7 +252,7 @@ def pay(
 
     def send(contract: Contract, function: str, *arguments: Any, sender: str = requester) -> None:
         try:
-            used = chain.send(contract, function, *arguments, sender=sender).gas
+            used = chain.send(contract, function, *arguments, sender=sender)
         except Refused as refused:
             if refused.reason == "late":
                 raise given_back() from refused
@@ -340,14 +340,14 @@ def claim(chain: Chain, rewards: Contract, payout: Payout, worker: int, sender: 
 
     Raises Refused where the contract does not pay: too early, too late, paid already, nothing owed.
     """
-    return chain.send(rewards, "claim", *payout.claim(worker), sender=sender or chain.accounts[0]).gas
+    return chain.send(rewards, "claim", *payout.claim(worker), sender=sender or chain.accounts[0])
 
 
-def claim_all(chain: Chain, rewards: Contract, paid: Paid, sender: str | None = None) -> Paid:
+def claim_all(chain: Chain, rewards: Contract, paid: Paid) -> Paid:
     """``paid`` with the claims of all workers that are owed something and have not got it."""
     run, amounts = paid.payout.run, enumerate(paid.payout.split.amounts)
     gas = [
-        claim(chain, rewards, paid.payout, worker, sender)
+        claim(chain, rewards, paid.payout, worker)
         if amount and not chain.call(rewards, "is_claimed", run.id, worker) else None
         for worker, amount in amounts
     ]  # fmt: skip

@@ -25,6 +25,7 @@ from decentralized.utils.stored.run_files import read_record, write_json
 PUBLIC = "keys.json"
 NO_ONE = 0o077  # permissions that a private key must not give
 ADDRESS = re.compile("0x[0-9a-fA-F]{40}")
+DIGEST = re.compile("[0-9a-f]{64}")
 LONGEST_PASSPHRASE = 1023  # bytes that OpenSSL takes
 
 
@@ -88,15 +89,16 @@ def read_public(path: Path) -> tuple[list[str], list[str | None]]:
     keys, addresses = record["keys"], record["addresses"]
     if not isinstance(keys, list) or not isinstance(addresses, list) or len(keys) != len(addresses):
         raise UsageError(f"{path} is damaged: it must contain a key and an address for each worker.")
-    if not all(isinstance(key, str) and _is_key(key) for key in keys) or len(set(keys)) < len(keys):
+    if not all(map(is_digest, keys)) or len(set(keys)) < len(keys):
         raise UsageError(f"{path} is damaged: its keys must be different, and have 64 hexadecimal digits each.")
     if not all(address is None or isinstance(address, str) for address in addresses):
         raise UsageError(f"{path} is damaged: an address must be a string or null.")
     return keys, addresses
 
 
-def _is_key(text: str) -> bool:
-    return len(text) == 64 and not set(text) - set("0123456789abcdef")
+def is_digest(value: Any) -> bool:
+    """Whether it is a SHA-256, a public key or a root, in lower-case hexadecimal."""
+    return isinstance(value, str) and DIGEST.fullmatch(value) is not None
 
 
 def read_keys(folder: Path, workers: Iterable[int], passphrase: str | None = None) -> Keys:

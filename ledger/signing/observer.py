@@ -65,7 +65,7 @@ class LedgerObserver(Observer):
         """Check that the folder is this run's, and write how it starts."""
         self.keys = self._keys()
         distributed.run_on_rank_0(self._claim)
-        self.run = _file_digest(RunFolder(self.folder).config_path)
+        self.run = hashlib.sha256(RunFolder(self.folder).config_path.read_bytes()).hexdigest()
         self.ledger, self.store = Ledger(self.folder, distributed.rank()), Store(self.folder / "store")
         self.ledger.go_on()
         self.digests = StateDigests(self.fleet)
@@ -249,7 +249,3 @@ def _of_rows(mixing: sparse.csr_array) -> dict[int, list[tuple[int, float]]]:
         k: list(zip(mixing.indices[a:b].tolist(), mixing.data[a:b].tolist(), strict=True))
         for k, (a, b) in enumerate(places)
     }
-
-
-def _file_digest(path: Path) -> str:
-    return hashlib.sha256(path.read_bytes()).hexdigest()

@@ -14,7 +14,6 @@ rounds.jsonl, store/ (states).
 from __future__ import annotations
 
 import base64
-import binascii
 import hashlib
 import json
 import re
@@ -24,7 +23,7 @@ from pathlib import Path
 from typing import Any
 
 from decentralized.ledger.signing import merkle
-from decentralized.ledger.signing.keys import Keys
+from decentralized.ledger.signing.keys import Keys, is_digest
 from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import UsageError
 from decentralized.utils.files import parse_json
@@ -37,7 +36,7 @@ KINDS = {  # what is stated: an in-toto predicateType
     "round": "urn:decentralized-learning:round:v1",
     "end": "urn:decentralized-learning:end:v1",
 }
-DIGEST, SIGNATURE = re.compile("[0-9a-f]{64}"), re.compile("[0-9a-f]{128}")
+SIGNATURE = re.compile("[0-9a-f]{128}")
 NO_RECORD = "0" * 64  # what the first record and the first round have before them
 
 
@@ -48,11 +47,6 @@ def payload_of(kind: str, what: Mapping[str, Any], subject: str, digest: str) ->
         "predicate": what,
     }  # fmt: skip
     return json.dumps(statement, sort_keys=True, separators=(",", ":")).encode()
-
-
-def is_digest(value: Any) -> bool:
-    """Whether it is a SHA-256, a public key or a root, in lower-case hexadecimal."""
-    return isinstance(value, str) and DIGEST.fullmatch(value) is not None
 
 
 def _is_signature(value: Any) -> bool:
@@ -167,7 +161,7 @@ def record_of(envelope: Any, where: str) -> Record:
         what = statement["predicate"]
         if _has(what, STATED[kind]):
             return Record(dict(envelope), digest_of(payload), kind, what)
-    except (KeyError, TypeError, ValueError, StopIteration, AttributeError, binascii.Error):
+    except (KeyError, TypeError, ValueError, StopIteration, AttributeError):
         pass
     raise UsageError(f"{where} is damaged: it is not a ledger record.")
 
@@ -188,7 +182,7 @@ class Ledger:
     """The files of a ledger. What is there is never changed: a line that is written again must be the same."""
 
     def __init__(self, folder: Path, part: int = 0):
-        self.folder, self.part = folder, part
+        self.folder = folder
         self._records = MetricsLog(folder / f"records-{part}.jsonl")
         self._rounds = MetricsLog(folder / "rounds.jsonl")
         self._known: dict[tuple[int, int, str], str] = {}

@@ -47,9 +47,9 @@ def games(new_chain):
 @contextlib.contextmanager
 def _undone(chain):
     """What happens inside has not happened afterwards."""
-    before = chain.snapshot()
+    before = chain._test_call("evm_snapshot")
     yield
-    chain.revert(before)
+    chain._test_call("evm_revert", before)
 
 
 @pytest.fixture

@@ -149,11 +149,11 @@ def test_wrong_leaf_of_a_list_that_is_kept_back(game, place):
         game.do("challenge", payout.run.id, 0, index, by=game.challenger)
         tries += 1
         try:
-            events = game.do("answer", *wrong.evidence(index), by=game.poster).events
+            game.do("answer", *wrong.evidence(index), by=game.poster)
         except ValueError:
             break
-        ((_, answer),) = events
-        index = next_leaf(payout, posted, index, answer["proof"])
+        (answer,) = game.rewards.events.Answered.get_logs()  # of the last block
+        index = next_leaf(payout, posted, index, answer["args"]["proof"])
     assert index == (10 if place == "beyond" else place) and tries <= 5
     game.chain.wait_until(game.chain.now + PERIODS.response)
     game.do("convict", payout.run.id, index, by=game.challenger)

@@ -19,7 +19,7 @@ RUN, INDEX, SEAT = st.integers(0, 1), st.integers(0, len(WORKERS) - 1), st.integ
 def begun() -> tuple[Game, dict[str, object]]:
     """One chain for all examples, with the states that they begin in: before both runs, revealed, and evaluated."""
     game = Game(Chain.embedded())
-    states = {"new": game.chain.snapshot()}
+    states = {"new": game.chain._test_call("evm_snapshot")}
     right = [game.payout(nonce=run) for run in (0, 1)]
     commit_by = [game.deposit(payout, nonce=run) for run, payout in enumerate(right)]
     for payout in right:
@@ -27,9 +27,9 @@ def begun() -> tuple[Game, dict[str, object]]:
     game.chain.wait_until(commit_by[1])
     for payout in right:
         game.reveal(payout)
-    states["revealed"] = game.chain.snapshot()
+    states["revealed"] = game.chain._test_call("evm_snapshot")
     game.chain.wait_until(commit_by[1] + PERIODS.reveal + PERIODS.check)
-    states["evaluated"] = game.chain.snapshot()
+    states["evaluated"] = game.chain._test_call("evm_snapshot")
     return game, states
 
 
@@ -43,7 +43,7 @@ class Rewards(RuleBasedStateMachine):
     @initialize(state=st.sampled_from(("new", "revealed", "evaluated", "evaluated")))
     def begin(self, state):
         self.game, states = begun()
-        self.game.chain.revert(states[state])
+        self.game.chain._test_call("evm_revert", states[state])
         new = state == "new"
         self.right = [self.game.payout(nonce=run) for run in (0, 1)]
         self.posted: list[Payout | None] = [None, None]
