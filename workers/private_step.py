@@ -80,13 +80,12 @@ class Privacy:
             return shaped, (losses_B * weights_B).sum()
 
         data = batch.inputs, batch.targets, batch.weights
-        if engine.batched:
-            with engine.drawing(batch):
+        with engine.drawing(batch):
+            if engine.batched:
                 sums, loss_n = torch.vmap(of_worker, randomness="different")(parameters, buffers, *data)
-        else:
-            with engine.drawing(batch):
+            else:
                 sums, total = of_worker(parameters, buffers, *(tensor[0] for tensor in data))
-            loss_n = total[None]
+                loss_n = total[None]
         return Gradients(leaves, sums, loss_n)
 
 

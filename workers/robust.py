@@ -59,19 +59,11 @@ def median(
 
 
 def trimmed_mean(
-    target_D: Tensor,
-    own_D: Tensor,
-    neighbours: Sequence[Tensor],
-    weights: Sequence[float],
-    own_weight: float,
-    trim: int | None = None,
+    target_D: Tensor, own_D: Tensor, neighbours: Sequence[Tensor], weights: Sequence[float], own_weight: float
 ) -> None:
-    """Coordinate-wise mean without the ``trim`` largest and the ``trim`` smallest of the d + 1 rows.
-    Weights are ignored. ``trim``: default :func:`trimmed_of`. Right while at most ``trim`` neighbours are bad."""
-    trim = trimmed_of(len(neighbours)) if trim is None else trim
-    if not 0 <= trim <= len(neighbours) // 2:
-        raise ValueError(f"cannot trim {trim} at both ends of {len(neighbours) + 1} rows")
-    _middle(target_D, [own_D, *neighbours], trim)
+    """Coordinate-wise mean without the :func:`trimmed_of` largest and smallest of the d + 1 rows. Weights are ignored.
+    Right while at most that many neighbours are bad."""
+    _middle(target_D, [own_D, *neighbours], trimmed_of(len(neighbours)))
 
 
 def trimmed_of(neighbours: int) -> int:
@@ -86,22 +78,14 @@ def trimmed_of(neighbours: int) -> int:
 
 
 def clipped(
-    target_D: Tensor,
-    own_D: Tensor,
-    neighbours: Sequence[Tensor],
-    weights: Sequence[float],
-    own_weight: float,
-    radius: float | None = None,
+    target_D: Tensor, own_D: Tensor, neighbours: Sequence[Tensor], weights: Sequence[float], own_weight: float
 ) -> None:
     """Self-centred clipping: x_i + sum_j W_ij CLIP(x_j - x_i, tau_i), where CLIP(v, tau) shortens v to
     length tau (He, Karimireddy & Jaggi 2022). A bad neighbour j moves the receiver by W_ij tau_i at most,
-    so those with less than half of the neighbours' weight are outpulled.
-
-    ``radius``: tau_i; default :func:`clipping_radius` of the neighbours' distances. Infinity is the mean.
+    so those with less than half of the neighbours' weight are outpulled. tau_i is the :func:`clipping_radius`.
     """
     distances = _distances(own_D, neighbours)
-    if radius is None:
-        radius = clipping_radius(distances, weights)
+    radius = clipping_radius(distances, weights)
     shares = [1.0 if s <= radius else radius / s for s in distances]
     kept = [weight * share for weight, share in zip(weights, shares, strict=True)]
     _combine(target_D, [own_D, *neighbours], [own_weight + sum(weights) - sum(kept), *kept])
@@ -204,14 +188,12 @@ def robust_mix(
     source_AD: Tensor,
     target_nD: Tensor,
     receivers: np.ndarray | None = None,
-    position_N: np.ndarray | None = None,
     sent: dict[int, Tensor] | None = None,
 ) -> None:
     """The gossip step under a rule: the new row of ``receivers[i]`` (default: all) into ``target_nD[i]``,
     which must not overlap the source.
 
-    ``matrix``: W, row = receiver. ``source_AD`` holds what these receivers and their neighbours have,
-    ``position_N[l]`` says where row l is (default: at l). ``sent``: what a bad worker sends instead of what
+    ``matrix``: W, row = receiver. ``source_AD``: all rows. ``sent``: what a bad worker sends instead of what
     it has; a receiver's own row is always what it has. Without it, ``mean`` is :func:`mix_rows` to the bit.
 
     The rules other than ``mean`` ignore a sender whose row is not finite, as if it had sent nothing
@@ -225,16 +207,13 @@ def robust_mix(
     function = load(AGGREGATIONS, rule, "aggregation rule (--aggregation)")
     sent = sent or {}
     if rule == "mean" and not sent:
-        mix_rows(engine, matrix, source_AD, target_nD, receivers, position_N)
+        mix_rows(engine, matrix, source_AD, target_nD, receivers)
         return
     rows = list(range(matrix.shape[0])) if receivers is None else [int(receiver) for receiver in receivers]
 
-    def has(row: int) -> Tensor:
-        return source_AD[row if position_N is None else int(position_N[row])]
-
     links = [_links(matrix, receiver) for receiver in rows]
     heard = sorted({sender for link in links for sender in link})
-    received = {sender: sent[sender] if sender in sent else has(sender) for sender in heard}
+    received = {sender: sent[sender] if sender in sent else source_AD[sender] for sender in heard}
     if rule != "mean":
         received = _checked(engine, received)
     P, width = engine.layout.P, target_nD.shape[1]
@@ -249,7 +228,7 @@ def robust_mix(
 
     def mix_one(group: list[int]) -> None:
         first = group[0]
-        own_D, row_D = has(rows[first]), target_nD[first]
+        own_D, row_D = source_AD[rows[first]], target_nD[first]
         weights = {sender: weight for sender, weight in links[first].items() if sender in received}
         own_weight = 1.0 - sum(weights.values())
         for part in parts:
@@ -329,23 +308,11 @@ def parse_byzantine(text: str, num_workers: int, seed: int) -> Byzantine:
     return Byzantine(tuple(workers), attack)
 
 
-def sent_rows(
-    byzantine: Byzantine,
-    rows: dict[int, Tensor] | Tensor,
-    round_index: int,
-    seed: int,
-    num_workers: int | None = None,
-) -> dict[int, Tensor]:
-    """What the bad workers send instead of their rows in a round: row number -> [D].
-
-    ``rows``: the whole matrix, or a dict of the rows of this process (bad workers it does not hold are
-    left out). ``num_workers``: N where the matrix holds several replicas (row = replica * N + worker),
-    in which a worker draws the same noise. A pure function of (row, seed, worker, round).
-    """
-    held = range(len(rows)) if isinstance(rows, Tensor) else sorted(rows)
+def sent_rows(byzantine: Byzantine, rows_ND: Tensor, round_index: int, seed: int) -> dict[int, Tensor]:
+    """What the bad workers send instead of their rows in a round: worker -> [D]. A pure function of (row, seed, worker,
+    round)."""
     attack = ATTACKS[byzantine.attack]
-    owner = {row: row % num_workers if num_workers else row for row in held}
-    return {r: attack(rows[r], seed, k, round_index) for r, k in owner.items() if k in byzantine.workers}
+    return {k: attack(rows_ND[k], seed, k, round_index) for k in range(len(rows_ND)) if k in byzantine.workers}
 
 
 def exposed(rule: str, matrix: sparse.csr_array, byzantine: Byzantine) -> list[int]:

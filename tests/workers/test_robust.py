@@ -95,9 +95,6 @@ def test_the_network_sorts(count):
 def test_trim_counts():
     assert [trimmed_of(d) for d in range(9)] == [0, 0, 1, 1, 2, 2, 2, 3, 3]
     assert trimmed_of(15) == 5
-    own, *others = random_rows(5)
-    with pytest.raises(ValueError, match="cannot trim 3"):
-        load(AGGREGATIONS, "trimmed_mean", "rule")(torch.empty(30), own, others, [], 1.0, trim=3)
 
 
 @pytest.mark.parametrize("mode", ["ring", "random", "exponential"])
@@ -142,7 +139,7 @@ def test_mean_uses_what_is_sent_and_what_one_has():
 @pytest.mark.parametrize("rule", AGGREGATIONS)
 @pytest.mark.parametrize("mode", ["ring", "all", "random"])
 def test_threads_processes_and_repetition_give_the_same_bits(rule, mode):
-    """Processes: the rows in two parts, each with what it has and hears, in another order."""
+    """Processes: the receivers in two parts."""
     rows_ND = random_rows(7).float()
     sent = {3: -rows_ND[3]}
     expected = gossip(rule, mode, rows_ND, sent)
@@ -151,11 +148,8 @@ def test_threads_processes_and_repetition_give_the_same_bits(rule, mode):
     pooled.close()
     matrix = build_topology(mode, 7).mixing(0)
     for part in ([0, 1, 2], [3, 4, 5, 6]):
-        heard = np.unique(matrix[part].indices)[::-1]
-        position_N = np.full(7, -1)
-        position_N[heard] = np.arange(len(heard))
-        source_AD, target_nD = rows_ND[heard.copy()], torch.empty(len(part), 30)
-        robust_mix(LINEAR, rule, matrix, source_AD, target_nD, np.array(part), position_N, sent)
+        target_nD = torch.empty(len(part), 30)
+        robust_mix(LINEAR, rule, matrix, rows_ND, target_nD, np.array(part), sent)
         assert torch.equal(target_nD, expected[part])
 
 
@@ -240,11 +234,6 @@ def test_attacks():
     assert abs(torch.corrcoef(torch.stack([sent[0], rows_ND[0]]))[0, 1]) < 0.05
     for other in (sent_rows(noisy, rows_ND, 6, 1), sent_rows(noisy, rows_ND, 5, 2)):
         assert not torch.equal(other[0], sent[0])
-    # A process that holds some of the rows, and a fleet of two replicas, send the same.
-    assert torch.equal(sent_rows(noisy, {2: rows_ND[2]}, 5, 1)[2], sent[2])
-    replicas = sent_rows(noisy, rows_ND.repeat(2, 1), 5, 1, num_workers=4)
-    assert list(replicas) == [0, 2, 4, 6]
-    assert torch.equal(replicas[6], sent[2])
 
 
 def test_parse_byzantine():

@@ -138,8 +138,7 @@ def check_same_on_all_ranks(parts: dict[str, Any], what: str) -> None:
         return
     names = sorted(parts)
     own = torch.tensor([list(bytes.fromhex(digest_json(parts[name]))) for name in names])
-    everyone = [torch.empty_like(own) for _ in range(world())]
-    dist.all_gather(everyone, own)
+    everyone = gather_tensors(own)
     for p, theirs in enumerate(everyone):
         odd = [name for name, same in zip(names, (theirs == everyone[0]).all(1).tolist(), strict=True) if not same]
         if odd:
@@ -237,23 +236,12 @@ class ShardedFleet(Fleet):
 
     def _gather_rows(self, source: Tensor) -> Tensor:
         """All rows [N, D] on every process."""
-        parts = [torch.empty(len(b), source.shape[1], dtype=source.dtype, device=source.device) for b in self._blocks]
-        self._all(parts, source)
         self.crossed_bytes += (self.among.world - 1) * source.nbytes
-        return torch.cat(parts)
+        return self.collect(source)
 
     def all_rows(self) -> Tensor:
         """Those of all processes."""
         return self._gather_rows(self.rows_RD)
-
-    def _all(self, parts: list[Tensor], source: Tensor) -> None:
-        """All-gather into ``parts``; of blocks of different sizes, by a broadcast each."""
-        if len({len(part) for part in parts}) == 1:
-            dist.all_gather(parts, source.contiguous(), group=self.among.handle)
-            return
-        parts[self.among.rank].copy_(source)
-        for p, part in enumerate(parts):
-            dist.broadcast(part, group=self.among.handle, group_src=p)
 
     def _exchange(self, matrix: sparse.csr_array, source: Tensor, target: Tensor) -> None:
         """Neighbours only: send boundary rows, mix the interior meanwhile, then the boundary."""
@@ -331,7 +319,12 @@ class ShardedFleet(Fleet):
     def collect(self, values_R: Tensor) -> Tensor:
         """Values of the rows here as values of all rows [N, ...]."""
         parts = [values_R.new_empty(len(b), *values_R.shape[1:]) for b in self._blocks]
-        self._all(parts, values_R)
+        if len({len(part) for part in parts}) == 1:
+            dist.all_gather(parts, values_R.contiguous(), group=self.among.handle)
+        else:  # blocks of different sizes take a broadcast each
+            parts[self.among.rank].copy_(values_R)
+            for p, part in enumerate(parts):
+                dist.broadcast(part, group=self.among.handle, group_src=p)
         return torch.cat(parts)
 
     def consensus(self) -> Tensor:

@@ -82,7 +82,7 @@ def cut(model: nn.Module, layout: RowLayout, shape: tuple[int, ...], count: int,
         if not any(weights_K[a:b]):
             raise UsageError(f"--split_at {' '.join(at)}: the stage that begins at {blocks[a][0]} has no parameters.")
         names, modules = zip(*blocks[a:b], strict=True)
-        parameters, buffers = _entries(layout, names, modules)
+        parameters, buffers = _entries(layout, names)
         stages.append(Stage(names, nn.Sequential(*modules), parameters, buffers, shapes_K[a], sum(costs_K[a:b])))
     places = sorted(entry.offset for stage in stages for entry in (*stage.parameters, *stage.buffers))
     owned = [id(parameter) for stage in stages for parameter in stage.module.parameters()]
@@ -158,9 +158,7 @@ def _costs(
     return shapes, costs
 
 
-def _entries(
-    layout: RowLayout, names: tuple[str, ...], modules: tuple[nn.Module, ...]
-) -> tuple[tuple[Entry, ...], tuple[Entry, ...]]:
+def _entries(layout: RowLayout, names: tuple[str, ...]) -> tuple[tuple[Entry, ...], tuple[Entry, ...]]:
     """The parameters and float buffers of these modules in the row, by their names in a sequence of the modules."""
     inside = {f"{name}.": f"{k}." for k, name in enumerate(names)}
 
