@@ -56,7 +56,8 @@ def read_topology_file(path: str | Path, num_workers: int, rules: int = FORMAT) 
         is_matrix = is_square and not has_ends
         if is_matrix:
             if len(widths) > 1:
-                raise UsageError(f"graph file {path}: its rows have different lengths ({_few(widths)}).")
+                lengths = ", ".join(map(str, sorted(widths)[:5]))
+                raise UsageError(f"graph file {path}: its rows have different lengths ({lengths}).")
             check_square(f"graph file {path}", (len(rows), *widths), num_workers)
             matrix = sp.csr_array(np.array([row for _, row in rows]))
         else:
@@ -272,7 +273,3 @@ def _row_stochastic(name: str, matrix: sp.csr_array) -> sp.csr_array:
             "its own weight). Use only 0 and 1 for an unweighted graph."
         )
     return sp.csr_array(sp.diags_array(1 / sums_N) @ matrix)
-
-
-def _few(values: set[int]) -> str:
-    return ", ".join(map(str, sorted(values)[:5]))

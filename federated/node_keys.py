@@ -13,8 +13,9 @@ from __future__ import annotations
 
 import dataclasses
 import secrets
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import Any, TypeAlias
 
@@ -77,20 +78,14 @@ def is_signed(key: PublicKey, statement: Mapping[str, Any], signature: bytes) ->
 
 def read_private_key(file: Path) -> PrivateKey:
     """A node's own key. Raises :class:`UsageError` for anything but an elliptic-curve key without a passphrase."""
-    content = _read(file)
-    try:
-        key = load_ssh_private_key(content, password=None)
-    except (ValueError, TypeError, UnsupportedAlgorithm):  # TypeError: it has a passphrase
-        raise UsageError(f"{file} is not an OpenSSH private key without a passphrase: {MAKE_KEYS}.") from None
-    if not isinstance(key, ec.EllipticCurvePrivateKey):
-        raise UsageError(f"{file} is not an elliptic-curve key: {MAKE_KEYS}.")
-    return key
+    load = partial(load_ssh_private_key, password=None)
+    return _read_key(file, load, "private key without a passphrase")
 
 
 def read_allow_list(folder: Path, workers: int) -> list[PublicKey]:
     """The public key of each worker K, in ``folder``/node-K.pub. Raises :class:`UsageError` where one is
     missing or of another kind, or where two workers have the same: one node could then be both."""
-    keys = [_read_public_key(folder / f"node-{worker}.pub") for worker in range(workers)]
+    keys = [_read_key(folder / f"node-{worker}.pub", load_ssh_public_key, "public key") for worker in range(workers)]
     for worker, key in enumerate(keys):
         if key in keys[:worker]:
             raise UsageError(
@@ -105,19 +100,15 @@ def is_listed(keys: list[PublicKey], public: bytes) -> bool:
     return load_pem_public_key(public) in keys
 
 
-def _read_public_key(file: Path) -> PublicKey:
-    content = _read(file)
+def _read_key(file: Path, load: Callable[[bytes], object], kind: str) -> Any:
     try:
-        key = load_ssh_public_key(content)
-    except (ValueError, UnsupportedAlgorithm):
-        raise UsageError(f"{file} is not an OpenSSH public key: {MAKE_KEYS}.") from None
-    if not isinstance(key, ec.EllipticCurvePublicKey):
-        raise UsageError(f"{file} is not an elliptic-curve key: {MAKE_KEYS}.")
-    return key
-
-
-def _read(file: Path) -> bytes:
-    try:
-        return file.expanduser().read_bytes()
+        content = file.expanduser().read_bytes()
     except OSError as error:
         raise UsageError(f"cannot read the key {file} ({error.strerror}): {MAKE_KEYS}.") from None
+    try:
+        key = load(content)
+    except (ValueError, TypeError, UnsupportedAlgorithm):  # TypeError: it has a passphrase
+        raise UsageError(f"{file} is not an OpenSSH {kind}: {MAKE_KEYS}.") from None
+    if not isinstance(key, (PrivateKey, PublicKey)):
+        raise UsageError(f"{file} is not an elliptic-curve key: {MAKE_KEYS}.")
+    return key

@@ -183,7 +183,7 @@ class Loopback:
     def _start(self, name: str, command: list[str]) -> subprocess.Popen:
         with open(self.folder / f"{name}.log", "wb") as log:
             self.processes[name] = subprocess.Popen(
-                self._absolute(command),
+                [str(self.bin / command[0]), *command[1:]],
                 stdout=log,
                 stderr=subprocess.STDOUT,
                 stdin=subprocess.DEVNULL,
@@ -206,9 +206,6 @@ class Loopback:
             raise UsageError(told[-1].removeprefix("error: "))
         if code or any("Exit Code:" in line for line in lines):  # flwr run ends with 0 whatever the server did
             raise UsageError(f"'flwr {name}' failed: {lines[-1]} (logs in {self.folder}).")
-
-    def _absolute(self, command: list[str]) -> list[str]:
-        return [str(self.bin / command[0]), *command[1:]]
 
 
 def _send(pid: int, number: int) -> None:

@@ -28,11 +28,6 @@ GAMMA = 0.99
 SHAPING = 2.0
 
 
-def action_space(walking: Walking) -> spaces.Discrete:
-    """The nodes."""
-    return spaces.Discrete(walking.N)
-
-
 def observation_space(walking: Walking) -> spaces.Box:
     """The table of :mod:`homogeneous.world`."""
     return spaces.Box(-LOSSES, LOSSES, (walking.features,), np.float32)
@@ -54,7 +49,7 @@ class WalkEnv(gymnasium.Env):
 
     def __init__(self, world: World):
         self.walking = world.walks(1)
-        self.action_space, self.observation_space = action_space(self.walking), observation_space(self.walking)
+        self.action_space, self.observation_space = spaces.Discrete(self.walking.N), observation_space(self.walking)
         self._episode = 0
 
     def reset(self, *, seed: int | None = None, options: dict[str, Any] | None = None) -> tuple[np.ndarray, dict]:
@@ -91,7 +86,7 @@ class WalkVecEnv(VecEnv):
         self.walking = world.walks(count)
         self.render_mode = None
         self.returned_M = np.zeros(count)
-        super().__init__(count, observation_space(self.walking), action_space(self.walking))
+        super().__init__(count, observation_space(self.walking), spaces.Discrete(self.walking.N))
         self._seed, self._next = seed, 0
         self.ended: list[dict[str, Any]] = []
 

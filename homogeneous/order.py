@@ -24,9 +24,6 @@ class Seen(dict):
         super().__init__()
         self.measured = measured
 
-    def __contains__(self, walk: object) -> bool:
-        return True
-
     def get(self, walk: tuple[int, ...], default: object = None) -> tuple[float, ...]:
         """``walk``: a seed, and the nodes."""
         return tuple(self.measured[len(walk) - 1])

@@ -57,7 +57,8 @@ def compared(found: dict[str, dict[str, list]], seed: int) -> dict[str, Any]:
     """The records, how much less than a random policy each needs, and the agent than each."""
     others = [name for name in found if name != "agent" and "agent" in found]
     agent = {name: reduction(found["agent"], found[name], seed) for name in others}
-    less = reductions(found, "random", seed) if "random" in found else {}
+    others = [name for name in found if name != "random" and "random" in found]
+    less = {name: reduction(found[name], found["random"], seed) for name in others}
     return {"policies": found, "reduction": less, "agent_reduction": agent}
 
 
@@ -81,11 +82,6 @@ def against_random(less: dict[str, Any]) -> str:
         low, high = less[f"{key}_interval"]
         parts.append(f"{what} {100 * -less[key]:+.1f} % [{100 * -high:+.1f} %, {100 * -low:+.1f} %]")
     return f"agent compared with the random policy: {', '.join(parts)}"
-
-
-def reductions(policies: dict[str, dict[str, list]], against: str, seed: int) -> dict[str, dict[str, Any]]:
-    """:func:`reduction` of every policy against one of them."""
-    return {name: reduction(own, policies[against], seed) for name, own in policies.items() if name != against}
 
 
 def reduction(own: dict[str, list], other: dict[str, list], seed: int) -> dict[str, Any]:

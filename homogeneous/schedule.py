@@ -89,9 +89,6 @@ def unrolled(world: World, policy: Callable) -> list[int]:
 class _Anything(dict):
     """Walks of which it does not matter what they measure."""
 
-    def __contains__(self, key: object) -> bool:
-        return True
-
     def get(self, key: object, default: object = None) -> tuple[float, float]:
         return (0.0, 1.0)
 

@@ -212,7 +212,7 @@ class Walking:
 
     def _measure(self, walks: list[int]) -> None:
         """What these walks' models are worth where they are now: remembered, or trained and measured."""
-        unknown = [m for m in walks if (self.seeds[m], *self.nodes[m]) not in self.known]
+        unknown = [m for m in walks if self.known.get((self.seeds[m], *self.nodes[m])) is None]
         self._train(unknown)
         found = self.walks.measure(unknown) if unknown else []
         if self.world.published:

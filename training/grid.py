@@ -280,11 +280,6 @@ def run_cells(cells: Sequence[Cell], run_cell: RunCell) -> dict[str, Any]:
     return results
 
 
-def train_all(cells: Sequence[Cell]) -> dict[str, str]:
-    """Train all cells, here or elsewhere; returns why some could not be."""
-    return try_cells(cells, train_cell)[1]
-
-
 def try_cells(cells: Sequence[Cell], run_cell: RunCell) -> tuple[dict[str, Any], dict[str, str]]:
     """Run all cells, here or elsewhere. Return the results of some, and why the others failed."""
     config = cells[0].config

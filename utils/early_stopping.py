@@ -5,8 +5,6 @@ from __future__ import annotations
 import math
 from dataclasses import dataclass, field
 
-from decentralized.utils.errors import UsageError
-
 
 @dataclass
 class EarlyStopping:
@@ -22,12 +20,6 @@ class EarlyStopping:
     best: float | None = field(default=None, init=False)
     best_round: int = field(default=0, init=False)
     evaluations_without_improvement: int = field(default=0, init=False)
-
-    def __post_init__(self) -> None:
-        if self.patience < 0:
-            raise UsageError(f"--patience must be 0 (off) or more evaluations, not {self.patience}.")
-        if not 0 <= self.min_delta < math.inf:
-            raise UsageError(f"--min_delta must be 0 or more, not {self.min_delta}.")
 
     def update(self, val_loss: float, done: int = 0) -> bool:
         """Take one evaluation's loss, after ``done`` rounds; True means stop now."""

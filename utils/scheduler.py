@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
+from itertools import pairwise
 
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import SCHEDULERS, load
@@ -51,34 +52,16 @@ def learning_rate(
     has a linear warm-up: in the first ``warmup_step`` rounds its value is multiplied by
     (round_index + 1) / warmup_step. Python floats only, so the same on every device.
 
-    Raises UsageError for an unknown schedule or a setting out of its range.
+    Raises UsageError for an unknown schedule or milestones that do not increase.
     """
     schedule = load(SCHEDULERS, name, "scheduler")
-    _check(base_lr, rounds_per_epoch, total_rounds, gamma, warmup_step, milestones)
+    if not all(a < b for a, b in pairwise([0, *milestones, math.inf])):
+        shown = " ".join(f"{m:g}" for m in milestones)
+        raise UsageError(f"--milestones must be positive, increasing epochs, not {shown}.")
+    if not rounds_per_epoch > 0 or total_rounds < 1:
+        raise ValueError(f"no rounds: {rounds_per_epoch} an epoch, {total_rounds} in all")
     # Rounded, so that round 5 at 5/3 rounds an epoch is epoch 3 and not 2.9999999999999996.
     epoch = round(round_index / rounds_per_epoch, 9)
     progress = min(round_index / total_rounds, 1.0)
     warmup = (round_index + 1) / warmup_step if round_index < warmup_step else 1.0
     return base_lr * schedule(epoch, progress, gamma, milestones) * warmup
-
-
-def _check(
-    base_lr: float,
-    rounds_per_epoch: float,
-    total_rounds: int,
-    gamma: float,
-    warmup_step: int,
-    milestones: Sequence[float],
-) -> None:
-    if not 0 < base_lr < math.inf:
-        raise UsageError(f"--lr must be a positive number, not {base_lr}.")
-    if not 0 < gamma <= 1:
-        raise UsageError(f"--gamma must be above 0 and at most 1, not {gamma}.")
-    if warmup_step < 0:
-        raise UsageError(f"--warmup_step must be 0 or more rounds, not {warmup_step}.")
-    pairs = zip(milestones, milestones[1:], strict=False)
-    if not all(0 < m < math.inf for m in milestones) or not all(a < b for a, b in pairs):
-        shown = " ".join(f"{m:g}" for m in milestones)
-        raise UsageError(f"--milestones must be positive, increasing epochs, not {shown}.")
-    if not rounds_per_epoch > 0 or total_rounds < 1:
-        raise ValueError(f"no rounds: {rounds_per_epoch} an epoch, {total_rounds} in all")

@@ -71,27 +71,6 @@ def measure_detection(scores_n: np.ndarray, bad_n: np.ndarray) -> dict[str, floa
     }
 
 
-def lower_cluster(scores_n: np.ndarray) -> np.ndarray:
-    """Return which scores are in the lower of two clusters, bool [n]: those of 2-means in one dimension, exactly (the
-    split of the sorted scores with the least sum of squares within). OpenDataVal flags samples as mislabelled by this
-    rule (Jiang et al. 2023). Raises ValueError for fewer than two scores."""
-    n = len(scores_n)
-    if n < 2:
-        raise ValueError("two clusters need two scores")
-    order = np.argsort(scores_n, kind="stable")
-    centred_n = scores_n[order].astype(float) - np.mean(scores_n)
-    count_s, sum_s = np.arange(1, n), centred_n.cumsum()[:-1]
-    between_s = sum_s**2 / count_s + sum_s**2 / (n - count_s)  # the sums of both sides are opposite
-    lower_n = np.zeros(n, dtype=bool)
-    lower_n[order[: between_s.argmax() + 1]] = True
-    return lower_n
-
-
-def f1(flagged_n: np.ndarray, bad_n: np.ndarray) -> float:
-    """Return the harmonic mean of precision and recall; 0 where nothing is flagged and nothing bad."""
-    return float(2 * (flagged_n & bad_n).sum() / max(flagged_n.sum() + bad_n.sum(), 1))
-
-
 def paired_interval(
     right_a_m: np.ndarray, right_b_m: np.ndarray, largest: float | None = 1.0
 ) -> tuple[float, float, float]:

@@ -14,7 +14,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from itertools import combinations
+from itertools import accumulate, combinations
 
 import torch
 from scipy import sparse
@@ -82,9 +82,7 @@ def train_coalitions(
     config, C = job.config, len(coalitions)
     member_R = [k for members in coalitions for k in members]
     shards_R = [job.shards[k] for k in member_R] if held is None else [shard for shards in held for shard in shards]
-    first = [0]
-    for members in coalitions:
-        first.append(first[-1] + len(members))
+    first = [0, *accumulate(map(len, coalitions))]
     seed = derive_seed(config.seed, "batches")
     batches = MemberBatches(shards_R, config.batch_size, seed, member_R, by_chance(config))
     check_batch_norm(config, job.model, job.samples.shape, batches)
@@ -104,7 +102,7 @@ def train_coalitions(
     job.warn_of_schedule(rounds, last)
     stops = [EarlyStopping(config.patience, config.min_delta) for _ in coalitions]
     best_CD, trained = fleet.rows_RD[first[:-1]].clone(), [0] * C
-    going, mixing = list(range(C)), averages(coalitions, first)
+    going, mixing = list(range(C)), averages(coalitions)
     for r in range(last):
         active_R = torch.zeros(len(member_R), dtype=torch.int64)
         for c in going:
@@ -141,7 +139,7 @@ def train_coalitions(
     return Trained(best_CD, best_round, trained)
 
 
-def averages(coalitions: Sequence[Coalition], first: Sequence[int]) -> sparse.csr_array:
+def averages(coalitions: Sequence[Coalition]) -> sparse.csr_array:
     """The mixing matrix [R, R]: every member becomes the mean of its coalition's."""
     blocks = [sparse.csr_array([[1 / len(members)] * len(members)] * len(members)) for members in coalitions]
     return sparse.csr_array(sparse.block_diag(blocks, format="csr"))

@@ -22,7 +22,7 @@ chunk, r players of a finding, i of an institution.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 
@@ -33,7 +33,6 @@ from torch import Tensor
 from decentralized.data.tasks.multilabel import UNKNOWN
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.machine import cores
-from decentralized.utils.process.progress import Progress, ignored
 from decentralized.utils.random import permutations
 
 BLOCK = 1 << 26  # bytes of distances that a thread holds at a time
@@ -56,7 +55,6 @@ def knn_shapley(
     by_finding: bool = False,
     block_bytes: int = BLOCK,
     threads: int | None = None,
-    progress: Progress = ignored,
 ) -> Tensor:
     """Values [n] in float64 of the training samples for the k-NN classifier; ``by_finding``: [n, L].
 
@@ -66,13 +64,13 @@ def knn_shapley(
 
     Features of any scale; the product of test and training features is taken in float64. ``block_bytes`` bounds the
     distances that each of ``threads`` threads (one a core by default) holds at a time; beside them stands one chunk of
-    256 training samples. The number of threads changes no bit. ``progress`` gets how many test samples are done.
+    256 training samples. The number of threads changes no bit.
 
     Raises UsageError: features that are no finite numbers, shapes that do not fit, targets of another kind, k < 1, a
     finding without any test sample.
     """
     columns = _findings(train_targets, "training"), _findings(test_targets, "test")
-    return _values(train_nF, columns, test_mF, counted, k, _matching, by_finding, block_bytes, threads, progress)
+    return _values(train_nF, columns, test_mF, counted, k, _matching, by_finding, block_bytes, threads)
 
 
 def knn_shapley_regression(
@@ -86,7 +84,6 @@ def knn_shapley_regression(
     by_finding: bool = False,
     block_bytes: int = BLOCK,
     threads: int | None = None,
-    progress: Progress = ignored,
 ) -> Tensor:
     """Values [n] in float64, in squared units of the targets, for k-NN regression; ``by_finding``: [n, L].
 
@@ -95,7 +92,7 @@ def knn_shapley_regression(
     0]``.) All else as in :func:`knn_shapley`.
     """
     columns = _outputs(train_values, "training"), _outputs(test_values, "test")
-    return _values(train_nF, columns, test_mF, counted, k, _averaging, by_finding, block_bytes, threads, progress)
+    return _values(train_nF, columns, test_mF, counted, k, _averaging, by_finding, block_bytes, threads)
 
 
 def by_owner(values_n: Tensor, owner_n: Tensor, count: int) -> Tensor:
@@ -270,7 +267,6 @@ def _values(
     by_finding: bool,
     block_bytes: int,
     threads: int | None,
-    progress: Progress,
 ) -> Tensor:
     """Values [n], or [n, L], by ``rule``."""
     if k < 1:
@@ -294,9 +290,8 @@ def _values(
     with ThreadPoolExecutor(threads, "knn", initializer=torch.set_num_threads, initargs=(1,)) as pool:
         # Blocks are added in their order, whichever is ready first: the same bits with any number of threads.
         results = pool.map(lambda block_b: game.sums(block_b, space.distances(block_b)), blocks)
-        for block_b, sums_Ln in zip(blocks, results, strict=True):
+        for sums_Ln in results:
             values_nL += sums_Ln.T
-            progress(len(block_b))
     values_nL /= counted_mL.sum(0)
     return values_nL if by_finding else values_nL.mean(1)
 
@@ -328,18 +323,13 @@ class Space:
         square_b1 = test_bF.square().sum(1, keepdim=True)
         distances_bn = torch.empty(len(block_b), len(self.train_nF))
         buffer_cF = torch.empty(CHUNK, test_bF.shape[1], dtype=torch.float64)
-        for start, rows in self._chunks():
+        for start in range(0, len(self.train_nF), CHUNK):
+            rows = self.train_nF[start : start + CHUNK]
             centred_cF = torch.sub(rows, self.mean_F, out=buffer_cF[: len(rows)])
             square_c = self.square_n[start : start + len(rows)]
             exact_bc = torch.addmm(square_c, test_bF, centred_cF.T, alpha=-2).add_(square_b1)
             distances_bn[:, start : start + len(rows)] = exact_bc.mul_(self.unit).sub_(NOISE).clamp_(min=0)
         return distances_bn
-
-    def _chunks(self) -> Iterator[tuple[int, Tensor]]:
-        start = 0
-        for rows in self.train_nF.split(CHUNK):
-            yield start, rows
-            start += len(rows)
 
 
 class Game:

@@ -11,7 +11,7 @@ import copy
 import dataclasses
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from functools import cached_property
+from functools import cached_property, partial
 
 import numpy as np
 import torch
@@ -167,7 +167,8 @@ def knn_game(study: Study) -> np.ndarray:
             near_mk = distance_mn[:, ids].topk(min(study.k, len(ids)), largest=False).indices
             shares.append(float((train_n[ids][near_mk] == test_m[:, None]).sum(1).double().mean() / study.k))
         worth[members] = float(np.mean(shares))
-    return scaled(shapley(worth, study.count), study.total)
+    values_N = torch.from_numpy(shapley(worth, study.count))
+    return rescaled(values_N, study.total).numpy()
 
 
 def heads(study: Study) -> np.ndarray:
@@ -224,11 +225,6 @@ def why_not(name: str, job: Job, exact: bool) -> str | None:
     return None
 
 
-def scaled(values_N: np.ndarray, total: float) -> np.ndarray:
-    """Values that sum to the total."""
-    return rescaled(torch.from_numpy(values_N), total).numpy()
-
-
 def add_noise(features_nF: Tensor, noise: float, job: Job) -> None:
     """Gaussian noise to the features of the training samples, in place, in units of each feature's deviation over all
     of them: a function of the seed, the sample and the feature."""
@@ -251,19 +247,9 @@ def influence(study: Study, method: str) -> np.ndarray:
     return (values_N * scale).numpy()
 
 
-def cascade(study: Study) -> np.ndarray:
-    """The exact derivative of the whole training with respect to the samples' weights."""
-    return influence(study, "cascade")
-
-
-def delete(study: Study) -> np.ndarray:
-    """Delete: first-order removal at checkpoints of the training."""
-    return influence(study, "delete")
-
-
-def influence_functions(study: Study) -> np.ndarray:
-    """Influence functions at the last layer of the grand model."""
-    return influence(study, "if")
+cascade = partial(influence, method="cascade")  # the exact derivative of the whole training by the samples' weights
+delete = partial(influence, method="delete")  # first-order removal at checkpoints of the training
+influence_functions = partial(influence, method="if")  # at the last layer of the grand model
 
 
 def leave_one_out(study: Study) -> np.ndarray:

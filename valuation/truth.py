@@ -27,7 +27,7 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import Progress, bar, ignored
 from decentralized.utils.random import permutations
 from decentralized.utils.stored.run_files import MetricsLog
-from decentralized.valuation.coalitions import Coalition, Trained, train_coalitions
+from decentralized.valuation.coalitions import Coalition, train_coalitions
 from decentralized.valuation.institutions import institution_tests, utilities
 
 
@@ -113,7 +113,12 @@ def trained_here(
     start = time.perf_counter()
     result = train_coalitions(job, piece, progress)
     seconds = (time.perf_counter() - start) / len(piece)
-    return [line | {"seconds": seconds} for line in lines_of(job, piece, result, tests)]
+    by_test_CN = utilities(job, result.rows_CD, tests)
+    lines = [
+        {"members": list(members), "utility": float(by_test_N.mean()), "by_test": by_test_N.tolist(), "rounds": rounds}
+        for members, by_test_N, rounds in zip(piece, by_test_CN, result.rounds, strict=True)
+    ]
+    return [line | {"seconds": seconds} for line in lines]
 
 
 def coalitions(job: Job, work: dict[str, Any]) -> list[dict[str, Any]]:
@@ -130,12 +135,3 @@ def coalitions(job: Job, work: dict[str, Any]) -> list[dict[str, Any]]:
     rounds = math.ceil(job.config.epochs / job.config.local_epochs)  # at most
     with bar(len(given) * rounds, f"training {len(given)} coalitions", "round", job.config.quiet) as ticks:
         return trained_here(job, [tuple(members) for members in given], tests, ticks.update)
-
-
-def lines_of(job: Job, coalitions: Sequence[Coalition], result: Trained, tests: list[Tensor]) -> list[dict[str, Any]]:
-    """A record of each coalition."""
-    by_test_CN = utilities(job, result.rows_CD, tests)
-    return [
-        {"members": list(members), "utility": float(by_test_N.mean()), "by_test": by_test_N.tolist(), "rounds": rounds}
-        for members, by_test_N, rounds in zip(coalitions, by_test_CN, result.rounds, strict=True)
-    ]

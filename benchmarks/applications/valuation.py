@@ -41,7 +41,7 @@ from decentralized.training.protocols import check_differentiable
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import Progress, bar
 from decentralized.utils.random import uniform
-from decentralized.utils.statistics import auroc, f1, found_among_lowest, lower_cluster, mean_interval
+from decentralized.utils.statistics import auroc, found_among_lowest, mean_interval
 from decentralized.valuation.args import ValuationConfig
 from decentralized.valuation.coalitions import train_coalitions
 from decentralized.valuation.features import PIECE, features_of
@@ -142,6 +142,27 @@ def own_losses(study: Study) -> Tensor:
             inputs, targets_b = samples.plain(ids)
             found.append(samples.task.losses(study.model(inputs)[None], targets_b[None])[0].cpu())
     return torch.cat(found)
+
+
+def lower_cluster(scores_n: np.ndarray) -> np.ndarray:
+    """Return which scores are in the lower of two clusters, bool [n]: those of 2-means in one dimension, exactly (the
+    split of the sorted scores with the least sum of squares within). OpenDataVal flags samples as mislabelled by this
+    rule (Jiang et al. 2023). Raises ValueError for fewer than two scores."""
+    n = len(scores_n)
+    if n < 2:
+        raise ValueError("two clusters need two scores")
+    order = np.argsort(scores_n, kind="stable")
+    centred_n = scores_n[order].astype(float) - np.mean(scores_n)
+    count_s, sum_s = np.arange(1, n), centred_n.cumsum()[:-1]
+    between_s = sum_s**2 / count_s + sum_s**2 / (n - count_s)  # the sums of both sides are opposite
+    lower_n = np.zeros(n, dtype=bool)
+    lower_n[order[: between_s.argmax() + 1]] = True
+    return lower_n
+
+
+def f1(flagged_n: np.ndarray, bad_n: np.ndarray) -> float:
+    """Return the harmonic mean of precision and recall; 0 where nothing is flagged and nothing bad."""
+    return float(2 * (flagged_n & bad_n).sum() / max(flagged_n.sum() + bad_n.sum(), 1))
 
 
 def found(values_n: np.ndarray, bad_n: np.ndarray) -> dict[str, Any]:

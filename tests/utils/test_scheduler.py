@@ -8,6 +8,7 @@ import pytest
 import torch
 from hypothesis import given, settings, strategies as st
 
+from decentralized.utils.args import Config
 from decentralized.utils.early_stopping import EarlyStopping
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import SCHEDULERS
@@ -74,12 +75,6 @@ def test_a_milestone_falls_on_its_round():
 @pytest.mark.parametrize(
     "settings, message",
     [
-        ({"gamma": 0.0}, "--gamma"),
-        ({"gamma": 1.5}, "--gamma"),
-        ({"gamma": math.nan}, "--gamma"),
-        ({"base_lr": 0.0}, "--lr"),
-        ({"base_lr": math.nan}, "--lr"),
-        ({"warmup_step": -1}, "--warmup_step"),
         ({"milestones": [5, 3]}, "--milestones.*5 3"),
         ({"milestones": [3, 3]}, "--milestones"),
         ({"milestones": [-1, 3]}, "--milestones"),
@@ -140,9 +135,10 @@ def test_resumed_is_the_same(losses, cut, patience, min_delta):
 
 
 @pytest.mark.parametrize(
-    "patience, min_delta, message",
-    [(-1, 0.0, "--patience"), (1, -0.1, "--min_delta"), (1, math.nan, "--min_delta")],
-)
-def test_bad_early_stopping(patience, min_delta, message):
-    with pytest.raises(UsageError, match=message):
-        EarlyStopping(patience, min_delta)
+    "name, value",
+    [("gamma", 0.0), ("gamma", 1.5), ("gamma", math.nan), ("lr", 0.0), ("lr", math.nan), ("warmup_step", -1),
+     ("patience", -1), ("min_delta", -0.1), ("min_delta", math.nan)],
+)  # fmt: skip
+def test_the_configuration_refuses_bad_rates_and_stops(name, value):
+    with pytest.raises(UsageError, match=f"--{name} .* must be"):
+        Config(**{name: value})

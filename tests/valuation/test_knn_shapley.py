@@ -202,13 +202,6 @@ def test_values_of_a_regression_task():
     close(knn_shapley_regression(moved[:20], values_nL[:20], moved[20:], values_nL[20:]), values_n)
 
 
-def test_progress_counts_test_samples():
-    ticks = []
-    data = normal(9, 2), integers(2, 9), normal(7, 2, seed=1), integers(2, 7)
-    knn_shapley(*data, block_bytes=100, threads=2, progress=ticks.append)
-    assert sum(ticks) == 7 and len(ticks) > 1
-
-
 def test_sorts_by_bits():
     values_n = torch.tensor([0.5, 0.0, 1e-40, 3e38, 0.5, 1.0, 1e-40, 0.0, 0.50000006])
     assert torch.equal(nearest_first(values_n), values_n.argsort(stable=True))

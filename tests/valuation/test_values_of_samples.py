@@ -9,7 +9,7 @@ from hypothesis import given, strategies as st
 from sklearn.metrics import f1_score
 
 from decentralized.benchmarks.applications import valuation
-from decentralized.utils.statistics import f1, lower_cluster
+from decentralized.benchmarks.applications.valuation import f1, lower_cluster
 from decentralized.valuation.args import ValuationConfig
 from decentralized.valuation.coalitions import train_coalitions
 from tests.command import refused

@@ -18,7 +18,7 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from decentralized.training.remote.job_files import Recipe, collected, done, hand_out
+from decentralized.training.remote.job_files import Recipe, done, hand_out, result_there
 from decentralized.utils.errors import UsageError, advise_extra
 
 if TYPE_CHECKING:
@@ -39,11 +39,12 @@ def completed(
     Raises :class:`UsageError` where a result is damaged or another's, no scheduler or worker is there, the scheduler
     goes away, a task has lost too many workers, or one cannot be done there.
     """
-    there = set()
-    for i, value in collected(recipes, folder):
-        there.add(i)
-        yield i, value
-    others = [i for i in range(len(recipes)) if i not in there]
+    others = []
+    for i, recipe in enumerate(recipes):
+        if folder.is_dir() and (found := result_there(recipe, folder / recipe.name)):
+            yield i, found[0]
+        else:
+            others.append(i)
     if cluster is None or not others:
         return
     if cluster == "recipes":
@@ -99,7 +100,7 @@ def connected(cluster: str, memory_gb: float = 0) -> Iterator[Client]:
     if cluster.startswith("local:"):
         with (
             LocalCluster(
-                n_workers=local_processes(cluster),
+                n_workers=int(cluster.removeprefix("local:")),
                 threads_per_worker=1,
                 host="127.0.0.1",
                 dashboard_address=None,
@@ -135,14 +136,6 @@ def connected(cluster: str, memory_gb: float = 0) -> Iterator[Client]:
                     "project's folder."
                 )
         yield client
-
-
-def local_processes(cluster: str) -> int:
-    """K of 'local:K'."""
-    count = cluster.removeprefix("local:")
-    if not count.isdecimal() or int(count) < 1:
-        raise UsageError(f"--cluster {cluster}: use local:K with K processes, as in local:2.")
-    return int(count)
 
 
 def slurm_cluster(cluster: str, memory_gb: float) -> SLURMCluster:

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import dataclasses
 import json
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
@@ -175,13 +175,6 @@ def result_there(recipe: Recipe, path: Path) -> list[Any]:
         return [recipe.value_of(read_bytes(result, "result"), str(result))]
     except UsageError as error:
         raise UsageError(f"{error}: delete it, then run the same command to continue.") from error
-
-
-def collected(recipes: Sequence[Recipe], folder: Path) -> Iterator[tuple[int, Any]]:
-    """(i, value of recipes[i]) of those whose results lie in the folder."""
-    for i, recipe in enumerate(recipes if folder.is_dir() else ()):
-        for value in result_there(recipe, folder / recipe.name):
-            yield i, value
 
 
 def hand_out(recipes: Sequence[Recipe], folder: Path) -> NoReturn:

@@ -160,7 +160,7 @@ def read_sources(run_dir: PathLike, name: PathLike = RunFolder.sources_path) -> 
     if not path.is_file():
         return None
     try:
-        return _read_bytes(path).decode().removesuffix("\n").split("\n")
+        return read_bytes(path, limit=math.inf).decode().removesuffix("\n").split("\n")
     except UnicodeDecodeError as error:
         raise damaged(path, "it is not UTF-8 text") from error
 
@@ -234,10 +234,6 @@ def strict_json(obj: Any) -> Any:
     return os.fspath(obj) if isinstance(obj, os.PathLike) else obj
 
 
-def _read_bytes(path: PathLike) -> bytes:
-    return read_bytes(path, limit=math.inf)  # a run writes as much as it needs
-
-
 def _write_npz(path: Path, arrays: dict[str, Any]) -> None:
     buffer = io.BytesIO()  # a zip archive that fails halfway on a full disk complains again at its end
     np.savez(buffer, **arrays)
@@ -245,7 +241,7 @@ def _write_npz(path: Path, arrays: dict[str, Any]) -> None:
 
 
 def _read_npz(path: Path) -> dict[str, np.ndarray]:
-    data = _read_bytes(path)
+    data = read_bytes(path, limit=math.inf)  # a run writes as much as it needs
     try:
         with np.load(io.BytesIO(data), allow_pickle=False) as arrays:
             if sum(member.file_size for member in arrays.zip.infolist()) > len(data):

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import zlib
-from collections import Counter
 from collections.abc import Sequence
 from typing import Any
 
@@ -73,9 +72,4 @@ def style_stages(methods: Sequence[str | None], runs: Sequence[object]) -> list[
 
 def _count_repeats(keys: Sequence[object]) -> list[int]:
     """Return for each key how often it came before."""
-    seen: Counter[object] = Counter()
-    repeats = []
-    for key in keys:
-        repeats.append(seen[key])
-        seen[key] += 1
-    return repeats
+    return [keys[:place].count(key) for place, key in enumerate(keys)]

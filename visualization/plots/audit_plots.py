@@ -1,8 +1,6 @@
 """Pictures of influence: the audit, and how good models are by share kept; all from records.
 
-``draw_*`` make a matplotlib Figure; ``plot_*`` read records, draw and save. Positive scores helped.
-What a pruning was worth is in pruning_plots.py, the scores by class and worker in score_plots.py, the extreme
-samples in contact_sheet.py, influence on the graph in graph_influence.py.
+Positive scores helped.
 Legend: n samples, M groups of the audit, R ratios.
 """
 

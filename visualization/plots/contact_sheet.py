@@ -53,9 +53,8 @@ def draw_contact_sheet(
     flipped: Collection[int] | None = None,
     method: str = "",
     sources: Sequence[str] | None = None,
-    each: int = EACH,
 ) -> Figure:
-    """Draw the ``each`` lowest-scored and highest-scored samples, with label, score, sample id and source.
+    """Draw the EACH lowest-scored and highest-scored samples, with label, score, sample id and source.
 
     ``inputs_n`` (pictures, uint8 [n, H, W, C] with C 1 or 3; sequences, float [n, T, F] with NaN where nothing is
     known; or texts [n]), ``labels_n`` (as trained on) and ``sources`` are by sample id; ``scores_m`` are those of
@@ -63,7 +62,7 @@ def draw_contact_sheet(
     """
     order_m = np.argsort(-np.asarray(scores_m), kind="stable")
     order_m = order_m[np.isfinite(np.asarray(scores_m)[order_m])]
-    each = min(each, len(order_m) // 2)
+    each = min(EACH, len(order_m) // 2)
     shown = order_m[::-1][:each], order_m[:each]  # the lowest first: they are what one looks for
     largest = np.abs(np.asarray(scores_m)[np.concatenate(shown)]).max(initial=0)
     power = int(np.floor(np.log10(largest))) if largest > 0 else 0

@@ -241,17 +241,6 @@ def draw_seeds(
     return figure
 
 
-def run_names(run_dirs: Sequence[PathLike]) -> list[str]:
-    """Return a short name for each run: the parts of its path in which the runs differ."""
-    parts = [path.parts for path in _resolve(run_dirs)]
-    if len(parts) == 1:
-        return ["/".join(parts[0][-2:])]
-    start = len(os.path.commonprefix(parts))
-    end = len(os.path.commonprefix([p[start:][::-1] for p in parts]))
-    names = ["/".join(p[start : len(p) - end]) or p[-1] for p in parts]
-    return names if len(set(names)) == len(names) else [str(path) for path in run_dirs]
-
-
 def _resolve(run_dirs: Sequence[PathLike]) -> list[Path]:
     """Return the directories without links. Raises UsageError where two are the same."""
     paths = [Path(path).resolve() for path in run_dirs]
@@ -381,7 +370,10 @@ def draw_finals(
         known = np.isfinite(final.mean)
         text = measure.text(final.mean) if known else UNFINISHED if final.is_unfinished else "no value"
         axes.text(1.02, row, text, transform=axes.get_yaxis_transform(), va="center", size=9)
-    lay_out_rows(axes, len(names))
+    axes.set_ylim(len(names) - 0.4, -0.6)
+    axes.set_yticks(range(len(names)))
+    axes.tick_params(axis="y", left=False)
+    axes.grid(False, axis="y")
     labels = [(wrap_name(name, LONGEST_ROW_NAME), final.remark) for name, final in zip(names, finals, strict=True)]
     axes.set_yticklabels(["\n".join(filter(None, label)) for label in labels])
     axes.margins(x=0.08)
@@ -393,11 +385,3 @@ def draw_finals(
         axes.set_xlim(low - least, high + least)
     said = [f"test {measure.words} at the end{measure.units}", measure.direction.removeprefix(", "), bars_say(finals)]
     axes.set_xlabel("\n".join(filter(None, said)))
-
-
-def lay_out_rows(axes: Axes, count: int) -> None:
-    """Give the axes so many rows without names, the first on top."""
-    axes.set_ylim(count - 0.4, -0.6)
-    axes.set_yticks(range(count), [""] * count)
-    axes.tick_params(axis="y", left=False)
-    axes.grid(False, axis="y")

@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from decentralized.utils.stored.run_files import UsageError
-from decentralized.visualization.plots.several_runs import Final, draw_compare, draw_seeds, run_names
+from decentralized.visualization.plots.several_runs import Final, draw_compare, draw_runs_of_seeds, draw_seeds
 from tests.visualization.plots.test_plots import NONE, assert_legible, compare, metrics_line
 
 
@@ -86,12 +86,6 @@ def test_seeds_show_mean_and_sample_deviation_over_common_rounds():
     assert not draw_seeds(several[:1]).axes[0].collections, "one seed has no deviation"
 
 
-def test_names_are_the_parts_of_the_paths_that_differ(tmp_path):
-    assert run_names([tmp_path / "a/stage1", tmp_path / "b/stage1"]) == ["a", "b"]
-    assert run_names([tmp_path / "a/stage1", tmp_path / "a/stage2_if_0.8"]) == [
-        "stage1",
-        "stage2_if_0.8",
-    ]
-    assert len(set(run_names([tmp_path / "x", tmp_path / "x/x", tmp_path / "x/x/x"]))) == 3
+def test_a_run_is_named_once(tmp_path):
     with pytest.raises(UsageError, match="twice"):
-        run_names([tmp_path, tmp_path / "."])
+        draw_runs_of_seeds([tmp_path, tmp_path / "."])
