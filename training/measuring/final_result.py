@@ -8,6 +8,7 @@ from __future__ import annotations
 import itertools
 import warnings
 from collections.abc import Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -88,38 +89,28 @@ def compare_with_simple_models(job: Job, predicted_m: np.ndarray | None) -> dict
     the model with these predictions has (None: the result is a mean over several models)."""
     data, targets_m = job.dataset, job.dataset.test_targets_m.numpy()
     ids = job.train_ids[job.sample_weights_n[job.train_ids] > 0]
-    if job.config.class_weights and job.execution.rules.has_weighted_simple_models:
-        return compare_with_weighted_models(job, ids, predicted_m)
-    for key, is_named, predict in (
-        ("simple_forecasts", job.execution.rules.has_simple_forecasts, predict_by_simple_forecasts),
-        ("simple_models", job.execution.rules.has_simple_models, predict_by_simple_models),
-    ):
-        if is_named and (simple := predict(data, ids)):
-            found: dict[str, Any] = {key: {name: data.task.score(one, targets_m) for name, one in simple.items()}}
-            if predicted_m is not None and len(targets_m) >= FEWEST_TO_COMPARE:
-                found["leads"] = {
-                    name: list(measure_lead(data.task, predicted_m, one, targets_m)) for name, one in simple.items()
-                }
-            return found
-    return {}
-
-
-def compare_with_weighted_models(job: Job, train_ids: Tensor, predicted_m: np.ndarray | None) -> dict[str, Any]:
-    """Return the same of a run with ``--class_weights``. The simple models get its weights, and are compared by
-    balanced accuracy: plain accuracy favours a model that misses the rare classes."""
-    data, targets_m = job.dataset, job.dataset.test_targets_m.numpy()
-    weights_n = job.samples.task.weights(job.samples.targets_n).cpu()[train_ids].numpy()
-    predictions = predict_by_simple_models(data, train_ids, weights_n)
+    rules = job.execution.rules
+    # With --class_weights they get the same weights, and are compared by balanced accuracy: plain accuracy favours a
+    # model that misses the rare classes.
+    is_weighted = job.config.class_weights and rules.has_weighted_simple_models
+    key = "simple_models"
+    if is_weighted:
+        weights_n = job.samples.task.weights(job.samples.targets_n).cpu()[ids].numpy()
+        predictions = predict_by_simple_models(data, ids, weights_n)
+    elif rules.has_simple_forecasts and (predictions := predict_by_simple_forecasts(data, ids)):
+        key = "simple_forecasts"
+    else:
+        predictions = predict_by_simple_models(data, ids) if rules.has_simple_models else {}
     if not predictions:
         return {}
-    comparison: dict[str, Any] = {
-        "simple_models": {name: score_balanced_accuracy(one_m, targets_m) for name, one_m in predictions.items()},
-        "compared_by": "balanced_accuracy",
-    }
+
+    score = score_balanced_accuracy if is_weighted else data.task.score
+    comparison: dict[str, Any] = {key: {name: score(one_m, targets_m) for name, one_m in predictions.items()}}
+    if is_weighted:
+        comparison["compared_by"] = "balanced_accuracy"
     if predicted_m is not None and len(targets_m) >= FEWEST_TO_COMPARE:
-        comparison["leads"] = {
-            name: list(measure_balanced_lead(predicted_m, one_m, targets_m)) for name, one_m in predictions.items()
-        }
+        lead = measure_balanced_lead if is_weighted else partial(measure_lead, data.task)
+        comparison["leads"] = {name: list(lead(predicted_m, one_m, targets_m)) for name, one_m in predictions.items()}
     return comparison
 
 

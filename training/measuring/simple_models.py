@@ -182,12 +182,6 @@ MOST_WORK = 2e11  # multiplications, a minute on one core: of more windows a par
 BLOCK = 8192
 
 
-def simple_forecasts(data: Dataset, train_ids: Tensor) -> dict[str, float]:
-    """Return the test RMSE of both simple forecasts, in the unit of the data; nothing unless samples are series."""
-    found = predict_by_simple_forecasts(data, train_ids)
-    return {name: data.task.score(forecast_mH, data.test_targets_m.numpy()) for name, forecast_mH in found.items()}
-
-
 def predict_by_simple_forecasts(data: Dataset, train_ids: Tensor) -> dict[str, np.ndarray]:
     """Return both forecasts [m, H] for the test samples; nothing where samples are not series."""
     if not isinstance(data.task, Regression) or data.order_n is None or data.pictures:

@@ -12,7 +12,7 @@ from decentralized.data.core.arrays import ReadOptions
 from decentralized.data.dataset_loader import load_dataset
 from decentralized.data.readers.time_series.windows import timeseries
 from decentralized.training import predict
-from decentralized.training.measuring.simple_models import linear_regression, simple_forecasts
+from decentralized.training.measuring.simple_models import linear_regression, predict_by_simple_forecasts
 from decentralized.utils.stored.run_result import Metric, Result
 from decentralized.utils.stored.sentences import compare_forecasts
 from tests.command import load
@@ -97,7 +97,8 @@ def test_simple_forecasts_are_those_of_numpy(tmp_path):
     train, test = (np.concatenate([x.flatten(1).double(), np.ones((len(x), 1))], 1) for x in shown)
     weights = np.linalg.lstsq(train, data.targets_n[ids, 0].double().numpy(), rcond=1e-9)[0]
     np.testing.assert_allclose(linear_regression(data, ids), test @ weights, rtol=1e-4)
-    found = simple_forecasts(data, ids)
+    forecasts = predict_by_simple_forecasts(data, ids)
+    found = {name: data.task.score(forecast, data.test_targets_m.numpy()) for name, forecast in forecasts.items()}
     values, stays = data.test_targets_m.double().unbind(1)
     assert found["last value"] == pytest.approx((stays - values).square().mean().sqrt().item())
     error = np.sqrt(np.mean((test @ weights - values.numpy()) ** 2))
