@@ -157,6 +157,7 @@ def format_rows(rows: list[dict[Any, Any]]) -> str:
     """Return rows of the ranking in columns."""
     from decentralized.data.tables.table_files import one_line
     from decentralized.training.labels.label_listing import format_cell
+    from decentralized.utils.stored.sentences import align_columns
 
     def shorten(value: Any) -> str:
         text = one_line(format_cell(value, is_short=True))
@@ -164,8 +165,7 @@ def format_rows(rows: list[dict[Any, Any]]) -> str:
 
     cells = [list(rows[0])]
     cells += [list(map(shorten, (row | {"probability": f"{row['probability']:.2g}"}).values())) for row in rows]
-    widths = [max(map(len, column)) for column in zip(*cells, strict=True)]
-    return "\n".join("  ".join(map(str.ljust, line, widths)).rstrip() for line in cells)
+    return align_columns(cells, is_left=True)
 
 
 if __name__ == "__main__":

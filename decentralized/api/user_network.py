@@ -176,7 +176,6 @@ def write_start(name: str, folder: Path) -> None:
     start, path = getattr(NETWORKS[name], "start", None), _start_file(name, folder)
     if start is None or path.is_file():
         return
-    folder.mkdir(parents=True, exist_ok=True)
     write_tensor_file(path, start.state_dict())
 
 

@@ -77,12 +77,7 @@ class FrozenNetwork:
             yield from map(compute_batch, ids_m.split(BATCH))
             return
         with ThreadPoolExecutor(threads) as pool:
-            waiting = [pool.submit(compute_batch, ids_b) for ids_b in ids_m.split(BATCH)]
-            try:
-                for future in waiting:
-                    yield future.result()
-            finally:
-                pool.shutdown(wait=False, cancel_futures=True)
+            yield from pool.map(compute_batch, ids_m.split(BATCH))  # an interrupt cancels those that wait
 
     def compute_inputs(self, inputs_k: Tensor) -> Tensor:
         """Return the features [k, F] of inputs as data sets hold them."""

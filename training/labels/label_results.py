@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from typing import Any
 
 import pandas as pd
@@ -27,7 +26,8 @@ def write_results(
     folder, record = RunFolder(check.run.folder), record_check(check, table.head(len(check.ids_m)))
     if has_review:
         record["review"] = record_review(check, table)
-    write_labels_csv(folder.label_table_path, table)
+    rows = [list(map(format_cell, row)) for row in table.itertuples(index=False)]
+    write_table(folder.label_table_path, [list(table.columns), *rows])
     write_json(folder.label_check_path, record)
     if has_plots and not any(suspect["content"] for suspect in record["suspects"]):
         from decentralized.visualization.plots.suspect_sheet import SHOWN, plot_suspects
@@ -72,8 +72,3 @@ def find_twin_labels(check: LabelCheck, table: pd.DataFrame) -> dict[int, list[s
         for place, label in zip(places_k, labels, strict=True):
             twin_labels[place] = sorted(distinct_labels - {label})
     return twin_labels
-
-
-def write_labels_csv(path: str | os.PathLike[str], table: pd.DataFrame) -> None:
-    """Write the ranking as a table that spreadsheets open."""
-    write_table(path, [list(table.columns), *(list(map(format_cell, row)) for row in table.itertuples(index=False))])

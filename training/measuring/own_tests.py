@@ -78,7 +78,8 @@ def measure_personal_models(
     for number, ids_k in enumerate(test_ids.values()):
         if not len(ids_k):
             continue
-        record_outputs(job, arrays, "together", ids_k, compute_test_outputs(job, model_1D, ids_k))
+        outputs_kC = compute_outputs(job.engine, model_1D, job.test_samples, ids_k)[0]
+        record_outputs(job, arrays, "together", ids_k, outputs_kC)
         fit = fits.get(owners[number].name) if number < len(owners) else None
         if fit is None:
             continue
@@ -107,7 +108,8 @@ def measure_networks_alone(job: Job, rows_ND: Tensor) -> Arrays:
         model_1D = rows_ND[owner.worker][None]
         ids_k = test_ids[owner.name]
         if len(ids_k):
-            record_outputs(job, arrays, "network", ids_k, compute_test_outputs(job, model_1D, ids_k))
+            outputs_kC = compute_outputs(job.engine, model_1D, job.test_samples, ids_k)[0]
+            record_outputs(job, arrays, "network", ids_k, outputs_kC)
         held_out_losses.append(bound_validation_loss(job, model_1D, val_ids))
     return arrays | {"held_out_loss": np.array(held_out_losses)}
 
@@ -128,11 +130,6 @@ def bound_validation_loss(job: Job, model_1D: Tensor, ids_k: Tensor) -> float:
 
 
 # ---- the result of each test sample -------------------------------------------------------------------
-
-
-def compute_test_outputs(job: Job, model_1D: Tensor, ids_k: Tensor) -> Tensor:
-    """Return a network's outputs [k, C] for these test samples."""
-    return compute_outputs(job.engine, model_1D, job.test_samples, ids_k)[0]
 
 
 def start_arrays(job: Job, test_ids: Mapping[str, Tensor], models: Sequence[str]) -> Arrays:

@@ -10,19 +10,17 @@ import warnings
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import numpy as np
 
 from decentralized.data.core.arrays import ReadOptions
 from decentralized.data.readers.time_series.series_files import Series, read_series
 from decentralized.data.readers.time_series.windows import MOST_GAPS, latest, moment, series_files
+from decentralized.training.prediction.trained_model import TrainedModel, model_file
 from decentralized.utils.errors import UsageError, refusal
 from decentralized.utils.registry import PICTURES, load
 from decentralized.utils.stored.formats import Rules, recall_rules
-
-if TYPE_CHECKING:
-    from decentralized.training.prediction.trained_model import TrainedModel
 
 
 @dataclass(frozen=True)
@@ -40,8 +38,6 @@ class Forecast:
 def forecast(model: TrainedModel, arguments: argparse.Namespace) -> int:
     """Print a line for each site and step ahead, and draw a plot beside the model. Returns the exit code: 2 where a
     file cannot be used, which does not stop the others."""
-    from decentralized.training.prediction.trained_model import model_file
-
     about = model.task.record()
     name, unit = about.get("target") or "value", about.get("unit", "")
     errors: list[UsageError] = []

@@ -6,18 +6,15 @@ import argparse
 import csv
 import sys
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from torch import Tensor
 
 from decentralized.data.core.file_search import displayable
 from decentralized.data.readers.feature_table import encode_table
 from decentralized.data.tasks.multilabel import Multilabel
+from decentralized.training.prediction.trained_model import TrainedModel
 from decentralized.utils.errors import UsageError, refusal
 from decentralized.utils.files import protect_cell
-
-if TYPE_CHECKING:
-    from decentralized.training.prediction.trained_model import TrainedModel
 
 
 def print_predictions(model: TrainedModel, arguments: argparse.Namespace) -> int:

@@ -9,25 +9,21 @@ import argparse
 import sys
 from collections.abc import Iterable, Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import torch
 
 from decentralized.data.readers.text_files import TABLES, rows_of_text
 from decentralized.data.readers.tokens import Tokenizer
 from decentralized.data.tables.table_files import one_line, suffix_of
+from decentralized.training.prediction.classify import classify, say_classes
+from decentralized.training.prediction.trained_model import BATCH, TrainedModel
 from decentralized.utils.errors import UsageError, refusal
 from decentralized.utils.stored.formats import recall_rules
-
-if TYPE_CHECKING:
-    from decentralized.training.prediction.trained_model import TrainedModel
 
 
 def read_or_write(model: TrainedModel, arguments: argparse.Namespace) -> int:
     """Of a language model, print ``--prompt`` and what follows. Of a classifier, a line for each text: the text or its
     file (of tables also the line), and the most probable classes. Returns the exit code."""
-    from decentralized.training.prediction.classify import classify, say_classes
-
     if model.task.kind == "language":
         if arguments.files:
             raise UsageError(f"{arguments.model} is a language model: give the beginning of a text with --prompt.")
@@ -58,9 +54,6 @@ def _sound(texts: Iterable[str]) -> Iterator[str]:
 
 def _read_tables(model: TrainedModel, files: list[str], top: int) -> int:
     """Print a line for each row of these tables. Returns the exit code: 2 where one cannot be used."""
-    from decentralized.training.prediction.classify import say_classes
-    from decentralized.training.prediction.trained_model import BATCH
-
     refused = []
     for file in files:
         try:

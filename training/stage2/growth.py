@@ -209,5 +209,4 @@ def read_growth(path: Path) -> tuple[np.ndarray | None, int]:
 
 def write_growth(path: Path, is_kept_n: np.ndarray, additions: int) -> None:
     """Store which samples [n] are kept after so many additions."""
-    path.parent.mkdir(parents=True, exist_ok=True)
     write_tensors(path, {"is_kept": torch.from_numpy(is_kept_n), "additions": torch.tensor([additions])})

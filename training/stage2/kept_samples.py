@@ -94,10 +94,8 @@ def keep_share(stage1: Stage1, scores_n: Tensor, ratio: float, selection: str, p
 
 
 def rank_samples(stage1: Stage1, scores_n: Tensor, pruned: Stage1 | None = None) -> Tensor:
-    """Return numbers [n] whose highest are kept: the scores, or by a cover, which is stored; -inf outside training."""
+    """Return numbers [n] whose highest are kept: the order of a cover, which is stored; -inf outside training."""
     scored = pruned or stage1
-    if stage1.selection == "top":
-        return scores_n.where(scored.run.worker_of_n.cpu() >= 0, -torch.inf)
 
     def rank_by_cover() -> Tensor:
         return torch.from_numpy(-place_in_covers(scored, scores_n.numpy(), suspect_labels(stage1)))
@@ -111,7 +109,6 @@ def load_tensor(path: Path, name: str, compute: Callable[[], Tensor]) -> Tensor:
     with contextlib.suppress(OSError, ValueError, KeyError):
         return read_tensors(path)[name]
     tensor = compute()
-    path.parent.mkdir(parents=True, exist_ok=True)
     write_tensors(path, {name: tensor})
     return tensor
 

@@ -183,19 +183,14 @@ def check_run_name(name: str) -> None:
         )
 
 
-def check_cluster(value: str | None) -> None:
-    """Raises :class:`UsageError` unless the value of --cluster is None or says where tasks run."""
-    if value and not re.fullmatch(r"t(cp|ls)://[^/:]+:[0-9]{1,5}|(local|slurm):[1-9][0-9]{0,3}|recipes", value):
-        raise UsageError(
-            f"--cluster {value}: use tcp://HOST:PORT, tls://HOST:PORT, local:K with K processes, slurm:K with K jobs, "
-            "or recipes to run the job files yourself."
-        )
-
-
 def where(cluster: str | None, options: str | None) -> str | None:
     """--cluster and --cluster_options as one word, for :mod:`training.remote.cluster`. Raises :class:`UsageError` of
-    options without SLURM."""
-    check_cluster(cluster)
+    an unknown place, and of options without SLURM."""
+    if cluster and not re.fullmatch(r"t(cp|ls)://[^/:]+:[0-9]{1,5}|(local|slurm):[1-9][0-9]{0,3}|recipes", cluster):
+        raise UsageError(
+            f"--cluster {cluster}: use tcp://HOST:PORT, tls://HOST:PORT, local:K with K processes, slurm:K with K "
+            "jobs, or recipes to run the job files yourself."
+        )
     if options is None:
         return cluster
     if not (cluster or "").startswith("slurm:"):

@@ -239,16 +239,6 @@ class _Boolean(argparse.Action):
         setattr(namespace, self.dest, value != negated)
 
 
-def main_fields() -> list[str]:
-    """The names of the flags of main.py, which other commands share."""
-    return [f.name for f in dataclasses.fields(Config)]
-
-
-def rare_flags(config_class: type[Config]) -> list[str]:
-    """The names of the flags that --help leaves to --help_all: those of main.py that are not common."""
-    return [name for name in main_fields() if not declared(config_class, name, "common")]
-
-
 def _stage1_record(given: Mapping[str, Any]) -> str | None:
     """The config.json of the run that ``--stage1_dir`` names, where there is one."""
     path = RunFolder(stage1_at(given.get("stage1_dir") or "")).config_path
@@ -258,7 +248,8 @@ def _stage1_record(given: Mapping[str, Any]) -> str | None:
 def add_flags(parser: Parser, config_class: type[Config], has_overview: bool = False) -> None:
     """All flags of a configuration in their groups, a command's own groups and the common flags first."""
     fields, hints = dataclasses.fields(config_class), read_type_hints(config_class)
-    rare = rare_flags(config_class)
+    # --help leaves those flags of main.py that are not common to --help_all.
+    rare = [f.name for f in dataclasses.fields(Config) if not declared(config_class, f.name, "common")]
     show: dict[str, Any] = {"action": _ShowHelp, "nargs": 0, "dest": "help", "default": argparse.SUPPRESS}
     short = {"action": _ShowOverview, "const": config_class} if has_overview else {"const": rare}
     parser.add_argument("-h", "--help", help="show the common flags", **show | short)
@@ -332,7 +323,7 @@ def make_config(config_class: type[C], given: Mapping[str, Any], varied: bool = 
         if given.keys() & {"pruning_algorithm", "audit", "smoothness", "sweep", "edges", "explain"}:
             recorded.pop("wrong_labels", None)  # which uses no scores
         if "config" not in given:  # what is asked of the run is not what was asked of it before
-            recorded = {name: value for name, value in recorded.items() if name in main_fields()}
+            recorded = {name: value for name, value in recorded.items() if name in Config.__dataclass_fields__}
         if given.keys() & {"protocol", "model"} and recorded.get("option"):
             replaced = config_class(**{**recorded, **given, "option": recorded["option"]})
             recorded["option"] = drop_unused_options(replaced).option

@@ -9,6 +9,7 @@ from typing import Any
 from decentralized.utils.errors import UsageError
 from decentralized.utils.files import protect_cell, read_bytes
 from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.wording import count_noun
 from decentralized.visualization.drawing.picture import Picture
 from decentralized.visualization.report.html_page import Cell, Table, Text, number
 
@@ -46,25 +47,20 @@ def list_copy_parts(run: RunFolder, stage: RunFolder) -> list[Any]:
 def describe_groups(groups: Groups) -> list[str]:
     """Return sentences on how many groups there are, how many have different labels, and how many are divided."""
     count = sum(map(len, groups))
-    sentences = [f"{count:,} samples are equal or nearly equal to another one, in {count_groups(len(groups))}."]
+    sentences = [f"{count:,} samples are equal or nearly equal to another one, in {count_noun(len(groups), 'group')}."]
     used = [[row for row in group if row["part"] != "unused"] for group in groups]
     if conflicting := sum(len({row["label"] for row in group}) > 1 for group in used):
         sentences.append(
-            f"The labels differ within {count_groups(conflicting)}. For images, audio and texts one of them is "
+            f"The labels differ within {count_noun(conflicting, 'group')}. For images, audio and texts one of them is "
             "probably wrong; in a table, equal rows with different outcomes are normal."
         )
     parts = [{row["part"] for row in group} for group in used]
     if divided := sum("train" in names and len(names) > 1 for names in parts):
         sentences.append(
-            f"In {count_groups(divided)}, a test or validation sample has a duplicate in the training set, so results "
-            "may be too good."
+            f"In {count_noun(divided, 'group')}, a test or validation sample has a duplicate in the training set, "
+            "so results may be too good."
         )
     return sentences
-
-
-def count_groups(count: int) -> str:
-    """Return '1 group' or '2 groups'."""
-    return "1 group" if count == 1 else f"{count:,} groups"
 
 
 def tabulate_groups(groups: Groups) -> Table:

@@ -14,7 +14,6 @@ Legend: N workers, P trainable floats, D = P + buffer floats (gaps included), n 
 from __future__ import annotations
 
 import copy
-from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import cached_property
 
@@ -119,8 +118,11 @@ class RowLayout:
         if self.is_canonical:
             return matrix
         result = matrix.new_zeros(*matrix.shape[:-1], self.D if whole else self.P)
-        for entry, plain in self._canonical_places(self.entries if whole else self.parameters):
+        offset = 0
+        for entry in self.entries if whole else self.parameters:
+            plain = Entry(entry.name, entry.shape, offset)
             entry.view(result).copy_(plain.view(matrix))
+            offset += entry.numel
         return result
 
     @cached_property
@@ -133,13 +135,6 @@ class RowLayout:
     def is_canonical(self) -> bool:
         """Whether rows are as files hold them."""
         return self.D == self.num_floats and not any(e.channels_last for e in self.parameters)
-
-    def _canonical_places(self, entries: list[Entry]) -> Iterator[tuple[Entry, Entry]]:
-        """Each entry, and where it is in a canonical row."""
-        offset = 0
-        for entry in entries:
-            yield entry, Entry(entry.name, entry.shape, offset)
-            offset += entry.numel
 
 
 def _entries(
