@@ -34,3 +34,5 @@ def main(argv: list[str]) -> None:
     print(f"folder     {default_cache_dir()}")
     print(f"features   {describe(space.list_features())}; the limit is {limit} ({space.LIMIT_VARIABLE})")
     print(f"data sets  {describe(space.list_data_sets())}")
+    if clear == "features" and space.list_data_sets():
+        print("the decoded data sets remain, and hold copies of your samples: --clear all deletes them too")

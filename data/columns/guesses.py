@@ -19,6 +19,7 @@ WRITTEN = {".": "point", ",": "comma"}
 
 # Why a column is left out.
 ONE_VALUE = "one value"
+OWNER_NAME = "constant at each owner"
 IDENTIFIER = "an identifier"
 ROW_NUMBER = "row numbers"
 EMPTY = "almost empty"

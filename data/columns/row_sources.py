@@ -16,6 +16,7 @@ import pandas as pd
 from decentralized.data.columns.description import Column
 from decentralized.data.core.file_search import displayable, find_files, is_about, listed
 from decentralized.data.labelling.sample_list import PARTS
+from decentralized.data.tables.earlier_runs import leave_out_runs
 from decentralized.data.tables.folder_columns import add_folder_columns, read_folder_columns
 from decentralized.data.tables.headers import name_table
 from decentralized.data.tables.notation import write_cells
@@ -55,7 +56,8 @@ class Source:
 
 def read_sources(path: Path, labels: Collection[str], rules: int = FORMAT) -> tuple[list[Source], list[str]]:
     """Return the tables of a file or a folder, and notes. ``labels``: what the column to predict may be called."""
-    files, side_files = _list_data_files(path)
+    files, notes = ([path], []) if path.is_file() else _find_tables(path, Rules(rules))
+    files, side_files = _list_data_files(path, files)
     has_only_txt = all(file.suffix.lower() == ".txt" for file in files)
     sources = []
     for file in files:
@@ -67,15 +69,13 @@ def read_sources(path: Path, labels: Collection[str], rules: int = FORMAT) -> tu
             side_files.append(file)  # a text beside real tables probably describes them
         else:
             sources.append(_make_source(table, file, path, rules))
-    notes = []
     if side_files:
         notes.append(f"files beside the tables are left out: {listed([file.name for file in side_files], most=3)}")
     return sources, notes
 
 
-def _list_data_files(path: Path) -> tuple[list[Path], list[Path]]:
+def _list_data_files(path: Path, files: list[Path]) -> tuple[list[Path], list[Path]]:
     """Return the files that may hold samples, and those that their names show to be descriptions or submissions."""
-    files = [path] if path.is_file() else _find_tables(path)
     if not files:
         raise UsageError(f"table: {path} contains no tables: give a CSV, Excel or Parquet file, or a folder of them")
     side_files = [file for file in files if SUBMISSION.search(file.name) or is_about(file.name)]
@@ -93,10 +93,12 @@ def _make_source(table: Table, file: Path, path: Path, rules: int) -> Source:
     return Source(table, f"{displayable(str(inside))}, line", part)
 
 
-def _find_tables(folder: Path) -> list[Path]:
-    """Return the tables of a folder with the texts about them. ARFF and .data count where there are no others."""
+def _find_tables(folder: Path, rules: Rules) -> tuple[list[Path], list[str]]:
+    """Return the tables of a folder with the texts about them, and notes. ARFF and .data count without others."""
     files = find_files(folder, frozenset((*SUFFIXES, *RARE_SUFFIXES)))[0]
-    return choose_tables(Path(file) for file in files if not is_about(file)) + list(map(Path, filter(is_about, files)))
+    files, notes = leave_out_runs(folder, files) if rules.has_separate_rows else (files, [])
+    tables = choose_tables(Path(file) for file in files if not is_about(file))
+    return tables + list(map(Path, filter(is_about, files))), notes
 
 
 def match_sources(sources: Sequence[Source], labels: Collection[str]) -> tuple[list[Source], list[str]]:

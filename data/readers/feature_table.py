@@ -20,7 +20,7 @@ import torch
 from torch import Tensor
 
 from decentralized.data.columns import guesses
-from decentralized.data.columns.cell_counts import add_summaries, summarize_table
+from decentralized.data.columns.cell_counts import FEW, add_summaries, summarize_table
 from decentralized.data.columns.column_file import collect_choices, list_named_labels, read_column_file, tabulate_column
 from decentralized.data.columns.description import FEATURES, LABELS, LEFT_OUT, Choice, Column, read_column
 from decentralized.data.columns.encoding import (
@@ -32,6 +32,7 @@ from decentralized.data.columns.encoding import (
     say_surprises,
 )
 from decentralized.data.columns.leaks import say_given_away, suggest_group
+from decentralized.data.columns.misleading_values import add_missing_codes, is_constant
 from decentralized.data.columns.row_parts import LabelledRows, find_split, label_rows
 from decentralized.data.columns.row_sources import Source, join_cells, match_sources, read_sources, rename_columns
 from decentralized.data.columns.targets import read_labels
@@ -54,6 +55,7 @@ WHY_LEFT_OUT = {
     guesses.ONE_VALUE: "with one value", guesses.EMPTY: "that are almost empty",
     guesses.IDENTIFIER: "that look like identifiers", guesses.ROW_NUMBER: "that count the rows",
     NOT_KNOWN: "that the model does not know",
+    guesses.OWNER_NAME: "that are constant at each owner (--category_columns or --columns keeps them)",
 }  # fmt: skip
 
 
@@ -99,6 +101,8 @@ def make_samples(
     # 3. Fit the features to the training rows, and encode all rows.
     values = {name: values_R[rows.kept_R] for name, values_R in all_values.items()}
     columns, fit_notes = fit_features(columns, values, ~is_test_R, known_columns)
+    if options.rules.has_no_owner_names and not known_columns:
+        columns = _leave_out_owner_names(columns, choices, values, rows)
     features = order_features(columns, known_columns)
     left_out_notes = say_left_out(columns)
     if not features:
@@ -126,6 +130,23 @@ def make_samples(
         description=_tabulate_columns(tables, columns, all_values),
     )
     return TableData(arrays, rows_n=rows.kept_R[~is_test_R], rows_m=rows.kept_R[is_test_R])
+
+
+def _leave_out_owner_names(
+    columns: list[Column], choices: Mapping[str, Choice], values: Values, rows: LabelledRows
+) -> list[Column]:
+    """Leave out the guessed features that are constant at each owner, if others remain. Among many owners, such as
+    patients, a constant such as the age is a real feature."""
+    if rows.owners is None or len(rows.owners.names) > FEW:
+        return columns
+    row_n = np.flatnonzero(rows.part_R != "test")
+    shards = [row_n[rows.owners.owner_n.numpy() == k] for k in range(len(rows.owners.names))]
+    checked = []
+    for column in columns:
+        is_guessed = column.kind in FEATURES and not choices[column.name].kind
+        is_name = is_guessed and all(is_constant(values[column.name][shard]) for shard in shards)
+        checked.append(Column(column.name, LEFT_OUT, remark=guesses.OWNER_NAME) if is_name else column)
+    return checked if any(column.kind in FEATURES for column in checked) else columns
 
 
 def _read_feature_values(tables: Sequence[Table], columns: Sequence[Column]) -> tuple[Values, list[str]]:
@@ -263,7 +284,13 @@ def describe_tables(
     mark = MARKS.get(options.decimal_mark or "", "")
     columns, notes = guesses.describe_columns(summary, choices, mark=mark, order=options.date_order or "")
     columns = [replace(column, remark=NOT_KNOWN) if column.name in unknown_names else column for column in columns]
-    return columns, notes
+    if not (options.find_missing and options.rules.has_missing_codes):
+        return columns, notes
+    coded = [add_missing_codes(column, tables) for column in columns]
+    changed = [new for new, old in zip(coded, columns, strict=True) if new != old]
+    if codes := [f"{' and '.join(column.absent or ())} in {column.name}" for column in changed]:
+        notes.append(f"codes are read as missing values (--no-find_missing keeps them): {listed(codes, most=10)}")
+    return coded, notes
 
 
 def _follow_known_column(choice: Choice, known: Column) -> Choice:

@@ -27,6 +27,7 @@ from decentralized.data.columns.encoding import (
     read_values,
     split_quantities,
 )
+from decentralized.data.columns.misleading_values import is_constant
 from decentralized.data.columns.quantiles import measure_scale
 from decentralized.data.columns.row_sources import join_cells
 from decentralized.data.core.arrays import Arrays
@@ -116,6 +117,12 @@ def fit_features(
         parts = [own_values[column.name][table.fitted_rows] for table, own_values in owners_here]
         histograms: list[np.ndarray] = []
         fitted[column.name] = fit_together(column, parts, categories, pool, histograms)
+        if pool.rules.has_no_owner_names and fitted[column.name].kind in FEATURES:
+            is_stated = plain_name(column.name) in tables[0].stated
+            [varying_owners] = pool.count([[int(is_stated or not is_constant(part))] for part in parts])
+            if not varying_owners:
+                fitted[column.name] = replace(column, kind=LEFT_OUT, remark=guesses.OWNER_NAME)
+                continue
         words = {k: one.values.get(column.name, []) for k, one in categories.items()}
         for own_slips, part in zip(slips, parts, strict=True):
             own_slips += compare_words(show_text(column.name), words, pool)
@@ -152,7 +159,10 @@ def agree_on_kind(headings: Mapping[int, Heading], pool: Pool) -> Column:
     unit = pool.require_equal(units, f"the unit of the column {shown}", "convert it") if units else ""
     marks, orders = ({getattr(one, key) for one in filled.values()} - {""} for key in ("mark", "order"))
     mark, order = (found.pop() if len(found) == 1 else "" for found in (marks, orders))  # else new rows must show it
-    return Column(first.name, kind, mark, unit, order, None if first.absent is None else tuple(first.absent))
+    absent = first.absent
+    if kind == "number" and pool.rules.has_missing_codes:  # a code that one owner has found holds for all
+        absent = sorted({word for one in filled.values() for word in one.absent or ()}) or absent
+    return Column(first.name, kind, mark, unit, order, None if absent is None else tuple(absent))
 
 
 def say_lost_column(headings: Mapping[int, Heading], pool: Pool) -> list[str]:
@@ -171,7 +181,10 @@ def say_lost_column(headings: Mapping[int, Heading], pool: Pool) -> list[str]:
 def read_own_values(table: OwnTable, features: Sequence[Column]) -> tuple[Values, list[str]]:
     """Return the values [R] of the features by the team's names, and notes on cells that cannot be read."""
     own = {plain_name(column.name): column for column in table.columns}
-    columns = [replace(own[plain_name(one.name)], kind=one.kind) for one in features]
+    columns = []
+    for feature in features:
+        column = replace(own[plain_name(feature.name)], kind=feature.kind)
+        columns.append(replace(column, absent=feature.absent) if feature.kind == "number" else column)
     found = [read_values(one, columns) for one in table.tables]
     values = {
         feature.name: np.concatenate([of_table[column.name] for of_table, _ in found])[table.rows.kept_R]
@@ -227,8 +240,8 @@ def fit_together(
     ).tolist()
     quantities = zip(*(split_quantities(column, part)[: 3 + bool(timed)] for part in parts), strict=True)
     scales = tuple(measure_scale(one, add_histograms) for one in quantities)
-    is_constant = scales[0].low == scales[0].high and gaps in (0, rows)
-    return constant if is_constant else replace(column, scales=scales, has_gaps=gaps > 0)
+    has_one_value = scales[0].low == scales[0].high and gaps in (0, rows)
+    return constant if has_one_value else replace(column, scales=scales, has_gaps=gaps > 0)
 
 
 def encode_own_table(
@@ -242,8 +255,12 @@ def encode_own_table(
     described = []
     for own in table.columns:
         common = own if own.kind in LABELS else agreed.get(plain_name(own.name), own)
-        described.append(replace(own, kind=common.kind, values=common.values, remark=common.remark))
+        absent = common.absent if common.kind == "number" else own.absent
+        described.append(replace(own, kind=common.kind, values=common.values, remark=common.remark, absent=absent))
     notes = [*notes, *say_left_out(columns), *say_rare(values, features, table.has_persons)]
+    own_words = {word for column in table.columns for word in column.absent or ()}
+    if codes := {word for one in features if one.kind == "number" for word in one.absent or ()} - own_words:
+        notes.append(f"other owners' codes are read as missing values here too: {show_text(', '.join(sorted(codes)))}")
     notes += say_leaks(table.tables, described, values, table.rows)
     reading = {"kind": "table", "columns": [one.record() for one in features], "label": label}
     return replace(
@@ -269,4 +286,4 @@ def say_rare(values: Values, features: Sequence[Column], has_persons: bool) -> l
 
 def describe_often(has_persons: bool) -> str:
     """Return how often an owner must have a category to name it."""
-    return f"in {OFTEN} groups" if has_persons else f"{OFTEN} times"
+    return f"in at least {OFTEN} groups" if has_persons else f"at least {OFTEN} times"

@@ -51,7 +51,8 @@ class OwnTable:
     """Hold the cells of an owner, the kinds and notations that its own counts suggest, and its labelled rows.
 
     ``row_n`` and ``row_m``: the row of each sample. ``fitted_rows``: those that categories and scales are taken from.
-    ``has_persons``: categories are counted by the groups of the rows."""
+    ``has_persons``: categories are counted by the groups of the rows. ``stated``: plain names of the columns whose
+    kind the team file gives."""
 
     tables: Sequence[Table]
     columns: Sequence[Column]
@@ -60,6 +61,7 @@ class OwnTable:
     row_m: np.ndarray
     fitted_rows: np.ndarray
     has_persons: bool
+    stated: frozenset[str] = frozenset()
 
     @property
     def person_R(self) -> np.ndarray:
@@ -228,6 +230,7 @@ def read_own_table(config: Config, column_kinds: Mapping[str, str] | None = None
     options = replace(options, ignore_columns=select_present(options.ignore_columns, tables[0]))
 
     choices = choose_columns(sources, options, described, OUTCOMES, str(path))
+    stated = frozenset(plain_name(name) for name, choice in choices.items() if choice.kind)
     for name, kind in (column_kinds or {}).items():
         choices[name] = replace(choices[name], kind=kind)
     columns, of_guesses = describe_tables(tables, options, choices, {})
@@ -254,7 +257,7 @@ def read_own_table(config: Config, column_kinds: Mapping[str, str] | None = None
         group_n=None if rows.group_R is None else torch.from_numpy(rows.group_R[row_n]),
     )
     has_persons = rows.group_R is not None and options.rules.has_categories_of_groups
-    table = OwnTable(tables, columns, rows, row_n, row_m, fitted_rows=row_n, has_persons=has_persons)
+    table = OwnTable(tables, columns, rows, row_n, row_m, fitted_rows=row_n, has_persons=has_persons, stated=stated)
     return arrays, table, digest_tables(tables)
 
 

@@ -88,10 +88,6 @@ class SeriesTableFlags:
         "file a site, and 'columns' makes each column a site. NAME is a column that holds the site of each row "
         "(default: detected)", metavar="files|columns|NAME",
     )
-    find_missing: bool = flag(
-        True, help="for time series: treat a number as missing if it occurs often and is far from all other numbers, "
-        "such as -200 or 9999",
-    )
 
 
 @flag_group("data", when=CELLS)
@@ -105,6 +101,10 @@ class NotationFlags:
     decimal_mark: str | None = flag(
         None, help="for tables and time series: the decimal mark. With 'point', 1.234 is a fraction; with 'comma', it "
         "means 1234 (default: detected)", choices=("point", "comma"),
+    )
+    find_missing: bool = flag(
+        True, help="for tables and time series: treat a code such as -999 or 9999 as missing if it is far from all "
+        "other numbers of its column",
     )
 
 
