@@ -4,7 +4,13 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from decentralized.peers.private.accounting import DELTA, add_epsilons, find_epsilons, find_hit_rate, format_epsilon
+from decentralized.peers.private.accounting import (
+    DELTA,
+    find_change_epsilon,
+    find_epsilons,
+    find_hit_rate,
+    format_epsilon,
+)
 from decentralized.peers.private.budget import Budget, describe_budget, describe_next_run, list_runs
 from decentralized.peers.private.codebook import Codebook
 from decentralized.peers.private.noisy_rounds import FEWEST_ROUNDS, MOST_ROUNDS
@@ -37,7 +43,8 @@ NOT_COVERED = {
     ),
     "Invalid files": (
         "If a CSV file has line breaks or quotation marks without the proper quoting, it may be impossible to tell "
-        "which lines belong to which person. Any damaged Parquet file stops the owner before it connects."
+        "which lines belong to which person. Any damaged Parquet file stops the owner before it connects. Since "
+        "format 10 of team files, so does a quoted cell whose lines could be rows. One person's cell can cause that."
     ),
     "Choices made from real data": (
         "The codebook, the classes and the choice of the network are public. They reveal whatever went into them."
@@ -79,7 +86,9 @@ def describe_guarantee(team: Team) -> str:
     """Return the guarantee in one line."""
     assert team.terms.privacy is not None
     unit, _ = name_unit(team)
-    return f"epsilon {team.terms.privacy.epsilon:g} (delta {DELTA:g}) for each {unit}, against any one other owner"
+    epsilon = team.terms.privacy.epsilon
+    change = f"that is added or removed ({format_epsilon(find_change_epsilon(epsilon))} if changed)"
+    return f"epsilon {epsilon:g} (delta {DELTA:g}) for each {unit} {change}, against any one other owner"
 
 
 def write_officer_page(team: Team, owner: str | None, budget: Budget | None, path: Path) -> Path:
@@ -101,7 +110,8 @@ def write_officer_page(team: Team, owner: str | None, budget: Budget | None, pat
         Text("This page describes a technical guarantee. It does not say that the model is anonymous in law.", "note"),
     ]
     headlines = [
-        Headline("epsilon", f"{epsilon:g}", "against any one other owner"),
+        Headline("epsilon", f"{epsilon:g}", "for adding or removing a person, against any one other owner"),
+        Headline("epsilon of a change", format_epsilon(find_change_epsilon(epsilon)), "for changing a person's data"),
         Headline("delta", f"1 in {1 / DELTA:,.0f}"),
     ]
     sections = [
@@ -129,9 +139,12 @@ def describe_observers(team: Team) -> list[Text | Table]:
         "any one other owner, who reads all that it receives": epsilons.one_owner,
         "all other owners together": epsilons.all_other_owners,
     }
-    rows = [(observer, format_epsilon(epsilon), format_hit_rate(epsilon)) for observer, epsilon in observers.items()]
+    rows = [
+        (observer, format_epsilon(epsilon), format_epsilon(find_change_epsilon(epsilon)), format_hit_rate(epsilon))
+        for observer, epsilon in observers.items()
+    ]
     unit, has_groups = name_unit(team)
-    twice = format_epsilon(add_epsilons([epsilons.one_owner] * 4))  # two shares double mu, as four runs do
+    twice = format_epsilon(find_change_epsilon(epsilons.one_owner))  # two shares double mu, as a change does
     unit_sentence = (
         f"The guarantee protects one {unit} at one owner. A person with data at two owners has epsilon {twice}."
     )
@@ -144,11 +157,12 @@ def describe_observers(team: Team) -> list[Text | Table]:
     return [
         Text(unit_sentence),
         Text(
-            "Epsilon bounds how much one person's data can change what an observer sees. Smaller is safer. Delta is "
+            "Epsilon bounds how much adding or removing one person can change what an observer sees. Changing a "
+            f"person's data, such as the label, counts as both, and has epsilon {twice}. Smaller is safer. Delta is "
             "a small allowance on top of that bound. Each owner adds a share of the noise and can subtract that "
             "share again. So the epsilon is larger against owners than against outsiders."
         ),
-        Table("Epsilon of this run", ["observer", "epsilon", hits], rows),
+        Table("Epsilon of this run", ["observer", "adding or removing a person", "changing a person", hits], rows),
     ]
 
 

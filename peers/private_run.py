@@ -46,6 +46,7 @@ from decentralized.peers.team_file import Team, configure_owner, describe_team
 from decentralized.training.core.prepared_job import Job
 from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError, check_installed, show_text
+from decentralized.utils.process.notes import NoteKind, get_fact, get_kind
 from decentralized.utils.process.progress import bar, say
 from decentralized.utils.random import derive_seed
 from decentralized.utils.stored.folder_reader import RunFolder
@@ -237,7 +238,7 @@ def finish_owner(team: Team, state: OwnerState, own: OwnFeatures, outcome: Outco
             "team": describe_team(team),
             "agreed": facts,
             "notes": list(own.samples.notes),
-            "slips": [],
+            "slips": [get_fact(note) for note in own.samples.notes if get_kind(note) == NoteKind.SLIP],
             "leaving": leaving,
         },
     )

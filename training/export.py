@@ -15,7 +15,7 @@ import argparse
 import shlex
 from pathlib import Path
 
-from decentralized.training.exporting.model_notes import takes_image_files
+from decentralized.training.exporting.model_notes import describe_privacy, takes_image_files
 from decentralized.training.exporting.onnx_file import export_onnx
 from decentralized.training.exporting.script_file import has_script, locate_script
 from decentralized.training.exporting.transformers_folder import export_folder
@@ -69,6 +69,7 @@ def main(argv: list[str]) -> None:
         say("exporting the model, and comparing the export with it")
     path = export_model(trained, arguments.path, arguments.adapter)
     print(f"exported: {path}")
+    print(describe_privacy(trained))
     if path.is_file() and takes_image_files(trained) and has_script(path):
         print(f"to apply it to image files: python {shlex.quote(str(locate_script(path)))} IMAGE...")
 

@@ -1,9 +1,10 @@
 """Convert between epsilon and the amount of Gaussian noise.
 
-Every release of a private run is a sum with Gaussian noise. Its cost is mu: the most that one person can change the
-sum, divided by the standard deviation of the noise. The squares of mu add up over sums and over runs, and one exact
-formula turns the total into epsilon (Balle and Wang 2018, Theorem 8; Dong, Roth and Su 2022). The noise is discrete,
-but at 2^32 steps per unit it is counted as continuous.
+Every release of a private run is a sum with Gaussian noise. Its cost is mu: the most that adding or removing a person
+can change the sum, divided by the standard deviation of the noise.
+
+The squares of mu add up over sums and over runs, and one exact formula turns the total into epsilon (Balle and Wang
+2018, Theorem 8; Dong, Roth and Su 2022). The noise is discrete, but at 2^32 steps per unit it is counted as continuous.
 """
 
 from __future__ import annotations
@@ -50,6 +51,11 @@ def find_epsilon(mu: float) -> float:
 def add_epsilons(epsilons: Iterable[float]) -> float:
     """Return the epsilon of several runs on the same persons."""
     return find_epsilon(math.hypot(*map(find_mu, epsilons)))
+
+
+def find_change_epsilon(epsilon: float) -> float:
+    """Return the epsilon for changing a person's data. That removes one person and adds another, which doubles mu."""
+    return find_epsilon(2 * find_mu(epsilon))
 
 
 def find_epsilons(epsilon: float, owners: int) -> Epsilons:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import math
 import re
+import warnings
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -117,8 +118,12 @@ def read_codebook(path: Path) -> Codebook:
         )
     if len(groups) > 1:
         raise UsageError(f"the codebook {path} has {len(groups)} rows of the kind group: keep one")
-    codebook = Codebook(columns, labels[0]["column"], _split_words(labels[0]["values"]), groups[0] if groups else None)
+    codebook = Codebook(columns, labels[0]["column"], _split_words(labels[0], "values"), groups[0] if groups else None)
     check_codebook(codebook, f"the codebook {path}")
+    for column in columns:
+        if len(column.values) == 1:
+            advice = f"separate several by {BETWEEN}, and leave out a column that only names the owner"
+            warnings.warn(f"the codebook lists only one value of {show_text(column.name)}: {advice}", stacklevel=2)
     return codebook
 
 
@@ -136,9 +141,9 @@ def _read_kind(row: Mapping[str, str]) -> str:
 
 def _read_feature(row: Mapping[str, str], kind: str, separator: str) -> CodedColumn:
     """Return the column that a row describes. ``separator`` is that of the codebook's file."""
-    missing_words = _split_words(row["missing"])
+    missing_words = _split_words(row, "missing")
     if kind == "category":
-        return CodedColumn(row["column"], kind, values=_split_words(row["values"]), missing=missing_words)
+        return CodedColumn(row["column"], kind, values=_split_words(row, "values"), missing=missing_words)
     notation = row["notation"].lower()
     if notation not in ("", *MARKS):
         raise unknown_name("notation", show_text(notation), MARKS)
@@ -171,8 +176,16 @@ def _read_end(row: Mapping[str, str], end: str, separator: str) -> float:
     return amount.sign * number
 
 
-def _split_words(cell: str) -> list[str]:
-    return [word.strip() for word in cell.split(BETWEEN) if word.strip()]
+def _split_words(row: Mapping[str, str], key: str) -> list[str]:
+    """Return the words of a list. Without a bar, line breaks, semicolons or commas separate them, with a warning."""
+    cell = row[key]
+    separator = next((mark for mark in (BETWEEN, "\n", ";", ",") if mark in cell), BETWEEN)
+    is_fraction = key == "missing" and re.fullmatch(r"-?\d+,\d+", cell)
+    words = [cell] if is_fraction else [word.strip() for word in cell.split(separator) if word.strip()]
+    if separator != BETWEEN:
+        reading = f"'{key}' of {show_text(row['column'])} is read as {show_text(BETWEEN.join(words), 200)}"
+        warnings.warn(f"in the codebook, {reading}: if that is wrong, end each value with {BETWEEN}", stacklevel=2)
+    return words
 
 
 # ---- checks ------------------------------------------------------------------------------------------------------

@@ -116,6 +116,9 @@ def _draft_row(column: Column, tables: Sequence[Table]) -> dict[str, str]:
         margin = WIDE_MARGIN if len(values_R) <= FEW_ROWS else MARGIN
         low, high = round_range(float(values_R.min()), float(values_R.max()), margin)
         remark = "codes? then make it a category" if column.remark else ""
+        if column.absent:
+            row["missing"] = _join_words(column.absent)
+            remark = f"{' and '.join(column.absent)} is read as missing"
         return row | {"low": f"{low:.12g}", "high": f"{high:.12g}", "unit": column.unit, "remark": remark}
     if column.kind == "group":
         return row | {"remark": "names the persons"}
@@ -152,7 +155,13 @@ def _list_values(column: Column, tables: Sequence[Table]) -> dict[str, str]:
             values = list(pair)
     listable_values = [value for value in values if BETWEEN not in value]
     remark = f"values that contain {BETWEEN} cannot be listed" if len(listable_values) < len(values) else ""
-    return {"values": BETWEEN.join(listable_values), "remark": remark}
+    return {"values": _join_words(listable_values), "remark": remark}
+
+
+def _join_words(words: Sequence[str]) -> str:
+    """Return the cell of a list. A bar after a single word keeps its commas from separating it."""
+    cell = BETWEEN.join(words)
+    return cell + BETWEEN if len(words) == 1 and set(cell) & set(",;") else cell
 
 
 def round_range(least: float, largest: float, margin: float) -> tuple[float, float]:

@@ -1,5 +1,5 @@
 """Turn cells into numbers, categories and classes. A value depends on its own cell, the codebook and the separator of
-its file, and on nothing else.
+its file, and on nothing else. What an ordinary run would conclude from a whole column is only a local warning here.
 
 Legend: R rows, F features.
 """
@@ -16,19 +16,21 @@ import numpy as np
 
 from decentralized.data.columns.description import Column, Scale
 from decentralized.data.columns.encoding import Values, encode_values, place_categories
+from decentralized.data.columns.misleading_values import find_codes, is_constant
+from decentralized.data.core.file_search import listed
 from decentralized.data.tables.cell_values import EITHER
 from decentralized.data.tables.notation import NO_NUMBER, OTHER, UNKNOWN, spell_category, split_amount
 from decentralized.data.tables.table_files import shortened
+from decentralized.peers.agreement.slips import make_slip
 from decentralized.peers.private.codebook import Codebook, CodedColumn, parse_number
 from decentralized.peers.private.private_rows import Cell, Row, Tally
-from decentralized.utils.stored.formats import record_rules
+from decentralized.utils.stored.formats import FORMAT, record_rules
 
 PLAIN_NUMBER = re.compile(r"-?[0-9]{1,15}(\.[0-9]{1,20})?")
 THREE_ZEROS = re.compile(r"(-?[0-9]+)[.,]000")
 LARGEST_SHARE = 1.5  # a range up to this holds shares, so that 15% is 0.15
 PLAUSIBLE = 3  # a number is plausible if its size is within this factor of its range
-# The format that last changed how a private owner reads. It is part of the network on which a stored team has agreed.
-READING_RULES = 9
+FEWEST_ROWS = 10  # in fewer rows, a column is often constant by chance
 
 
 def describe_column(column: CodedColumn) -> Column:
@@ -41,11 +43,11 @@ def describe_column(column: CodedColumn) -> Column:
     return Column(column.name, "number", *notation, absent=missing_words, has_gaps=True, scales=(scale,), is_cut=True)
 
 
-def record_reading(codebook: Codebook) -> dict[str, Any]:
-    """Return what a model keeps so that it reads new rows by the codebook."""
+def record_reading(codebook: Codebook, rules: int = FORMAT) -> dict[str, Any]:
+    """Return what a model keeps so that it reads new rows by the codebook. ``rules``: the team's format."""
     columns = [describe_column(column).record() for column in codebook.columns]
     reading = {"kind": "table", "columns": columns, "label": codebook.label, "is_described": True, "is_robust": True}
-    return reading | record_rules(READING_RULES)
+    return reading | record_rules(rules)
 
 
 def encode_rows(rows: Sequence[Row], codebook: Codebook, tally: Tally) -> np.ndarray:
@@ -54,6 +56,10 @@ def encode_rows(rows: Sequence[Row], codebook: Codebook, tally: Tally) -> np.nda
     for place, column in enumerate(codebook.columns, start=-len(codebook.columns)):
         read_column = _read_numbers if column.kind == "number" else _read_categories
         values[column.name] = read_column(rows, place, column, tally)
+    constant_names = [name for name, values_R in values.items() if is_constant(values_R)]
+    if constant_names and len(rows) >= FEWEST_ROWS:
+        advice = "the codebook should leave out a column that only names the owner"
+        tally.remark(make_slip(f"your rows do not differ in {listed(constant_names, most=10)}: {advice}"))
     return encode_values(values, [describe_column(column) for column in codebook.columns])
 
 
@@ -100,7 +106,13 @@ def _read_numbers(rows: Sequence[Row], place: int, column: CodedColumn, tally: T
         values.append(value)
         if remark:
             tally.count(f"cells of {column.name} {remark}", _quote_cell(row, place))
-    return np.array(values, dtype=np.float64)
+    values_R = np.array(values, dtype=np.float64)
+    texts = (str(row.cells[place]).replace(",", ".") for row in rows)
+    uncut_R = np.array([float(text) if PLAIN_NUMBER.fullmatch(text) else math.nan for text in texts])
+    for code in np.unique(uncut_R[find_codes(uncut_R) & np.isfinite(values_R)]):
+        advice = "if it means a missing value, empty these cells, or list it under missing in the codebook"
+        tally.remark(make_slip(f"{code:.12g} in {column.name} is read as a number: {advice}"))
+    return values_R
 
 
 def _quote_cell(row: Row, place: int) -> str:

@@ -17,14 +17,16 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from decimal import Decimal
 from functools import lru_cache
-from itertools import islice
+from itertools import dropwhile, islice
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from decentralized.data.core.file_search import SYSTEM_FILES, displayable, listed, visible
+from decentralized.data.tables.earlier_runs import leave_out_runs
 from decentralized.data.tables.table_files import LINES, class_names, long_cells, plain_name, write_cell
 from decentralized.utils.errors import UsageError, check_installed, in_short
 from decentralized.utils.files import read_bytes
+from decentralized.utils.stored.formats import FORMAT, Rules
 
 Cell = str | float  # a float is a fraction that the file stores as a number, so that its decimal mark is not in doubt
 Wanted = Sequence[Sequence[str]]  # for each column that is read, the names that it may have, the preferred one first
@@ -57,9 +59,11 @@ class Line(NamedTuple):
 
 
 class Tally:
-    """Count what was left out, cut or read as missing, and keep the first example of each cause."""
+    """Count what was left out, cut or read as missing, and keep the first example of each cause. ``rules``: the
+    format of the team, by which these data are read."""
 
-    def __init__(self) -> None:
+    def __init__(self, rules: int = FORMAT) -> None:
+        self.rules = Rules(rules)
         self.counts: Counter[str] = Counter()
         self.examples: dict[str, str] = {}
         self.remarks: list[str] = []
@@ -81,7 +85,7 @@ class Tally:
 
 
 class BrokenTable(UsageError):
-    """A library cannot read a table. One cell can cause that, so the table must not simply be left out of a folder."""
+    """A table is damaged or ambiguous. One cell can cause that, so the table must not be left out of a folder."""
 
 
 class BadLine(Exception):
@@ -119,7 +123,12 @@ def list_files(folder: Path, tally: Tally) -> list[str]:
                 tally.count("links to folders left out because they may repeat files", displayable(inside + name))
             else:
                 waiting.append((f"{inside}{name}/", True))
-    return sorted(files)
+    if not tally.rules.has_separate_rows:
+        return sorted(files)
+    files_by_path = {str(folder / file): file for file in sorted(files)}
+    paths, notes = leave_out_runs(folder, list(files_by_path))
+    tally.remarks += notes
+    return [files_by_path[path] for path in paths]
 
 
 def _are_nested(first: Path, second: Path) -> bool:
@@ -180,19 +189,21 @@ def split_lines(data: bytes, line_end: bytes) -> Iterator[Line]:
         start += len(content) + len(line_end)
 
 
-def join_quoted_lines(lines: Iterable[Line], data: bytes, record: re.Pattern[bytes]) -> Iterator[Line]:
-    """Yield the records of a CSV file. Lines are joined only where they form a valid ``record``.
+def take_record(data: bytes, start: int, separators: str, line_ends: bytes) -> bytes:
+    """Return the bytes up to the first line end outside a quoted cell, whether they are a valid record or not."""
+    borders = separators.encode() + line_ends
+    quoted_cell = rb'(?<![^%b]) *"(?:[^"]|"")*+" *(?=[%b\r]|\Z)' % (borders, borders)
+    match = re.compile(rb"(?:%b|[^%b])*+" % (quoted_cell, line_ends)).match(data, start)
+    return match[0] if match else b""
 
-    So in a valid file no cell can pose as further rows, and a stray quotation mark costs only its own line."""
-    end_of_record = 0
-    for line in lines:
-        if line.start < end_of_record:
-            continue
-        if line.content.count(b'"') % 2 and (match := record.match(data, line.start)):
-            end_of_record = match.end()
-            yield line._replace(content=match[0])
-        else:
-            yield line
+
+def count_cells(line: bytes, separator: str) -> int:
+    """Count the cells that a line has by itself, if a quotation mark without a partner is a letter."""
+    try:
+        return len(split_cells(decode_line(line), separator))
+    except BadLine:
+        between = separator.encode()
+        return re.sub(rb'(?<![^%b])"[^"]*"(?![^%b\r])' % (between, between), b"", line).count(between) + 1
 
 
 def compile_record(separator: str, line_end: bytes, fewest_cells: int, most_cells: int) -> re.Pattern[bytes]:
@@ -324,9 +335,10 @@ class _TableReader:
     def read_separated(self, data: bytes) -> Iterator[Row]:
         """Yield the rows of a CSV file."""
         data = convert_to_utf8(data)
-        line_end = find_line_end(data)
-        lines = split_lines(data, line_end)
-        names, places, separator = self.find_header(lines)
+        first_record = take_record(data, 0, SEPARATORS, b"\r\n") if self.tally.rules.has_separate_rows else b""
+        line_end = find_line_end(data[len(first_record) :])
+        names, places, separator, end_of_header = self.find_header(data, line_end)
+        lines = dropwhile(lambda line: line.start < end_of_header, split_lines(data, line_end))
         named_width = max(place + 1 for place, name in enumerate(names) if name)
 
         def parse(source: str, text: str) -> Row | None:
@@ -337,21 +349,61 @@ class _TableReader:
                 raise BadLine("they have more or fewer cells than the header")
             return Row(source, [cells[place] for place in places], ascii(cells[:named_width]), separator)
 
-        record = compile_record(separator, line_end, named_width, len(names))
-        return self.parse_lines(join_quoted_lines(lines, data, record), parse)
+        widths = range(named_width, len(names) + 1)
+        return self.parse_lines(self.join_quoted_lines(lines, data, separator, line_end, widths), parse)
 
-    def find_header(self, lines: Iterator[Line]) -> tuple[list[str], list[int], str]:
-        """Consume lines up to the first one that names all wanted columns. Return its names, the places of the wanted
-        ones, and its separator."""
-        for line in islice(lines, HEADER_LINES):
+    def join_quoted_lines(
+        self, lines: Iterable[Line], data: bytes, separator: str, line_end: bytes, widths: range
+    ) -> Iterator[Line]:
+        """Yield the records of a CSV file. Lines are joined only where they form a valid record.
+
+        Raise BrokenTable if the lines of a quoted cell could be rows: joined, a stray quotation mark would swallow
+        other persons, and apart, one person's text would pose as several persons."""
+        record = compile_record(separator, line_end, widths[0], widths[-1])
+
+        def has_inner_rows(line: Line) -> bool:
+            first, *others = split_lines(take_record(data, line.start, separator, line_end), line_end)
+            for other in others:
+                # The end of a text in the first column always looks like a row with a stray quotation mark.
+                may_be_row = other.content.count(b'"') % 2 == 0 or count_cells(first.content, separator) in widths
+                is_row = may_be_row and count_cells(other.content, separator) in widths
+                if is_row or record.match(data, line.start + other.start):
+                    return True
+            return False
+
+        end_of_record = 0
+        for line in lines:
+            if line.start < end_of_record:
+                continue
+            if self.tally.rules.has_separate_rows and b'"' in line.content and has_inner_rows(line):
+                raise BrokenTable(
+                    f"{self.name_line(line.number)}: a quotation mark opens a cell whose lines could also be other "
+                    "persons' rows: remove the mark if it is stray, or save the table as JSON Lines or Parquet"
+                )
+            if line.content.count(b'"') % 2 and (match := record.match(data, line.start)):
+                end_of_record = match.end()
+                yield line._replace(content=match[0])
+            else:
+                yield line
+
+    def find_header(self, data: bytes, line_end: bytes) -> tuple[list[str], list[int], str, int]:
+        """Find the first record that names all wanted columns. Return its names, the places of the wanted ones, its
+        separator, and the place of its end."""
+        for line in islice(split_lines(data, line_end), HEADER_LINES):
             for separator in SEPARATORS:
+                header = line.content
+                if self.tally.rules.has_separate_rows:
+                    header = take_record(data, line.start, separator, line_end)
                 try:
-                    names = split_cells(decode_line(line.content), separator)
+                    names = split_cells(decode_line(header), separator)
                 except BadLine:
                     continue
+                inner_lines = [inner for inner in header.split(line_end)[1:] if b'"' not in inner]
+                if any(count_cells(inner, separator) == len(names) for inner in inner_lines):
+                    continue  # a stray quotation mark has swallowed rows
                 places = self.match_header(names)
                 if places is not None:
-                    return names, places, separator
+                    return names, places, separator, line.start + len(header)
         raise self.refuse_header()
 
     def read_objects(self, data: bytes) -> Iterator[Row]:

@@ -38,7 +38,7 @@ from decentralized.data.tables.notation import UNKNOWN
 from decentralized.data.tables.table_files import shortened, text_of
 from decentralized.networks.input_size import read_input_size
 from decentralized.peers.private.codebook import Codebook, count_features
-from decentralized.peers.private.private_cells import READING_RULES, encode_rows, place_labels, record_reading
+from decentralized.peers.private.private_cells import encode_rows, place_labels, record_reading
 from decentralized.peers.private.private_rows import (
     TABLE_SUFFIXES,
     BrokenTable,
@@ -115,7 +115,7 @@ def describe_form(config: Config, codebook: Codebook | None) -> SampleForm:
         raise UsageError(f"private training reads tables, texts and images, not {config.dataset_name}")
     if codebook is None:
         raise UsageError("private training on a table needs a codebook: draft one with python -m peers codebook")
-    return SampleForm((1, count_features(codebook)), record_reading(codebook), 0)
+    return SampleForm((1, count_features(codebook)), record_reading(codebook, config.rules_in_force), 0)
 
 
 def _describe_images(config: Config) -> SampleForm:
@@ -132,7 +132,7 @@ def _describe_texts(config: Config) -> SampleForm:
     if config.tokenizer == LEARNED:
         raise UsageError("--tokenizer bpe would be learned from private texts: use bytes or hf:NAME")
     tokenizer = Tokenizer(rules_of(config.tokenizer))
-    reading = {"kind": "text", "tokenizer": tokenizer.rules, **record_rules(READING_RULES)}
+    reading = {"kind": "text", "tokenizer": tokenizer.rules, **record_rules(config.rules_in_force)}
     if config.text_column:
         reading["text_column"] = config.text_column
     token_count = config.context
@@ -150,11 +150,11 @@ def _describe_texts(config: Config) -> SampleForm:
 def read_private_samples(
     config: Config, path: Path, form: SampleForm, codebook: Codebook | None, classes: Sequence[str], coin_secret: bytes
 ) -> PrivateSamples:
-    """Read the samples of a file or a folder. Raise UsageError for a wrong path, header or flag, and if no sample is
-    usable. Every other fault costs only the row or the file that has it."""
+    """Read the samples of a file or a folder. Raise UsageError for a wrong path, header or flag, for an ambiguous
+    table, and if no sample is usable. Every other fault costs only the row or the file that has it."""
     if not os.path.exists(path):
         raise UsageError(f"{path} does not exist: check the path of the data")
-    tally = Tally()
+    tally = Tally(config.rules_in_force)
     group_column = config.group_column if codebook is None else codebook.group
     folder = path if path.is_dir() else path.parent
 

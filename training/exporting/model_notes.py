@@ -15,12 +15,20 @@ from decentralized.training.prediction.trained_model import TrainedModel
 CALENDAR = ("sine of year", "cosine of year", "sine of day", "cosine of day")
 
 
+def describe_privacy(trained: TrainedModel) -> str:
+    """Return whether a guarantee covers the model. None covers a personal model, or noise that follows from a seed."""
+    privacy = trained.privacy or {}
+    if not privacy.get("is_private"):
+        return "not private: this model can reveal its training samples"
+    return f"private: epsilon {privacy['epsilon']:g} (delta {privacy['delta']:g}) for adding or removing a person"
+
+
 def describe_outputs(trained: TrainedModel) -> dict[str, Any]:
-    """Return the task and the names of the outputs: classes and findings, or values with their unit."""
+    """Return the task, the names of the outputs with their unit, and whether the model is private."""
     record = trained.task.record()
     names = {"outputs" if record["kind"] == "regression" else "classes": record["names"]}
     notes = {"task": record["kind"], **names, "target": record.get("target"), "unit": record.get("unit")}
-    return {key: value for key, value in notes.items() if value}
+    return {key: value for key, value in notes.items() if value} | {"privacy": describe_privacy(trained)}
 
 
 def describe_inputs(trained: TrainedModel) -> dict[str, Any]:

@@ -87,7 +87,8 @@ def personalize_model(common: TrainedModel, run: str | Path, owner: str | int) -
     simple_state = {name.removeprefix(SIMPLE): tensor for name, tensor in tensors.items() if name.startswith(SIMPLE)}
     simple = restore_simple_model(simple_state) if simple_state else None
     personal = PersonalModel(Layer(tensors["weight"], tensors["bias"]), simple, notes["simple_share"])
-    return dataclasses.replace(common, network=personalize_network(copy.deepcopy(common.network), personal))
+    network = personalize_network(copy.deepcopy(common.network), personal)
+    return dataclasses.replace(common, network=network, privacy=None)  # it was fitted without noise
 
 
 def find_personal_file(stage: RunFolder, owner: str) -> Path:

@@ -42,6 +42,7 @@ class TrainedModel:
     reading: Mapping[str, Any] = field(default_factory=dict)  # how files became its samples
     features: Mapping[str, list[float]] | None = None  # mean and deviation of those that --trainable head standardized
     blueprint: Mapping[str, Any] = field(default_factory=dict)  # how the network is built
+    privacy: Mapping[str, Any] | None = None  # what a team with --epsilon has recorded
 
     @property
     def samples(self) -> SampleKind:
@@ -142,4 +143,4 @@ def open_model(path: str | Path) -> TrainedModel:
             f"{path} does not contain the normalization of its samples and the names of its outputs: save it with the "
             "metadata of networks.model_metadata, or train it again."
         )
-    return TrainedModel(network.float(), **vars(meaning), features=said.get("features"))
+    return TrainedModel(network.float(), **vars(meaning), features=said.get("features"), privacy=said.get("privacy"))

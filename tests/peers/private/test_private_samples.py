@@ -1,5 +1,6 @@
 """One person changes no other person's sample, no row or file causes an error, and predict reads files alike."""
 
+import contextlib
 import csv
 import io
 import json
@@ -22,6 +23,7 @@ from decentralized.data.readers.text_dataset import decode_texts
 from decentralized.peers.private import private_samples
 from decentralized.peers.private.codebook import Codebook, CodedColumn
 from decentralized.peers.private.private_cells import read_number
+from decentralized.peers.private.private_rows import BrokenTable
 from decentralized.peers.private.private_samples import describe_form, is_test_person, read_private_samples
 from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError
@@ -32,6 +34,7 @@ CITY = CodedColumn("city", "category", values=["Köln", "NA", "1"])
 ROWS = Codebook([DOSE, CITY], "label", CLASSES)
 PERSONS = replace(ROWS, group="patient")
 TABLE = Config(dataset_name="table")
+OLD_TABLE = replace(TABLE, rules=9)
 TEXT = Config(dataset_name="text", context=12)
 IMAGES = Config(dataset_name="imagefolder", image_size=4)
 NAMES = ["patient", "dose", "city", "text", "label"]
@@ -125,7 +128,8 @@ def test_a_damaged_line_changes_no_other_person(tmp_path, kind, has_groups, suff
                 damage = rng.choice(ODD_BYTES) * (2 if "16" in encoding else 1)  # UTF-16 has pairs of bytes
                 line = line[:-8] + damage + line[-8:]
             changed_lines.insert(rng.choice([0, 15, len(changed_lines)]), line)
-        check_neighbours(without, read_lines(changed_lines))
+        with contextlib.suppress(BrokenTable):  # two stray quotation marks enclose other rows
+            check_neighbours(without, read_lines(changed_lines))
 
 
 def test_removing_a_row_changes_no_other_even_among_identical_rows(tmp_path):
@@ -146,7 +150,7 @@ def test_no_cell_of_a_valid_file_poses_as_further_rows(tmp_path, encoding, end):
     def read_rows(table_rows):
         text = io.StringIO()
         csv.writer(text, lineterminator=end).writerows(table_rows)
-        return read(write_table(tmp_path, text.getvalue().encode(encoding)), codebook=PERSONS)
+        return read(write_table(tmp_path, text.getvalue().encode(encoding)), OLD_TABLE, PERSONS)
 
     fake_lines = "".join(f"{end}p{k},5,1,no,x" for k in range(20)) + end
     shifted_by_a_byte = "".join(chr(ord(letter) << 8) for letter in fake_lines)
@@ -209,7 +213,7 @@ def test_a_placeholder_names_no_person(tmp_path):
 
 def test_an_unquoted_carriage_return_does_not_split_a_record(tmp_path):
     text = 'patient,dose,city,label,note,more\np1,1,1,no,a\rb,"\np2,1,1,no,,\np3,1,1,no,,\n"\np4,1,1,no,,\n'
-    assert read(write_table(tmp_path, text.encode()), codebook=PERSONS).sources == ("rows.csv, line 6",)
+    assert read(write_table(tmp_path, text.encode()), OLD_TABLE, PERSONS).sources == ("rows.csv, line 6",)
 
 
 def test_the_first_line_of_json_lines_decides_nothing(tmp_path):
@@ -440,3 +444,48 @@ def test_predict_reads_images_alike(tmp_path, fit):
     config = replace(IMAGES, image_fit=fit)
     samples = read(write_files(tmp_path, contents), config)
     check_like_predict(samples, describe_form(config, None), decode_images, [tmp_path / name for name in contents])
+
+
+# ---- rows and files that belong to nobody, or to others ------------------------------------------------------------
+
+
+@pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
+@pytest.mark.parametrize("lines", [
+    ['1;1;no;"sore', "2;1;no;fine", '3;1;yes;5"'],
+    ['1;"1;no;sore', '3;1";yes;"a;b"'],
+    ['1;1;no;"pasted', "2;1;no;fine", '";one cell too many'],
+    ['1;1";no;"pasted', "2;1;no;fine", '"'],
+])  # fmt: skip
+def test_a_cell_whose_lines_could_be_rows_is_refused_by_new_teams(tmp_path, lines, end):
+    write_table(tmp_path, end.join(["dose;city;label;note", "9;1;no;", *lines]))
+    with pytest.raises(UsageError, match="rows.csv, line 3: .*JSON Lines or Parquet"):
+        read(tmp_path, codebook=ROWS)
+    assert read(tmp_path, OLD_TABLE, ROWS).sources
+
+
+def test_other_line_breaks_and_stray_marks_are_read(tmp_path):
+    text = 'text,label\n"Hello\n\nit hurts\nbye",no\n"stray,no\nplain,no\n"a, b",yes\n'
+    assert read(write_table(tmp_path, text), TEXT).sources == tuple(f"rows.csv, line {k}" for k in (2, 7, 8))
+
+
+@pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
+def test_names_of_columns_may_have_line_breaks(tmp_path, end):
+    path = write_table(tmp_path, end.join(['dose;"seen\nby; at\nward";city;label', "5;x;1;no", "7;y;1;yes"]))
+    assert read(path, codebook=ROWS).inputs_n[:, 0, 0].tolist() == [5, 7]
+
+
+@pytest.mark.parametrize("run", ["", "old/first/"])
+def test_the_files_of_earlier_runs_are_no_samples(tmp_path, run):
+    table = "text,label\nsore,no\n"
+    write_files(tmp_path, {"results/lab.csv": table, f"{run}copies.csv": table, f"{run}stage1/config.json": "{}"})
+    samples = read(tmp_path, TEXT)
+    assert samples.sources == ("results/lab.csv, line 2",) and "earlier runs" in samples.notes[-1]
+    assert len(read(tmp_path, replace(TEXT, rules=9)).sources) == 2
+
+
+def test_codes_and_constant_columns_are_only_warned_of(tmp_path):
+    lines = [f"{dose},Köln,no" for dose in (*range(20), 999, -999)]
+    samples = read(write_table(tmp_path, "\n".join(["dose,city,label", *lines])), codebook=ROWS)
+    assert samples.inputs_n[20, 0].tolist() == [999, 0, 1, 0, 0]
+    facts = [note.split(": ")[1] for note in samples.notes]
+    assert facts == ["999 in dose is read as a number", "your rows do not differ in city"]

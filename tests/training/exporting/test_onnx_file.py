@@ -131,6 +131,7 @@ def test_outputs_are_probabilities_or_values_in_their_unit(exported):
 @pytest.mark.slow
 def test_the_file_says_what_inputs_and_outputs_mean(exported):
     notes = {name: one["notes"] for name, one in exported[1].items()}
+    assert all(one.pop("privacy").startswith("not private") for one in notes.values())
     assert json.loads(notes["images"].pop("image_files"))["fit"] == "stretch"
     assert notes["images"] == {
         "task": "classification", "classes": '["cat", "dog", "émeu"]', "pixel_range": "[0.0, 255.0]",
