@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 from decentralized.peers.cleaning import clean_folder
 from decentralized.peers.links.owner_keys import Key, make_key, read_card, read_key
-from decentralized.peers.owner_folder import OTHER_USERS
+from decentralized.peers.owner_folder import OTHER_USERS, keep_warnings
 from decentralized.peers.owner_state import read_folder_owner
 from decentralized.peers.team_file import Team, describe_team, list_files, make_next_team, make_team, read_team
 from decentralized.utils.args import Config
@@ -154,6 +154,7 @@ def check_owner(asked: Namespace) -> None:
         return
     from decentralized.peers import disclosure
     from decentralized.peers.owner_run import read_owner
+    from decentralized.training.storage.described_columns import say_columns
 
     if asked.offline:
         name = find_returning_owner(team, asked)
@@ -164,6 +165,7 @@ def check_owner(asked: Namespace) -> None:
     key = find_key(team, asked.key, asked.listen)
     with join_privately(team, key, find_folder(team, key.name, asked), choices) as owner:
         owner.say_agreement()
+        say_columns(owner.job)
         print(f"all owners agree, and nothing was trained; next: {spell_command('train', asked)}")
 
 
@@ -226,7 +228,7 @@ def join_private_team(
     key_path, key = locate_key(team, asked.key, asked.listen)
     folder = find_folder(team, key.name, asked)
     make_results_folder(folder)
-    with keep_files_private(), explain_interrupt(AGAIN):
+    with keep_files_private(), explain_interrupt(AGAIN), keep_warnings(folder):
         return RunFolder(folder), run_private_owner(team, key, BudgetFile(key_path), folder, choices, is_trained)
 
 
@@ -368,7 +370,7 @@ def open_team(asked: Namespace) -> tuple[Team, Choices]:
     path = flags.pop("dataset_path", None)
     listen = getattr(asked, "listen", None)
     without = getattr(asked, "without", ())
-    return team, Choices(path, asked.code, listen, without, flags)
+    return team, Choices(path, asked.code, listen, without, flags, is_check=asked.command == "check")
 
 
 @contextlib.contextmanager
@@ -377,8 +379,9 @@ def join_privately(team: Team, key: Key, folder: Path, choices: Choices) -> Iter
     from decentralized.peers.owner_run import join_team
 
     make_results_folder(folder)
-    with keep_files_private(), explain_interrupt(AGAIN), join_team(team, key, folder, choices) as owner:
-        yield owner
+    with keep_files_private(), explain_interrupt(AGAIN), keep_warnings(folder):
+        with join_team(team, key, folder, choices) as owner:
+            yield owner
 
 
 def make_results_folder(folder: Path) -> None:

@@ -31,6 +31,7 @@ from decentralized.utils.errors import UsageError, show_text
 from decentralized.utils.wording import format_bytes
 from decentralized.workers.engines.row_layout import constants_of
 
+NOT_PRIVATE = "privacy   this is not private: messages can reveal your samples ('check --offline' lists them)"
 PLANNED = 200  # rounds that are counted; the others are taken to be like them
 SHOWN = 100  # names of classes or columns
 DOMINANT_SHARE = 0.8  # of the samples in a masked sum
@@ -88,6 +89,8 @@ def list_open_items(own: OwnSamples, team: Team) -> list[str]:
         columns = [f"{column.name} ({column.kind})" for column in list_headings(own.table).columns]
         items.append(f"the names, kinds and notations of your columns: {listed(columns, most=SHOWN)}")
         items.append(f"the name of your label, {own.table.rows.label}")
+        if words := {word for column in list_headings(own.table).columns for word in column.absent or ()}:
+            items.append(f"what stands for a missing value in each column: {listed(sorted(words), most=SHOWN)}")
         often = describe_often(own.table.has_persons)
         for name, categories in list_own_categories(own.table).values.items():
             if categories:
@@ -107,6 +110,8 @@ def list_masked_items(config: Config, own: OwnSamples, team: Team) -> list[str]:
     items = []
     if own.table is not None:
         items.append("counts of categories and histograms of numbers")
+        if config.rules_in_force.has_no_owner_names:
+            items.append("whether each column varies")
     elif own.arrays.pictures:
         items.append("histograms of pixels")
     items.append("the result on your test samples")
@@ -179,8 +184,13 @@ def estimate_rounds(job: TeamJob, fleet: PeerFleet, is_scored: bool) -> Traffic:
     scale = rounds / planned_rounds
     if not is_scored:  # the journal reaches back only to the last checkpoints
         return Traffic(sent * scale, journal, sorted(receivers))
-    snapshots = rounds // snapshot_interval(rounds) * (row_bytes + fleet.state_RS.nbytes)
+    snapshots = rounds // snapshot_interval(rounds) * count_state_bytes(fleet)
     return Traffic(sent * scale, 2 * journal * scale + snapshots, sorted(receivers))  # forwards and backwards
+
+
+def count_state_bytes(fleet: PeerFleet) -> int:
+    """Return the size of a checkpoint, with the state of an algorithm that has started."""
+    return sum(tensor.nbytes for tensor in (fleet.rows_RD, fleet.state_RS, *fleet.extra.values()))
 
 
 def list_matrices(plan: RoundPlan) -> list[sparse.csr_array]:
@@ -199,7 +209,7 @@ def count_ridge_bytes(job: TeamJob) -> int:
 def estimate_results(job: TeamJob, fleet: PeerFleet) -> float:
     """Return the bytes of models, checkpoints and records. The baseline borrows the frozen part of the network."""
     row_bytes = fleet.rows_RD.nbytes
-    checkpoints = KEEP * (row_bytes + fleet.state_RS.nbytes)
+    checkpoints = KEEP * count_state_bytes(fleet)
     trainings = 1 if job.config.compare_alone is False else 2
     kept_models = STATES * row_bytes if load_protocol(job.config).has_steps else 0
     frozen_tensors = list(constants_of(job.model, duplicates=False).values())

@@ -9,15 +9,19 @@ import stat
 import warnings
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 from decentralized.peers.owner_state import OwnerState, read_state
 from decentralized.utils.errors import UsageError
 from decentralized.utils.files import flush_folder, make_flushed_folder
 from decentralized.utils.hub import HubError
 from decentralized.utils.process.lock import locked
+from decentralized.utils.stored.checked_json import Record, read_json
+from decentralized.utils.stored.run_files import write_json
 
 JOURNAL = "journal"  # the names of two folders in it
 MAILBOXES = "mailboxes"
+WARNINGS = ".warnings.json"  # hidden, since a run begins only in a folder without visible files
 OTHER_USERS = 0o077  # permissions
 NO_ROOM = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 NO_RIGHT = (errno.EACCES, errno.EPERM, errno.EROFS)
@@ -74,3 +78,24 @@ def advise_on_disk(folder: Path) -> Iterator[None]:
         if cause.errno in NO_RIGHT and isinstance(cause.filename, str) and Path(cause.filename).is_relative_to(folder):
             raise UsageError(f"cannot write to {folder}: {reason}. Allow that, and {ONLY_HERE}.") from error
         raise
+
+
+@contextlib.contextmanager
+def keep_warnings(folder: Path) -> Iterator[None]:
+    """Also store the warnings that are shown meanwhile, for the owner's report."""
+    show_warning = warnings.showwarning
+
+    def show_and_keep(message: Warning | str, *details: Any, **options: Any) -> None:
+        show_warning(message, *details, **options)
+        with contextlib.suppress(UsageError, OSError):  # a warning must not end the run
+            write_json(folder / WARNINGS, {"lines": sorted({*read_warnings(folder), str(message)})})
+
+    with warnings.catch_warnings():
+        warnings.showwarning = show_and_keep
+        yield
+
+
+def read_warnings(folder: Path) -> list[str]:
+    """Return the warnings of an owner's commands."""
+    path = folder / WARNINGS
+    return Record(path, read_json(path)).get("lines", list[str]) if path.is_file() else []

@@ -42,7 +42,7 @@ from decentralized.training.measuring.final_result import write_model
 from decentralized.training.measuring.observers import check_logs
 from decentralized.training.measuring.run_end import FinalModels
 from decentralized.training.protocols import check_differentiable, find_derivative_obstacle, load_protocol
-from decentralized.training.storage.described_columns import say_columns, write_columns
+from decentralized.training.storage.described_columns import write_columns
 from decentralized.training.trainer import Trainer
 from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError, show_text
@@ -68,6 +68,7 @@ class Choices:
     listen: str | None = None
     without: Sequence[str] = ()
     flags: dict[str, Any] = dataclasses.field(default_factory=dict)
+    is_check: bool = False  # the command 'check' lists all that leaves the machine
 
 
 def read_owner(
@@ -120,7 +121,8 @@ def join_team(
         state.dataset_path = str(Path(str(choices.dataset_path)).expanduser().resolve())
         state.leave_out(find_absent(team, me, choices.without, folder), journal.position)
         without = frozenset(state.without)
-        lines = disclosure.describe_reading(config, own) + disclosure.describe_leaving(config, own, team)
+        lines = disclosure.describe_reading(config, own)
+        lines += disclosure.describe_leaving(config, own, team) if choices.is_check else [disclosure.NOT_PRIVATE]
         if without:
             say(disclosure.describe_loss(team, without))
         routes = " ".join(describe_routes(team.cards, me, without))
@@ -278,7 +280,8 @@ class OwnerRun:
         lines = disclosure.describe_agreement(job, self.team, traffic)
         notes = [note for note in job.dataset.notes if note not in own.arrays.notes]
         say("\n".join(lines))
-        say_columns(job)
+        if job.dataset.description:
+            say(f"columns   {self.run.columns_path} says how each is read")
         for note in notes:
             say(show_text(note, 1000))
         if not self.run.stage1.has_run:

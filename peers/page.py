@@ -11,16 +11,24 @@ import numpy as np
 from decentralized.peers.agreement.slips import WARNING
 from decentralized.peers.learning.legacy import find_slips
 from decentralized.peers.learning.own_results import digest_model
+from decentralized.peers.owner_folder import read_warnings
 from decentralized.utils.errors import UsageError, show_text
 from decentralized.utils.stored.checked_json import Count, Estimate, Number, Record, read_json
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_metrics
-from decentralized.utils.stored.run_result import Result, spell_metric
+from decentralized.utils.stored.run_result import Result
+from decentralized.utils.stored.schema import LabelCheck
 from decentralized.utils.stored.score_files import read_scores
-from decentralized.utils.stored.sentences import describe_model_difference
+from decentralized.utils.stored.sentences import describe_constant_answer, describe_model_difference
 from decentralized.utils.wording import count_noun, format_bytes
-from decentralized.visualization.reading.alone_comparison import Verdict, choose_comparison, describe_alone_comparison
-from decentralized.visualization.reading.own_table import OwnTable
+from decentralized.visualization.reading.alone_comparison import Verdict, describe_alone_comparison
+from decentralized.visualization.reading.own_table import (
+    RARE_CLASS,
+    OwnTable,
+    compare_own_models,
+    has_rare_class,
+    read_test_classes,
+)
 from decentralized.visualization.reading.sample_scores import Row, load_rows
 from decentralized.visualization.report.checked_labels import list_check_parts, make_sentence, summarize_check
 from decentralized.visualization.report.copied_samples import list_copy_parts
@@ -30,10 +38,7 @@ from decentralized.visualization.report.own_models import tabulate_own_models
 from decentralized.visualization.report.summary import describe_owner_gain, list_owner_headlines
 
 SHOWN = 20  # samples at each end of the scores
-NEXT_STEP = (
-    "to correct them, choose in the report or edit that file; then one owner makes a new team file with the command "
-    "'next', all train with it, and you add --corrections FILE"
-)
+NEXT_STEP = "to correct labels, choose in the report, and add --corrections FILE to the team's 'next' run"
 PRIVATE_NEXT_STEP = "the guarantee of a later private run does not cover edits that you make because of this check"
 NEXT_STEP_IN_REPORT = (
     "Then one owner makes a new team file (python -m peers next TEAM, with this run's team file), and all train with "
@@ -72,7 +77,7 @@ def read_results(run: RunFolder) -> tuple[Result, TeamResult]:
     return Result.of(summary, path), Record(path, summary).get("team", TeamResult)
 
 
-def compare_with_alone(own: Result, team: TeamResult) -> Verdict:
+def compare_with_alone(own: Result, team: TeamResult, is_class_rare: bool = False) -> Verdict:
     """Return the result on the own test samples, together and alone."""
     metric = own.metric
     subject = f"{metric.words} on your {count_noun(own.test_samples, 'test sample')}"
@@ -85,6 +90,10 @@ def compare_with_alone(own: Result, team: TeamResult) -> Verdict:
     line += f", {metric.format(team.alone)} alone"
     if team.lead is None:
         return Verdict(f"{line}; these samples are too few to compare", "unknown")
+    if is_class_rare:
+        return Verdict(f"{line}; {RARE_CLASS}", "unknown")
+    if own.is_constant:
+        return Verdict(f"{line}: the team's model always gives the same answer", "bad")
     mean, low, high = team.lead
     change = metric.format_change((mean, low, high))
     is_clear = low > 0 or high < 0
@@ -95,16 +104,25 @@ def compare_with_alone(own: Result, team: TeamResult) -> Verdict:
     return Verdict(f"{line}: worse together, {change}", "bad")
 
 
-def compare_further(own: Result, team: TeamResult) -> list[str]:
-    """Return the AUROC of two classes, together and alone, and what simple models of the own samples reach."""
-    areas = own.others.get("auroc"), team.alone_auroc
-    lines = ["AUROC: {:.3f} together, {:.3f} for the network alone".format(*areas)] if None not in areas else []
-    simple = ", ".join(f"{name} {own.metric.format(value)}" for name, value in own.forecasts.items())
-    if own.compared_by:
-        simple += f" ({spell_metric(own.compared_by)}, with the same class weights)"
-    if simple:
-        lines.append(f"simple models of your own samples: {simple}")
-    return lines
+def compare_models(run: RunFolder, own: Result, team: TeamResult) -> tuple[OwnTable | Verdict, list[str]]:
+    """Return the comparison with one model alone, and a line with the AUROC if both classes have enough samples."""
+    is_class_rare = has_rare_class(read_test_classes(run.stage1))
+    comparison = compare_own_models([run.stage1]) or compare_with_alone(own, team, is_class_rare)
+    if is_class_rare or own.others.get("auroc") is None:
+        return comparison, []
+    line = f"AUROC on your test samples: {own.others['auroc']:.3f} together"
+    if team.alone_auroc is not None and isinstance(comparison, Verdict):  # in a table, "alone" may be another model
+        line += f", {team.alone_auroc:.3f} alone"
+    return comparison, [line]
+
+
+def read_label_check(run: RunFolder) -> LabelCheck | None:
+    """Return the check of the labels with its estimate as a suggestion: another model gives another number."""
+    check = run.read_label_check()
+    if check and check["has_wrong_labels"] and (estimate := round(sum(part["estimate"] for part in check["parts"]))):
+        samples = sum(part["samples"] for part in check["parts"])
+        check["lines"][0] = f"about {estimate:,} of {samples:,.0f} labels are worth checking"
+    return check
 
 
 def describe_scope(own: Result, team: TeamResult) -> str:
@@ -154,13 +172,12 @@ def describe_model(run: RunFolder, own: Result, team: TeamResult) -> list[str]:
 def describe_result(run: RunFolder) -> tuple[list[str], list[str]]:
     """Return the lines that end a training, and those on owners that were left out."""
     own, team = read_results(run)
-    lines = describe_alone_comparison(choose_comparison([run.stage1], compare_with_alone(own, team))).split("\n")
-    lines += [*compare_further(own, team), *describe_model(run, own, team)]
+    comparison, auroc_lines = compare_models(run, own, team)
+    lines = describe_alone_comparison(comparison).split("\n")
+    lines += [*auroc_lines, *describe_model(run, own, team)]
     lines += team.old_model or []
-    if check := run.read_label_check():
+    if check := read_label_check(run):
         lines.append(f"{check['lines'][0]}; {run.label_table_path}")
-        if check["has_wrong_labels"] and check["is_unsure"]:
-            lines.append("the model is often unsure, so this estimate is rough and may accuse right labels")
         if check["has_wrong_labels"]:
             lines.append(NEXT_STEP if team.epsilon is None else PRIVATE_NEXT_STEP)
     return [*lines, describe_traffic(own, team), *(WARNING + slip for slip in list_slips(run))], team.absences
@@ -173,9 +190,15 @@ def list_slips(run: RunFolder) -> list[str]:
     return [show_text(slip, 1000) for slip in slips]
 
 
-def list_model_faults(run: RunFolder, own: Result) -> list[str]:
-    """Return a line if the model file does not predict as the model that was tested."""
-    return [describe_model_difference(read_json(run.stage1.summary_path))] if own.model_difference else []
+def list_warnings(run: RunFolder, own: Result) -> list[str]:
+    """Return each warning that the terminal has shown. Older runs have kept only those that their summary gives."""
+    summary = read_json(run.stage1.summary_path)
+    lines = [*list_slips(run), *read_warnings(run.path)]
+    if own.is_constant:
+        lines.append(describe_constant_answer(summary, read_json(run.stage1.config_path)["config"]))
+    if own.model_difference:
+        lines.append(describe_model_difference(summary))
+    return list(dict.fromkeys(lines))
 
 
 def describe_traffic(own: Result, team: TeamResult) -> str:
@@ -201,10 +224,10 @@ def make_report(folder: Path) -> Report:
     """Return the report of an owner."""
     run = RunFolder(folder)
     agreed = Record(run.agreed_path, read_json(run.agreed_path))
-    (own, team), check = read_results(run), run.read_label_check()
+    (own, team), check = read_results(run), read_label_check(run)
     metric = own.metric
     headlines = [Headline(f"{metric.words} together", metric.format(own.value), "on your test samples")]
-    comparison = choose_comparison([run.stage1], compare_with_alone(own, team))
+    comparison, auroc_lines = compare_models(run, own, team)
     alone = comparison.total.values["alone"] if isinstance(comparison, OwnTable) else team.alone
     if alone is not None and np.isfinite(alone):
         headlines.append(Headline(f"{metric.words} alone", metric.format(alone), "on the same samples"))
@@ -213,9 +236,9 @@ def make_report(folder: Path) -> Report:
     summary = [
         Text(f"{team.owner} is one of the owners {', '.join(team.owners)}."),
         *describe_owner_gain(comparison),
-        *(Text(make_sentence(line)) for line in compare_further(own, team)),
+        *(Text(make_sentence(line)) for line in auroc_lines),
         *([Text(f"{line}.", "bad") for line in team.absences] or [Text("No owner was left out of any round.", "good")]),
-        *(Text(make_sentence(line), "bad") for line in (*list_slips(run), *list_model_faults(run, own))),
+        *(Text(make_sentence(line), "bad") for line in list_warnings(run, own)),
         *(Text(make_sentence(line)) for line in team.old_model or []),
         *summarize_check(check),
         *(Text(make_sentence(line)) for line in (describe_model(run, own, team)[1], describe_traffic(own, team))),
@@ -242,7 +265,7 @@ def make_report(folder: Path) -> Report:
 def draw_curves(run: RunFolder, own: Result) -> list[Panel]:
     """Return the curves of the owner's model on its own validation samples, in the team and alone."""
     logs = {"together": read_metrics(run.stage1)} | (
-        {"alone": read_metrics(run.alone)} if run.alone.is_finished else {}
+        {"same network without the team": read_metrics(run.alone)} if run.alone.is_finished else {}
     )
     if len(logs["together"]) < 3:  # ridge has only its start and its solution
         return []

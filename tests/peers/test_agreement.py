@@ -42,7 +42,7 @@ def test_each_owner_writes_its_table_in_its_own_way(tmp_path):
         list(measure_scale([np.concatenate(ages)]))
     ]
     notes = owners[2].job.dataset.notes
-    assert any("no owner has 5 times get no feature, in the columns pain" in note for note in notes)
+    assert any("no owner has at least 5 times get no feature, in the columns pain" in note for note in notes)
 
 
 @pytest.mark.fast_cases(1)

@@ -85,5 +85,5 @@ def test_a_small_owner_is_told_of_values_that_leave_because_it_follows_the_other
     assert "that larger owners read as categories" in said
     team.finish("train")
     of_small, of_large = (" ".join(load(run.agreed_path)["leaving"]) for run in team.runs)
-    assert "categories of ward that you have 5 times: 4711, 815" in of_small
+    assert "categories of ward that you have at least 5 times: 4711, 815" in of_small
     assert "larger owners" not in of_large

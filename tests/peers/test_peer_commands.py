@@ -64,7 +64,7 @@ def test_check_says_what_will_leave_before_anything_does(tmp_path, capsys, monke
     assert main("check team.json --dataset_path bonn.csv --offline") == 0
     said = capsys.readouterr().err
     assert "32 training, 4 validation and 9 test samples" in said and "your classes: sick, well" in said
-    assert "categories of pain that you have 5 times: mild, none at all, severe" in said
+    assert "categories of pain that you have at least 5 times: mild, none at all, severe" in said
     assert (
         "your columns: age (number), pain (category)\n" in said
         and "with only two owners, masks hide nothing" in said

@@ -89,6 +89,10 @@ def advise_on_workers(result: Result) -> str:
 
 def describe_constant_answer(summary: Mapping[str, Any], config: Mapping[str, Any]) -> str:
     """Return that a model gives one answer whatever the sample is, and which flags may help."""
+    fact = f"the model always gives the same prediction ({summary['constant_answer']})"
+    team = summary.get("team")
+    if team and team.get("epsilon"):  # such a team has no training flags, and its budget is spent
+        return f"{fact} on your test samples: do not rely on it for your data"
     tries = ["more --epochs", "a smaller --lr"]
     if config.get("optimizer") in ("sgd", "nesterov"):
         tries.append("--optimizer adamw with --lr 0.001")
@@ -97,7 +101,8 @@ def describe_constant_answer(summary: Mapping[str, Any], config: Mapping[str, An
     commonest = summary.get("commonest") or {}
     if commonest.get("name") == summary["constant_answer"] and commonest["share"] > COMMON:
         tries = ["--class_weights balanced"] * (not config.get("class_weights")) + tries
-    return f"the model always gives the same prediction ({summary['constant_answer']}): try {', or '.join(tries)}"
+    action = "make a new team file with the command 'next', and try" if team else "try"
+    return f"{fact}: {action} {', or '.join(tries)}"
 
 
 def describe_guessing(summary: Mapping[str, Any], config: Mapping[str, Any]) -> str:

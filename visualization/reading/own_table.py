@@ -17,7 +17,7 @@ from decentralized.utils.statistics import FEWEST_TO_COMPARE, paired_interval
 from decentralized.utils.stored.checked_json import damaged
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.owner_results import MOST_PRINTED, format_figure
-from decentralized.utils.stored.run_files import read_own_tests
+from decentralized.utils.stored.run_files import read_own_tests, read_predictions
 from decentralized.utils.stored.run_result import Interval, Metric
 from decentralized.utils.stored.sentences import align_columns, shorten_name
 
@@ -25,6 +25,9 @@ BASELINES = ("alone", "together")
 MODELS = (*BASELINES, "personal")
 BASELINE_WORDS = {"alone": "training alone", "together": "the averaged model"}
 NETWORK = "network"
+FEWEST_OF_CLASS = 5  # test samples, for a recommendation
+MAIN_CLASSES = 5  # only so many of an owner's commonest classes need them: among many classes, some are always rare
+RARE_CLASS = f"the test set is too small to tell which model is best: a class has fewer than {FEWEST_OF_CLASS} samples"
 UNKNOWN: Interval = (math.nan, math.nan, math.nan)
 
 Arrays = Mapping[str, np.ndarray]
@@ -38,6 +41,7 @@ class OwnRow:
     values, losses: the run's metric and the loss of each of ``MODELS``
     loss_gains: by how much the personal model's loss is lower than that of each of ``BASELINES``
     accuracy_gains: by how much its accuracy is higher; unknown in a regression
+    constant_models: those that are right on just the samples of one class, as a constant answer is
     """
 
     name: str
@@ -47,6 +51,8 @@ class OwnRow:
     losses: Mapping[str, float]
     loss_gains: Mapping[str, Interval]
     accuracy_gains: Mapping[str, Interval]
+    has_rare_class: bool = False
+    constant_models: frozenset[str] = frozenset()
 
 
 @dataclass(frozen=True)
@@ -118,6 +124,8 @@ def compare_own_models(stages: Sequence[RunFolder]) -> OwnTable | None:
 def compare_seed(stage: RunFolder) -> OwnTable:
     """Return the table of one seed."""
     tests, metric = read_own_tests(stage), stage.read_metric()
+    if (labels_m := read_test_classes(stage)) is not None:
+        tests["label"] = labels_m
     baseline = stage.parent.alone
     networks = read_own_tests(baseline) if baseline.is_finished and baseline.own_tests_path.is_file() else None
     if networks is not None and not np.array_equal(networks["owner"], tests["owner"]):
@@ -141,6 +149,20 @@ def compare_seed(stage: RunFolder) -> OwnTable:
     trained_ids = np.flatnonzero((owner_m >= 0) & (owner_m < len(alone_models)))
     total = measure_row(total_name, "", tests, trained_ids, metric)
     return OwnTable(metric, owners, total, has_named_owners, networks is None and bool(tests["can_train_alone"]))
+
+
+def read_test_classes(stage: RunFolder) -> np.ndarray | None:
+    """Return the class [m] of each test sample; None in other tasks."""
+    targets_m = read_predictions(stage)[0] if stage.predictions_path.is_file() else None
+    return targets_m if targets_m is not None and targets_m.ndim == 1 else None
+
+
+def has_rare_class(labels_k: np.ndarray | None) -> bool:
+    """Return whether test samples have only one class, or too few samples of one, to compare models."""
+    if labels_k is None:
+        return False
+    counts = sorted(np.unique(labels_k, return_counts=True)[1].tolist())
+    return len(counts) < 2 or min(counts[-MAIN_CLASSES:]) < FEWEST_OF_CLASS
 
 
 def choose_alone_model(tests: Arrays, networks: Arrays | None, owner: int) -> str:
@@ -167,6 +189,11 @@ def measure_row(name: str, alone_model: str, tests: Arrays, ids_k: np.ndarray, m
         accuracy_gains = {model: measure_gain(scores["personal"], scores[model], 1.0) for model in BASELINES}
     else:
         values = {model: math.sqrt(value) for model, value in values.items()}
+    labels_k = tests["label"][ids_k] if "label" in tests else None
+    constant_models = []
+    for model, scores_k in scores.items():
+        if labels_k is not None and np.array_equal(scores_k, labels_k == labels_k[scores_k.argmax()]):
+            constant_models.append(model)
     return OwnRow(
         name=name,
         samples=len(ids_k),
@@ -175,6 +202,8 @@ def measure_row(name: str, alone_model: str, tests: Arrays, ids_k: np.ndarray, m
         losses={model: float(losses_k.mean()) for model, losses_k in losses.items()},
         loss_gains={model: measure_gain(losses[model], losses["personal"], None) for model in BASELINES},
         accuracy_gains=accuracy_gains,
+        has_rare_class=has_rare_class(labels_k),
+        constant_models=frozenset(constant_models),
     )
 
 
@@ -202,6 +231,8 @@ def average_rows(seeds: Sequence[OwnRow]) -> OwnRow:
         losses={model: float(np.mean([row.losses[model] for row in seeds])) for model in MODELS},
         loss_gains={model: average_intervals([row.loss_gains[model] for row in seeds]) for model in BASELINES},
         accuracy_gains={model: average_intervals([row.accuracy_gains[model] for row in seeds]) for model in BASELINES},
+        has_rare_class=any(row.has_rare_class for row in seeds),
+        constant_models=frozenset(model for row in seeds for model in row.constant_models),
     )
 
 
@@ -212,8 +243,10 @@ def advise_owner(row: OwnRow) -> Advice:
     """Return which model an owner should use. A difference is clear where the interval of the loss excludes 0."""
     if not row.samples:
         return Advice("without test samples of its own, the best model is not known", "no test samples", "unknown")
+    if row.has_rare_class:
+        return Advice(RARE_CLASS, "too few to tell", "unknown")
     if not math.isfinite(row.losses["personal"]):
-        return Advice("use the averaged model; there is no personal model", "use together", "unknown")
+        return recommend_model(row, "together", "use the averaged model; there is no personal model", "unknown")
     gains = {model: gain for model, gain in row.loss_gains.items() if math.isfinite(gain[0])}
     winners = [model for model, (_, _, high) in gains.items() if high < 0]
     if winners:
@@ -221,14 +254,21 @@ def advise_owner(row: OwnRow) -> Advice:
         words = f"the {row.alone_model} trained alone" if best == "alone" else BASELINE_WORDS[best]
         if best == "alone" and row.alone_model == "varies by seed":
             words = "a model trained alone"
-        return Advice(f"use {words}; it is clearly better than the personal model", f"use {best}", "bad")
+        return recommend_model(row, best, f"use {words}; it is clearly better than the personal model", "bad")
     beaten = [BASELINE_WORDS[model] for model, (_, low, _) in gains.items() if low > 0]
     if not beaten:
         return Advice("the test set is too small to tell which model is best", "too few to tell", "unknown")
     sentence = f"use the personal model; it is clearly better than {' and '.join(beaten)}"
     if undecided := [BASELINE_WORDS[model] for model in gains if BASELINE_WORDS[model] not in beaten]:
         sentence += f", and the test set is too small to tell it from {undecided[0]}"
-    return Advice(sentence, "use personal", "good")
+    return recommend_model(row, "personal", sentence, "good")
+
+
+def recommend_model(row: OwnRow, model: str, sentence: str, kind: str) -> Advice:
+    """Return the advice to use a model, unless that model always gives the same answer."""
+    if model in row.constant_models:
+        return Advice(f"no model is recommended: the best one ({model}) always gives the same answer", "none", "bad")
+    return Advice(sentence, f"use {model}", kind)
 
 
 def list_advice(table: OwnTable) -> list[str]:
