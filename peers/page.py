@@ -21,14 +21,13 @@ from decentralized.utils.stored.schema import LabelCheck
 from decentralized.utils.stored.score_files import read_scores
 from decentralized.utils.stored.sentences import describe_constant_answer, describe_model_difference
 from decentralized.utils.wording import count_noun, format_bytes
-from decentralized.visualization.reading.alone_comparison import Verdict, describe_alone_comparison
-from decentralized.visualization.reading.own_table import (
-    RARE_CLASS,
-    OwnTable,
-    compare_own_models,
-    has_rare_class,
-    read_test_classes,
+from decentralized.visualization.reading.alone_comparison import (
+    AloneComparison,
+    Verdict,
+    choose_comparison,
+    describe_alone_comparison,
 )
+from decentralized.visualization.reading.own_table import RARE_CLASS, OwnTable, has_rare_class, read_test_classes
 from decentralized.visualization.reading.sample_scores import Row, load_rows
 from decentralized.visualization.report.checked_labels import list_check_parts, make_sentence, summarize_check
 from decentralized.visualization.report.copied_samples import list_copy_parts
@@ -104,10 +103,10 @@ def compare_with_alone(own: Result, team: TeamResult, is_class_rare: bool = Fals
     return Verdict(f"{line}: worse together, {change}", "bad")
 
 
-def compare_models(run: RunFolder, own: Result, team: TeamResult) -> tuple[OwnTable | Verdict, list[str]]:
+def compare_models(run: RunFolder, own: Result, team: TeamResult) -> tuple[AloneComparison, list[str]]:
     """Return the comparison with one model alone, and a line with the AUROC if both classes have enough samples."""
     is_class_rare = has_rare_class(read_test_classes(run.stage1))
-    comparison = compare_own_models([run.stage1]) or compare_with_alone(own, team, is_class_rare)
+    comparison = choose_comparison([run.stage1], compare_with_alone(own, team, is_class_rare))
     if is_class_rare or own.others.get("auroc") is None:
         return comparison, []
     line = f"AUROC on your test samples: {own.others['auroc']:.3f} together"

@@ -24,6 +24,7 @@ from decentralized.peers.links.messages import Place
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.participants import Participants
 from decentralized.training.protocols import Protocol, Round, load_protocol
+from decentralized.training.run_start import announce_mirroring
 from decentralized.training.storage import checkpoint
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.workers.worker_vision import Fleet
@@ -64,7 +65,8 @@ class Owner(Participants):
         return [shard if k == self.me else shard[:0] for k, shard in enumerate(job.shards)]
 
     def introduce_run(self, job: Job, rounds: int, run_dir: Path) -> None:
-        """Print nothing: the owner has been told what the team has agreed on."""
+        """Print only what the team's agreement has not said."""
+        announce_mirroring(job)
 
     def run_rounds(self, protocol: Protocol, fleet: Fleet, job: Job, first: int) -> Iterator[Round]:
         """Give the exchanges of each round their place, and yield this owner's own loss and costs."""
