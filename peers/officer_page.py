@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import tomllib
 from pathlib import Path
 
 from decentralized.peers.private.accounting import (
@@ -23,53 +24,7 @@ from decentralized.visualization.report.html_page import Headline, Report, Secti
 FALSE_ALARMS = 0.01
 NO_DATA = "No."
 
-NOT_COVERED = {
-    "Dishonest owners": (
-        "The guarantee assumes that every owner runs the program unchanged. An owner that leaves out its noise weakens "
-        "the guarantee. An owner that sends false sums can spoil the model unnoticed."
-    ),
-    "Edits that depend on other persons": (
-        "The guarantee does not cover edits of the data that an earlier label check suggested. The same holds for "
-        "removing duplicates, and for filling missing cells with a column's mean."
-    ),
-    "Samples that are not tied to their person": (
-        "Each person needs exactly one identifier, and no two persons may share one. A person with two identifiers "
-        "counts twice. So does a repeated row or file without an identifier."
-    ),
-    "Exports in which one row changes another": (
-        "The guarantee is about the rows as they stand in the owner's file. Some programs choose the format of a whole "
-        "column from all of its cells, so that one missing cell changes how every number is written. The common cases "
-        "are handled, but it is safest to export identifiers as text and to give decimal marks in the codebook."
-    ),
-    "Invalid files": (
-        "If a CSV file has line breaks or quotation marks without the proper quoting, it may be impossible to tell "
-        "which lines belong to which person. Any damaged Parquet file stops the owner before it connects. Since "
-        "format 10 of team files, so does a quoted cell whose lines could be rows. One person's cell can cause that."
-    ),
-    "Choices made from real data": (
-        "The codebook, the classes and the choice of the network are public. They reveal whatever went into them."
-    ),
-    "The pretrained network": "A published network may itself have been trained on data of the same persons.",
-    "Other publications": (
-        "The budget counts only private runs. It does not count teams without --epsilon, or any other use of the data."
-    ),
-    "The owner's own results": (
-        "The run's folder holds rows, file names, the owner's test results, the label check and the personal model. "
-        "The user's cache holds the features of images and texts. None of these has noise. Only the file "
-        "stage1/model.safetensors may be handed on."
-    ),
-    "Timing and attendance": (
-        "The time that an owner needs hints at the size and form of its data. The others also see whether an owner "
-        "takes part at all. It cannot take part if its file cannot be opened, if its data do not fit into its memory, "
-        "or if none of its samples is usable. It cannot continue an interrupted run if its data have changed."
-    ),
-    "Facts about a population": "The model is meant to show general facts, such as that a disease comes with age.",
-    "A lost or outdated budget file": (
-        "Runs that are missing from the budget file are not counted, such as runs with another key or another copy of "
-        "the file. If both the file and the run's folder are restored from a backup, noisy sums can leave a second "
-        "time. The other owners then stop the run, unless they were restored too."
-    ),
-}
+NOT_COVERED = tomllib.loads(Path(__file__).with_name("not_covered.toml").read_text(encoding="utf-8"))
 
 
 def name_unit(team: Team) -> tuple[str, bool]:
