@@ -15,8 +15,7 @@ from decentralized.utils.errors import UsageError
 from tests import ROOT
 from tests.pages import list_versions, read_blocks
 
-RELEASED = list_versions("api")[1:]  # these had the building blocks on the same page
-PAGES = ["docs/manual/api-advanced.md", *RELEASED]
+RELEASED = list_versions("api")[1:]  # these use all the building blocks
 TUTORIAL = ROOT / "examples" / "tutorial.ipynb"
 
 
@@ -49,17 +48,19 @@ def test_the_first_page_trains_scores_and_prunes(run_page):
     assert page["run"].summary["test_accuracy"] > 0.8
     assert len(page["table"]) == len(page["scores"]) == len(page["X"])
     assert "95 %" in page["pruned"].verdict
-
-
-@pytest.mark.slow
-def test_the_page_on_data_trains_on_a_table_and_on_owners(run_page):
-    page = run_page("docs/manual/api-data.md")
-    assert list(page["run"].classes) == ["setosa", "versicolor", "virginica"]
+    assert list(page["botanist"].classes) == ["setosa", "versicolor", "virginica"]
     assert [worker.name for worker in page["owned"].workers] == ["bonn", "graz"]
+    assert page["callback"].best > 0.5
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("page", PAGES)
+def test_the_released_network_with_several_inputs_trains(run_page):
+    page = run_page("tests/released/own-networks-ccf826d.md")
+    assert len(page["run"].predict(page["X"][:3])) == 3
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("page", RELEASED)
 def test_the_page_runs_from_top_to_bottom(tmp_path, run_page, page):
     namespace = run_page(page)
     assert namespace["summary"]["test_accuracy"] > 0.8
