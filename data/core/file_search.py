@@ -3,19 +3,11 @@
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Callable, Collection, Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING
 
-from decentralized.utils.errors import UsageError
-
-if TYPE_CHECKING:
-
-    pass
-
-import re
-
-from decentralized.utils.errors import protect_names
+from decentralized.utils.errors import UsageError, protect_names
 
 SYSTEM_FILES = {"thumbs.db", "desktop.ini"}  # what Windows leaves behind; hidden files are left out anyway
 

@@ -15,20 +15,17 @@ from collections import Counter
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import numpy as np
 
 from decentralized.data.core.file_search import displayable, find_files, listed, say_skipped, visible
+from decentralized.data.labelling.file_index import find_parts
 from decentralized.data.labelling.legacy import draw_by_place
+from decentralized.data.labelling.sample_list import PARTS, Found, Kind, Sample, get_stem
 from decentralized.utils.errors import UsageError
 from decentralized.utils.files import read_bytes
 from decentralized.utils.process.notes import Note, NoteKind, get_fact
 from decentralized.utils.stored.formats import FORMAT, Rules
-
-if TYPE_CHECKING:
-    pass
-from decentralized.data.labelling.sample_list import PARTS, Found, Kind, Sample, get_stem
 
 TEST_SHARE = 0.2  # of each class, where nothing says which files are for testing
 NO_CLASS = re.compile(r"_.*_")  # folders that are none: the _background_noise_ of Speech Commands
@@ -50,6 +47,7 @@ def labelled_files(
         raise UsageError(f"{kind.dataset}: {path} contains no {kind.many}{there}; {_expected(path, kind)}")
     folders = {sample.label for sample in found.samples if sample.label}
     alike = len({re.sub(r"\d+$", "", name) for name in folders}) == 1  # fold1, fold2: a table may know the classes
+    alike |= Rules(rules).has_labels_by_folder and all(map(find_parts, folders))  # train_images, test_images
     if (folders and not alike and label_column is None) or not _label_by_tables(path, found, kind, rules, label_column):
         if folders:
             loose = [sample.file for sample in found.samples if not sample.label]

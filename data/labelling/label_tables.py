@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import re
 import unicodedata
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
 
@@ -13,6 +13,7 @@ import numpy as np
 import pandas as pd
 
 from decentralized.data.core.file_search import displayable, listed, say_skipped
+from decentralized.data.labelling.file_index import FileIndex
 from decentralized.data.labelling.label_columns import find_label_columns, normalize_labels, read_classes
 from decentralized.data.labelling.label_targets import (
     has_one_each,
@@ -44,6 +45,10 @@ def label_by_tables(path: Path, found: Found, kind: Kind, rules: int, label_colu
     """Label the files where tables among the others do so for half of them, and return whether they do. Raises
     UsageError where a table names the files, but not clearly their labels."""
     stems = {get_stem(sample.file) for sample in found.samples}
+    index = None
+    if len(stems) < len(found.samples) and Rules(rules).has_labels_by_folder:
+        index = FileIndex(path, [sample.file for sample in found.samples])
+    get_key: Callable[[str], str] = str if index else get_stem
     submissions = [file for file in found.others if SUBMISSION.match(os.path.basename(file))]
     found.skipped += say_skipped(submissions, "its labels are examples", "tables with examples of labels")
     found.others = [file for file in found.others if file not in submissions]
@@ -55,7 +60,7 @@ def label_by_tables(path: Path, found: Found, kind: Kind, rules: int, label_colu
         table = None
         try:
             table = read_table(Path(file), rules=rules)
-            of_table = read_rows_of_files(table, stems, rules, label_column)
+            of_table = read_rows_of_files(table, stems, rules, label_column, index)
         except UsageError as error:
             is_meant = Rules(rules).has_one_table_path and "label" in os.path.basename(file).lower()
             errors += [error] if table or is_meant else []  # else it may be about anything
@@ -64,9 +69,9 @@ def label_by_tables(path: Path, found: Found, kind: Kind, rules: int, label_colu
             tables[file] = of_table
             place = displayable(os.path.relpath(file, path))
             notes += [f"{place}: {note}" for note in table.notes if not table.separator]
-    named = [pair for table in tables.values() for pair in table.items()]
+    named = [pair for table in tables.values() for pair in table.items() if pair[0]]
     rows = dict(sorted(named, key=lambda pair: bool(pair[1].label)))  # an empty label replaces none
-    if 2 * len(rows) < len(stems) or len(stems) < len(found.samples):  # several files may have one name
+    if 2 * len(rows) < len(stems) or (len(stems) < len(found.samples) and not index):
         if errors and (label_column is not None or not any(sample.label for sample in found.samples)):
             raise errors[0]
         return False
@@ -74,19 +79,19 @@ def label_by_tables(path: Path, found: Found, kind: Kind, rules: int, label_colu
     several = sorted({label for row in rows.values() if row.findings for label in row.findings.labels})
     of_columns = f" ({listed(several, most=6)}: each {kind.one} may have several)" if several else ""
     found.notes += [f"labels are read from {names}{of_columns}", *notes]
-    unknown = [sample.file for sample in found.samples if get_stem(sample.file) not in rows]
+    unknown = [sample.file for sample in found.samples if get_key(sample.file) not in rows]
     found.skipped += say_skipped(unknown, f"not in {names}", f"{kind.many} that are not in {names}")
     if Rules(rules).has_labels_as_values:
         labelled, of_labels = normalize_rows(rows, rules)
         found.notes += of_labels
         unlabelled = rows.keys() - labelled.keys()
-        without = [sample.file for sample in found.samples if get_stem(sample.file) in unlabelled]
+        without = [sample.file for sample in found.samples if get_key(sample.file) in unlabelled]
         found.skipped += say_skipped(without, "without a label", f"{kind.many} without a label")
         rows = labelled
-    known = [sample for sample in found.samples if get_stem(sample.file) in rows]
+    known = [sample for sample in found.samples if get_key(sample.file) in rows]
     if Rules(rules).has_one_table_path and not any(sample.part for sample in known):
         rows = complete_parts(rows, names, found.notes)
-    found.samples = choose_parts_of_files(known, rows, names, found.notes)
+    found.samples = choose_parts_of_files(known, [rows[get_key(one.file)] for one in known], names, found.notes)
     found.others = [file for file in found.others if file not in tables]
     return True
 
@@ -116,10 +121,10 @@ def complete_parts(rows: dict[str, Sample], names: str, notes: list[str]) -> dic
 
 
 def choose_parts_of_files(
-    samples: Sequence[Sample], rows: dict[str, Sample], names: str, notes: list[str]
+    samples: Sequence[Sample], rows: Sequence[Sample], names: str, notes: list[str]
 ) -> list[Sample]:
     """Return the files with their labels, and with the parts of the tables where these say which are for testing."""
-    labelled = [replace(rows[get_stem(sample.file)], file=sample.file) for sample in samples]
+    labelled = [replace(row, file=sample.file) for row, sample in zip(rows, samples, strict=True)]
     parts = {sample.part.lower() for sample in labelled}
     if parts <= PARTS.keys() and "train" in map(PARTS.get, parts):
         return [replace(sample, part=PARTS[sample.part.lower()]) for sample in labelled]
@@ -130,12 +135,17 @@ def choose_parts_of_files(
     return [replace(sample, part=old.part) for sample, old in zip(labelled, samples, strict=True)]
 
 
-def read_rows_of_files(table: Table, stems: set[str], rules: int, label_column: str | None) -> dict[str, Sample]:
-    """Return the label and the part ('': none) of each file that a table names, by the stem of its name; nothing where
-    it names none, or one with several labels. Raises UsageError where it is not clear which column has the labels."""
+def read_rows_of_files(
+    table: Table, stems: set[str], rules: int, label_column: str | None, index: FileIndex | None = None
+) -> dict[str, Sample]:
+    """Return the label and the part ('': none) of each file that a table names, by its stem, or with an ``index`` by
+    its path; nothing where it names none, or one with several labels. Raises UsageError where that is not clear."""
     cells, is_one_path = table.cells, Rules(rules).has_one_table_path
     stems_of = {k: find_stems(cells[k], stems) if is_one_path else cells[k].map(get_stem) for k in cells}
-    files = max(stems_of.values(), key=lambda column: len(stems & set(column)), default=None)
+    order = list(cells)
+    if Rules(rules).has_labels_by_folder:  # row numbers fit numbered files too, but they have no title or are shorter
+        order.sort(key=lambda k: (not any(cells[k].iloc[:1]), -cells[k].iloc[1:].map(len).sum()))
+    files = max((stems_of[k] for k in order), key=lambda column: len(stems & set(column)), default=None)
     if files is None or not stems & set(files):
         return {}
     is_named_R = files.isin(stems)
@@ -149,6 +159,10 @@ def read_rows_of_files(table: Table, stems: set[str], rules: int, label_column: 
     header = [str(cell) for cell in cells.iloc[above]] if has_names else [f"column {k + 1}" for k in cells]
     plain = list(map(plain_name, header))
     named = cells[is_named_R]
+    keys = files[is_named_R].tolist()
+    if index:
+        mentions = zip(keys, named[files.name], named.to_numpy(), strict=True)
+        keys = [index.find_file(stem, cell, row, table.file) for stem, cell, row in mentions]
     parts = next((cells.columns[plain.index(name)] for name in PART_COLUMNS if name in plain), None)
     others = [k for k in cells if k != parts and not files.equals(stems_of[k])]
     part = PARTS.get(re.split(r"[\W_]", table.file.name.lower())[0], "")  # train.csv
@@ -165,18 +179,18 @@ def read_rows_of_files(table: Table, stems: set[str], rules: int, label_column: 
         labels = next((cells.columns[plain.index(name)] for name in LABEL_COLUMNS if name in plain), None)
     if labels is None and Rules(rules).has_labels_as_values:
         if found := read_label_columns(titled, asked):
-            pairs = zip(files[is_named_R], found, part_R, strict=True)
+            pairs = zip(keys, found, part_R, strict=True)
             return {stem: replace(sample, part=of) for stem, sample, of in pairs if sample.label or is_one_path}
     if labels is None:
         labels = find_fitting_column(named[others], header if Rules(rules).has_labels_as_values else None, table.file)
     if labels is None:
         return {}
     rows: dict[str, Sample] = {}
-    for stem, label, of in zip(files[is_named_R], named[labels], part_R, strict=True):
+    for stem, label, of in zip(keys, named[labels], part_R, strict=True):
         sample = Sample("", label, of)
-        if label and rows.setdefault(stem, sample) != sample:
+        if stem and label and rows.setdefault(stem, sample) != sample:
             return {}
-    return dict.fromkeys(files[is_named_R], Sample("")) | rows if is_one_path and rows else rows
+    return dict.fromkeys(keys, Sample("")) | rows if is_one_path and rows else rows
 
 
 def find_stems(column: pd.Series, stems: set[str]) -> pd.Series:
