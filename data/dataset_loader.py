@@ -39,7 +39,7 @@ from decentralized.data.duplicates import find_copies, say_copies
 from decentralized.data.fingerprint import describe_misfit, take_fingerprint
 from decentralized.data.readers import image_folders
 from decentralized.data.readers.image_files import Reading, check_memory
-from decentralized.data.readers.published import explain_file_errors, has_md5
+from decentralized.data.readers.published import explain_file_errors, find_folder, has_md5
 from decentralized.data.tasks.classification import Classification
 from decentralized.former_names import forward_names
 from decentralized.utils.errors import UsageError
@@ -114,27 +114,32 @@ def load_dataset(
 
 
 def cifar10(path: Path, options: ReadOptions) -> Arrays:
-    """CIFAR-10, the python version: the folder cifar-10-batches-py in ``path``."""
-    return _cifar("CIFAR10", path, options.download)
+    """CIFAR-10, the python version: ``path`` is cifar-10-batches-py, or the folder above it."""
+    return _cifar("CIFAR10", 10, path, options)
 
 
 def cifar100(path: Path, options: ReadOptions) -> Arrays:
-    """CIFAR-100 with its 100 fine labels: the folder cifar-100-python in ``path``."""
-    return _cifar("CIFAR100", path, options.download)
+    """CIFAR-100 with its 100 fine labels: ``path`` is cifar-100-python, or the folder above it."""
+    return _cifar("CIFAR100", 100, path, options)
 
 
-def _cifar(class_name: str, path: Path, download: bool) -> Arrays:
+def _cifar(class_name: str, num_classes: int, path: Path, options: ReadOptions) -> Arrays:
     # torchvision unpickles the batches, after it has compared their MD5 sums with the official ones.
     from decentralized.utils.torchvision_shim import torchvision
 
     source = getattr(torchvision.datasets, class_name)
     listed = [*source.train_list, *source.test_list, (source.meta["filename"], source.meta["md5"])]
-    files = [(path / source.base_folder / file_name, md5) for file_name, md5 in listed]
-    with explain_file_errors(class_name.lower(), files, download):
-        if download and not all(has_md5(file, md5) for file, md5 in files):  # torchvision overlooks the names' file
+    folder = find_folder(path, source.meta["filename"], source.base_folder)
+    files = [(folder / file_name, md5) for file_name, md5 in listed]
+    if exported := image_folders.read_exported(class_name.lower(), num_classes, path, files, options):
+        return exported
+    with explain_file_errors(class_name.lower(), files, options.download):
+        if options.download and not all(has_md5(*file) for file in files):  # torchvision overlooks the names' file
+            folder = folder if folder.name == source.base_folder else folder / source.base_folder
             fetch = torchvision.datasets.utils.download_and_extract_archive
-            fetch(source.url, path, filename=source.filename, md5=source.tgz_md5)
-        train, test = (source(path, train=train) for train in (True, False))
+            fetch(source.url, folder.parent, filename=source.filename, md5=source.tgz_md5)
+        in_any_folder = type(class_name, (source,), {"base_folder": ""})
+        train, test = (in_any_folder(folder, train=train) for train in (True, False))
     # back from the HWC view that torchvision makes to the planes of the file
     images = [torch.from_numpy(np.ascontiguousarray(split.data.transpose(0, 3, 1, 2))) for split in (train, test)]
     labels = [torch.tensor(split.targets) for split in (train, test)]
@@ -146,16 +151,19 @@ def svhn(path: Path, options: ReadOptions) -> Arrays:
     from decentralized.utils.torchvision_shim import torchvision
 
     source = torchvision.datasets.SVHN
-    files = [(path / source.split_list[split][1], source.split_list[split][2]) for split in ("train", "test")]
+    folder = find_folder(path, "train_32x32.mat")
+    files = [(folder / source.split_list[split][1], source.split_list[split][2]) for split in ("train", "test")]
+    if exported := image_folders.read_exported("svhn", 10, path, files, options):
+        return exported
     with explain_file_errors("svhn", files, options.download):
-        train, test = (source(path, split=split, download=options.download) for split in ("train", "test"))
+        train, test = (source(folder, split=split, download=options.download) for split in ("train", "test"))
     images = [torch.from_numpy(np.ascontiguousarray(split.data)) for split in (train, test)]
     labels = [torch.from_numpy(split.labels) for split in (train, test)]
     return Arrays(images[0], labels[0], images[1], labels[1], Classification("0123456789"))
 
 
 def tinyimagenet(path: Path, options: ReadOptions) -> Arrays:
-    """TinyImageNet-200 in its original layout, in ``path`` or ``path``/tiny-imagenet-200; the val folder,
+    """TinyImageNet-200, in ``path`` or ``path``/tiny-imagenet-200; the val folder,
     whose labels are public, is the test set. Names are the first word of words.txt where it is there."""
     if options.download:
         try:

@@ -56,6 +56,9 @@ PUBLISHED = {  # files or folders, one of which is there
     "tinyimagenet": ("tiny-imagenet-200", "wnids.txt"),
     "air": ("pm10.csv.xz",),
 }
+LOOSE_FILES = {  # all of which lie in the folder itself; they count only where nothing else can be read
+    "cifar10": ("data_batch_1",), "cifar100": ("train", "meta"), "svhn": ("train_32x32.mat",),
+}  # fmt: skip
 ELPV = re.compile(rb"\S+\s+[\d.]+\s+(mono|poly)\s")  # how its labels.csv begins
 FEW = 10  # files of a kind are beside the point where there are so many times as many of another
 FEW_FEATURES = 4  # columns beside one of texts: with more, these are names or remarks
@@ -140,11 +143,15 @@ def _kinds(place: Path, text_column: str | None, label_column: str | None, rules
     if found or len(of_tables) > 1:  # a table of anything else is beside the data
         of_tables.pop("table", None)
     if not found and not of_tables:
+        folder = place.parent if place.is_file() else place
+        for name, loose in LOOSE_FILES.items():
+            if all((folder / file).is_file() for file in loose) and (folder == place or place.name in loose):
+                return {name: "a published data set"}
         if deeper:
             raise UsageError(f"--dataset_path {place}: the tables of time series are in {deeper}: give that folder")
         raise errors[0] if errors else _unknown(place, tables, files)
     if len(found) + len(of_tables) > 1:  # a plot, say, or a list of names lies beside the data
-        labelled = {kind: own for kind, own in found.items() if _is_labelled(place, kind)}
+        labelled = {kind: own for kind, own in found.items() if _is_labelled(place, kind, rules)}
         found = labelled if labelled or of_tables else found
         if any(len(own) > FEW * len(tables) for own in labelled.values()):
             of_tables = {}
@@ -185,10 +192,11 @@ def _ending(file: str) -> str:
     return os.path.splitext(file)[1].lower()
 
 
-def _is_labelled(place: Path, kind: Kind) -> bool:
+def _is_labelled(place: Path, kind: Kind, rules: Rules) -> bool:
     """Return whether files of this kind lie there as those of a data set do."""
+    rules = max(rules, Rules.before("has_labels_by_folder"))
     try:
-        return len({sample.label for sample in labelled_files(place, kind, FORMAT).samples}) > 1
+        return len({sample.label for sample in labelled_files(place, kind, rules).samples}) > 1
     except UsageError:
         return False
 

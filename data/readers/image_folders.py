@@ -8,13 +8,15 @@ import os
 import tempfile
 import urllib.request
 import zipfile
+from dataclasses import replace
 from http.client import HTTPException
 from pathlib import Path
 
 from tqdm import tqdm
 
 from decentralized.data.core.arrays import Arrays, ReadOptions
-from decentralized.data.core.file_search import find_files
+from decentralized.data.core.file_search import files_under, find_files
+from decentralized.data.labelling.folder_layouts import labelled_files
 from decentralized.data.labelling.labelled_folder import arrays_of, read_folder
 from decentralized.data.labelling.sample_list import Kind, Sample
 from decentralized.data.readers.file_digests import digest_image_files
@@ -37,8 +39,27 @@ def imagefolder(path: Path, options: ReadOptions) -> Arrays:
     return of_pixels or read_folder(path, options, IMAGES)
 
 
+def read_exported(
+    name: str, num_classes: int, path: Path, files: list[tuple[Path, str]], options: ReadOptions
+) -> Arrays | None:
+    """Read a published data set that was saved as images. Return None if one of its original ``files`` is there or will
+    be fetched, or if there are no images."""
+    if options.download or any(file.exists() for file, _ in files):
+        return None
+    if not any(Path(file).suffix.lower() in IMAGES.suffixes for file in files_under(path)):
+        return None
+    fact = f"{name}: {path} contains images instead of the published files ({files[0][0].name}, ...)"
+    labels = set()
+    with contextlib.suppress(UsageError):
+        labels = {sample.label for sample in labelled_files(path, IMAGES, options.rules).samples}
+    if len(labels) != num_classes:
+        raise UsageError(f"{fact}, and not in {num_classes} classes: use --dataset_name imagefolder, or --download")
+    arrays = read_folder(path, options, IMAGES)
+    return replace(arrays, notes=(f"{fact}: they are read as with --dataset_name imagefolder", *arrays.notes))
+
+
 def read_tinyimagenet(path: Path, options: ReadOptions) -> Arrays:
-    """Read the unpacked archive of TinyImageNet."""
+    """Read the unpacked archive of TinyImageNet, whose images may have been sorted into class folders."""
     root = path / "tiny-imagenet-200"
     root = root if root.is_dir() else path
 
@@ -48,9 +69,8 @@ def read_tinyimagenet(path: Path, options: ReadOptions) -> Arrays:
             "train/<wnid>/images, val/images, val/val_annotations.txt); --download fetches it"
         )
 
-    for file in (root / "wnids.txt", root / "val" / "val_annotations.txt"):
-        if not file.is_file():
-            raise incomplete(file)
+    if not (root / "wnids.txt").is_file():
+        raise incomplete(root / "wnids.txt")
     classes = sorted(row[0] for row in _rows(root / "wnids.txt", 1))
     if len(set(classes)) < max(1, len(classes)):
         raise UsageError(f"tinyimagenet: {root / 'wnids.txt'} must list each class once")
@@ -58,6 +78,7 @@ def read_tinyimagenet(path: Path, options: ReadOptions) -> Arrays:
     for wnid in classes:
         folder = root / "train" / wnid / "images"
         pictures, rest = find_pictures(folder)
+        pictures = pictures or find_pictures(folder.parent)[0]
         if not pictures:
             raise incomplete(folder)
         boxes = folder.parent / f"{wnid}_boxes.txt"  # lists every picture of the class: tells a half unpacked one
@@ -66,14 +87,21 @@ def read_tinyimagenet(path: Path, options: ReadOptions) -> Arrays:
             raise incomplete(folder / min(missing))
         samples += [Sample(picture, wnid, "train") for picture in pictures]
         others += rest
-    present, rest = find_pictures(root / "val" / "images")
+    unsorted, rest = find_pictures(root / "val" / "images")
+    files = {os.path.basename(file): Path(file) for file in find_pictures(root / "val")[0] + unsorted}
+    sorted_into = {name: wnid for name, file in files.items() for wnid in file.parts[-3:-1] if wnid in classes}
+    annotations = root / "val" / "val_annotations.txt"
+    if not annotations.is_file() and (not files or len(sorted_into) < len(files)):
+        raise incomplete(annotations)
     test = []
-    for file_name, wnid, *_ in _rows(root / "val" / "val_annotations.txt", 2):
+    for file_name, wnid, *_ in _rows(annotations, 2) if annotations.is_file() else map(list, sorted_into.items()):
         if wnid not in classes:
             raise UsageError(f"tinyimagenet: val_annotations.txt in {root / 'val'} has an unknown class: {wnid!r}")
-        test.append(Sample(str(root / "val" / "images" / file_name), wnid, "test"))
-    if missing := {sample.file for sample in test} - set(present):
-        raise incomplete(Path(min(missing)))
+        if file_name not in files:
+            raise incomplete(root / "val" / "images" / file_name)
+        if sorted_into.get(file_name, wnid) != wnid:
+            raise UsageError(f"tinyimagenet: {annotations.name} gives {files[file_name]} the class {wnid}: move it")
+        test.append(Sample(str(files[file_name]), wnid, "test"))
     if without := set(classes) - {sample.label for sample in test}:
         raise UsageError(
             f"tinyimagenet: there are no images of class {min(without)!r} in {root / 'val'}; restore the original files"

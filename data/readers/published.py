@@ -8,6 +8,7 @@ from __future__ import annotations
 import gzip
 import importlib.util
 import math
+import os
 import shutil
 import tempfile
 import zlib
@@ -24,6 +25,8 @@ from decentralized.data.core.arrays import Arrays, ReadOptions
 from decentralized.data.tasks.classification import Classification
 from decentralized.former_names import forward_names
 from decentralized.utils.errors import UsageError
+
+ARCHIVES = {"cifar10": "cifar-10-python.tar.gz", "cifar100": "cifar-100-python.tar.gz"}
 
 
 @cache
@@ -142,6 +145,15 @@ def _is_whole_idx(file: Path) -> bool:
     return len(content) == start + math.prod(np.frombuffer(content, ">u4", dims, offset=4).tolist())
 
 
+def find_folder(path: Path, file_name: str, usual: str = "") -> Path:
+    """Return the folder with a published file: the ``usual`` one in ``path``, ``path`` itself, or one a level deeper.
+    A path to a file stands for its folder. If the file is nowhere, return where it belongs."""
+    path = path.parent if path.is_file() else path
+    folders = [path / usual, path, *(inner / usual for inner in sorted(path.glob("*/")))]
+    expected = path if path.name == usual else path / usual
+    return next((folder for folder in folders if os.path.isfile(folder / file_name)), expected)
+
+
 def has_md5(file: Path, md5: str) -> bool:
     from decentralized.utils.torchvision_shim import torchvision
 
@@ -167,6 +179,8 @@ def explain_file_errors(
             raise UsageError(
                 f"could not download {name}: {cause}; check the network, or put {bad} into {folder}"
             ) from error
+        if name in ARCHIVES and not folder.exists() and (archive := folder.parent / ARCHIVES[name]).is_file():
+            raise UsageError(f"{name}: {archive} is still packed: unpack it there") from error
         raise UsageError(
             f"{name}: missing or damaged in {folder}: {bad}; fetch the files with --download, restore them, or set "
             "another folder with --dataset_path"

@@ -16,8 +16,10 @@ import numpy as np
 import pytest
 import scipy.io
 import torch
+from PIL import Image
 
 from decentralized.data.dataset_loader import load_dataset
+from decentralized.data.recognition import recognize
 from decentralized.utils.errors import UsageError
 
 pytestmark = pytest.mark.numpy1  # also runs with NumPy 1
@@ -333,3 +335,37 @@ def test_download_without_network(monkeypatch, tmp_path, load, error):
             load(name, tmp_path / name, download=True)
         message = one_line(caught)
         assert f"could not download {name}" in message and str(error) in message and str(tmp_path) in message
+
+
+def test_cifar_is_found_from_above_from_within_and_under_another_name(cifar, load):
+    name, folder, content, _ = cifar
+    [inner] = folder.iterdir()
+    for path in (folder.parent, inner, next(inner.iterdir())):
+        assert_holds(load(name, path), content)
+    renamed = inner.rename(folder / "batches")
+    assert_holds(load(recognize(str(renamed)), renamed, download=True), content)
+
+
+def test_svhn_is_found_from_above_and_by_its_file(svhn, load):
+    folder, content = svhn
+    assert_holds(load("svhn", folder.parent), content)
+    file = folder / "train_32x32.mat"
+    assert_holds(load(recognize(str(file)), file), content)
+
+
+def test_a_packed_cifar_is_called_so(tmp_path, load):
+    (tmp_path / "cifar-100-python.tar.gz").touch()
+    with pytest.raises(UsageError, match="still packed"):
+        load("cifar100", tmp_path)
+
+
+@pytest.mark.parametrize("name", ["cifar10", "svhn"])
+def test_published_data_that_were_saved_as_images(tmp_path, load, name):
+    for i, image in enumerate(pixels(30, 8, 8, 3)):
+        folder = tmp_path / "images" / ("train" if i < 20 else "test") / str(i % 10)
+        folder.mkdir(parents=True, exist_ok=True)
+        Image.fromarray(image).save(folder / f"{i}.png")
+    data = load(name, tmp_path / "images")
+    assert data.test_targets_m.tolist() == list(range(10)) and "imagefolder" in data.notes[0]
+    with pytest.raises(UsageError, match="not in 100 classes: use --dataset_name imagefolder"):
+        load("cifar100", tmp_path / "images")

@@ -160,3 +160,21 @@ def test_archive_that_would_write_elsewhere(tmp_path):
     with pytest.raises(UsageError, match="unexpected file"):
         picture_folders.fetch_tinyimagenet(tmp_path / "new", archive.as_uri(), md5(archive), progress=False)
     assert not list(tmp_path.rglob("escaped.txt"))
+
+
+@pytest.mark.parametrize("layout", ["val/{}", "val/images/{}"])
+def test_tinyimagenet_in_class_folders(tiny, load, layout):
+    for file in list(tiny.glob("train/*/images/*")):
+        file.rename(file.parent.parent / file.name)
+    for i, wnid in enumerate(["n03", "n01", "n02"]):
+        (tiny / layout.format(wnid)).mkdir()
+        shutil.move(tiny / f"val/images/val_{i}.JPEG", tiny / layout.format(wnid))
+    assert_tiny(load("tinyimagenet", tiny))
+
+    (tiny / "val/val_annotations.txt").write_text("val_0.JPEG\tn01\n")
+    with pytest.raises(UsageError, match="the class n01"):
+        load("tinyimagenet", tiny)
+
+    (tiny / "val/val_annotations.txt").unlink()
+    data = load("tinyimagenet", tiny)
+    assert data.test_targets_m.tolist() == [0, 1, 2] and data.test_inputs_m[:, 0, 0, 0].tolist() == [101, 102, 100]
