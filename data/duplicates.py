@@ -69,11 +69,13 @@ def say_copies(arrays: Arrays) -> tuple[str, ...]:
     return (*say_shared_copies(arrays, find_copies(arrays)), *_say_crowds(arrays))
 
 
-def say_shared_copies(arrays: Arrays, copies: Copies) -> list[str]:
-    """Return notes on test samples, and on given validation samples, that have a copy in the training set."""
+def say_shared_copies(arrays: Arrays, copies: Copies, train_ids: Tensor | None = None) -> list[str]:
+    """Return notes on test samples, and on given validation samples, that have a copy in the training set.
+    ``train_ids``: the samples that a run trains on, if it takes only some."""
     is_val_n = torch.zeros(len(copies.group_n), dtype=torch.bool) if arrays.val_n is None else arrays.val_n
-    exact_n = copies.exact_group_n.masked_fill(is_val_n, -1)
-    group_n = copies.group_n.masked_fill(is_val_n, -1)
+    is_unused_n = is_val_n if train_ids is None else ~torch.isin(torch.arange(len(is_val_n)), train_ids)
+    exact_n = copies.exact_group_n.masked_fill(is_unused_n, -1)
+    group_n = copies.group_n.masked_fill(is_unused_n, -1)
     held_parts = {
         "test": (copies.test_exact_group_m, copies.test_group_m),
         "validation": (copies.exact_group_n[is_val_n], copies.group_n[is_val_n]),
