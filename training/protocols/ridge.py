@@ -33,14 +33,14 @@ from decentralized.training.protocols.ridge_penalty import (
 )
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.devices import send
+from decentralized.utils.stored.formats import FORMAT, Rules
 from decentralized.workers.worker_vision import Fleet
 
 EXACT = 1e-6  # share of the disagreement that may remain where a graph never averages exactly
 MOST_ROUNDS = 1000
 SMALLEST_VARIANCE = 1e-18  # of a feature that is not constant
 ROUNDING = 1e-12  # share of its mean square that the variance of a constant feature may get from sums and averages
-SMALLEST = 0.01  # mean and variance of a difference of outputs: few samples may be fitted without any error
-OF_CLASS = 0.55  # of the squared error, in the output for the class of a sample: 0.46 to 0.5, and more in the tails
+SMALLEST_SHARE = 0.01  # of the variance, explained or not: few samples may be fitted without any error
 DIGITS = 12  # to which averages are equal
 SOLUTIONS = 10  # on the way, where there are more rounds
 
@@ -95,6 +95,7 @@ class Solution:
     bias_C: Tensor
     error_C: Tensor
     hit: Tensor
+    variance: Tensor  # of the targets, summed over the outputs
 
 
 def solve_ridge(
@@ -121,22 +122,25 @@ def solve_ridge(
         of_targets.mean_C - weight_CF @ of_features.mean_F,
         estimate_error(of_targets.variance_C - explained_C, share),
         1 - (1 - fitted_hit) / (1 - share),
+        of_targets.variance_C.sum(),
     )
 
 
-def choose_scale(solution: Solution) -> Tensor:
+def choose_scale(solution: Solution, rules: int = FORMAT) -> Tensor:
     """Return the factor that makes outputs for classes log probabilities, up to a constant.
 
-    The output for the class of a sample exceeds another one by d, which is about normal, so that the log likelihood
-    ratio of the two classes is 2 E[d] / Var[d] times the difference of their outputs. As outputs sum to 1, both moments
-    follow from the squared error and the part of it that the class of the sample has."""
-    C, hit, error = len(solution.bias_C), solution.hit, solution.error_C.sum()
-    if C == 1:
-        return torch.ones(())
-    of_class = 1 - 2 * (1 - hit) + OF_CLASS * error  # its mean square
-    squares = ((C + 1) * of_class - 2 * hit + (1 - OF_CLASS) * error) / (C - 1)
-    mean = (C * hit - 1) / (C - 1)
-    return 2 * mean.clamp(min=SMALLEST) / (squares - mean.square()).clamp(min=SMALLEST)
+    Least squares estimate the probabilities themselves. If they explain a share of the variance of held-out targets,
+    a typical sample has an output of (1 - share) / C for each class, and that share more for its own. The factor turns
+    this difference into the logarithm of their ratio. A good fit needs more, because much of its error lies in outputs
+    that scatter around 0 and 1 without changing the class."""
+    C = len(solution.bias_C)
+    if not Rules(rules).has_calibrated_ridge:
+        return legacy.choose_scale(C, solution.hit, solution.error_C.sum())
+    unexplained = solution.error_C.sum() / solution.variance.clamp(min=SMALLEST_VARIANCE)
+    share = (1 - unexplained).clamp(SMALLEST_SHARE, 1 - SMALLEST_SHARE)
+    log_ratio = torch.log1p(C * share / (1 - share))
+    sharpening = 1.1 + share + 0.15 * log_ratio  # fitted: docs/measurements/algorithms-results.md
+    return sharpening * log_ratio / share
 
 
 def standardize_sums(sums: Sums, num_workers: int, rounding: float = ROUNDING) -> tuple[FeatureMoments, TargetMoments]:
@@ -291,7 +295,7 @@ class Ridge(Protocol):
         rounding = ROUNDING if job.execution.rules.has_relative_constants else 0.0
         sums = Sums.from_vector(sums_S, G, C)
         solution = solve_ridge(sums, job.config.num_workers, penalty, rounding, find_penalty_rule(job))
-        scale = choose_scale(solution) if job.dataset.task.one_class else 1.0
+        scale = choose_scale(solution, job.execution.rules) if job.dataset.task.one_class else 1.0
         return {"weight": scale * solution.weight_CF, "bias": scale * solution.bias_C}, solution.penalty
 
     def differentiate(self, job: Job, gradient_ND: Tensor) -> Tensor:
