@@ -16,8 +16,11 @@ from decentralized.networks import find_head
 from decentralized.networks.model_files import read_metadata, read_model_file
 from decentralized.networks.pretrained import is_counter
 from decentralized.utils.errors import UsageError, name_flag
+from decentralized.utils.process.progress import say_once
 
 WITHIN = ("state_dict", "model_state_dict", "model", "module")  # where training scripts put it in a checkpoint
+MOST_KEYS = 3  # that lead to the weights in a checkpoint
+TABLE_GATES = {"gate_F": "mlp_table", "input_gate_F": "mlp_wide"}  # a parameter that only this network has
 WRAPPER = "network."  # what a module of this project calls the one within it
 BASE_LAYER, LORA_A, LORA_B = ".base_layer.", ".lora_A.default.weight", ".lora_B.default.weight"  # as peft has them
 LORA_SCALE = 2  # lora_alpha / rank: networks/lora.py
@@ -111,9 +114,28 @@ def resize_head(model: nn.Module, outputs: int) -> None:
                 module.config.num_labels = outputs  # type: ignore[assignment, union-attr]
 
 
+def find_table_network(path: Path) -> str | None:
+    """Return the network for tables whose weights a file has, if any."""
+    names = {name.removeprefix(WRAPPER) for name in read_state(path)}
+    return next((network for gate, network in TABLE_GATES.items() if gate in names), None)
+
+
 def has_table_network(path: Path) -> bool:
-    """Return whether a file has the weights of ``mlp_table``."""
-    return any(name.removeprefix("network.") == "gate_F" for name in read_state(path))
+    """Return whether a file has the weights of a network for tables."""
+    return find_table_network(path) is not None
+
+
+def find_states(content: Any, keys: str = "") -> dict[str, dict[str, Any]]:
+    """Return the weights of each network in a checkpoint, by the keys that lead to them, such as "['net']"."""
+    if not isinstance(content, dict) or "param_groups" in content or keys.count("[") > MOST_KEYS:  # no optimizers
+        return {}
+    tensors = {str(name): one for name, one in content.items() if isinstance(one, Tensor) and one.is_floating_point()}
+    if any("." in name or tensor.dim() > 1 for name, tensor in tensors.items()):  # more than a loss or an accuracy
+        return {keys: content}
+    states = {}
+    for key, inner in content.items():
+        states |= find_states(inner, f"{keys}[{key!r}]")
+    return states
 
 
 def read_state(path: Path) -> dict[str, Tensor]:
@@ -134,6 +156,14 @@ def read_state(path: Path) -> dict[str, Tensor]:
     for name in WITHIN:
         if isinstance(found, dict) and isinstance(found.get(name), dict):
             found = found[name]
+    states = find_states(found)
+    if len(states) > 1:
+        raise UsageError(
+            f"--weights {path} contains several networks ({', '.join(states)}): save one of them with torch.save."
+        )
+    if keys := next(iter(states), ""):
+        say_once(f"the weights in {path} are read from {keys}")
+        found = states[keys]
     if not isinstance(found, dict) or not any(isinstance(value, Tensor) for value in found.values()):
         raise UsageError(
             f"--weights {path} does not contain a state_dict: save it with torch.save(model.state_dict(), FILE)."

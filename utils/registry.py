@@ -36,7 +36,7 @@ DATASETS: dict[str, Any] = {  # a reader (path, options) -> Arrays: data/dataset
 RECOGNITION = {  # (path, column with texts) -> a name of DATASETS: what --dataset_path holds, where no name is given
     "columns": "decentralized.data.columns.column_file:find_flags",  # (path) -> the flags that --columns stands for
     "data": "decentralized.data.recognition:recognize",
-    "weights": "decentralized.networks.weight_files:has_table_network",  # (path) -> whether they are of mlp_table
+    "weights": "decentralized.networks.weight_files:find_table_network",  # (path) -> their network for tables
 }
 
 OBSERVERS = {  # an Observer (training/measuring/observers.py): of a package above training, or what --log names
@@ -98,6 +98,7 @@ NETWORKS: dict[str, Any] = {  # (outputs, input shape) -> nn.Module: networks/__
     "mlp_smooth": "decentralized.networks.architectures.mlp:mlp_smooth",
     "mlp_deep": "decentralized.networks.architectures.mlp:mlp_deep",
     "mlp_table": "decentralized.networks.architectures.mlp:mlp_table",
+    "mlp_wide": "decentralized.networks.architectures.mlp:WideTableNetwork",
     "lstm": "decentralized.networks.architectures.recurrent:lstm",
     "lstm_ar": "decentralized.networks.architectures.recurrent:lstm_ar",
     "lstm_mean": "decentralized.networks.architectures.recurrent:lstm_mean",

@@ -1,4 +1,4 @@
-"""Multi-layer perceptrons: 64-64-10 on the digits, the smallest network of the benchmarks, and one for tables.
+"""Multi-layer perceptrons: 64-64-10 on the digits, the smallest network of the benchmarks, and two for tables.
 
 Legend: B batch, C outputs, F features, K waves of a feature, E numbers that embed it.
 """
@@ -102,5 +102,30 @@ def mlp_table(num_classes: int, input_shape: tuple[int, ...]) -> TableNetwork:
     return TableNetwork(num_classes, math.prod(input_shape))
 
 
-linear.takes = mlp_deep.takes = mlp_smooth.takes = mlp_table.takes = "anything"
+class WideTableNetwork(nn.Module):
+    """A network for tables with many columns for their rows, in which every path begins with the gates.
+
+    The last layer of :class:`TableNetwork` reads the features past their gates. Given enough columns, it memorizes the
+    rows from noise before the gates have moved. Here a feature gains weight only as fast as its gate opens."""
+
+    WIDTH = 64
+    FIRST_NORM = 3.0  # of all gates together, so more columns let no more noise through
+    GATE_GAIN = 2.0  # lets the gates learn faster than the layers
+
+    def __init__(self, outputs: int, input_shape: tuple[int, ...]):
+        super().__init__()
+        features = math.prod(input_shape)
+        first_gate = self.FIRST_NORM / math.sqrt(features)
+        self.input_gate_F = nn.Parameter(torch.full((features,), first_gate / self.GATE_GAIN))
+        self.first = nn.Linear(features, self.WIDTH)
+        self.head = nn.Linear(self.WIDTH + features, outputs)
+
+    def forward(self, inputs: Tensor) -> Tensor:
+        """Return the outputs [B, C]."""
+        gated_BF = inputs.flatten(1) * (self.GATE_GAIN * self.input_gate_F)
+        hidden = nn.functional.silu(self.first(gated_BF))
+        return self.head(torch.cat([hidden, gated_BF], 1))
+
+
+linear.takes = mlp_deep.takes = mlp_smooth.takes = mlp_table.takes = WideTableNetwork.takes = "anything"
 mlp.takes_short = "anything"  # tables, say; stored models take longer sequences as images

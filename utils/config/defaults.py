@@ -10,6 +10,7 @@ from typing import Any
 
 from decentralized.utils.errors import UsageError, name_flag
 from decentralized.utils.process.command import compute_once
+from decentralized.utils.process.progress import say_once
 from decentralized.utils.registry import (
     BUILT_IN,
     NETWORKS,
@@ -41,9 +42,12 @@ OF_NETWORKS: dict[str, dict[str, Any]] = {  # with which scores predict retraini
 SQUEEZENET = {"optimizer": "adamw", "lr": 0.002, "batch_size": 8}  # without BatchNorm it stays near chance under SGD
 QUICK_LENGTH = {"epochs": 10, "batch_size": 16}  # of cnn_quick, measured in docs/measurements/pruning-results.md
 QUICK_SGD = {"optimizer": "nesterov", "lr": 0.5, "momentum": 0.6, "wd": 4e-4}  # more momentum drives workers apart
+TABLE_NETWORKS = ("mlp_table", "mlp_wide")  # they train alike
 TABLE_ADAM = {"optimizer": "adamw", "lr": 0.03, "eps": 0.03}  # of mlp_table; with this eps scores predict retraining
 TABLE_DECAY, TABLE_SGD_RATE = 0.03, 0.005  # of mlp_table, under AdamW and under SGD
 TABLE_EPOCHS, FEWEST_STEPS, MOST_STEPS = 100, 150, 2000  # measured in docs/measurements/networks-results.md
+WIDE_COLUMNS = 40  # a wide table has at least so many,
+WIDE_ROWS = 10  # and at most so many training rows for each
 TAKE_ADAMW = set(BUILT_IN) - {"qg", "fedprox", "scaffold"}  # algorithms; nothing is known of a user's own
 LORA = {"optimizer": "adamw", "lr": 0.01, "eps": 0.01}  # with which scores predict retraining
 RIDGE = {"trainable": "head", "mode": "base", "epochs": 1}  # one pass over the data, and averages that are exact
@@ -56,14 +60,17 @@ RECIPES: dict[str, dict[str, Any]] = {  # measured in docs/measurements/algorith
 RECOGNIZED_BY = ("dataset_path", "text_column", "label_column")
 
 
+class ProvisionalName(str):
+    """The name of a default network, which the data may still replace. A name that the user gives is final."""
+
+
 def find_defaults(given: Mapping[str, Any]) -> tuple[dict[str, Any], dict[str, Any]]:
     """Return two groups of defaults that follow from the ``given`` flags: what the data and the algorithm need and a
     recipe stands for, and what suits them, which a command may replace by defaults of its own."""
     rules, needed = Rules(given.get("rules") or FORMAT), {}
     if rules.has_recognized_data and given.get("dataset_path") is not None and "dataset_name" not in given:
         recognize, asked = load(RECOGNITION, "data", "recognition"), [given.get(name) for name in RECOGNIZED_BY]
-        oldest, newest = Rules.before("has_one_table_path"), Rules.before("has_test_curve")
-        asked.append(min(max(rules, oldest), newest))  # formats beyond these recognize data alike
+        asked.append(max(rules, Rules.before("has_one_table_path")))  # older formats recognize data alike
         needed["dataset_name"] = compute_once(f"kind of data in format {asked[-1]}", asked, lambda: recognize(*asked))
     needed |= RECIPES.get(str(given.get("recipe")), {})
     if given.get("protocol") == "ridge":
@@ -79,8 +86,10 @@ def find_defaults(given: Mapping[str, Any]) -> tuple[dict[str, Any], dict[str, A
     if name == "table" and rules.has_table_defaults:
         suitable |= choose_table_length({**needed, **given})
         model = str(scored or given.get("model") or choose_table_network({**needed, **given}))
-        suitable["model"] = model if model == "mlp_table" else "mlp"
-    if model == "mlp_table" or scored == "mlp_table":
+        suitable["model"] = model if model in TABLE_NETWORKS else "mlp"
+        if model == "mlp_table" and rules.has_wide_table_default and not scored and not given.get("weights"):
+            suitable["model"] = ProvisionalName(model)
+    if model in TABLE_NETWORKS or scored in TABLE_NETWORKS:
         suitable |= choose_table_optimizer({**needed, **given})
     if suitable and name == "text" and (scored or "model" in given):
         with contextlib.suppress(UsageError):  # a file that is not there is an error where the network is built
@@ -131,7 +140,7 @@ def choose_table_network(flags: Mapping[str, Any]) -> str:
     """Return the network for a table. It is ``mlp`` where ``--weights`` are those of one, under SGD, at whose usual
     rates ``mlp_table`` may diverge, and where it is split into stages."""
     if flags.get("weights") and Path(flags["weights"]).is_file():
-        return "mlp_table" if load(RECOGNITION, "weights", "recognition")(Path(flags["weights"])) else "mlp"
+        return load(RECOGNITION, "weights", "recognition")(Path(flags["weights"])) or "mlp"
     return "mlp" if needs_sgd(flags) or flags.get("stages", 1) > 1 else "mlp_table"
 
 
@@ -159,6 +168,14 @@ def choose_table_epochs(rows: int, workers: int, batch_size: int) -> int:
     steps = min(max(TABLE_EPOCHS * steps_per_pass, FEWEST_STEPS), MOST_STEPS)
     epochs = math.ceil(steps / math.ceil(steps_per_pass))
     return epochs if epochs < 20 else round(epochs, -1)  # a few more rows seldom change the name of a run
+
+
+def choose_network_by_width(rows: int, columns: int) -> str:
+    """Return the default network for so many training rows, and say so if the table is wide."""
+    if columns < WIDE_COLUMNS or rows > WIDE_ROWS * columns:
+        return "mlp_table"
+    say_once(f"{columns:,} columns are many for {rows:,} rows: the network is mlp_wide; --model mlp_table changes it")
+    return "mlp_wide"
 
 
 def describe_recipe(given: Mapping[str, Any]) -> str | None:
@@ -196,7 +213,7 @@ def models_language(model: str, rules: int = FORMAT) -> bool:
 def may_weigh_owners(flags: Mapping[str, Any]) -> bool:
     """Return whether workers are the owners of the data under these flags, and can be weighted by their samples. Noise
     and robust rules are made for steps of equal size, and of a user's optimizer nothing is known."""
-    is_wanted = flags.get("partition") == "natural" or flags.get("model") == "mlp_table"  # else it learns other shares
+    is_wanted = flags.get("partition") == "natural" or flags.get("model") in TABLE_NETWORKS  # else other shares count
     is_wanted |= (flags.get("model_A") or flags.get("model")) == "cnn_quick"
     if not is_wanted or not Rules(flags.get("rules") or FORMAT).has_weighted_owners:
         return False

@@ -101,7 +101,7 @@ def test_every_family_of_networks_is_checked(tmp_path, checked, name, monkeypatc
         train_on_files(tmp_path, store.text, "--model", name, "--partition", "iid", "--max_rounds", 2)
     elif name.startswith(("lstm", "gru")):
         train_on_files(tmp_path, store.series, "--model", name, "--max_rounds", 2)
-    elif name == "mlp_table":
+    elif name in ("mlp_table", "mlp_wide"):
         train_on_files(tmp_path, store.table, "--model", name, "--max_rounds", 2)
     else:
         train_on_files(tmp_path, store.pictures, "--model", name, "--image_size", 32, "--max_rounds", 1, "--lr", 1e-3)
