@@ -26,6 +26,7 @@ from decentralized.data.readers.text_files import DESCRIPTION, FILES, TABLES, is
 from decentralized.data.readers.time_series.series_files import is_measured
 from decentralized.data.readers.time_series.windows import POSITIONS
 from decentralized.data.tables.cell_values import numbers
+from decentralized.data.tables.earlier_runs import leave_out_runs
 from decentralized.data.tables.headers import name_table
 from decentralized.data.tables.notation import parse_amounts
 from decentralized.data.tables.plain_numbers import remove_units
@@ -108,6 +109,8 @@ def _kinds(place: Path, text_column: str | None, label_column: str | None, rules
     if (place / "dataset_dict.json").is_file() or (place / "state.json").is_file():
         return {"text": "a data set of Hugging Face datasets"}
     files = [str(place)] if place.is_file() else sorted(file for file in files_under(place) if not is_about(file))
+    if rules.has_separate_rows:
+        files, _ = leave_out_runs(place, files)
     if rules.has_one_table_path:
         files = _leave_out_side_files(files)
     found = {kind: [file for file in files if _ending(file) in kind.suffixes] for kind in (IMAGES, AUDIO, FILES)}

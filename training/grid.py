@@ -38,6 +38,7 @@ from decentralized.utils.config.conditions import (
     name_option,
     select_taken,
 )
+from decentralized.utils.config.defaults import ProvisionalName
 from decentralized.utils.config.fields import flag, marked, read_type_hints, where
 from decentralized.utils.config.from_record import absolute
 from decentralized.utils.config.legacy import rules_begun
@@ -342,6 +343,10 @@ def _elsewhere(cell: Cell) -> dict[str, Any]:
     if getattr(config, "stage1_dir", None):
         paths |= absolute(config, "stage1_dir")
     own = config.to_json() | paths | {"quiet": True, "cluster": None, "cluster_options": None}
+    if isinstance(config.model, ProvisionalName):  # JSON would make it final
+        from decentralized.training.core.data_split import resolve_workers
+
+        own["model"] = resolve_workers(config).model
     return {"words": cell.words, "own": own}
 
 

@@ -34,6 +34,7 @@ from decentralized.data.labelling.label_tables import read_label_columns
 from decentralized.data.labelling.label_targets import read_flags
 from decentralized.data.labelling.sample_list import LABEL_COLUMNS, PARTS, SUBMISSION, Found, Kind, Sample
 from decentralized.data.readers.file_digests import digest_wording
+from decentralized.data.tables.earlier_runs import leave_out_runs
 from decentralized.data.tables.folder_columns import add_folder_columns, read_folder_columns
 from decentralized.data.tables.headers import name_table
 from decentralized.data.tables.notation import read_categories
@@ -98,6 +99,10 @@ def read_texts(path: Path, options: ReadOptions) -> Found:
     files, others = ([str(path)], []) if path.is_file() else find_files(path, FILES.suffixes)
     if path.is_file() and suffix_of(path) in TABLES:
         files, others = [], files
+    run_notes: list[str] = []
+    if options.rules.has_separate_rows:
+        files, _ = leave_out_runs(path, files)
+        others, run_notes = leave_out_runs(path, others)
     usual = set(TABLES) - {".arff"}
     tables = [Path(file) for file in others if suffix_of(Path(file)) in usual]
     if not tables and options.rules.has_one_table_path:
@@ -116,6 +121,7 @@ def read_texts(path: Path, options: ReadOptions) -> Found:
             named = [(add_folder_columns(table, read_folder_columns(table.file.relative_to(path))), part)
                      for table, part in named]  # fmt: skip
         found = read_rows(path, named, options)
+        found.notes += run_notes
         found.skipped += say_skipped(about, "a description of the tables", "descriptions of the tables")
         return found
     if options.language:

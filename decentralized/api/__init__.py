@@ -41,7 +41,7 @@ from decentralized.communication.graph_objects import count_dimensions
 from decentralized.data.core.arrays import Arrays, ReadOptions
 from decentralized.data.readers.tokens import rules_of
 from decentralized.networks.model_files import read_metadata
-from decentralized.networks.weight_files import has_table_network
+from decentralized.networks.weight_files import find_table_network, has_table_network
 from decentralized.training.core.data_split import load_data
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.runner import train_seeds
@@ -212,7 +212,7 @@ def find_options(run: Run) -> ReadOptions:
 def choose_network(given: GivenData | None, settings: dict[str, Any]) -> str | None:
     """Return the network for arrays, unless the command line has one: that of the weights, or the usual one."""
     usual = given.usual_model if given else None
-    return "mlp_table" if usual and settings.get("weights") and has_table_network(Path(settings["weights"])) else usual
+    return (find_table_network(Path(settings["weights"])) or usual) if usual and settings.get("weights") else usual
 
 
 def takes_as_array(data: Any, frames: Frames, settings: dict[str, Any]) -> bool:

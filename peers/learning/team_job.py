@@ -32,7 +32,7 @@ from decentralized.training.setup.build import build_on_split, make_topology
 from decentralized.training.setup.execution import make_optimizer
 from decentralized.utils.args import Config
 from decentralized.utils.config.conditions import drop_unused_options
-from decentralized.utils.config.defaults import choose_table_epochs
+from decentralized.utils.config.defaults import ProvisionalName, choose_network_by_width, choose_table_epochs
 from decentralized.utils.errors import UsageError
 from decentralized.workers.worker_vision import Fleet
 
@@ -69,8 +69,11 @@ def build_team_job(config: Config, own: Sequence[OwnSamples], pool: Pool, classe
     if config.rules_in_force.has_small_owners:
         own = follow_larger_owners(own, pool, classes)
     agreement = agree_on_samples(own, pool, classes)
+    rows = sum(one.train for one in agreement.outlines.values())
+    if isinstance(config.model, ProvisionalName):
+        columns = len(agreement.parts[0].reading["columns"])
+        config = dataclasses.replace(config, model=choose_network_by_width(rows, columns))
     if config.epochs is None:
-        rows = sum(one.train for one in agreement.outlines.values())
         config = dataclasses.replace(config, epochs=choose_table_epochs(rows, len(pool.names), config.batch_size))
     shares = locate_shares(own, pool)
     split = split_samples(config, agreement, shares, pool)

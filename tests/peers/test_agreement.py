@@ -167,3 +167,11 @@ def test_dates_in_two_orders_and_several_findings(tmp_path):
     assert data.task.kind == "multilabel" and data.task.names == ("fast", "old") and seen["kind"] == "date"
     assert seen["order"] == "dmy"  # dates that begin with their year fit any order
     assert set(data.inputs_n[:, 0, -3].tolist()) <= set((days - pd.Timestamp(0)).days)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("rows", "network"), [(100, "mlp_wide"), (400, "mlp_table")])
+def test_the_rows_of_all_owners_decide_whether_a_table_is_wide(tmp_path, rows, network):
+    table = pd.DataFrame(np.random.default_rng(0).normal(size=(2 * rows, 40)).round(2)).add_prefix("gene")
+    table["label"] = np.where(table.gene0 > 0, "ill", "well")
+    assert agree(tmp_path, [table[:rows], table[rows:]], "--epochs 1").config.model == network

@@ -32,7 +32,12 @@ from decentralized.training.core.new_labels import read_new_labels, replace_labe
 from decentralized.training.core.start_model import choose_read_options, find_start
 from decentralized.utils.args import Config, ShardFlags
 from decentralized.utils.config.data_flags import ReaderFlags
-from decentralized.utils.config.defaults import choose_table_epochs, models_language
+from decentralized.utils.config.defaults import (
+    ProvisionalName,
+    choose_network_by_width,
+    choose_table_epochs,
+    models_language,
+)
 from decentralized.utils.config.fields import select_group
 from decentralized.utils.errors import UsageError, spell_flags
 from decentralized.utils.process.command import compute_once
@@ -96,14 +101,17 @@ def split_ids(config: Config, dataset: Dataset) -> tuple[Tensor, Tensor]:
 
 def resolve_workers(config: C) -> C:
     """Return the configuration with what it leaves to the data: the size of images, its number of workers, and of
-    tables the length of the run and the smallest shard."""
+    tables the network, the length of the run and the smallest shard."""
     config = choose_image_size(config, load_data)
     config = count_workers(config)
-    if config.epochs is not None and config.min_shard is not None:
+    is_network_open = isinstance(config.model, ProvisionalName)
+    if config.epochs is not None and config.min_shard is not None and not is_network_open:
         return config
     dataset = load_data(config)
     rows = len(split_ids(config, dataset)[0])
     found: dict[str, Any] = {}
+    if is_network_open:
+        found["model"] = choose_network_by_width(rows, len(dataset.reading.get("columns", ())))
     if config.epochs is None:
         found["epochs"] = choose_table_epochs(rows, config.num_workers, config.batch_size)
     if config.min_shard is None:

@@ -127,4 +127,4 @@ def leave_one_out(
     if job.execution.rules.has_ridge_for_copies:
         copy_group_m = read_copy_groups(job, has_test)
         leave_twins_out(outputs_mC, read_pieces(), torch.cat(leverages), copy_group_m, solution, moments, inverse_FF)
-    return outputs_mC * (choose_scale(solution) if task.one_class else 1.0)
+    return outputs_mC * (choose_scale(solution, job.execution.rules) if task.one_class else 1.0)

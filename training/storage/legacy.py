@@ -13,6 +13,7 @@ from typing import TypeVar
 import torch
 from torch import Tensor
 
+from decentralized.training.core.data_split import resolve_workers
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.storage import checkpoint
 from decentralized.training.storage.stored_run import compare_settings, read_run_record
@@ -39,10 +40,13 @@ def use_stored_defaults(config: C, given: Given, find_folder: Callable[[C], Path
     if not getattr(config, "stage1_dir", None) and not (results.is_dir() and any(results.iterdir())):
         return config  # there are no runs
     flags = as_flags(type(config), given)
+    table_runs = list(results.glob("table*_mlp_table_*"))
     for rules in range(FORMAT - 1, 1, -1):
         try:
             with contextlib.redirect_stderr(io.StringIO()):  # what an older version took the data for is no news
                 older = make_config(type(config), {**flags, "rules": rules}, varied=True)
+                if older.model == "mlp_table" and any(rules_begun(run, config) == rules for run in table_runs):
+                    older = resolve_workers(older)  # the folder's name has the epochs, which follow from the rows
         except UsageError:  # it has begun no run on them
             continue
         if older.dataset_name != config.dataset_name and not config.resume:

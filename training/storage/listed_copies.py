@@ -62,11 +62,12 @@ def write_copies(job: Job, stage: Path) -> None:
 
 
 def list_data_notes(job: Job) -> list[str]:
-    """Return the notes on the data. Those on copies are made again, because corrections may have left these out."""
-    if job.corrections is None:
+    """Return the notes on the data. Those on copies are made again, if the run leaves samples out."""
+    train_ids = job.train_ids if job.config.max_train else None
+    if job.corrections is None and train_ids is None:
         return list(job.dataset.notes)
     notes = [note for note in job.dataset.notes if get_kind(note) != NoteKind.SHARED_COPIES]
-    return [*notes, *say_shared_copies(job.dataset, find_kept_copies(job))]
+    return [*notes, *say_shared_copies(job.dataset, find_kept_copies(job), train_ids)]
 
 
 def say_copy_groups(job: Job) -> None:

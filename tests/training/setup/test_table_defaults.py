@@ -6,6 +6,7 @@ import pytest
 import torch
 
 import decentralized as dl
+from decentralized import main
 from decentralized.benchmarks.learning import table_defaults
 from decentralized.data.core.transforms import standardize
 from decentralized.data.tasks.regression import Regression
@@ -118,3 +119,27 @@ def test_the_benchmark_compares_with_simple_models(tmp_path):
     [found] = read_json(tmp_path / "found.json")["wine"]
     assert min(found["network"], found["linear"], found["trees"]) > 0.9 and found["rounds"] == 150
     assert table_defaults.main(["--tables_dir", str(tmp_path)]) == 2
+
+
+def make_wide_table(rows, columns):
+    table = pd.DataFrame(np.random.default_rng(0).normal(size=(rows, columns)).round(2)).add_prefix("gene")
+    return table.assign(y=table.gene0 > table.gene1)
+
+
+@pytest.mark.slow
+def test_a_wide_table_gets_a_network_that_ignores_noise(tmp_path):
+    run, summary = train(make_wide_table(250, 120), tmp_path, compare_alone=False)
+    assert run.config["model"] == "mlp_wide" and summary["test_accuracy"] > 0.85
+    words = ["--dataset_path", str(tmp_path / "rows.csv")]
+    for flags in (["--model", "mlp_table"], ["--rules", "9"]):
+        assert resolve_workers(parse(Config, [*words, *flags], "")).model == "mlp_table"
+    assert parse(Config, [*words, "--weights", str(run.stage / "model.safetensors")], "").model == "mlp_wide"
+
+
+@pytest.mark.slow
+def test_an_older_run_on_a_wide_table_is_found_again(tmp_path):
+    make_wide_table(80, 40).to_csv(tmp_path / "rows.csv", index=False)
+    words = ["--dataset_path", tmp_path / "rows.csv", "--results_dir", tmp_path / "runs", "--max_rounds", 2]
+    words += ["--no-plots", "--no-compare_alone", "--quiet"]
+    assert main.main([*words, "--rules", 9]) == main.main([*words, "--resume"]) == 0
+    assert len(list(tmp_path.glob("runs/table*"))) == 1
