@@ -21,12 +21,8 @@ from decentralized.utils.stored.schema import LabelCheck
 from decentralized.utils.stored.score_files import read_scores
 from decentralized.utils.stored.sentences import describe_constant_answer, describe_model_difference
 from decentralized.utils.wording import count_noun, format_bytes
-from decentralized.visualization.reading.alone_comparison import (
-    AloneComparison,
-    Verdict,
-    choose_comparison,
-    describe_alone_comparison,
-)
+from decentralized.visualization.reading import alone_comparison
+from decentralized.visualization.reading.alone_comparison import AloneComparison, Verdict
 from decentralized.visualization.reading.own_table import RARE_CLASS, OwnTable, has_rare_class, read_test_classes
 from decentralized.visualization.reading.sample_scores import Row, load_rows
 from decentralized.visualization.report.checked_labels import list_check_parts, make_sentence, summarize_check
@@ -106,7 +102,7 @@ def compare_with_alone(own: Result, team: TeamResult, is_class_rare: bool = Fals
 def compare_models(run: RunFolder, own: Result, team: TeamResult) -> tuple[AloneComparison, list[str]]:
     """Return the comparison with one model alone, and a line with the AUROC if both classes have enough samples."""
     is_class_rare = has_rare_class(read_test_classes(run.stage1))
-    comparison = choose_comparison([run.stage1], compare_with_alone(own, team, is_class_rare))
+    comparison = alone_comparison.choose_comparison([run.stage1], compare_with_alone(own, team, is_class_rare))
     if is_class_rare or own.others.get("auroc") is None:
         return comparison, []
     line = f"AUROC on your test samples: {own.others['auroc']:.3f} together"
@@ -172,7 +168,7 @@ def describe_result(run: RunFolder) -> tuple[list[str], list[str]]:
     """Return the lines that end a training, and those on owners that were left out."""
     own, team = read_results(run)
     comparison, auroc_lines = compare_models(run, own, team)
-    lines = describe_alone_comparison(comparison).split("\n")
+    lines = alone_comparison.describe_alone_comparison(comparison).split("\n")
     lines += [*auroc_lines, *describe_model(run, own, team)]
     lines += team.old_model or []
     if check := read_label_check(run):

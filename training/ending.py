@@ -15,12 +15,7 @@ from torch import Tensor
 
 from decentralized.data.core.batches import Samples
 from decentralized.training.core.prepared_job import Job
-from decentralized.training.measuring.best_round import (
-    copy_state_before,
-    is_averaged_at_best,
-    repeat_round,
-    restore_state_before,
-)
+from decentralized.training.measuring import best_round
 from decentralized.training.measuring.evaluation_plan import EvaluationPlan
 from decentralized.training.measuring.own_tests import save_alone_tests, save_personal_tests
 from decentralized.training.measuring.run_end import FinalModels, FinalTest, RunEnd, Totals
@@ -105,11 +100,11 @@ def _return_to_best(trainer: Trainer) -> None:
     checkpoint.restore(trainer.fleet, found.tensors)
     trainer.fleet.isolated = set(found.state["isolated"])
     trainer.done = found.round
-    if is_averaged_at_best(trainer.job):
+    if best_round.is_averaged_at_best(trainer.job):
         trainer.participants.wait()  # all have read the checkpoint that is replaced
-        restore_state_before(trainer.fleet, found)
-        before = copy_state_before(trainer.fleet)
-        event = repeat_round(trainer.job, trainer.fleet, found.round, is_last=True)
+        best_round.restore_state_before(trainer.fleet, found)
+        before = best_round.copy_state_before(trainer.fleet)
+        event = best_round.repeat_round(trainer.job, trainer.fleet, found.round, is_last=True)
         trainer.count_costs(dataclasses.replace(event, samples=0))
         state = found.state | {"decisions": trainer.job.decisions}
         trainer.write_state(checkpoint.FOLDER, state, keep=None, more=before)

@@ -25,18 +25,7 @@ from torch import Tensor
 from decentralized.data.core.batches import Samples
 from decentralized.training import ending
 from decentralized.training.core.prepared_job import Job
-from decentralized.training.measuring.best_round import (
-    copy_state_before,
-    is_averaged_at_best,
-    repeat_round,
-    restore_state_before,
-)
-from decentralized.training.measuring.evaluation_plan import (
-    FEWEST_TIMES,
-    choose_curve_samples,
-    evenly_spread,
-    plan_evaluations,
-)
+from decentralized.training.measuring import best_round, evaluation_plan
 from decentralized.training.measuring.final_result import save_result
 from decentralized.training.measuring.observers import Observer, observers_of
 from decentralized.training.measuring.round_losses import LateLosses, WorkerFailed, advise_after_failure
@@ -177,10 +166,10 @@ class Trainer:
         self.has_consensus = not self.config.rules_in_force.has_consensus_check or self.protocol.has_consensus(job)
         every = self.config.eval_every or self.protocol.evaluate_every
         workers = self.config.num_workers if self.sees_all_workers and not self.shared else 0
-        fewest = FEWEST_TIMES if self.config.rules_in_force.has_curves_of_short_runs else 1
+        fewest = evaluation_plan.FEWEST_TIMES if self.config.rules_in_force.has_curves_of_short_runs else 1
         has_test_curve = self.config.rules_in_force.has_test_curve and self.sees_all_workers and self.has_consensus
-        self._curve_ids = choose_curve_samples(job) if has_test_curve else torch.arange(0)
-        self.evaluations = plan_evaluations(
+        self._curve_ids = evaluation_plan.choose_curve_samples(job) if has_test_curve else torch.arange(0)
+        self.evaluations = evaluation_plan.plan_evaluations(
             job, self.rounds, workers, every, self.has_consensus, fewest, curve_samples=len(self._curve_ids)
         )
         self.task = job.dataset.task
@@ -258,8 +247,8 @@ class Trainer:
         self.stopping.load_state_dict(state["early_stopping"])
         self._best_kept = self.stopping.best_round
         if BEST_ROUND in self.job.decisions and not self.is_finished:  # it had ended there, and got more epochs
-            restore_state_before(self.fleet, stored)
-            repeat_round(self.job, self.fleet, stored.round, is_last=False)
+            best_round.restore_state_before(self.fleet, stored)
+            best_round.repeat_round(self.job, self.fleet, stored.round, is_last=False)
 
     def _keep_model(self) -> None:
         """Write the run's model of this instant, or a real owner's own model, for the check of labels."""
@@ -271,7 +260,8 @@ class Trainer:
     def _keep_state_before(self) -> None:
         """Copy the state where the next round may become the best one, and then has to be averaged."""
         is_evaluated = (self.done + 1) % self.evaluations.every == 0 or self.done + 1 == self.stop_after
-        self._before = copy_state_before(self.fleet) if is_evaluated and is_averaged_at_best(self.job) else {}
+        is_needed = is_evaluated and best_round.is_averaged_at_best(self.job)
+        self._before = best_round.copy_state_before(self.fleet) if is_needed else {}
 
     def _may_end_round(self, begun: float, first: int) -> bool:
         """Whether a run that is interrupted can end its round and write a checkpoint within seconds; say so, or else
@@ -340,7 +330,7 @@ class Trainer:
             self.fleet.evaluate(samples, ids_m, model_1D, progress=progress) if self.has_consensus else {}
         )
         if not self.shared:
-            ids_m = evenly_spread(ids_m, most_of_workers)
+            ids_m = evaluation_plan.evenly_spread(ids_m, most_of_workers)
             common = self.done == 0 and len(self.job.initial_ND) == 1  # they are all the same
             rows_RD = self.fleet.rows_RD[:1] if common else None
             of_each = self.fleet.evaluate(samples, ids_m, rows_RD, progress=progress)

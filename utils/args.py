@@ -17,33 +17,9 @@ from itertools import pairwise
 from typing import Any
 
 from decentralized.former_names import forward_names
-from decentralized.utils.config import InOrder
-from decentralized.utils.config.algorithm_flags import (
-    GRAPH,
-    IN_STEPS,
-    AsyncFlags,
-    ChainFlags,
-    ChocoFlags,
-    ClockFlags,
-    DiLoCoFlags,
-    FaultFlags,
-    OptionFlags,
-    ProtocolFlags,
-    ServerFlags,
-    ShapeFlags,
-)
+from decentralized.utils import registry
+from decentralized.utils.config import InOrder, algorithm_flags, data_flags
 from decentralized.utils.config.conditions import EXCHANGED, SEVERAL, STEPS, only
-from decentralized.utils.config.data_flags import (
-    DIRICHLET,
-    FIRST,
-    PREFERENCE,
-    SKEWED,
-    SOUND,
-    WITH_FOLDER,
-    CorruptionFlags,
-    ReaderFlags,
-    check_one_per_worker,
-)
 from decentralized.utils.config.defaults import find_defaults, may_weigh_owners
 from decentralized.utils.config.fields import (
     BELOW_ONE,
@@ -60,20 +36,6 @@ from decentralized.utils.config.network_flags import TRAINS, PipelineFlags, Size
 from decentralized.utils.config.run_flags import RunFlags
 from decentralized.utils.config.training_flags import ADAM, DECAYS, LOSS, MULTISTEP, STOPS, PrivacyFlags
 from decentralized.utils.errors import UsageError, name_flag
-from decentralized.utils.registry import (
-    DATASETS,
-    NETWORKS,
-    OPTIMIZERS,
-    PARTITIONS,
-    RECOGNITION,
-    SCHEDULERS,
-    TOPOLOGIES,
-    find_built_in,
-    get_reader_name,
-    is_table_data,
-    load,
-    spell_dataset,
-)
 from decentralized.utils.stored.formats import FORMAT, Rules
 from decentralized.utils.user_code import format_options
 
@@ -85,14 +47,14 @@ class SampleFlags:
     dataset_name: str = flag(
         "digits", help="data set to train on. 'imagefolder', 'audiofolder', 'timeseries', 'text' and 'table' read your "
         "own files from --dataset_path. If you give only --dataset_path, the kind of data is detected",
-        choices=DATASETS, marks="named", common=True,
+        choices=registry.DATASETS, marks="named", common=True,
     )
     dataset_path: str | None = flag(
         None, help="folder or file that holds the data (default: ./datasets/NAME)", changes_results=False,
-        metavar="FOLDER", marks="own job", common=True, when=WITH_FOLDER,
+        metavar="FOLDER", marks="own job", common=True, when=data_flags.WITH_FOLDER,
     )
     sound_seconds: float = flag(
-        3.0, help="for audio: use only the first X seconds of every clip", check=POSITIVE, when=SOUND,
+        3.0, help="for audio: use only the first X seconds of every clip", check=POSITIVE, when=data_flags.SOUND,
     )
     val_fraction: float = flag(
         0.1, help="share of the training data that is held out for validation, stratified by class", check=FRACTION,
@@ -139,14 +101,14 @@ class PartitionFlags:
     )
     nonIID: bool | None = flag(
         None, help="the same as --partition preference: each worker draws its own class proportions, and all workers "
-        "get the same number of samples. --no-nonIID gives an IID partition", marks="named", when=FIRST,
+        "get the same number of samples. --no-nonIID gives an IID partition", marks="named", when=data_flags.FIRST,
     )
     partition: str | None = flag(
         None, help="how the training samples are divided among the workers. 'dirichlet' (the default) gives each "
         "worker a different class mix, set by --alpha, and 'dirichlet_equal' does so with equal sizes. With "
         "'preference', each worker draws its own class mix. 'shards' gives each worker a few classes. 'iid' divides at "
         "random, and 'sizes' does so in the proportions of --sizes. 'natural' makes each owner a worker",
-        choices=PARTITIONS, marks="named", common=True,
+        choices=registry.PARTITIONS, marks="named", common=True,
     )
 
     def check_together(self: Any) -> None:
@@ -166,19 +128,19 @@ class ShardFlags:
 
     alpha: float = flag(
         0.8, help="with --partition dirichlet: concentration of the Dirichlet distribution. The smaller it is, the "
-        "more the workers' classes differ", check=POSITIVE, marks="named", common=True, when=SKEWED,
+        "more the workers' classes differ", check=POSITIVE, marks="named", common=True, when=data_flags.SKEWED,
     )
     min_shard: int = flag(
         10, help="with --partition dirichlet: smallest number of samples that a worker gets. For small tables, the "
-        "default is lower", check=NOT_NEGATIVE, when=DIRICHLET,
+        "default is lower", check=NOT_NEGATIVE, when=data_flags.DIRICHLET,
     )
     self_balancing: bool = flag(
         False, help="with --partition dirichlet: make the workers' shards more equal in size. A worker that already "
-        "has more than an equal share of the samples gets nothing of the remaining classes", when=DIRICHLET,
+        "has more than an equal share of the samples gets nothing of the remaining classes", when=data_flags.DIRICHLET,
     )
     node_datasize: int | None = flag(
         None, help="with --nonIID: number of samples per worker (default: all samples, in equal parts)", check=POSITIVE,
-        when=PREFERENCE,
+        when=data_flags.PREFERENCE,
     )
     sizes: tuple[float, ...] = flag(
         (), help="with --partition sizes: relative number of samples of each worker, as in 1 2 4", check=POSITIVE,
@@ -197,7 +159,7 @@ class ShardFlags:
                 "--partition sizes needs --sizes with the relative size of each worker, as in --sizes 1 2 4."
             )
         if self.partition == "sizes":
-            check_one_per_worker(self, "sizes")
+            data_flags.check_one_per_worker(self, "sizes")
 
 
 @flag_group("network")
@@ -205,7 +167,7 @@ class ModelFlags:
     """The network and how it begins."""
 
     model: str = flag(
-        "cnn", help="network to train (docs/manual/networks.md)", choices=NETWORKS, marks="named", common=True,
+        "cnn", help="network to train (docs/manual/networks.md)", choices=registry.NETWORKS, marks="named", common=True,
         when=TRAINS,
     )
     pretrained: bool = flag(
@@ -241,13 +203,13 @@ class GraphFlags:
 
     mode: str = flag(
         "ring", help="communication graph, which decides which workers are neighbours. 'all' connects every pair of "
-        "workers, and 'file' reads the graph from --topology_file", choices=TOPOLOGIES, marks="named", common=True,
-        when=(GRAPH, SEVERAL),
+        "workers, and 'file' reads the graph from --topology_file", choices=registry.TOPOLOGIES, marks="named",
+        common=True, when=(algorithm_flags.GRAPH, SEVERAL),
     )
     topology_file: str | None = flag(
         None, help="with --mode file: file that holds the graph as an edge list or as a mixing matrix. Row i of the "
         "matrix has the weights with which worker i averages", metavar="FILE", marks="file",
-        when=(GRAPH, SEVERAL, only("mode", "file")),
+        when=(algorithm_flags.GRAPH, SEVERAL, only("mode", "file")),
     )
     num_workers: int = flag(
         None, help="number of workers (default: 8, or one per owner with --partition natural)", check=POSITIVE,
@@ -255,7 +217,7 @@ class GraphFlags:
     )
     local_steps: int = flag(
         1, help="number of training steps that a worker makes before it averages with others (algorithms with a server "
-        "use --local_epochs instead)", check=POSITIVE, common=True, when=(IN_STEPS, STEPS),
+        "use --local_epochs instead)", check=POSITIVE, common=True, when=(algorithm_flags.IN_STEPS, STEPS),
     )
     final_average: bool = flag(
         False, help="after the last round, give every worker the average of all workers' models, regardless of the "
@@ -279,8 +241,8 @@ class StepFlags:
     batch_size: int = flag(32, help="batch size of each worker", check=POSITIVE, common=True)
     lr: float = flag(0.05, help="learning rate", check=POSITIVE, common=True)
     optimizer: str = flag(
-        "sgd", help="optimizer that each worker uses; 'nesterov' is SGD with Nesterov momentum", choices=OPTIMIZERS,
-        common=True,
+        "sgd", help="optimizer that each worker uses; 'nesterov' is SGD with Nesterov momentum",
+        choices=registry.OPTIMIZERS, common=True,
     )
 
 
@@ -309,7 +271,7 @@ class OptimizerFlags:
 
     def check_together(self: Any) -> None:
         """Raise :class:`UsageError` where these flags contradict each other or other flags."""
-        if self.loss and find_built_in(self.protocol) == "ridge":
+        if self.loss and registry.find_built_in(self.protocol) == "ridge":
             raise UsageError("--protocol ridge solves for the squared error: remove --loss, or use another algorithm.")
 
 
@@ -323,7 +285,7 @@ class ScheduleFlags:
     )
     scheduler: str = flag(
         "cosine", help="learning rate schedule. 'cosine' falls smoothly to 0. 'multistep' multiplies the rate by "
-        "--gamma at each of the --milestones, and 'exponential' does so after every epoch", choices=SCHEDULERS,
+        "--gamma at each of the --milestones, and 'exponential' does so after every epoch", choices=registry.SCHEDULERS,
         common=True,
     )
     gamma: float = flag(
@@ -365,10 +327,11 @@ class ScheduleFlags:
 class Config(
     RunFlags,
     StepFlags, OptimizerFlags, ScheduleFlags, PrivacyFlags,
-    ProtocolFlags, ChocoFlags, DiLoCoFlags, ServerFlags, AsyncFlags, ChainFlags,
-    GraphFlags, ShapeFlags, FaultFlags, ClockFlags, OptionFlags,
+    algorithm_flags.ProtocolFlags, algorithm_flags.ChocoFlags, algorithm_flags.DiLoCoFlags, algorithm_flags.ServerFlags,
+    algorithm_flags.AsyncFlags, algorithm_flags.ChainFlags, GraphFlags, algorithm_flags.ShapeFlags,
+    algorithm_flags.FaultFlags, algorithm_flags.ClockFlags, algorithm_flags.OptionFlags,
     ModelFlags, SizeFlags, SplitFlags, PipelineFlags,
-    ReaderFlags, SampleFlags, CorruptionFlags, PartitionFlags, ShardFlags,
+    data_flags.ReaderFlags, SampleFlags, data_flags.CorruptionFlags, PartitionFlags, ShardFlags,
     InOrder,
 ):  # fmt: skip
     """Hold every setting of a run as a field, such as ``config.lr``. config.json stores it, and ``--config`` reads it.
@@ -377,7 +340,7 @@ class Config(
     def __post_init__(self) -> None:
         if self.num_workers is None and self.partition != "natural":
             object.__setattr__(self, "num_workers", 8)
-        object.__setattr__(self, "dataset_name", spell_dataset(str(self.dataset_name)))
+        object.__setattr__(self, "dataset_name", registry.spell_dataset(str(self.dataset_name)))
         if self.mode == "all-to-all":  # as tables print it
             object.__setattr__(self, "mode", "all")
         object.__setattr__(self, "option", format_options(self.option or ()))
@@ -393,15 +356,15 @@ class Config(
     @classmethod
     def choose_defaults(cls, given: Mapping[str, Any]) -> dict[str, Any]:
         """Return the defaults that follow from the ``given`` flags. A command with defaults of its own keeps them."""
-        if given.get("columns") and (given.get("dataset_path") or is_table_data(given.get("dataset_name"))):
-            implied = load(RECOGNITION, "columns", "recognition")(given["columns"])
+        if given.get("columns") and (given.get("dataset_path") or registry.is_table_data(given.get("dataset_name"))):
+            implied = registry.load(registry.RECOGNITION, "columns", "recognition")(given["columns"])
             if implied := {name: value for name, value in implied.items() if name not in given}:
                 return implied | cls.choose_defaults({**given, **implied})
         needed, suitable = find_defaults(given)
         if any(getattr(cls, name) != getattr(Config, name) for name in suitable):
             suitable = {}
-        has_column = get_reader_name({**needed, **given}.get("dataset_name")) in ("text", "imagefolder", "audiofolder")
-        has_column = has_column and cls.partition is None
+        reader = registry.get_reader_name({**needed, **given}.get("dataset_name"))
+        has_column = reader in ("text", "imagefolder", "audiofolder") and cls.partition is None
         if has_column and given.get("owner_column") and Rules(given.get("rules") or FORMAT).has_weighted_owners:
             suitable["partition"] = "natural"
         if given.keys() & {"partition", "dirichlet", "nonIID", "num_workers"}:

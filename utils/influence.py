@@ -25,17 +25,9 @@ from collections.abc import Callable, Iterator
 import torch
 from torch import Tensor, nn
 
+from decentralized.attribution import if_variants
 from decentralized.attribution.adjoint import Adjoint, backpropagate_step, compute_gradient_adjoint
-from decentralized.attribution.if_variants import (
-    DAMPING,
-    NOT_FINITE,
-    ConvergenceWarning,
-    check_inputs,
-    doubt_convergence,
-    read_last_layer,
-    score_with_gauss_newton,
-    score_with_pydvl,
-)
+from decentralized.attribution.if_variants import ConvergenceWarning
 from decentralized.attribution.method import Method, Options, compute_objective, weigh_workers
 from decentralized.attribution.trajectory import SamplingTrajectory, Trajectory
 from decentralized.former_names import forward_names
@@ -62,9 +54,9 @@ from decentralized.utils.process.progress import Progress
 def score_by_last_layer(trajectory: Trajectory, options: Options, progress: Progress) -> Tensor:
     """Return the scores at the final consensus model, which stands for the nodes (``target`` worker:K: at worker K's).
     Warn where the layer is far from the optimum that influence functions assume."""
-    layer = read_last_layer(trajectory, options.target)
+    layer = if_variants.read_last_layer(trajectory, options.target)
     if options.if_backend == "pydvl":
-        found_n = score_with_pydvl(layer, DAMPING)
+        found_n = if_variants.score_with_pydvl(layer, if_variants.DAMPING)
     elif layer.train_curvatures is None:  # outputs depend on each other: cross-entropy
         found_n = score_with_ekfac(
             layer.head, layer.train_features, layer.train_targets, layer.val_features, layer.val_targets,
@@ -72,12 +64,12 @@ def score_by_last_layer(trajectory: Trajectory, options: Options, progress: Prog
             residuals=(layer.train_residuals, layer.val_residuals) if layer.has_own_loss else None,
         )  # fmt: skip
     else:
-        found_n = score_with_gauss_newton(layer)
+        found_n = if_variants.score_with_gauss_newton(layer)
     is_held_n = trajectory.worker_of_n.cpu() >= 0
     scores_n = torch.zeros(len(is_held_n), dtype=torch.float64)
     scores_n[is_held_n] = found_n.cpu()
     scores_n *= trajectory.sample_weights_n > 0
-    if doubt := doubt_convergence(layer, trajectory.weight_decay):
+    if doubt := if_variants.doubt_convergence(layer, trajectory.weight_decay):
         warnings.warn(
             f"scores of 'if' may be unreliable: {doubt}. This matters only for --selection top "
             "and for single scores: train longer, average more often, or use 'cascade' (docs/manual/influence.md)",
@@ -115,7 +107,8 @@ def score_with_ekfac(
 
     Neither ``head`` nor a global random generator is changed or read. Raises :class:`UsageError` for data that do not
     fit the layer, a bad setting, and features or weights that are not finite."""
-    check_inputs(head, (train_features_nF, train_labels_n), (val_features_vF, val_labels_v), batch_size, regularization)
+    parts = (train_features_nF, train_labels_n), (val_features_vF, val_labels_v)
+    if_variants.check_inputs(head, *parts, batch_size, regularization)
     F, C, n, v = head.in_features, head.out_features, len(train_labels_n), len(val_labels_v)
     parameters = [head.weight] if head.bias is None else [head.weight, head.bias[:, None]]
     layer_CA = torch.cat(parameters, 1).detach().double()
@@ -144,13 +137,13 @@ def score_with_ekfac(
         factor_CC.addmm_((z_BC * w_B1).T, z_BC)
         factor_AA.addmm_((a_BA * w_B1).T, a_BA)
     if not (factor_CC.isfinite().all() and factor_AA.isfinite().all()):
-        raise UsageError(NOT_FINITE)
+        raise UsageError(if_variants.NOT_FINITE)
     Q_CC, Q_AA = (torch.linalg.eigh(factor / n)[1] for factor in (factor_CC, factor_AA))
     d_CA = torch.zeros_like(layer_CA)
     for a_BA, z_BC, w_B1 in read_batches(*train, is_pseudo=True):
         d_CA.addmm_(((z_BC @ Q_CC).square() * w_B1).T, (a_BA @ Q_AA).square())
     d_CA /= n
-    delta = DAMPING * d_CA.mean().item() if regularization is None else regularization
+    delta = if_variants.DAMPING * d_CA.mean().item() if regularization is None else regularization
     if delta < 1e-24:  # rounding is all that is left of G
         raise UsageError(
             "the Fisher matrix of 'if' is zero: the last layer predicts all classes equally (train the model first) or "
@@ -169,7 +162,7 @@ def score_with_ekfac(
     scores = [((r_BC @ Q_CC @ factor_CA) * (a_BA @ Q_AA)).sum(1) for a_BA, r_BC in read_gradients(0)]
     scores_n = torch.cat(scores) / n
     if not scores_n.isfinite().all():
-        raise UsageError(NOT_FINITE)
+        raise UsageError(if_variants.NOT_FINITE)
     return scores_n
 
 

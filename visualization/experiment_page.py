@@ -15,18 +15,10 @@ from matplotlib.figure import Figure
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_json, write_json
 from decentralized.utils.stored.sentences import align_columns
+from decentralized.visualization import experiment_table
 from decentralized.visualization.drawing.measures import read_shown
 from decentralized.visualization.drawing.paper_figure import ONE_COLUMN
 from decentralized.visualization.drawing.style import save
-from decentralized.visualization.experiment_table import (
-    ALL,
-    describe_table,
-    list_table_notes,
-    read_settings,
-    tabulate_settings,
-    write_csv,
-    write_latex,
-)
 from decentralized.visualization.plot_utils import Curve, Panel, choose_loss_kind, draw_setting_panels
 from decentralized.visualization.plots.several_runs import load_final, style_groups
 from decentralized.visualization.reading.stage_groups import StageGroup
@@ -42,12 +34,13 @@ def publish_experiment(folder: Path, record: dict[str, Any], has_plots: bool) ->
     path = choose_record_path(folder, record["name"])
     write_json(path, record)
     experiment = RunFolder.read_experiment(path)
-    settings = read_settings(folder, experiment)
-    notes = list_table_notes(settings, experiment)
+    settings = experiment_table.read_settings(folder, experiment)
+    notes = experiment_table.list_table_notes(settings, experiment)
     csv_path, latex_path = locate_beside(path, "table.csv"), locate_beside(path, "table.tex")
-    write_csv(csv_path, settings)
-    write_latex(latex_path, settings, notes)
-    lines = [describe_table(settings), align_columns(tabulate_settings(settings), is_left=True), *notes]
+    experiment_table.write_csv(csv_path, settings)
+    experiment_table.write_latex(latex_path, settings, notes)
+    columns = align_columns(experiment_table.tabulate_settings(settings), is_left=True)
+    lines = [experiment_table.describe_table(settings), columns, *notes]
     lines.append(f"table: {csv_path} and {latex_path.name}")
     if has_plots:
         picture = save(draw_experiment(path, width=2 * ONE_COLUMN), locate_beside(path, "loss.png"))
@@ -76,14 +69,14 @@ def locate_beside(record_path: Path, name: str) -> Path:
 
 def draw_experiment(record_path: Path, kind: str | None = None, width: float = ONE_COLUMN) -> Figure:
     """Draw a panel for each setting. ``kind``: of the loss; by default the test loss, where it was recorded."""
-    settings = read_settings(record_path.parent, RunFolder.read_experiment(record_path))
+    settings = experiment_table.read_settings(record_path.parent, RunFolder.read_experiment(record_path))
     examples = {name: StageGroup(entry.stages) for setting in settings for name, entry in setting.entries.items()}
     looks = dict(zip(examples, style_groups(list(examples.values()), is_one_run=True), strict=True))
     panels = []
     for setting in settings[:MOST_PANELS]:
         groups = {name: StageGroup(entry.stages) for name, entry in setting.entries.items()}
         curves = [Curve(name, group.read_curves(), looks[name]) for name, group in groups.items()]
-        loss = read_shown(setting.entries[ALL].stages[0]).loss
+        loss = read_shown(setting.entries[experiment_table.ALL].stages[0]).loss
         best_kind = choose_loss_kind([lines for curve in curves for lines in curve.seeds])
         test_losses = [load_final(group.stages, loss).mean for group in groups.values()] if best_kind != "test" else []
         panels.append(Panel(setting.name, curves, loss, kind or best_kind, test_losses))
@@ -103,10 +96,11 @@ def make_report(folder: Path) -> Report:
     sections: list[Section] = []
     for path in paths:
         experiment = RunFolder.read_experiment(path)
-        settings = read_settings(folder, experiment)
-        head, *rows = tabulate_settings(settings)
-        parts: list[Any] = [Table(capitalize(describe_table(settings)), head, rows)]
-        parts += [Text(f"{capitalize(note)}.", "note") for note in list_table_notes(settings, experiment)]
+        settings = experiment_table.read_settings(folder, experiment)
+        head, *rows = experiment_table.tabulate_settings(settings)
+        parts: list[Any] = [Table(capitalize(experiment_table.describe_table(settings)), head, rows)]
+        notes = experiment_table.list_table_notes(settings, experiment)
+        parts += [Text(f"{capitalize(note)}.", "note") for note in notes]
         if (picture := locate_beside(path, "loss.png")).is_file():
             parts.append(Picture(picture, "The loss over epochs in each setting"))
         run = shlex.quote(str(folder / experiment["runs"][0]["folder"]))

@@ -12,23 +12,16 @@ from pathlib import Path
 import numpy as np
 
 from decentralized.utils.statistics import mean_interval
+from decentralized.utils.stored import sentences
 from decentralized.utils.stored.run_result import Interval, Metric
 from decentralized.utils.stored.schema import Experiment, ExperimentRun
-from decentralized.utils.stored.sentences import (
-    BETTER,
-    TOO_FEW_SEEDS,
-    WORSE,
-    describe_relation,
-    format_share,
-    format_value,
-)
 from decentralized.utils.wording import count_noun
 from decentralized.visualization.paper_table import UNKNOWN, write_latex_table
 from decentralized.visualization.reading.run_names import number_alike, phrase_flags
 from decentralized.visualization.spreadsheet import write_table
 
 ALL, RANDOM = "all samples", "random"
-MARKS = {BETTER: " (+)", WORSE: " (-)"}
+MARKS = {sentences.BETTER: " (+)", sentences.WORSE: " (-)"}
 
 
 @dataclass
@@ -79,8 +72,8 @@ class Setting:
         """Return mean and deviation, with a mark where the result differs measurably from random."""
         if (entry := self.entries.get(column)) is None:
             return UNKNOWN
-        mark = MARKS.get(describe_relation(entry.over_random, self.metric), "") if entry.over_random else ""
-        return format_value(self.metric, entry.mean, entry.deviation) + mark
+        mark = MARKS.get(sentences.describe_relation(entry.over_random, self.metric), "") if entry.over_random else ""
+        return sentences.format_value(self.metric, entry.mean, entry.deviation) + mark
 
 
 def read_settings(folder: Path, experiment: Experiment) -> list[Setting]:
@@ -94,7 +87,7 @@ def read_settings(folder: Path, experiment: Experiment) -> list[Setting]:
     has_several_shares = len({setting.share for setting in settings}) > 1
     for setting in settings:
         if has_several_shares or not setting.name:
-            setting.name = ", ".join(filter(None, [setting.name, f"{format_share(setting.share)} kept"]))
+            setting.name = ", ".join(filter(None, [setting.name, f"{sentences.format_share(setting.share)} kept"]))
     names = number_alike([setting.name for setting in settings], range(len(settings)))
     for setting, name in zip(settings, names, strict=True):
         setting.name = name
@@ -139,7 +132,7 @@ def describe_table(settings: Sequence[Setting]) -> str:
     """Return the caption of the table."""
     caption = "test " + " or ".join(dict.fromkeys(setting.metric.words for setting in settings))
     if len({setting.share for setting in settings}) == 1:
-        caption += f" with {format_share(settings[0].share)} of the samples kept"
+        caption += f" with {sentences.format_share(settings[0].share)} of the samples kept"
     seeds = max(setting.seeds for setting in settings)
     return f"{caption}: mean ± standard deviation of {seeds} seeds" if seeds > 1 else f"{caption}: one seed"
 
@@ -150,7 +143,7 @@ def list_table_notes(settings: Sequence[Setting], experiment: Experiment) -> lis
     notes = []
     scope = "paired by seed" if seeds > 1 else "over the test samples"
     relations = {
-        describe_relation(entry.over_random, setting.metric)
+        sentences.describe_relation(entry.over_random, setting.metric)
         for setting in settings
         for entry in setting.entries.values()
         if entry.over_random
@@ -161,7 +154,7 @@ def list_table_notes(settings: Sequence[Setting], experiment: Experiment) -> lis
     elif relations:
         notes.append(f"no method differs measurably from random (95 % intervals, {scope})")
     elif seeds == 2:
-        notes.append(f"{TOO_FEW_SEEDS} the methods from random; use --seeds 5")
+        notes.append(f"{sentences.TOO_FEW_SEEDS} the methods from random; use --seeds 5")
     for setting in settings:
         if setting.is_guessing:
             notes.append(f"{setting.name}: no verdict, because a model of stage 1 is no better than guessing")

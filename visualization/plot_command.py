@@ -21,17 +21,9 @@ from decentralized.visualization.drawing.paper_figure import COLUMN, ONE_COLUMN,
 from decentralized.visualization.drawing.style import FORMATS, save
 from decentralized.visualization.experiment_page import draw_experiment, locate_beside
 from decentralized.visualization.plot_utils import LOSS_KINDS, draw_losses, draw_stage_losses
+from decentralized.visualization.plots import several_runs
 from decentralized.visualization.plots.figures import FIGURES, list_figures, plot_folder, plot_run
-from decentralized.visualization.plots.several_runs import (
-    EPOCHS_PANEL,
-    compare_path,
-    draw_runs,
-    draw_runs_of_seeds,
-    find_compared_stages,
-    plot_compare,
-    plot_seeds,
-    seeds_path,
-)
+from decentralized.visualization.plots.several_runs import plot_compare, plot_seeds
 from decentralized.visualization.reading.compared_stages import find_run
 
 __all__ = ["draw", "main", "plot_compare", "plot_folder", "plot_run", "plot_seeds"]
@@ -152,7 +144,7 @@ def main(argv: Sequence[str] | None = None) -> None:
     if is_of_stages:
         args.width = args.width or ONE_COLUMN
     elif is_sheet and args.width and args.width <= COLUMN and len(args.title or ()) <= 1:
-        args.panels = args.panels or [EPOCHS_PANEL]  # all of them below each other would be higher than a page
+        args.panels = args.panels or [several_runs.EPOCHS_PANEL]  # all of them would be higher than a page
 
     def write(figure: Figure, path: Path) -> Path:
         """Fit a figure into the paper, if there is one, and write it."""
@@ -187,10 +179,10 @@ def draw(
         raise UsageError("--loss is for several runs or both stages of one; all other plots show the loss anyway")
     if seeds:
         stages = stages_of_seeds(folders)
-        return [write(draw_runs_of_seeds(stages), out or seeds_path(stages))]
+        return [write(several_runs.draw_runs_of_seeds(stages), out or several_runs.seeds_path(stages))]
     if len(folders) > 1:
-        figure = draw_runs(folders, loss, names)
-        return [write(figure, out or compare_path([first_stage(folder) for folder in folders], loss))]
+        figure = several_runs.draw_runs(folders, loss, names)
+        return [write(figure, out or several_runs.compare_path([first_stage(folder) for folder in folders], loss))]
     (folder,) = folders
     stages, of_seeds = stages_of(folder), seeds_of(folder)
     if not stages and not of_seeds:
@@ -199,7 +191,8 @@ def draw(
     pictures = [picture for stage in stages for picture in plot_run(stage)]
     pictures += [picture for run in (*of_seeds, folder) for picture in plot_folder(run)]
     if of_seeds:
-        pictures.append(write(draw_runs_of_seeds(stages_of_seeds(folders)), out or Path(folder, "seeds.png")))
+        figure = several_runs.draw_runs_of_seeds(stages_of_seeds(folders))
+        pictures.append(write(figure, out or Path(folder, "seeds.png")))
     return pictures
 
 
@@ -221,13 +214,13 @@ def _draw_losses(args: argparse.Namespace, write: Callable[[Figure, Path], Path]
         folder = Path(args.runs[0])
         figure = draw_stage_losses(folder, args.names, kinds)
     else:
-        figure = draw_losses(find_compared_stages(args.runs, args.names), kinds)
+        figure = draw_losses(several_runs.find_compared_stages(args.runs, args.names), kinds)
     if args.out:
         return write(figure, args.out)
     if len(args.runs) == 1:
         path = find_run(folder) / "loss.png"
     else:
-        path = compare_path([first_stage(run) for run in args.runs], loss=True)
+        path = several_runs.compare_path([first_stage(run) for run in args.runs], loss=True)
     return write(figure, path.with_stem("_".join([path.stem, *kinds])) if args.curves else path)
 
 
@@ -243,7 +236,7 @@ def _draw_chosen(args: argparse.Namespace, given: Sequence[str], write: Callable
         raise no_run(folder)
     figures = list_figures(folder)
     if of_seeds:
-        figures["seeds"] = lambda: draw_runs_of_seeds(stages_of_seeds([folder]))
+        figures["seeds"] = lambda: several_runs.draw_runs_of_seeds(stages_of_seeds([folder]))
     drawn: dict[str, Figure] = {}
     if not args.plot and (figure := figures.get("overview", lambda: None)()):
         drawn["overview"] = figure

@@ -24,33 +24,12 @@ from decentralized.former_names import forward_names
 from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.stage_folders import is_stage
+from decentralized.visualization.drawing import style
 from decentralized.visualization.drawing.measures import Measure
 from decentralized.visualization.drawing.method_looks import Look
-from decentralized.visualization.drawing.style import (
-    Lines,
-    choose_curve,
-    loss_scale,
-    note_if_empty,
-    plain,
-    round_ticks,
-    series,
-    styled,
-    wrap_name,
-)
-from decentralized.visualization.plots.several_runs import (
-    LONGEST_ENTRY,
-    common_measures,
-    load_final,
-    style_groups,
-    was_pruned,
-)
-from decentralized.visualization.reading.compared_stages import (
-    add_random_controls,
-    choose_stages,
-    limit_prunings,
-    list_prunings,
-    name_stages,
-)
+from decentralized.visualization.drawing.style import Lines, styled
+from decentralized.visualization.plots import several_runs
+from decentralized.visualization.reading import compared_stages
 from decentralized.visualization.reading.stage_groups import StageGroup, add_progress, group_stages
 
 if TYPE_CHECKING:
@@ -69,10 +48,11 @@ def draw_run_losses(run: Records) -> Figure | None:
     stage1, prunings = _find_both_stages(run)
     if not prunings or not all(map(is_stage, stage1.stages)):
         return None
-    groups = [stage1, *limit_prunings(prunings, _find_latest_stage(run))]
+    groups = [stage1, *compared_stages.limit_prunings(prunings, _find_latest_stage(run))]
     notes = [f"{len(groups) - 1} of {len(prunings)} prunings"] if len(groups) <= len(prunings) else []
-    groups = add_random_controls(groups)
-    figure = draw_losses(dict(zip(name_stages(groups), groups, strict=True)), is_one_run=True, notes=notes)
+    groups = compared_stages.add_random_controls(groups)
+    names = compared_stages.name_stages(groups)
+    figure = draw_losses(dict(zip(names, groups, strict=True)), is_one_run=True, notes=notes)
     figure.set_size_inches(6.8, 3.8 + 0.2 * len(groups))
     return figure
 
@@ -86,21 +66,22 @@ def draw_losses(
     """Draw these kinds of loss of stages, which are given by name; by default the test loss, where it was recorded.
     Raises UsageError where their losses differ."""
     stages = [stage for group in groups.values() for stage in group.stages]
-    loss = common_measures(stages).loss
+    loss = several_runs.common_measures(stages).loss
     evaluations = {name: group.read_curves() for name, group in groups.items()}
     best_kind = choose_loss_kind([lines for seeds in evaluations.values() for lines in seeds])
     kinds = kinds or [best_kind]
     curves = []
-    for (name, group), look in zip(groups.items(), style_groups(list(groups.values()), is_one_run), strict=True):
+    looks = several_runs.style_groups(list(groups.values()), is_one_run)
+    for (name, group), look in zip(groups.items(), looks, strict=True):
         seeds = evaluations[name]
         remarks = [group.describe_progress()]
         if _has_other_ends(seeds):
             remarks.append("until the first seed ends")
-        if best_kind != "test" and np.isfinite(final := load_final(group.averaged, loss).mean):
+        if best_kind != "test" and np.isfinite(final := several_runs.load_final(group.averaged, loss).mean):
             name += f", final test loss {final:.3g}"
-        label = add_progress(wrap_name(name, LONGEST_ENTRY), "; ".join(filter(None, remarks)))
+        label = add_progress(style.wrap_name(name, several_runs.LONGEST_ENTRY), "; ".join(filter(None, remarks)))
         curves.append(Curve(label, seeds, look))
-    if set(kinds) - {"training", "test"} and any(map(was_pruned, stages)):
+    if set(kinds) - {"training", "test"} and any(map(several_runs.was_pruned, stages)):
         notes = ["validation samples were used for pruning", *notes]
     return draw_loss_curves(curves, loss, kinds, notes)
 
@@ -133,7 +114,7 @@ def _draw_panel(axes: Axes, curves: Sequence[Curve], loss: Measure, kind: str, l
             )
         key, model = TEST_LOSS, "averaged model"
     elif kind == "validation":
-        key, model = choose_curve(runs, loss.name)
+        key, model = style.choose_curve(runs, loss.name)
     else:
         key = "train_loss" if kind == "training" else "val_loss"
         model = "workers' own models"
@@ -141,12 +122,12 @@ def _draw_panel(axes: Axes, curves: Sequence[Curve], loss: Measure, kind: str, l
         _draw_curve(axes, curve, key, linewidth)
     samples = "validation" if kind == "workers" else kind
     axes.set(xlabel="epoch", ylabel=textwrap.fill(f"{samples} loss{loss.units}", LONGEST_LINE))
-    round_ticks(axes)
+    style.round_ticks(axes)
     if kind == "test":
         _zoom_past_start(axes)
     else:
-        loss_scale(axes)
-    note_if_empty(axes)
+        style.loss_scale(axes)
+    style.note_if_empty(axes)
     return model
 
 
@@ -154,7 +135,7 @@ def _draw_curve(axes: Axes, curve: Curve, key: str, linewidth: float) -> None:
     """Draw the mean and the standard deviation over the seeds, at the epochs that all of them have logged."""
     import seaborn  # takes a second, which other figures need not wait for
 
-    seeds = [dict(zip(*series(lines, "epoch", key), strict=True)) for lines in curve.seeds]
+    seeds = [dict(zip(*style.series(lines, "epoch", key), strict=True)) for lines in curve.seeds]
     epochs = sorted(set.intersection(*map(set, seeds)))
     look = {"label": curve.label, "linewidth": linewidth, "markersize": 4, **curve.look}
     if not epochs:
@@ -183,12 +164,12 @@ def draw_setting_panels(panels: Sequence[Panel], width: float, notes: Sequence[s
         for curve, test_loss in zip(panel.curves, panel.test_losses, strict=False):
             axes.scatter(curve.seeds[0][-1]["epoch"], test_loss, marker="x", s=16, color=curve.look["color"], zorder=4)
         models.append(_draw_panel(axes, panel.curves, panel.loss, panel.kind, linewidth=1.1))
-        axes.set_title(textwrap.fill(plain(panel.title, 120), int(13 * width / columns)), fontsize=8)
+        axes.set_title(textwrap.fill(style.plain(panel.title, 120), int(13 * width / columns)), fontsize=8)
         axes.tick_params(which="both", labelsize=7)
         axes.set_xlabel("epoch" if place + columns >= len(panels) else "", fontsize=8)
         axes.set_ylabel("" if place % columns and has_one_loss else axes.get_ylabel(), fontsize=8)
-        round_ticks(axes, most=4)
-        handles |= {plain(str(line.get_label()), 60): line for line in axes.lines}
+        style.round_ticks(axes, most=4)
+        handles |= {style.plain(str(line.get_label()), 60): line for line in axes.lines}
     heading = _describe_seeds([curve for panel in panels for curve in panel.curves])
     if len(set(models)) == 1:
         heading = f"{models[0]}: {heading}"
@@ -206,10 +187,10 @@ def draw_stage_losses(
     folder: Path, names: Sequence[str] | None = None, kinds: Sequence[str] = ()
 ) -> Figure:
     """Draw these ``kinds`` of loss of the stages that :func:`choose_stages` finds, under these ``names``."""
-    groups = choose_stages(folder)
+    groups = compared_stages.choose_stages(folder)
     if names is None or len(names) != len(groups):  # names for these alone leave the controls out
-        groups = add_random_controls(groups)
-    own_names = name_stages(groups)
+        groups = compared_stages.add_random_controls(groups)
+    own_names = compared_stages.name_stages(groups)
     names = own_names if names is None else names
     if len(names) != len(groups) or len(set(names)) < len(names):
         raise UsageError(f"--names takes a different name for each of the {len(groups)} curves: {'; '.join(own_names)}")
@@ -251,7 +232,7 @@ def _zoom_past_start(axes: Axes) -> None:
     epochs, losses = np.concatenate([line.get_xydata() for line in axes.lines]).T
     later = losses[epochs >= START * epochs.max(initial=0)]
     if len(set(epochs)) < 5 or not 0 < losses.min() < later.max() < 10 * losses.min():
-        loss_scale(axes)
+        style.loss_scale(axes)
         return
     margin = 0.15 * (later.max() - losses.min())
     axes.set_ylim(max(0, losses.min() - margin), later.max() + margin)
@@ -263,7 +244,7 @@ def _find_both_stages(run: Records) -> tuple[StageGroup, list[StageGroup]]:
         stages = [record["runs"]["stage2"] or [] for record in run.comparisons]
         prunings = [StageGroup(seeds) for seeds in stages if seeds and all(map(is_stage, seeds))]
         return StageGroup(run.comparisons[0]["runs"]["stage1"] or [run.stage]), prunings
-    prunings = [group for group in list_prunings(run.folder) if run.stage not in group.stages]
+    prunings = [group for group in compared_stages.list_prunings(run.folder) if run.stage not in group.stages]
     first = group_stages(run.folder).get(run.stage.name)
     return first if first and not is_stage(run.stage) else StageGroup([run.stage]), prunings
 
@@ -277,8 +258,8 @@ def _find_latest_stage(run: Records) -> str:
 
 def _has_other_ends(seeds: Sequence[Lines]) -> bool:
     """Return whether the curves of seeds differ in length, as after early stopping or divergence."""
-    key, _ = choose_curve(seeds, "loss")
-    return len({series(lines, "round", key)[0].max(initial=0) for lines in seeds}) > 1
+    key, _ = style.choose_curve(seeds, "loss")
+    return len({style.series(lines, "round", key)[0].max(initial=0) for lines in seeds}) > 1
 
 
 forward_names(__name__)

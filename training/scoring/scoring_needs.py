@@ -13,15 +13,9 @@ from pathlib import Path
 from decentralized.training.core.free_memory import check_room
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import load_protocol
+from decentralized.training.setup import memory_check
 from decentralized.training.setup.build import build
-from decentralized.training.setup.memory_check import (
-    BACKWARD,
-    MemoryNeeds,
-    check_memory,
-    count_activation_bytes,
-    count_stored_bytes,
-    estimate_training,
-)
+from decentralized.training.setup.memory_check import MemoryNeeds
 from decentralized.training.storage import checkpoint
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
@@ -60,7 +54,7 @@ def is_replayed(config: PruningConfig) -> bool:
 
 def check_command_memory(config: PruningConfig, job: Job) -> None:
     """Refuse a command whose stage 1, scores or stage 2 cannot fit into memory, and warn if they may not."""
-    check_memory(job)
+    memory_check.check_memory(job)
     for method in list_scoring_methods(config):
         check_scoring_memory(config, job, method)
     if config.stage == 2 and config.model_B not in (None, config.model) and config.trainable != "head":
@@ -68,7 +62,7 @@ def check_command_memory(config: PruningConfig, job: Job) -> None:
             second = build(dataclasses.replace(config, model=str(config.model_B), config=None))
         except UsageError:  # it may need its own options; stage 2 reports what is wrong
             return
-        check_memory(second)
+        memory_check.check_memory(second)
 
 
 def check_scoring_memory(config: PruningConfig, job: Job, method: str) -> None:
@@ -88,7 +82,7 @@ def check_scoring_memory(config: PruningConfig, job: Job, method: str) -> None:
 
 def estimate_scoring(config: PruningConfig, job: Job, method: str) -> MemoryNeeds:
     """Return what a method holds on the device."""
-    training = estimate_training(job)
+    training = memory_check.estimate_training(job)
     if method in NO_REPLAY:
         return training
     row = job.initial_ND[0].nbytes
@@ -97,8 +91,8 @@ def estimate_scoring(config: PruningConfig, job: Job, method: str) -> MemoryNeed
     if isinstance(job.optimizer, Adam):
         most += OF_ADAM
     kept = (KEPT if is_cpu else KEPT_ON_GPU) * job.samples.dtype.itemsize
-    piece = min(piece_size(job.samples), len(job.val_ids)) * count_activation_bytes(job)
-    passes = training.passes[1] + int(BACKWARD * job.engine.threads * min(kept, piece))
+    piece = min(piece_size(job.samples), len(job.val_ids)) * memory_check.count_activation_bytes(job)
+    passes = training.passes[1] + int(memory_check.BACKWARD * job.engine.threads * min(kept, piece))
     if method == "cascade" or (method == "dice" and config.dice_hops > 1):
         passes += 2 * training.passes[1]  # Hessian-vector products
         most += 3 if job.engine.recorded else 0
@@ -106,7 +100,8 @@ def estimate_scoring(config: PruningConfig, job: Job, method: str) -> MemoryNeed
     if method == "cascade":  # the states between two snapshots
         matrix = config.num_workers * row
         passes += int(min(max(config.memory_gb * 1e9, 2 * matrix), job.total_steps * matrix))
-    return MemoryNeeds(count_stored_bytes(job) + least * row, training.most + most * row, (training.passes[0], passes))
+    stored = memory_check.count_stored_bytes(job)
+    return MemoryNeeds(stored + least * row, training.most + most * row, (training.passes[0], passes))
 
 
 def has_room_for_states(job: Job, run_dir: Path) -> bool:

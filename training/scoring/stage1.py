@@ -32,20 +32,10 @@ from decentralized.training.core.new_labels import KINDS
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import check_differentiable, load_protocol
 from decentralized.training.runner import check_packages, prepare_run
+from decentralized.training.scoring import own_methods, scoring_needs
 from decentralized.training.scoring.outdated import set_outdated_scores_aside
-from decentralized.training.scoring.own_methods import (
-    delete_other_scores,
-    digest_method,
-    label_method,
-    list_own_options,
-)
 from decentralized.training.scoring.recorded_run import RecordedRun
-from decentralized.training.scoring.scoring_needs import (
-    check_command_memory,
-    check_scoring_memory,
-    has_room_for_states,
-    is_replayed,
-)
+from decentralized.training.scoring.scoring_needs import has_room_for_states
 from decentralized.training.scoring.selections import choose_selection
 from decentralized.training.setup.build import build
 from decentralized.training.storage import checkpoint
@@ -124,12 +114,12 @@ class Stage1:
 
     def label(self, method: str) -> str:
         """Return the name of a method in files and records."""
-        return label_method(self.config, method)
+        return own_methods.label_method(self.config, method)
 
     def describe_code(self, method: str) -> dict[str, str]:
         """Return what records say of the code of a user's method, as it was before it ran: it may count or cache."""
         if method not in self._codes:
-            self._codes[method] = digest_method(method)
+            self._codes[method] = own_methods.digest_method(method)
         return {"code": code} if (code := self._codes[method]) else {}
 
     def read_finished_run(self) -> FinishedRun:
@@ -268,13 +258,13 @@ def run_stage1(
     if not config.wrong_labels:
         check_scorable(config)
     run_dir = run_dir or RunFolder(find_run_folder(config)).stage1.path
-    job = prepare_run(config, run_dir, check=partial(check_command_memory, config))
+    job = prepare_run(config, run_dir, check=partial(scoring_needs.check_command_memory, config))
     if job is None:
         return read_result(run_dir)
     if introduce:
         introduce(config, job)
     with within("stage 1"):
-        return train(job, run_dir, snapshots=is_replayed(config) and has_room_for_states(job, run_dir))
+        return train(job, run_dir, snapshots=scoring_needs.is_replayed(config) and has_room_for_states(job, run_dir))
 
 
 def check_scorable(config: PruningConfig) -> None:
@@ -283,7 +273,7 @@ def check_scorable(config: PruningConfig) -> None:
     for method in filter(None, (config.prunes_by, *(config.methods if config.audit or config.sweep else ()))):
         if is_of_user(INFLUENCE, method):
             load_method(method)
-            label_method(config, method)
+            own_methods.label_method(config, method)
     if config.selection not in (None, "top") and (kind := load_data(config).task.kind) not in KINDS:
         raise UsageError(
             f"--selection {config.selection} needs classes, multi-label or regression targets, but the task is {kind}: "
@@ -347,7 +337,7 @@ def load_scores(stage1: Stage1, method: str, fold: tuple[int, int] | None = None
             scores_n = torch.zeros(len(worker_n), dtype=torch.float64)
             scores_n[torch.from_numpy(stored["sample_id"])] = torch.from_numpy(stored["scores"])
             return scores_n, path
-    check_scoring_memory(config, stage1.job, method)
+    scoring_needs.check_scoring_memory(config, stage1.job, method)
     label = name if fold is None else f"{name}, fold {fold[0] + 1} of {fold[1]}"
     judges = run.val_ids if fold is None else select_fold(run, *fold)
     options = select_options(config)
@@ -364,7 +354,7 @@ def load_scores(stage1: Stage1, method: str, fold: tuple[int, int] | None = None
             f"the scores of {method} are not finite: train with a smaller --lr, or use another --pruning_algorithm."
         )
     if "code" in settings:
-        delete_other_scores(stage1.folder, name, settings["code"])
+        own_methods.delete_other_scores(stage1.folder, name, settings["code"])
     path = paths[0] if fold is None and not paths[0].exists() else paths[1]
     write_sample_scores(path, stage1.folder, stage1.job.dataset, worker_n, scores_n, settings)
     unfinished.remove()
@@ -460,7 +450,7 @@ def select_options(config: PruningConfig) -> Options:
     """Return the options of a configuration that are about scoring."""
     names = {field.name for field in dataclasses.fields(Options)}
     values = {name: value for name, value in vars(config).items() if name in names and value is not None}
-    return Options(**values, own=list_own_options(config))
+    return Options(**values, own=own_methods.list_own_options(config))
 
 
 def read_sound_scores(path: Path, *names: Sequence[str]) -> dict[str, Any] | None:

@@ -23,23 +23,9 @@ from decentralized.training.labels.label_check import TRAIN, check_labels
 from decentralized.training.labels.value_outliers import NORMAL
 from decentralized.training.measuring.evaluation_plan import is_large_run
 from decentralized.training.scoring.stage1 import Stage1, load_pruning_scores
-from decentralized.training.stage2.balanced_removal import (
-    PROTECTED,
-    Influences,
-    order_group,
-    remove_balanced,
-    shorten_features,
-    whiten_gradients,
-)
-from decentralized.training.stage2.cover import (
-    Candidates,
-    choose_evenness,
-    delay_contradicted,
-    delay_outliers,
-    place_in_cover,
-    reserve_places,
-    weigh_samples,
-)
+from decentralized.training.stage2 import balanced_removal, cover
+from decentralized.training.stage2.balanced_removal import Influences
+from decentralized.training.stage2.cover import Candidates
 from decentralized.training.stage2.growth import Pool, grow_samples, measure_errors
 from decentralized.training.stage2.stage2_run import count_steps_and_folds
 from decentralized.utils.digest import digest_json, digest_tensors
@@ -127,13 +113,13 @@ def keep_influential(stage1: Stage1, scored: Stage1, scores_n: np.ndarray, ratio
     sound = sound[np.argsort(group_m[sound], kind="stable")]
     groups, starts = np.unique(group_m[sound], return_index=True)
     for group, own in zip(groups, np.split(sound, starts)[1:], strict=True):
-        ranks_k = order_group(scores_n[ids_m[own]], is_misclassified_m[own], share)
+        ranks_k = balanced_removal.order_group(scores_n[ids_m[own]], is_misclassified_m[own], share)
         shares_n[ids_m[own]] = (ranks_k + offsets_NC.flat[group]) / len(own)
     is_kept_m = np.isin(ids_m, select_best(torch.from_numpy(-shares_n), stage1.run.worker_of_n.cpu(), ratio).numpy())
 
-    unsafe = sound[shares_n[ids_m[sound]] >= PROTECTED * share]
+    unsafe = sound[shares_n[ids_m[sound]] >= balanced_removal.PROTECTED * share]
     of_unsafe = Influences(influences.residuals_mC[unsafe], influences.features_mF[unsafe])
-    is_kept_m[unsafe] = ~remove_balanced(of_unsafe, group_m[unsafe], ~is_kept_m[unsafe])
+    is_kept_m[unsafe] = ~balanced_removal.remove_balanced(of_unsafe, group_m[unsafe], ~is_kept_m[unsafe])
     return torch.from_numpy(np.sort(ids_m[is_kept_m]))
 
 
@@ -144,14 +130,15 @@ def measure_influences(stage1: Stage1) -> tuple[Influences, np.ndarray]:
     features, outputs = [], []
     with bar(len(job.train_ids), "measuring influences", "sample", stage1.config.quiet) as ticks:
         for features_kF, outputs_kC in stage1.run.embed_shards(final_ND.mean(0).expand_as(final_ND)):
-            features.append(shorten_features(features_kF))
+            features.append(balanced_removal.shorten_features(features_kF))
             outputs.append(outputs_kC)
             ticks.update(len(outputs_kC))
     features_mF, outputs_mC = torch.cat(features), torch.cat(outputs)
     if not (features_mF.isfinite().all() and outputs_mC.isfinite().all()):
         raise UsageError("the outputs of the model are not finite, so no samples are chosen: use a smaller --lr.")
     labels_m = job.dataset.targets_n[torch.cat(job.shards)]
-    influences = whiten_gradients(features_mF, outputs_mC.softmax(1), job.dataset.task.residuals(outputs_mC, labels_m))
+    residuals_mC = job.dataset.task.residuals(outputs_mC, labels_m)
+    influences = balanced_removal.whiten_gradients(features_mF, outputs_mC.softmax(1), residuals_mC)
     return influences, (outputs_mC.argmax(1) != labels_m).numpy()
 
 
@@ -201,7 +188,7 @@ def place_in_covers(stage1: Stage1, scores_n: np.ndarray, suspicion_n: np.ndarra
             if len(ids_k := shards[k][sound[k]]):
                 embedded = features_kF[sound[k]], outputs_kC[sound[k]]
                 samples = describe_samples(task, *embedded, targets_n[ids_k], classes_n[ids_k], scores_n[ids_k])
-                shares_n[ids_k] = place_in_cover(samples, quota_C, offsets_NC[k])
+                shares_n[ids_k] = cover.place_in_cover(samples, quota_C, offsets_NC[k])
             ticks.update(len(shards[k]))
     return shares_n
 
@@ -218,7 +205,7 @@ def group_samples(stage1: Stage1, is_sound_n: np.ndarray) -> tuple[np.ndarray, n
         classes_n = np.select([side_n < 0, side_n > 0], tails, classes_n)
     shards = [shard.numpy() for shard in job.shards]
     counts = [np.bincount(classes_n[ids[is_sound_n[ids]]], minlength=tails[-1] + 1) for ids in shards]
-    quota_C, offsets_NC = reserve_places(np.stack(counts))
+    quota_C, offsets_NC = cover.reserve_places(np.stack(counts))
     quota_C[tails] = 1
     return classes_n, quota_C, offsets_NC
 
@@ -237,7 +224,7 @@ def describe_pool(stage1: Stage1) -> Pool:
         if task.one_class:
             is_doubted_n[ids_k] |= (outputs_kC.argmax(1) != job.dataset.targets_n[shard]).numpy()
         elif task.kind == "regression":
-            is_doubted_n[ids_k] |= delay_outliers(errors_n[ids_k]) > 0
+            is_doubted_n[ids_k] |= cover.delay_outliers(errors_n[ids_k]) > 0
     return Pool(classes_n, quota_C[classes_n] == 1, errors_n, is_doubted_n, is_rejected_n)
 
 
@@ -256,13 +243,14 @@ def describe_samples(
     if not (features_kF.isfinite().all() and outputs_kC.isfinite().all()):
         raise UsageError("the outputs of a worker are not finite, so no cover is found: train with a smaller --lr.")
     errors_k = task.residuals(outputs_kC, targets_k).norm(dim=1).numpy()
-    weights_k = weigh_samples(scores_k, errors_k)
+    weights_k = cover.weigh_samples(scores_k, errors_k)
     if task.one_class:
         said = outputs_kC.softmax(1).numpy(), targets_k.numpy()
-        return Candidates(features_kF.numpy(), classes_k, weights_k, delay_contradicted(*said), choose_evenness(*said))
+        delays_k = cover.delay_contradicted(*said)
+        return Candidates(features_kF.numpy(), classes_k, weights_k, delays_k, cover.choose_evenness(*said))
     labels_kC = view_labels(targets_k, task.kind).float()
     if task.kind == "regression":
-        labels_kC, delays_k = labels_kC.nan_to_num(), delay_outliers(errors_k)
+        labels_kC, delays_k = labels_kC.nan_to_num(), cover.delay_outliers(errors_k)
     else:  # no delays: a model errs on most samples of a rare finding
         labels_kC, delays_k = labels_kC.where(labels_kC != UNKNOWN, 0.5), np.zeros(len(errors_k))
     parts = [part / (float(part.var(0, correction=0).sum().sqrt()) or 1.0) for part in (features_kF, labels_kC)]

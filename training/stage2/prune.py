@@ -17,18 +17,10 @@ from decentralized.attribution.dice import score_worker_pairs
 from decentralized.training.scoring.own_methods import digest_method
 from decentralized.training.scoring.selections import choose_selection
 from decentralized.training.scoring.stage1 import Stage1, load_pruning_scores, load_scores, select_fold
+from decentralized.training.stage2 import stage2_run
 from decentralized.training.stage2.kept_samples import select_best, select_kept_samples
 from decentralized.training.stage2.ratio_choice import count_choosing_folds
 from decentralized.training.stage2.score_table import write_score_table
-from decentralized.training.stage2.stage2_run import (
-    count_steps_and_folds,
-    describe_selection,
-    is_only_control,
-    list_kept_samples,
-    locate_pruning,
-    train_for_equal_steps,
-    train_stage2,
-)
 from decentralized.training.stage2.stage_comparison import compare_stages, describe_training_change
 from decentralized.training.storage.resolve import find_pruning_folder
 from decentralized.training.storage.stored_run import is_continued
@@ -55,7 +47,7 @@ def prune(
     random_control, equal_steps = train_controls(stage1, method, ratio)
     with within("stage 2"):
         run_dir, pruning, files = plan_stage2(stage1, method, ratio, select_kept_samples(stage1, method, ratio))
-        stage2 = train_stage2(stage1, run_dir, pruning, files, reuse)
+        stage2 = stage2_run.train_stage2(stage1, run_dir, pruning, files, reuse)
     write_score_table(stage1)
     return compare_stages(stage1, pruning["algorithm"], ratio, stage2, random_control, shares, equal_steps)
 
@@ -70,7 +62,7 @@ def train_controls(stage1: Stage1, method: str, ratio: float) -> tuple[Trained |
                 random_control = run_stage2(stage1, "random", ratio, reuse=True)
         except UsageError as error:
             raise UsageError(f"{error} (This is the run with random pruning; --no-control omits it.)") from error
-    return random_control, None if method == "noprune" else train_for_equal_steps(stage1)
+    return random_control, None if method == "noprune" else stage2_run.train_for_equal_steps(stage1)
 
 
 def sweep(stage1: Stage1) -> dict[str, Any]:
@@ -80,7 +72,7 @@ def sweep(stage1: Stage1) -> dict[str, Any]:
     runs = [(method, ratio) for method in config.methods for ratio in config.sweep]
     key = f"test_{stage1.job.dataset.task.metric.name}"
     values: dict[str, list[float]] = {method: [] for method in config.methods}
-    equal_steps = train_for_equal_steps(stage1)
+    equal_steps = stage2_run.train_for_equal_steps(stage1)
     for i, (method, ratio) in enumerate(runs):
         with within(f"run {i + 1} of {len(runs)}, {stage1.label(method)}, {ratio:.4g} kept"):
             values[method].append(run_stage2(stage1, method, ratio, reuse=True)[0][key])
@@ -93,7 +85,7 @@ def sweep(stage1: Stage1) -> dict[str, Any]:
         **describe_training_change(stage1),
     }
     for method in config.methods:
-        record |= describe_selection(stage1, method, *config.sweep)
+        record |= stage2_run.describe_selection(stage1, method, *config.sweep)
     write_json(RunFolder(stage1.folder).sweep_path, record)
     write_score_table(stage1)
     return record
@@ -107,18 +99,19 @@ def run_stage2(stage1: Stage1, method: str, ratio: float, reuse: bool = False) -
     time that it is asked for, and said to be there.
     """
     run_dir, pruning, files = plan_stage2(stage1, method, ratio, select_kept_samples(stage1, method, ratio))
-    return train_stage2(stage1, run_dir, pruning, files, reuse)
+    return stage2_run.train_stage2(stage1, run_dir, pruning, files, reuse)
 
 
 def plan_stage2(
     stage1: Stage1, method: str, ratio: float, ids: torch.Tensor
 ) -> tuple[Path, dict[str, Any], dict[str, str]]:
     """Return the folder of the stage 2 that keeps these samples, its record of the pruning, and its files by flag."""
-    how, selection = count_steps_and_folds(stage1.config, method), describe_selection(stage1, method, ratio)
+    how = stage2_run.count_steps_and_folds(stage1.config, method)
+    selection = stage2_run.describe_selection(stage1, method, ratio)
     default = choose_selection(stage1.config, stage1.job, ratio, asked=None)
     suffix = "" if selection.get("selection", default) == default else selection["selection"]
     code = stage1.describe_code(method)
-    name, run_dir = locate_pruning(stage1.config, stage1.folder, method, ratio, code.get("code"), suffix)
+    name, run_dir = stage2_run.locate_pruning(stage1.config, stage1.folder, method, ratio, code.get("code"), suffix)
     if name != stage1.label(method) and not RunFolder(run_dir).has_run:
         say(f"{stage1.label(method)} has changed since it pruned this run: the new pruning is {run_dir.name}")
     is_stored = RunFolder(run_dir).has_run
@@ -140,7 +133,7 @@ def plan_stage2(
         "stage1": stage1.final_state,
         **weights,
     }
-    files = {} if method == "noprune" else {"keep_samples": list_kept_samples(ids, name)}
+    files = {} if method == "noprune" else {"keep_samples": stage2_run.list_kept_samples(ids, name)}
     return run_dir, pruning, files
 
 
@@ -151,8 +144,8 @@ def check_stage2(config: PruningConfig) -> None:
     is_decided = config.resume or config.overwrite or config.audit or config.sweep or config.chooses
     if config.prunes_by and not is_decided and config.selection is None:
         folder, code = find_pruning_folder(config), digest_method(config.prunes_by)
-        _, run_dir = locate_pruning(config, folder, config.prunes_by, config.train_ratio, code)
-        if not is_only_control(run_dir):
+        _, run_dir = stage2_run.locate_pruning(config, folder, config.prunes_by, config.train_ratio, code)
+        if not stage2_run.is_only_control(run_dir):
             is_continued(config, run_dir)
 
 

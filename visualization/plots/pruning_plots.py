@@ -20,36 +20,13 @@ from matplotlib.patches import Patch
 from matplotlib.ticker import MaxNLocator
 
 from decentralized.former_names import forward_names
+from decentralized.utils.stored import sentences
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.schema import Comparison
-from decentralized.utils.stored.sentences import (
-    EQUAL_STEPS,
-    TOO_FEW_SEEDS,
-    describe_stage2_training,
-    format_share,
-    has_too_few_seeds,
-    name_pruning,
-    title_comparison,
-)
+from decentralized.visualization.drawing import style
 from decentralized.visualization.drawing.measures import ACCURACY, Measure, Shown, metric_scale, read_shown
 from decentralized.visualization.drawing.method_looks import style_method
-from decentralized.visualization.drawing.style import (
-    BLACK,
-    GREY,
-    LONGEST_RUN_NAME,
-    METHODS,
-    Lines,
-    choose_curve,
-    draw_mean_curve,
-    line,
-    loss_scale,
-    note_if_empty,
-    plain,
-    round_ticks,
-    series,
-    styled,
-    wrap_name,
-)
+from decentralized.visualization.drawing.style import Lines, styled
 from decentralized.visualization.plots.several_runs import LONGEST_ROW_NAME, UNSCORED, Final, draw_finals, load_final
 from decentralized.visualization.reading.stage_groups import StageGroup, add_progress
 
@@ -83,9 +60,9 @@ def draw_run_comparison(run: Records, path: Path) -> Figure | None:
     metric = Measure.wrap(record["metric"])
     named = {
         "stage1": ("stage 1, all samples", style_method(None)),
-        "equal_steps": (EQUAL_STEPS, EQUAL_STEPS_LOOK),
+        "equal_steps": (sentences.EQUAL_STEPS, EQUAL_STEPS_LOOK),
         "control": (_name_stage(record, "random"), style_method("random")),
-        "stage2": (_name_stage(record, name_pruning(record)), style_method(record["algorithm"])),
+        "stage2": (_name_stage(record, sentences.name_pruning(record)), style_method(record["algorithm"])),
     }
     stages = [
         Stage(name, StageGroup(record["runs"][key]).read_curves(), _final(record, key), look)
@@ -93,12 +70,12 @@ def draw_run_comparison(run: Records, path: Path) -> Figure | None:
         if record["figures"][key] is not None
     ]
     shown = replace(read_shown(record["runs"]["stage1"][0]), metric=metric)
-    return draw_comparison(stages, record["algorithm"] not in UNSCORED, title_comparison(record), shown)
+    return draw_comparison(stages, record["algorithm"] not in UNSCORED, sentences.title_comparison(record), shown)
 
 
 def _name_stage(record: Comparison, method: str) -> str:
     """Return the name of stage 2 or of its control: the method, the share, and how the training differs."""
-    parts = [method, f"{format_share(record['ratio'])} kept", describe_stage2_training(record)]
+    parts = [method, f"{sentences.format_share(record['ratio'])} kept", sentences.describe_stage2_training(record)]
     return ", ".join(filter(None, parts))
 
 
@@ -123,35 +100,35 @@ def draw_comparison(
             _draw_curves(axes, stage, measure.name)
         axes.set(xlabel="epoch", ylabel=f"validation {measure.words}{measure.units}")
         axes.set_title(f"Validation {measure.words}" + "\n(its samples were used for pruning)" * chosen)
-        round_ticks(axes)
-        note_if_empty(axes)
+        style.round_ticks(axes)
+        style.note_if_empty(axes)
     metric_scale(metric, shown.metric)
-    loss_scale(loss)
+    style.loss_scale(loss)
     band = f"± standard deviation over {len(stages[0].runs)} seeds" if several else "from the worst worker to the best"
-    key, _ = choose_curve(stages[0].runs, "loss")
+    key, _ = style.choose_curve(stages[0].runs, "loss")
     thick = "mean of the workers' models" if key == "val_loss" else "averaged model"
-    handles = [Line2D([], [], color=BLACK, linewidth=2.4, label=thick)]
-    handles += [Line2D([], [], color=BLACK, linewidth=0.9, label="mean of the workers")] * (not several)
-    handles += [Patch(color=BLACK, alpha=0.18, linewidth=0, label=band)]
+    handles = [Line2D([], [], color=style.BLACK, linewidth=2.4, label=thick)]
+    handles += [Line2D([], [], color=style.BLACK, linewidth=0.9, label="mean of the workers")] * (not several)
+    handles += [Patch(color=style.BLACK, alpha=0.18, linewidth=0, label=band)]
     figure.legend(handles=handles, loc="outside lower right", ncols=3)
     if title:
-        figure.suptitle(plain(title, LONGEST_TITLE), x=0.01, ha="left", fontsize=11)
+        figure.suptitle(style.plain(title, LONGEST_TITLE), x=0.01, ha="left", fontsize=11)
     return figure
 
 
 def _draw_curves(axes: Axes, stage: Stage, name: str) -> None:
     """Draw a validation metric of a stage: the averaged model as a thick line, and of a single seed the workers' mean
     as a thin one with a band of their range (none for the random control)."""
-    look = {"color": stage.look["color"], "linestyle": "--" if stage.look["color"] == GREY else "-"}
-    alpha = 0.1 if look["color"] == BLACK else 0.2
+    look = {"color": stage.look["color"], "linestyle": "--" if stage.look["color"] == style.GREY else "-"}
+    alpha = 0.1 if look["color"] == style.BLACK else 0.2
     if len(stage.runs) == 1:
-        line(axes, *series(stage.runs[0], "epoch", f"val_{name}"), linewidth=0.9, **look)
-        if stage.look["color"] != GREY:
+        style.line(axes, *style.series(stage.runs[0], "epoch", f"val_{name}"), linewidth=0.9, **look)
+        if stage.look["color"] != style.GREY:
             ends = _range_of_workers(stage.runs[0], f"worker_val_{name}")
             axes.fill_between(*ends, color=look["color"], alpha=alpha, linewidth=0)
-    key, _ = choose_curve(stage.runs, name)
-    label = add_progress(plain(stage.name, LONGEST_RUN_NAME), stage.final.progress)
-    draw_mean_curve(axes, stage.runs, "epoch", key, alpha=alpha, label=label, linewidth=2.4, **look)
+    key, _ = style.choose_curve(stage.runs, name)
+    label = add_progress(style.plain(stage.name, style.LONGEST_RUN_NAME), stage.final.progress)
+    style.draw_mean_curve(axes, stage.runs, "epoch", key, alpha=alpha, label=label, linewidth=2.4, **look)
 
 
 def _range_of_workers(lines: Lines, key: str) -> tuple[np.ndarray, np.ndarray, np.ndarray]:
@@ -180,18 +157,19 @@ class Pruning:
 
 def prunings(records: Sequence[Comparison]) -> list[Pruning]:
     """The rows of comparisons: stage 1, then by share kept, the random control of each last."""
-    records = sorted(records, key=name_pruning)
+    records = sorted(records, key=sentences.name_pruning)
     records.sort(key=lambda record: (-record["ratio"], _place(record["algorithm"])))
     rows = [_row("stage 1, all samples", records[0], "stage1", style_method(None))]
     shorter = {record["runs"]["equal_steps"][0].name: record for record in records if record["runs"]["equal_steps"]}
     for name, record in shorter.items():
-        label = EQUAL_STEPS if len(shorter) == 1 else f"all samples, {name.removeprefix('stage2_noprune_')}"
+        label = sentences.EQUAL_STEPS if len(shorter) == 1 else f"all samples, {name.removeprefix('stage2_noprune_')}"
         rows.append(_row(label, record, "equal_steps", EQUAL_STEPS_LOOK))
     for ratio in dict.fromkeys(record["ratio"] for record in records):
         group = [record for record in records if record["ratio"] == ratio]
-        entries = [(name_pruning(record), record["algorithm"], record, "stage2") for record in group]
+        entries = [(sentences.name_pruning(record), record["algorithm"], record, "stage2") for record in group]
         has_random = any(record["algorithm"] == "random" for record in group)
-        controls = {describe_stage2_training(one): one for one in group if one["figures"]["control"] is not None}
+        controlled = [one for one in group if one["figures"]["control"] is not None]
+        controls = {sentences.describe_stage2_training(one): one for one in controlled}
         if not has_random:
             entries += [("random", "random", record, "control") for record in controls.values()]
         for place, (name, method, record, key) in enumerate(entries):
@@ -200,12 +178,12 @@ def prunings(records: Sequence[Comparison]) -> list[Pruning]:
 
 
 def _place(method: str) -> int:
-    return [*METHODS, method].index(method)
+    return [*style.METHODS, method].index(method)
 
 
 def _row(name: str, record: Comparison, key: str, look: dict[str, Any], starts_group: bool = False) -> Pruning:
     over = [record[over] if key == "stage2" else None for over in ("over_random", "over_stage1")]
-    if has_too_few_seeds(record):  # the interval would be many times as wide as all differences
+    if sentences.has_too_few_seeds(record):  # the interval would be many times as wide as all differences
         over = [None if estimate is None else np.array([estimate[0], np.nan, np.nan]) for estimate in over]
     return Pruning(name, _final(record, key), *over, look, starts_group, Measure.wrap(record["metric"]))
 
@@ -222,18 +200,19 @@ def draw_all_comparisons(rows: Sequence[Pruning]) -> Figure:
     """The test figure of each pruning, and by how much it differs from a random one of its size and from stage 1."""
     metric = rows[0].metric
     factor, least, unit = (100, 0.5, "points of ") if metric.is_accuracy else (1, 0.0, "")
-    name_lines = max(len(wrap_name(row.name, LONGEST_ROW_NAME).splitlines()) for row in rows)
+    name_lines = max(len(style.wrap_name(row.name, LONGEST_ROW_NAME).splitlines()) for row in rows)
     figure = Figure(figsize=(11.5, 2.0 + (0.16 + 0.14 * name_lines) * len(rows)))
     final, *differences = figure.subplots(1, 3, width_ratios=(3, 2, 2))
     looks = [row.look for row in rows]
     draw_finals(final, [row.final for row in rows], [row.name for row in rows], looks, metric)
-    final.axvline(rows[0].final.mean, color=BLACK, linewidth=1, linestyle=":")
+    final.axvline(rows[0].final.mean, color=style.BLACK, linewidth=1, linestyle=":")
     final.set_title(f"Test {metric.words} (dotted: stage 1)")
     seeds = max(len(row.final.values_S) for row in rows)
-    intervals = {1: "95 % interval over the test samples", 2: TOO_FEW_SEEDS}.get(seeds, "95 % interval over seeds")
+    of_few_seeds = {1: "95 % interval over the test samples", 2: sentences.TOO_FEW_SEEDS}
+    intervals = of_few_seeds.get(seeds, "95 % interval over seeds")
     titles = ("Difference from random pruning", "Difference from no pruning")
     for axes, over, title in zip(differences, ("over_random", "over_stage1"), titles, strict=True):
-        axes.axvline(0, color=BLACK, linewidth=1)
+        axes.axvline(0, color=style.BLACK, linewidth=1)
         for place, row in enumerate(rows):
             if (value := getattr(row, over)) is not None:
                 _difference(axes, place, factor * value, row.look)

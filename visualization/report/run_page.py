@@ -8,14 +8,8 @@ from typing import Any
 
 import numpy as np
 
+from decentralized.utils.stored import sentences
 from decentralized.utils.stored.run_files import read_json
-from decentralized.utils.stored.sentences import (
-    DIFFERENT,
-    WORSE,
-    compare_forecasts,
-    describe_privacy,
-    relate_to_forecasts,
-)
 from decentralized.utils.user_code import is_own
 from decentralized.visualization.plots.figures import find_pictures
 from decentralized.visualization.plots.several_runs import load_final
@@ -62,13 +56,13 @@ def report_of(folder: Path, stage: Path) -> Report:
 def summarize(run: Records) -> list[Text]:
     """Return sentences on what was trained, the data that helped, and whether scores predict retraining."""
     found = [describe_training(run), *describe_owner_gain(run.alone_comparison), *describe_state(run)]
-    if run.summary and (compared := compare_forecasts(run.result)):
-        is_worse = WORSE in relate_to_forecasts(run.result).values()
+    if run.summary and (compared := sentences.compare_forecasts(run.result)):
+        is_worse = sentences.WORSE in sentences.relate_to_forecasts(run.result).values()
         kind = "good" if compared[1] else "bad" if is_worse else "unknown"
         found.append(Text(f"{compared[0][0].upper()}{compared[0][1:]}.", kind))
     found += [*training.faults(run), *training.on_purpose(run)]
     if privacy := run.result.privacy:
-        guarantee = describe_privacy(privacy).capitalize()
+        guarantee = sentences.describe_privacy(privacy).capitalize()
         found.append(Text(f"{guarantee}; docs/manual/privacy.md explains for whom this holds."))
     found += [*describe_prunings(run.comparisons), *describe_unfinished_prunings(run.folder)]
     found += describe_outdated_scores(run)
@@ -119,7 +113,7 @@ def shows_graph(run: Records, picture: Picture) -> bool:
     if not run.has_graph or figure_N is None or not np.isfinite(figure_N).any():
         return run.has_graph
     scale = 1.0 if run.metric.is_accuracy else max(float(np.nanmax(np.abs(figure_N))), 1e-9)
-    return bool(np.nanmax(figure_N) - np.nanmin(figure_N) > DIFFERENT * scale)
+    return bool(np.nanmax(figure_N) - np.nanmin(figure_N) > sentences.DIFFERENT * scale)
 
 
 def commands(run: Records) -> Commands:

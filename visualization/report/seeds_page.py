@@ -23,18 +23,9 @@ from decentralized.visualization.plots.several_runs import common_measures
 from decentralized.visualization.reading.alone_comparison import choose_comparison
 from decentralized.visualization.reading.run_records import Records
 from decentralized.visualization.reading.stage_groups import UNFINISHED, StageGroup
+from decentralized.visualization.report import summary
 from decentralized.visualization.report.html_page import Cell, Commands, Headline, Report, Section, Table, Text, number
 from decentralized.visualization.report.influence import pruned
-from decentralized.visualization.report.summary import (
-    describe_answers,
-    describe_other_metrics,
-    describe_outdated_scores,
-    describe_owner_gain,
-    describe_prunings,
-    describe_training,
-    describe_unfinished_prunings,
-    list_owner_headlines,
-)
 from decentralized.visualization.report.training import faults, tabulate_owners
 from decentralized.visualization.report.wrong_labels import detected, say_detected_over_seeds
 
@@ -52,11 +43,12 @@ def report_of_seeds(folder: Path, seeds: Sequence[Path]) -> Report:
     said = say_detected_over_seeds([detected(run) for run in runs])
     stage_folders = [run.stage_folder for run in runs]
     comparison = choose_comparison(stage_folders)
-    said += [describe_training(runs[0]), *describe_owner_gain(comparison), *_result(metric, values_S, runs)]
+    said += [summary.describe_training(runs[0]), *summary.describe_owner_gain(comparison)]
+    said += _result(metric, values_S, runs)
     for run in runs:
-        doubts = (*faults(run), *describe_answers(run), *describe_outdated_scores(run))
+        doubts = (*faults(run), *summary.describe_answers(run), *summary.describe_outdated_scores(run))
         said += [Text(f"{run.folder.name}: {doubt.text}", doubt.kind) for doubt in doubts]
-    said += [*describe_prunings(above.comparisons), *describe_unfinished_prunings(folder)]
+    said += [*summary.describe_prunings(above.comparisons), *summary.describe_unfinished_prunings(folder)]
     if not lds and above.run_folder.audit_path.is_file():
         said.append(Text("The audit belongs to other seeds: run --audit again.", "unknown"))
     for name, one_S in lds.items():
@@ -87,7 +79,7 @@ def report_of_seeds(folder: Path, seeds: Sequence[Path]) -> Report:
     data = {"seeds": [{"folder": run.folder.name, "summary": run.summary} for run in runs], "lds": lds}
     data["comparisons"] = [read_json(path) for path in above.comparison_paths]
     there = [section for section in sections if section.parts]
-    headlines = [*_headlines(metric, values_S, runs[0].result.has_consensus), *list_owner_headlines(comparison)]
+    headlines = [*_headlines(metric, values_S, runs[0].result.has_consensus), *summary.list_owner_headlines(comparison)]
     return Report(folder.resolve().name, said, there, data, headlines)
 
 
@@ -123,7 +115,7 @@ def _result(metric: Measure, values_S: np.ndarray, runs: Sequence[Records]) -> l
     if diverged := len(figures) - len(known_S):
         found.append(Text(f"{diverged} of {len(values_S)} seeds diverged.", "unknown"))
     beside = {n: float(np.mean([f.others.get(n, np.nan) for f in figures])) for n in figures[0].others}
-    return [*found, *describe_other_metrics(metric, float(known_S.mean()), beside, figures[0].commonest)]
+    return [*found, *summary.describe_other_metrics(metric, float(known_S.mean()), beside, figures[0].commonest)]
 
 
 def _mean(values: Sequence[float], spec: str) -> str:

@@ -14,34 +14,11 @@ from typing import Any
 import numpy as np
 
 from decentralized.utils.registry import get_reader_name, is_table_data
+from decentralized.utils.stored import sentences
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.owner_results import OwnerGains, describe_gain
 from decentralized.utils.stored.run_result import Commonest, spell_metric
 from decentralized.utils.stored.score_files import EDGES, describe_weights, is_outdated, read_scores
-from decentralized.utils.stored.sentences import (
-    BETTER,
-    CLEANINGS,
-    FAIR_LDS,
-    GOOD_LDS,
-    WORSE,
-    describe_constant_answer,
-    describe_edge_scores,
-    describe_growing_cost,
-    describe_metasmoothness,
-    describe_model_difference,
-    describe_relation,
-    describe_stage2_training,
-    describe_verdict,
-    explain_selections,
-    format_share,
-    get_selection,
-    has_too_few_seeds,
-    judge_correlation,
-    name_method,
-    name_pruning,
-    spell_method,
-    suggest_pruning,
-)
 from decentralized.utils.user_code import is_own
 from decentralized.visualization.drawing.measures import Measure, bytes_text
 from decentralized.visualization.reading.alone_comparison import AloneComparison, Verdict
@@ -157,8 +134,8 @@ def describe_unfinished_prunings(folder: Path) -> list[Text]:
 
 def describe_answers(run: Records) -> list[Text]:
     """Return a line where the model gives one answer for all samples, and one where its file gives other answers."""
-    lines = [describe_constant_answer(run.summary, run.config)] if run.result.is_constant else []
-    lines += [describe_model_difference(run.summary)] if run.result.model_difference else []
+    lines = [sentences.describe_constant_answer(run.summary, run.config)] if run.result.is_constant else []
+    lines += [sentences.describe_model_difference(run.summary)] if run.result.model_difference else []
     return [Text(f"T{line[1:]}.", "bad") for line in lines]
 
 
@@ -179,28 +156,28 @@ def describe_other_metrics(
 def describe_prunings(comparisons: Sequence[Mapping[str, Any]]) -> list[Text]:
     """Return what each pruning changed, then what their selections mean and what to try next."""
     verdicts = [text for record in comparisons if (text := _describe_pruning(record))]
-    selections = [get_selection(record) for record in comparisons]
-    advice = explain_selections(selections)
+    selections = [sentences.get_selection(record) for record in comparisons]
+    advice = sentences.explain_selections(selections)
     if comparisons and "grow" not in selections:
         smallest = min(comparisons, key=lambda record: record["ratio"])
-        advice += suggest_pruning(smallest, smallest["ratio"])
+        advice += sentences.suggest_pruning(smallest, smallest["ratio"])
     return verdicts + [Text(f"{capitalize(line)}.", "note") for line in advice]
 
 
 def _describe_pruning(record: Mapping[str, Any]) -> Text | None:
     """Return the verdict of a comparison. It is worded anew from its numbers, since older versions said less."""
-    subject = f"{format_share(record['ratio'])} of the samples kept"
+    subject = f"{sentences.format_share(record['ratio'])} of the samples kept"
     if record["algorithm"] == "random":
         subject += " at random"
-    elif get_selection(record):
-        subject += f" by {name_pruning(record)}"
+    elif sentences.get_selection(record):
+        subject += f" by {sentences.name_pruning(record)}"
     else:
         subject = ""
-    verdict = describe_verdict(record, record["metric"], subject) or record["verdict"]
+    verdict = sentences.describe_verdict(record, record["metric"], subject) or record["verdict"]
     if not verdict:
         return None
     heading, *details = (line.strip() for line in re.sub(r"-(?=\d)(?<!\w-)", "−", verdict).splitlines())
-    if cost := describe_growing_cost(record, record["ratio"]):
+    if cost := sentences.describe_growing_cost(record, record["ratio"]):
         details.append(cost)
     kind = "unknown" if record.get("is_guessing") else _judge_pruning(record)
     return Text(capitalize(heading), kind, details=details)
@@ -209,15 +186,15 @@ def _describe_pruning(record: Mapping[str, Any]) -> Text | None:
 def _judge_pruning(record: Mapping[str, Any]) -> str:
     """Return the kind of a verdict. A stage 2 of another length is judged only against a training as long."""
     others = ["over_random", "over_equal_steps"]
-    if not describe_stage2_training(record):
+    if not sentences.describe_stage2_training(record):
         others.append("over_stage1")
     change = next((record[name] for name in others if record.get(name) is not None), None)
-    if change is None or has_too_few_seeds(record):
+    if change is None or sentences.has_too_few_seeds(record):
         return "unknown"
-    relation = describe_relation(change, record["metric"])
-    if relation == WORSE:
+    relation = sentences.describe_relation(change, record["metric"])
+    if relation == sentences.WORSE:
         return "bad"
-    return "good" if relation == BETTER and not record.get("losers") else "unknown"
+    return "good" if relation == sentences.BETTER and not record.get("losers") else "unknown"
 
 
 def capitalize(text: str) -> str:
@@ -236,7 +213,7 @@ def describe_influence(
         if len(influence_N) != len(owners) or len(owners) < 2 or not np.isfinite(influence_N).all():
             continue
         best, worst = int(influence_N.argmax()), int(influence_N.argmin())
-        method = spell_method(name)
+        method = sentences.spell_method(name)
         text = f"Total influence by {method}: highest for the data of worker {owners[best]}, "
         text += f"lowest for the data of worker {owners[worst]}"
         if bad:
@@ -262,7 +239,7 @@ def find_supported_sums(run: Records) -> dict[str, np.ndarray]:
     for name, method in run.audit["methods"].items() if run.audit else ():
         sums = ((run.audit_file.get("queries") or {}).get("methods", {}).get(name) or {}).get("workers")
         low = (method["interval"] or (np.nan,))[0]
-        if sums and method["lds"] >= GOOD_LDS and low > 0:
+        if sums and method["lds"] >= sentences.GOOD_LDS and low > 0:
             found[name] = np.array(sums, dtype=float)
     return found
 
@@ -274,7 +251,8 @@ def describe_edges(run: Records) -> list[Text]:
         return []
     record = read_scores(path, ("helped",), EDGES)
     owners = dict(enumerate(run.names))
-    lines = describe_edge_scores(record["helped"].sum(0), record["sender"], record["receiver"], owners).splitlines()
+    helped_E = record["helped"].sum(0)
+    lines = sentences.describe_edge_scores(helped_E, record["sender"], record["receiver"], owners).splitlines()
     return [Text(". ".join(f"{line[0].upper()}{line[1:]}" for line in lines) + ".")]
 
 
@@ -286,7 +264,7 @@ def describe_outdated_scores(run: Records) -> list[Text]:
     if any(is_outdated(read_scores(path)["settings"], run.config) for path in paths):
         found.append(Text("These scores ignore the weights of the samples: main_pruned.py computes them again.", "bad"))
     prunings = {stage.path.name: stage.read_setup()["pruning"] for stage in run.run_folder.list_stages()}
-    prunings = {name: one for name, one in prunings.items() if one and one.get("algorithm") not in CLEANINGS}
+    prunings = {name: one for name, one in prunings.items() if one and one.get("algorithm") not in sentences.CLEANINGS}
     if names := sorted(name for name, one in prunings.items() if one and is_outdated(one, run.config)):
         found.append(Text(f"Pruned by scores that ignored the weights of the samples: {', '.join(names)}.", "note"))
     return found
@@ -310,8 +288,8 @@ def describe_audit(run: Records) -> Text:
             continue
         low, high = method["interval"] or (np.nan, np.nan)
         ends = f" [{low:.2f}, {high:.2f}]" if np.isfinite(low) else ""
-        judged = judge_correlation(method["lds"], low, high)
-        parts.append(f"{name_method(name)} {judged} (LDS {method['lds']:.2f}{ends})".replace("-", "−"))
+        judged = sentences.judge_correlation(method["lds"], low, high)
+        parts.append(f"{sentences.name_method(name)} {judged} (LDS {method['lds']:.2f}{ends})".replace("-", "−"))
         best = max(best, method["lds"] if not low <= 0 else -1.0)
     if not parts:
         return Text("The audit has no rank correlation: removing samples changed nothing.", "unknown")
@@ -322,7 +300,8 @@ def describe_audit(run: Records) -> Text:
     )
     text += "; ".join(parts)
     text += f". {diverged} of them diverged, and count as the largest increase in loss" if diverged else ""
-    return Text(f"{text}.", "good" if best >= GOOD_LDS else "unknown" if best >= FAIR_LDS else "bad")
+    kind = "good" if best >= sentences.GOOD_LDS else "unknown" if best >= sentences.FAIR_LDS else "bad"
+    return Text(f"{text}.", kind)
 
 
 def write_audit_command(run: Records) -> str:
@@ -345,5 +324,5 @@ def describe_smoothness(run: Records) -> list[Text]:
         return []
     known = {**record, "mean": np.nan if record["mean"] is None else record["mean"]}
     known["interval"] = [np.nan if end is None else end for end in record["interval"]]
-    text = describe_metasmoothness(known).partition(": ")[2]
+    text = sentences.describe_metasmoothness(known).partition(": ")[2]
     return [Text(f"{text[0].upper()}{text[1:]}.", "" if record.get("smooth") else "bad")]
