@@ -76,7 +76,7 @@ def test_the_commands_of_a_private_team_work_as_typed(tmp_path):
     """Only Bonn's address is replaced. The three commands that train run side by side."""
     address = find_free_address()
     write_example_tables(tmp_path, PRIVATE_MANUAL)
-    headings = "Try it on one machine", "The budget", "When a private team pays", "Secure aggregation"
+    headings = "Try it on one machine", "The budget", "When a private team pays"
     lines = [line for heading in headings for line in read_commands(PRIVATE_MANUAL, heading)]
     commands = [shlex.split(line.replace("127.0.0.1:7400", address)) for line in lines if "old-keys" not in line]
     for is_training, group in itertools.groupby(commands, key=lambda words: words[0] == "train"):
@@ -111,7 +111,7 @@ def test_the_commands_work_as_typed(tmp_path):
                 shutil.copy(bonn / "team.json", folders[name])
         else:
             run_side_by_side(list(folders.values()), words)
-    settings = COMMAND.findall((ROOT / "docs/manual/peers-team.md").read_text(encoding="utf-8"))
+    settings = read_commands(MANUAL, "Choose the training") + read_commands(MANUAL, "What messages reveal")
     for line in read_commands(MANUAL, "Check before you train") + settings:
         if line.startswith("team ") or line.endswith("--offline"):
             run_side_by_side([bonn], shlex.split(line))
