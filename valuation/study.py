@@ -42,7 +42,7 @@ from decentralized.valuation.plots import plot_seeds, plot_valuation
 from decentralized.valuation.truth import of_orders, prefixes, random_orders, shapley, trained
 from decentralized.visualization.plots.contact_sheet import plot_contact_sheet
 from decentralized.visualization.report import write_report
-from decentralized.workers.tuning import rule
+from decentralized.workers.tuning import adapt_engine, rule
 
 
 def run(config: ValuationConfig, given: Given) -> None:
@@ -121,6 +121,8 @@ def build_job(config: ValuationConfig, has_truth: bool = True) -> Job:
     N, device = len(job.shards), job.initial_ND.device.type
     rows = min(N * 2 ** (N - 1), config.orders * N * N // 2)
     name = rule(job.model, rows, device, autocast_of(config), config.batch_size, config.dp_noise is not None)
+    if not job.engine.recorded:  # no graph has passed its check
+        name = adapt_engine(name, device, may_record=False)
     return build(config.training(), dataclasses.replace(job.execution, engine=name))
 
 

@@ -93,12 +93,11 @@ def choose_execution(
     return name, layout
 
 
-def adapt_engine(name: str, device_type: str, is_signed: bool = False) -> str:
-    """Return an engine that the user did not ask for, or what replaces it. A graph needs a GPU. A signed run takes
-    none, since it could not fall back."""
+def adapt_engine(name: str, device_type: str, may_record: bool = True) -> str:
+    """Return an engine that the user did not ask for, or what replaces it where no graph can be used."""
     if name == "graph" and device_type != "cuda":
         return "threads"
-    return "loop" if name == "graph" and is_signed else name
+    return "loop" if name == "graph" and not may_record else name
 
 
 def rule(

@@ -25,6 +25,7 @@ from decentralized.utils.stored.run_files import read_json, read_sources
 
 STAMP = re.compile(r"^#.*; data (\w{12}-\w{12})\s*$", re.MULTILINE)
 KEYS = ("source", "path", "file", "filename", "sample", "id", "0")  # the best column first; pandas calls an unnamed 0
+OWN_COLUMN = re.compile(r"|0|id|worker|label|rank|(unnamed|score|kept).*")  # what may stand beside ids
 
 
 def stamp_data(fingerprint: Mapping[str, Any], sources: Sequence[str] | None) -> str:
@@ -57,6 +58,8 @@ def read_entries(flag: str, path: str) -> list[tuple[int, dict[str, str]]]:
         word_pattern = r"[^\s,\[\]]+" if len(lines) == 1 else r"\S+"  # on several lines, commas separate columns
         words = [(number, word) for number, line in lines for word in re.findall(word_pattern, line)]
         if all(parse_whole(word) is not None for number, word in words if number == lines[0][0]):
+            if Path(path).suffix == ".csv" and lines[:1] == [(1, "0")]:
+                warnings.warn(f"{flag} {path}: the first 0 is read as an id; remove it if it is a header", stacklevel=2)
             return [(number, {"id": word}) for number, word in words]
         header = [plain_name(cell.strip('"')) for cell in re.split("[,;\t]", lines[0][1])]
         has_header = not header[0].isdecimal() and not set(header).isdisjoint(KEYS)
@@ -93,6 +96,8 @@ def find_entry(index: SampleIndex, line: int, cells: Mapping[str, str]) -> int:
     key = next((key for key in KEYS if cells.get(key)), "")
     name = cells.get(key, "")
     if key in ("id", "0") and (sample_id := parse_whole(name)) is not None:
+        if others := [column for column in cells if not OWN_COLUMN.fullmatch(column)]:
+            raise BadRow(f"beside '{others[0]}', the column '{key}' may be your own: list sources or bare ids")
         if not 0 <= sample_id < index.first_test:
             raise BadRow(f"sample ids must be from 0 to {index.first_test - 1}; they skip the rows of the test set")
         return sample_id

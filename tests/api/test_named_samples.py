@@ -64,6 +64,7 @@ def test_forms_of_a_file(text, write):
 @pytest.mark.parametrize(("text", "cause"), [
     ("1.wav", "names 2 samples"), ("cat/3.wav", "the data have 'dog/3.wav'"), ("test/dog/3.wav", "the data have"),
     ("4", "from 0 to 3"), ("1\n2\n1.5", "line 3.*'1.5'"), ("0,1\n1,3", "'0,1'"), ("sample\n1", "its part"),
+    ("id,age\n1,50", "may be your own"), ("0,1,label\n2,3,cat", "0,1"),
 ])  # fmt: skip
 def test_unclear_files_are_refused(text, cause, write):
     with pytest.raises(UsageError, match=cause):
@@ -112,18 +113,19 @@ def test_an_empty_choice_and_a_file_with_gaps(tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("form", ["arrays", "frame", "file"])
+@pytest.mark.parametrize("form", ["arrays", "frame", "file", "parquet"])
 def test_rows_are_those_of_the_users_data(form, train, tmp_path, capsys):
     frame = pd.DataFrame(X, columns=list("abc")).assign(label=Y)
     frame.to_csv(tmp_path / "t.csv", index=False)
-    data = {"arrays": (X, Y), "frame": frame, "file": tmp_path / "t.csv"}[form]
+    frame.to_parquet(tmp_path / "t.parquet")
+    data = {"arrays": (X, Y), "frame": frame, "file": tmp_path / "t.csv", "parquet": tmp_path / "t.parquet"}[form]
     run = train(data, keep_samples=np.arange(100) % 2 == 0, drop_samples=list(range(0, 100, 4)), quiet=False)
     assert "drop_samples names" in capsys.readouterr().err
     weights = run.scores(lambda trajectory: trajectory.sample_weights_n, quiet=True)
     rows = weights.index[weights > 0]
-    if form == "file":
+    if form in ("file", "parquet"):
         sources = (run.stage / "sources.txt").read_text().splitlines()
-        rows = [int(sources[i].split()[-1]) - 2 for i in rows]
+        rows = [int(sources[i].split()[-1]) - (2 if form == "file" else 1) for i in rows]
     assert {row % 4 for row in rows} == {2}
 
 

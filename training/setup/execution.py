@@ -73,7 +73,7 @@ def choose_new_execution(config: Config, model: nn.Module, samples: Samples, bat
     )  # fmt: skip
     engine, channels_last = distributed.share_json(chosen)
     if config.engine == "auto":
-        engine = adapt_engine(engine, device.type, is_signed=bool(config.ledger))
+        engine = adapt_engine(engine, device.type, may_record=not config.ledger)  # a signed run cannot fall back
     parts = choose_batch_parts(config, model, samples, batches, engine, threads * processes)
     return Execution(name_device(device), engine, threads, channels_last, parts, config.rules_in_force)
 

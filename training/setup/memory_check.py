@@ -31,16 +31,17 @@ class MemoryNeeds(NamedTuple):
 
 def check_memory(job: Job) -> None:
     """Raises :class:`UsageError` where the run's workers are more than memory holds; warns where they may be."""
+    if job.engine.recorded and job.engine.may_fall_back:  # each process asks its own GPU
+        needs = estimate_training(job)
+        here = -(-job.config.num_workers // distributed.world())
+        if here * needs.most + needs.passes[1] > free_on(job.initial_ND.device):
+            job.engine.give_up_graph(torch.OutOfMemoryError())
     distributed.run_on_rank_0(lambda: _check(job))
 
 
 def _check(job: Job) -> None:
     device = job.initial_ND.device
     needs = estimate_training(job)
-    here = -(-job.config.num_workers // distributed.world())
-    if job.engine.recorded and job.engine.may_fall_back and here * needs.most + needs.passes[1] > free_on(device):
-        job.engine.give_up_graph(torch.OutOfMemoryError())
-        needs = estimate_training(job)
     check_room(job.config, needs.least, needs.most, device, needs.passes)
     if device.type != "cpu":  # a checkpoint is copied, and then reordered matrix by matrix
         check_room(job.config, count_stored_bytes(job), 2 * count_stored_bytes(job), torch.device("cpu"))

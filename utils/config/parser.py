@@ -316,6 +316,8 @@ def make_config(config_class: type[C], given: Mapping[str, Any], varied: bool = 
         record = read_recorded(source)
         flag = name_flag("config" if "config" in given else "stage1_dir")
         recorded = recorded_fields(f"{flag} {source}", record, config_class)
+        if "config" not in given and record["config"].get("engine") == "auto" and recorded.get("batch_parts") == 1:
+            recorded["engine"] = "auto"  # each stored stage keeps its own
         if given.get("device") in ("cpu", "auto") and record["execution"].get("device", "cpu") != "cpu":
             recorded |= {"engine": "auto", "threads": None}  # they were chosen for a GPU
         if "train_ratio" in given:

@@ -194,8 +194,7 @@ SUBJECTS = {"random": "random pruning", "noprune": "retraining without pruning",
 MEANINGS = {  # what the scores decide in each selection
     "influence": "the absolute scores decide which samples of each class are safe, and others are removed so that "
     "their influences cancel",
-    "cover": "each worker keeps samples that represent all its data; the scores only weight them, so all methods keep "
-    "nearly the same ones",
+    "cover": "each worker keeps samples that represent all its data; the scores only weight them",
     "grow": "each worker starts from a cover, which the scores only weight, and adds the samples that its model still "
     "gets wrong",
     "top": "the samples with the highest scores are kept",

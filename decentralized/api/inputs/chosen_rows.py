@@ -60,10 +60,13 @@ def number_rows(keyword: str, choice: Any, data: Dataset) -> tuple[pd.Index, np.
     is_mask = choice.dtype.kind == "b"
     if not all(map(str.isdecimal, lines)) or (is_mask and len(choice) == n):
         return pd.RangeIndex(n), np.arange(n)
-    rows = np.array(lines, dtype=int) - 2  # below the header
+    has_header_line = not data.sources[0].lower().rpartition(", line ")[0].endswith((".parquet", ".jsonl"))
+    rows = np.array(lines, dtype=int) - (2 if has_header_line else 1)
     may_be_ids = not is_mask and not isinstance(choice, np.ndarray)  # as the index of run.scores() is for files
     if may_be_ids or sorted(rows) != list(range(len(rows))):
         raise UsageError(f"{keyword}: it is not clear which rows of the file are meant: pass the data as a DataFrame.")
+    if not is_mask:
+        warnings.warn(f"{keyword} counts the file's rows; pass ids, as from run.scores(), in a file", stacklevel=2)
     return pd.RangeIndex(len(rows)), rows[:n]
 
 
