@@ -78,7 +78,7 @@ def agree_on_columns(parts: Sequence[OwnSamples], pool: Pool) -> list[Arrays]:
     labels = {k: plain_name(one.label) for k, one in headings.items()}
     pool.require_equal(labels, "the column to predict", f"rename it, or {NEW_TEAM} --label_column")
     headings_by_column = group_headings(headings)
-    columns = [agree_on_kind(of_owners, pool) for of_owners in headings_by_column]
+    columns = [drop_disputed_codes(agree_on_kind(of_owners, pool), tables, pool) for of_owners in headings_by_column]
     common_notes = [note for of_owners in headings_by_column for note in say_lost_column(of_owners, pool)]
 
     features = [column for column in columns if column.kind in FEATURES]
@@ -165,6 +165,20 @@ def agree_on_kind(headings: Mapping[int, Heading], pool: Pool) -> Column:
     return Column(first.name, kind, mark, unit, order, None if absent is None else tuple(absent))
 
 
+def drop_disputed_codes(column: Column, tables: Sequence[OwnTable], pool: Pool) -> Column:
+    """Return a column without the codes that lie among some owner's values, as a weight of 99 does among adults."""
+    if column.kind != "number" or not column.absent or not pool.rules.has_missing_codes:
+        return column
+    disputes = []
+    for table in tables:
+        values_R = read_own_values(table, [replace(column, absent=None)])[0][column.name]
+        [own] = [one for one in table.columns if plain_name(one.name) == plain_name(column.name)]
+        codes = pd.to_numeric([None if word in (own.absent or ()) else word for word in column.absent], errors="coerce")
+        disputes.append([int((values_R < code).any() and (values_R > code).any()) for code in codes])
+    counts = pool.count(disputes)
+    return replace(column, absent=tuple(word for word, count in zip(column.absent, counts, strict=True) if not count))
+
+
 def say_lost_column(headings: Mapping[int, Heading], pool: Pool) -> list[str]:
     """Say at which owners a column seems to name rows, if others would have learned from it, and how to keep it."""
     naming_owners = [k for k, one in headings.items() if one.kind in NAMING]
@@ -184,7 +198,9 @@ def read_own_values(table: OwnTable, features: Sequence[Column]) -> tuple[Values
     columns = []
     for feature in features:
         column = replace(own[plain_name(feature.name)], kind=feature.kind)
-        columns.append(replace(column, absent=feature.absent) if feature.kind == "number" else column)
+        if feature.kind == "number" and feature.absent:
+            column = replace(column, absent=(*feature.absent, *(column.absent or ())))
+        columns.append(column)
     found = [read_values(one, columns) for one in table.tables]
     values = {
         feature.name: np.concatenate([of_table[column.name] for of_table, _ in found])[table.rows.kept_R]

@@ -111,3 +111,14 @@ def test_a_drafted_codebook_lists_a_code_as_missing(tmp_path):
     draft_codebook(tmp_path / "rows.csv", tmp_path / "codebook.csv", None, None, (), ())
     [pulse] = read_codebook(tmp_path / "codebook.csv").columns
     assert pulse.missing == ["-999"] and pulse.low >= 0
+
+
+@pytest.mark.slow
+def test_one_owners_code_does_not_erase_the_values_of_another(tmp_path):
+    adults, children = make_patients(0), make_patients(1)
+    adults["weight"] = 90 + np.arange(len(adults)) % 20
+    children["weight"] = 5 + np.arange(len(children)) % 30
+    children.loc[:5, "weight"] = 99
+    owners = SmallTeam(tmp_path, [adults, children], "--model mlp").finish()
+    data = [owner.job.dataset for owner in owners]
+    assert [int(one.inputs_n.isnan().sum() + one.test_inputs_m.isnan().sum()) for one in data] == [0, 6]
