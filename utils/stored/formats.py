@@ -197,13 +197,20 @@ class Rules(int):
     has_cheaper_scores = Since(10)
     # a summary says that its model is no better than guessing
     has_guessing_check = Since(10)
-    has_missing_codes = Since(10)  # in a table, a code such as -999 far from all other values is a missing value
-    has_no_owner_names = Since(10)  # a column that is constant at each owner is left out
-    has_separate_rows = Since(10)  # private teams skip folders of runs, and refuse cells that could hold other rows
-    has_calibrated_ridge = Since(10)  # ridge takes the scale of its outputs from held-out predictions
-    has_wide_table_default = Since(10)  # a table with many columns for its rows gets other defaults
-    has_labels_by_folder = Since(10)  # a table of labels tells files of one name apart by their folders
-    has_fitted_arrays = Since(10)  # --image_fit also applies to arrays of images
+    # in a table, a customary code such as -999 is a missing value if it lies far from the other values
+    has_missing_codes = Since(10)
+    # a column that is constant at each owner is left out, unless its kind is stated
+    has_no_owner_names = Since(10)
+    # readers of tables skip the folders of runs; private teams refuse a cell whose lines could be rows
+    has_separate_rows = Since(10)
+    # ridge scales its outputs by the share of the variance that it explains under cross-validation
+    has_calibrated_ridge = Since(10)
+    # a table with many columns for its rows gets mlp_wide
+    has_wide_table_default = Since(10)
+    # a table of labels tells files of one name apart by their folders
+    has_labels_by_folder = Since(10)
+    # --image_fit also applies to arrays of images
+    has_fitted_arrays = Since(10)
 
 
 def record_rules(rules: int) -> dict[str, int]:
