@@ -16,7 +16,7 @@ from decentralized.peers.private.budget import Budget, describe_budget, describe
 from decentralized.peers.private.codebook import Codebook
 from decentralized.peers.private.noisy_rounds import FEWEST_ROUNDS, MOST_ROUNDS
 from decentralized.peers.private.noisy_scaling import SCALING_SHARE
-from decentralized.peers.team_file import Team
+from decentralized.peers.team_file import Team, get_privacy
 from decentralized.utils.errors import show_text
 from decentralized.visualization.report.checked_labels import make_sentence
 from decentralized.visualization.report.html_page import Headline, Report, Section, Table, Text, write
@@ -29,8 +29,7 @@ NOT_COVERED = tomllib.loads(Path(__file__).with_name("not_covered.toml").read_te
 
 def name_unit(team: Team) -> tuple[str, bool]:
     """Return what the guarantee protects, and whether that is a person with several samples."""
-    assert team.terms.privacy is not None
-    codebook = team.terms.privacy.codebook
+    codebook = get_privacy(team).codebook
     group = codebook.group if codebook else team.terms.config.get("group_column")
     if group:
         return f"person (all samples with the same {show_text(group)})", True
@@ -39,17 +38,15 @@ def name_unit(team: Team) -> tuple[str, bool]:
 
 def describe_guarantee(team: Team) -> str:
     """Return the guarantee in one line."""
-    assert team.terms.privacy is not None
     unit, _ = name_unit(team)
-    epsilon = team.terms.privacy.epsilon
+    epsilon = get_privacy(team).epsilon
     change = f"that is added or removed ({format_epsilon(find_change_epsilon(epsilon))} if changed)"
     return f"epsilon {epsilon:g} (delta {DELTA:g}) for each {unit} {change}, against any one other owner"
 
 
 def write_officer_page(team: Team, owner: str | None, budget: Budget | None, path: Path) -> Path:
     """Write the page. ``owner`` and ``budget`` are None where the owner's key was not found."""
-    assert team.terms.privacy is not None
-    epsilon = team.terms.privacy.epsilon
+    epsilon = get_privacy(team).epsilon
     unit, _ = name_unit(team)
     summary = [
         Text(
@@ -87,8 +84,7 @@ def format_hit_rate(epsilon: float) -> str:
 
 def describe_observers(team: Team) -> list[Text | Table]:
     """Return the unit of the guarantee, and its epsilon against each observer."""
-    assert team.terms.privacy is not None
-    epsilons = find_epsilons(team.terms.privacy.epsilon, len(team.names))
+    epsilons = find_epsilons(get_privacy(team).epsilon, len(team.names))
     observers = {
         "outsiders who get the model": epsilons.outsider,
         "any one other owner, who reads all that it receives": epsilons.one_owner,
@@ -158,12 +154,11 @@ def describe_messages(team: Team) -> list[Text | Table]:
 
 def describe_spending(team: Team, owner: str | None, budget: Budget | None) -> list[Text | Table]:
     """Return the owner's runs so far, and whether this run fits its limit."""
-    assert team.terms.privacy is not None
     if budget is None:
         return [
             Text("No key of this team was found, so the budget is not known: repeat the command with --key.", "bad")
         ]
-    epsilon = team.terms.privacy.epsilon
+    epsilon = get_privacy(team).epsilon
     parts: list[Text | Table] = [
         Text("Each private run on the same persons weakens their protection, even if the run is given up."),
         Text(f"The budget of {owner}: {describe_budget(budget)}."),
@@ -181,7 +176,6 @@ def describe_spending(team: Team, owner: str | None, budget: Budget | None) -> l
 
 def describe_public_terms(team: Team) -> list[Table]:
     """Return what all owners know without any noise."""
-    assert team.terms.privacy is not None
     facts = [
         ("fingerprint of the team file", team.fingerprint),
         ("owners", ", ".join(team.names)),
@@ -189,7 +183,7 @@ def describe_public_terms(team: Team) -> list[Table]:
         ("classes", show_text(", ".join(team.terms.classes or ()), 2000)),
     ]
     tables = [Table("The team file", ["term", "value"], facts)]
-    if codebook := team.terms.privacy.codebook:
+    if codebook := get_privacy(team).codebook:
         tables.append(Table("The codebook", ["column", "range or categories"], list_columns(codebook)))
     return tables
 

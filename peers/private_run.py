@@ -40,9 +40,8 @@ from decentralized.peers.private.local_results import OwnFeatures, compute_own_f
 from decentralized.peers.private.noisy_scaling import Scaling, measure_features, measure_table
 from decentralized.peers.private.private_pool import OwnerPool, Persons, PrivatePool, SimulatedPool
 from decentralized.peers.private.private_samples import PrivateSamples, SampleForm, describe_form, read_private_samples
-from decentralized.peers.private.private_terms import Privacy
 from decentralized.peers.private.public_job import apply_scaling, build_public_job, make_row, write_public_model
-from decentralized.peers.team_file import Team, configure_owner, describe_team
+from decentralized.peers.team_file import Team, configure_owner, describe_team, get_privacy as get_privacy
 from decentralized.training.core.prepared_job import Job
 from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError, check_installed, show_text
@@ -70,12 +69,6 @@ class Outcome:
 
 
 # ---- before the connection ------------------------------------------------------------------------------------------
-
-
-def get_privacy(team: Team) -> Privacy:
-    """Return the privacy terms of a private team."""
-    assert team.terms.privacy is not None
-    return team.terms.privacy
 
 
 def configure_private_owner(team: Team, choices: Choices) -> tuple[Config, SampleForm]:

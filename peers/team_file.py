@@ -131,6 +131,12 @@ class Team:
         return self.names.index(name)
 
 
+def get_privacy(team: Team) -> Privacy:
+    """Return the privacy terms of a private team."""
+    assert team.terms.privacy is not None
+    return team.terms.privacy
+
+
 def make_team(
     path: Path, cards: Sequence[Card], given: Mapping[str, Any], classes: Sequence[str] | None = None,
     skip_after: float | None = None, has_scores: bool = True, secure_aggregation: bool = False,
@@ -219,11 +225,10 @@ def make_next_private_team(
     epsilon: float | None,
 ) -> Team:
     """Write the team file of the private run that follows ``old``."""
-    assert old.terms.privacy is not None
-    codebook = old.terms.privacy.codebook
+    codebook = get_privacy(old).codebook
     if classes is None and codebook is None:
         classes = old.terms.classes
-    epsilon = old.terms.privacy.epsilon if epsilon is None else epsilon
+    epsilon = get_privacy(old).epsilon if epsilon is None else epsilon
     privacy, given, classes = plan_private_run(epsilon, {**old.terms.config, **given}, classes, codebook)
     flags, files = record_flags(given)
     terms = Terms(FORMAT, secrets.token_hex(8), flags, files, classes, skip_after, has_scores=False, privacy=privacy)

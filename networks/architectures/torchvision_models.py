@@ -1,30 +1,19 @@
 """Published networks from torchvision, adapted to small images.
 
-ResNet-18, -34 and -50 (He et al., CVPR 2016) from torchvision, with a stem for small images.
-
 torchvision's stem (7x7 stride 2, max-pool) shrinks an image fourfold before the first block, which leaves
-8 x 8 of a CIFAR image. As usual for such images:
+8 x 8 of a CIFAR image. As usual for such images, ResNet, DenseNet and ShuffleNet begin with:
 
 - up to 32 pixels: 3x3 convolution of stride 1, no max-pool;
 - up to 64 pixels: 3x3 convolution of stride 1, then the max-pool, so that the blocks see 32 x 32 and a
   step costs what it costs on CIFAR;
 - above: torchvision's stem.
 
-DenseNet-121 (Huang et al., CVPR 2017) from torchvision, with a stem for small images: as for ResNet, up to 32
-pixels a 3x3 convolution of stride 1 without max-pool, up to 64 pixels with it, above torchvision's.
-
-ShuffleNet V2 x1.0 (Ma et al., ECCV 2018) from torchvision, with a stem for small images.
-
-The published network shrinks an image 32-fold. As for ResNet: up to 32 pixels the stem has stride 1 and no
-max-pool, up to 64 pixels it has stride 1 and the max-pool, above it is torchvision's. A 32 or 64 pixel
-image so ends as a 4 x 4 map. The stem is a 3x3 convolution in each case: pretrained weights fit.
+A 32 or 64 pixel image so ends as a 4 x 4 map. The stem of ShuffleNet is 3x3 in each case: pretrained weights fit.
 
 VGG-11 (Simonyan and Zisserman, ICLR 2015) for small images, as published comparisons of decentralized algorithms on
 CIFAR-10 use it: no BatchNorm, and a classifier of 512 units with dropout behind the last max-pooling.
 
-SqueezeNet 1.1 (Iandola et al., 2016) from torchvision, with a linear head and a stem for small images.
-
-Differences from torchvision:
+SqueezeNet 1.1 (Iandola et al., 2016) differs from torchvision's:
 
 - The classifier is a global average pool and a linear layer. Without the published ReLU on its output
   (which would make the smallest logit zero, and its gradient too) this is the 1x1 convolution and pool of
@@ -61,7 +50,7 @@ def _resnet(name: str, num_classes: int, image_shape: tuple[int, int, int]) -> n
 
 
 def resnet18(num_classes: int, image_shape: tuple[int, int, int]) -> nn.Module:
-    """ResNet-18: 11.2 million parameters."""
+    """ResNet-18 (He et al., CVPR 2016): 11.2 million parameters."""
     return _resnet("resnet18", num_classes, image_shape)
 
 
@@ -78,7 +67,7 @@ def resnet50(num_classes: int, image_shape: tuple[int, int, int]) -> nn.Module:
 
 
 def densenet121(num_classes: int, image_shape: tuple[int, int, int]) -> nn.Module:
-    """DenseNet-121: 7.0 million parameters."""
+    """DenseNet-121 (Huang et al., CVPR 2017): 7.0 million parameters."""
     from decentralized.utils.torchvision_shim import torchvision  # takes seconds: only where it is needed
 
     channels, *size = image_shape
@@ -94,7 +83,7 @@ def densenet121(num_classes: int, image_shape: tuple[int, int, int]) -> nn.Modul
 
 
 def shufflenet(num_classes: int, image_shape: tuple[int, int, int]) -> nn.Module:
-    """ShuffleNet V2 x1.0: 1.3 million parameters with 10 classes."""
+    """ShuffleNet V2 x1.0 (Ma et al., ECCV 2018): 1.3 million parameters with 10 classes."""
     from decentralized.utils.torchvision_shim import torchvision  # takes seconds: only where it is needed
 
     channels, *size = image_shape

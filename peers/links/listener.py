@@ -77,17 +77,17 @@ class Listener:
         return next(self._write_answer(caller, Outcome.LATER, news))
 
     def _answer_room(self, frame: bytes, context: grpc.ServicerContext) -> bytes:
-        caller, head, _, is_accepted = self._admit_call(frame, context)
+        caller, head, _ = self._read_call(frame, context)
         outcome = Outcome.LATER
-        if is_accepted:
+        if self._presence.accept_head(caller, head):
             label = self._make_label(head, caller, head.other, context)
             outcome = self._mailboxes.ask_room(label, head.size, LONGEST_WAIT if head.may_wait else 0)
         return next(self._write_answer(caller, outcome))
 
     def _answer_put(self, frames: Iterator[bytes], context: grpc.ServicerContext) -> bytes:
-        caller, head, piece, is_accepted = self._admit_call(next(frames, b""), context)
+        caller, head, piece = self._read_call(next(frames, b""), context)
         outcome = Outcome.LATER
-        if is_accepted:
+        if self._presence.accept_head(caller, head):
             label = self._make_label(head, caller, head.other, context)
             pieces = itertools.chain([piece], self._receive(caller, frames))
             with self._presence.transfers.track(label, head.size, pieces) as counted_pieces:
@@ -95,8 +95,8 @@ class Listener:
         return next(self._write_answer(caller, outcome))
 
     def _answer_get(self, frame: bytes, context: grpc.ServicerContext) -> Iterator[bytes]:
-        caller, head, _, is_accepted = self._admit_call(frame, context)
-        if not is_accepted:
+        caller, head, _ = self._read_call(frame, context)
+        if not self._presence.accept_head(caller, head):
             yield from self._write_answer(caller, Outcome.LATER)
             return
         label = self._make_label(head, head.other, caller, context)
@@ -106,11 +106,6 @@ class Listener:
             yield from self._write_answer(caller, outcome, served_pieces, size=self._mailboxes.get_size(label))
         except OSError:
             context.abort(grpc.StatusCode.DATA_LOSS, "the message cannot be read")
-
-    def _admit_call(self, frame: bytes, context: grpc.ServicerContext) -> tuple[int, Head, bytes, bool]:
-        """Return who calls, its head, the first piece, and whether it may use mailboxes."""
-        caller, head, piece = self._read_call(frame, context)
-        return caller, head, piece, self._presence.accept_head(caller, head)
 
     def _read_call(self, frame: bytes, context: grpc.ServicerContext) -> tuple[int, Head, bytes]:
         """Return who calls, its head, and the first piece."""
