@@ -25,7 +25,7 @@ from decentralized.utils.stored.run_files import read_json, read_sources
 
 STAMP = re.compile(r"^#.*; data (\w{12}-\w{12})\s*$", re.MULTILINE)
 KEYS = ("source", "path", "file", "filename", "sample", "id", "0")  # the best column first; pandas calls an unnamed 0
-OWN_COLUMN = re.compile(r"|0|id|worker|label|rank|(unnamed|score|kept).*")  # what may stand beside ids
+OWN_COLUMN = re.compile(r"column 1|0|id|worker|label|rank|(unnamed|score|kept).*")  # what may stand beside ids
 
 
 def stamp_data(fingerprint: Mapping[str, Any], sources: Sequence[str] | None) -> str:
