@@ -136,7 +136,7 @@ $(VENV)-federated/done: requirements/federated.txt requirements.txt
 	$(VENV)-federated/bin/python requirements/install.py -r requirements/federated.txt
 	@touch $@
 
-federated: $(VENV)-federated/done  ## Flower, in an environment of its own (docs/manual/federated.md)
+federated: $(VENV)-federated/done  ## Flower, in an environment of its own (docs/manual/distributing.md)
 
 lint: $(VENV)/dev  ## check the code with ruff and mypy
 	$(VENV)/bin/ruff check .

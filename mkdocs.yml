@@ -46,70 +46,53 @@ markdown_extensions:
 # Every page must be listed here, by its path in the repository.
 nav:
   - Home: README.md
-  - Tutorial: docs/manual/tutorial.md
+  - All pages: docs/README.md
+  - Start:
+      - docs/manual/experiment.md
+      - docs/manual/tutorial.md
+      - docs/manual/troubleshooting.md
+      - docs/manual/glossary.md
   - Train and predict:
       - docs/manual/runs.md
       - docs/manual/comparing.md
+      - docs/manual/graphs.md
+      - docs/manual/algorithms.md
+      - docs/manual/networks.md
       - docs/manual/predicting.md
       - docs/manual/personal.md
-      - docs/manual/export.md
+  - Check and score data:
+      - docs/manual/influence.md
+      - docs/manual/pruning.md
+      - docs/manual/wrong-labels.md
+      - docs/manual/valuation.md
   - Data:
       - docs/manual/data.md
       - docs/manual/images.md
       - docs/manual/tables.md
-      - docs/manual/table-models.md
       - docs/manual/text.md
-      - docs/manual/audio.md
       - docs/manual/time-series.md
-      - docs/manual/targets.md
-      - docs/manual/test-sets.md
-      - docs/manual/partitions.md
-  - Networks:
-      - docs/manual/networks.md
-      - docs/manual/pretrained.md
-      - docs/manual/own-networks.md
-  - Algorithms and graphs:
-      - docs/manual/algorithms.md
-      - docs/manual/graphs.md
-      - docs/manual/faults.md
-      - docs/manual/algorithm-details.md
-  - Check and score data:
-      - docs/manual/wrong-labels.md
-      - docs/manual/label-check.md
-      - docs/manual/influence.md
-      - docs/manual/audits.md
-      - docs/manual/pruning.md
-      - docs/manual/pruning-methods.md
-      - docs/manual/valuation.md
   - Use Python:
       - docs/manual/api.md
-      - docs/manual/api-data.md
-      - docs/manual/api-advanced.md
       - docs/manual/own-ideas.md
-  - Distribute a run:
+  - Several machines:
       - docs/manual/distributing.md
       - docs/manual/peers.md
-      - docs/manual/peers-team.md
-      - docs/manual/peers-private.md
-      - docs/manual/peers-codebook.md
       - docs/manual/peers-it.md
-      - docs/manual/peers-next.md
-      - docs/manual/clusters.md
-      - docs/manual/federated.md
-      - docs/manual/split.md
+      - docs/manual/peers-private.md
   - Further methods:
       - docs/manual/privacy.md
       - docs/manual/ledger.md
-      - docs/manual/payment.md
-      - ledger/contracts/README.md
       - docs/manual/homogeneous.md
+  - Details:
+      - docs/details/files.md
+      - docs/details/reading.md
+      - docs/details/methods.md
+      - ledger/contracts/README.md
   - Examples:
       - Air quality: examples/air/README.md
       - Solar cells: examples/defects/README.md
       - Spoken language: examples/speech/README.md
       - Written text: examples/text/README.md
-  - Troubleshooting: docs/manual/troubleshooting.md
-  - Glossary: docs/manual/glossary.md
   - Reference:
       - Commands: docs/reference/commands.md
       - Flags:
@@ -123,7 +106,6 @@ nav:
           - Commands for Flower: docs/reference/federated.md
       - docs/reference/python.md
       - docs/reference/building-blocks.md
-      - docs/manual/recorded-values.md
   - Measurements:
       - docs/measurements/algorithms-results.md
       - docs/measurements/networks-results.md
@@ -139,6 +121,7 @@ nav:
       - docs/measurements/performance.md
   - Development:
       - CONTRIBUTING.md
+      - SECURITY.md
       - docs/development/design.md
       - docs/development/extending.md
       - docs/development/formats.md

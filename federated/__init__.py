@@ -1,4 +1,4 @@
-"""Federated averaging on separate machines with Flower (https://flower.ai): see docs/manual/federated.md.
+"""Federated averaging on separate machines with Flower (https://flower.ai): see docs/manual/distributing.md.
 
 ``exchange.py`` holds both sides of a round and ``node_keys.py`` who may take part; they know nothing of
 Flower. ``server.py``, with its ``nodes.py``, and ``client.py`` connect them to Flower's messages;

@@ -1,4 +1,4 @@
-"""Flower's processes on this machine: the commands of docs/manual/federated.md, started and stopped together.
+"""Flower's processes on this machine: the commands of docs/manual/distributing.md, started and stopped together.
 
 Nothing here listens on anything but 127.0.0.1, and every process that was started is gone when the
 ``with`` block ends, whatever ended it.

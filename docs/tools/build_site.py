@@ -17,7 +17,9 @@ from pathlib import Path
 
 from docs.tools import ROOT
 
-PAGES = ("README.md", "CONTRIBUTING.md", "docs/**/*.md", "examples/*/README.md", "ledger/contracts/README.md")
+PAGES = (
+    "README.md", "CONTRIBUTING.md", "SECURITY.md", "docs/**/*.md", "examples/*/README.md", "ledger/contracts/README.md",
+)  # fmt: skip
 THEME = "docs/theme"
 COPY = "build/pages"  # docs_dir of mkdocs.yml
 SITE = "build/site"  # site_dir of mkdocs.yml

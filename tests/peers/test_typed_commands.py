@@ -1,4 +1,4 @@
-"""The commands for real owners in README and the manual, as typed: each owner in a folder and a process of its own."""
+"""The commands for real owners in the manual, as typed: each owner in a folder and a process of its own."""
 
 import contextlib
 import itertools
@@ -61,13 +61,6 @@ def run_processes(commands):
         for process in processes:
             process.join(PATIENCE)
         assert [process.exitcode for process in processes] == [0] * len(commands), commands
-
-
-def test_the_commands_of_readme_are_steps_of_the_manual():
-    in_readme = COMMAND.findall((ROOT / "README.md").read_text(encoding="utf-8"))
-    in_manual = read_commands(MANUAL, "Train on separate machines")
-    assert [line.split()[0] for line in in_manual] == ["key", "key", "key", "team", "train", "score", "clean"]
-    assert set(in_readme) <= {*in_manual, "demo"}
 
 
 @pytest.mark.slow

@@ -16,6 +16,7 @@ from tests import ROOT
 DOCS = sorted(path.relative_to(ROOT).as_posix() for path in ROOT.glob("docs/**/*.md"))
 EXAMPLES = sorted(path.relative_to(ROOT).as_posix() for path in ROOT.glob("examples/*/README.md"))
 PAGES = ["README.md", "CONTRIBUTING.md", *DOCS, *EXAMPLES, "examples/tutorial.ipynb", "ledger/contracts/README.md"]
+PAGES.append("SECURITY.md")
 # Folders of the repository. A run writes others, such as results/, which the pages name too.
 FOLDERS = {path.parent.name for path in ROOT.glob("*/__init__.py")} | {"docs", "examples", "requirements", "typings"}
 BLOCK = re.compile(r"^```.*?^```", re.DOTALL | re.MULTILINE)
@@ -130,8 +131,51 @@ def test_pages_that_the_source_cites_exist():
     assert cited and not [(name, page) for name, page in sorted(cited) if page not in DOCS]
 
 
-def test_the_readme_lists_every_page():
-    rows = [line for line in read("README.md").partition("## Documentation")[2].splitlines() if line.startswith("|")]
-    listed = {link.partition("#")[0] for link in LINK.findall("\n".join(rows))}
+def test_the_list_of_pages_is_complete():
+    listed = {f"docs/{link}" for link in LINK.findall(read("docs/README.md"))}
     further_reference = {page for page in DOCS if page.startswith("docs/reference/")} - {"docs/reference/commands.md"}
-    assert not set(DOCS) - further_reference - listed
+    assert set(DOCS) - further_reference - listed == {"docs/README.md"}
+
+
+BUDGETS = {  # words, as wc -w counts them
+    "README.md": 1200,
+    "docs/manual/experiment.md": 1200,
+    "docs/manual/tutorial.md": 1200,
+    "docs/manual/runs.md": 1500,
+    "docs/manual/comparing.md": 1200,
+    "docs/manual/graphs.md": 1300,
+    "docs/manual/algorithms.md": 2100,
+    "docs/manual/networks.md": 1600,
+    "docs/manual/influence.md": 2200,
+    "docs/manual/pruning.md": 2000,
+    "docs/manual/wrong-labels.md": 2100,
+    "docs/manual/data.md": 1700,
+    "docs/manual/images.md": 1300,
+    "docs/manual/tables.md": 2000,
+    "docs/manual/text.md": 600,
+    "docs/manual/time-series.md": 900,
+    "docs/manual/predicting.md": 1700,
+    "docs/manual/personal.md": 1100,
+    "docs/manual/api.md": 2300,
+    "docs/manual/own-ideas.md": 2100,
+    "docs/manual/distributing.md": 2400,
+    "docs/manual/peers.md": 2600,
+    "docs/manual/peers-it.md": 2000,
+    "docs/manual/peers-private.md": 2400,
+    "docs/manual/privacy.md": 800,
+    "docs/manual/valuation.md": 1100,
+    "docs/manual/ledger.md": 1400,
+    "docs/manual/homogeneous.md": 800,
+    "docs/manual/troubleshooting.md": 1200,
+    "docs/manual/glossary.md": 800,
+    "docs/details/files.md": 2800,
+    "docs/details/reading.md": 2000,
+    "docs/details/methods.md": 3000,
+}
+
+
+def test_each_page_keeps_to_its_budget():
+    assert set(BUDGETS) == {"README.md", *(page for page in DOCS if page.startswith(("docs/manual/", "docs/details/")))}
+    assert not {page: words for page, budget in BUDGETS.items() if (words := len(read(page).split())) > budget}
+    manual, details = ([BUDGETS[page] for page in BUDGETS if folder in page] for folder in ("manual/", "details/"))
+    assert len(manual) <= 29 and sum(manual) <= 46_000 and sum(details) <= 8_000

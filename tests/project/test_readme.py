@@ -129,7 +129,7 @@ FEWER = ("--audit_groups", "3", "--audit_queries", "2", "--methods", "cascade", 
 def test_commands_on_the_digits_run(typed, tmp_path: Path, place_ideas):
     """Each with fewer epochs, samples and groups."""
     program, *words = place_ideas(shlex.split(typed)[1:])
-    network = re.search(r"```python\n(# my_net\.py\n.*?)```", (ROOT / "docs/manual/own-networks.md").read_text(), re.S)
+    network = re.search(r"```python\n(# my_net\.py\n.*?)```", (ROOT / "docs/manual/own-ideas.md").read_text(), re.S)
     (tmp_path / "my_net.py").write_text(network[1])
     words = [word.replace("my_net.py", str(tmp_path / "my_net.py")) for word in words]
     words += ["--results_dir", str(tmp_path), *SHORTER]

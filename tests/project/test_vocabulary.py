@@ -22,14 +22,7 @@ RETIRED = {
     "(?:consensus|common) models?": "averaged model",
     "near copies|near copy": "near duplicates",
 }
-# The terms of Flower, SLURM and networkx stay, and the glossary names those of other projects.
-FOREIGN_TERMS = {
-    "docs/manual/api-data.md": {"nodes"},
-    "docs/manual/clusters.md": {"node"},
-    "docs/manual/distributing.md": {"nodes"},
-    "docs/manual/federated.md": {"client", "node"},
-    "docs/manual/glossary.md": {"client", "node"},
-}
+FOREIGN_TERMS = {"docs/manual/glossary.md": {"client", "node"}}  # it names the terms of other projects
 PAGES = ["README.md", *sorted(path.relative_to(ROOT).as_posix() for path in ROOT.glob("docs/manual/*.md"))]
 # Code, the targets of links, flags, and a flag's 'choices' and [default] keep their spelling.
 LITERAL = re.compile(r"^```.*?^```|`[^`]+`|\]\([^)]+\)|--[\w-]+|'\w+'|\[\w+\](?!\()", re.DOTALL | re.MULTILINE)

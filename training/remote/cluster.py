@@ -3,7 +3,7 @@
 there.
 
 Whoever can reach a Dask scheduler can run code on its workers, and its greeting negotiates pickle: connect to
-schedulers that you started, on networks that you trust, or over TLS (docs/manual/clusters.md).
+schedulers that you started, on networks that you trust, or over TLS (docs/manual/distributing.md).
 """
 
 from __future__ import annotations
