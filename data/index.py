@@ -30,6 +30,7 @@ examples:
 from __future__ import annotations
 
 import argparse
+import hashlib
 import os
 from collections import Counter
 from collections.abc import Callable
@@ -37,10 +38,12 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from decentralized.data.core.file_search import displayable
 from decentralized.data.preparation.folder_command import LeftOut, given_folder, in_threads, parser_of, run, say
 from decentralized.utils.config.parser import Parser
 from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.utils.process.command import command, leave
+from decentralized.utils.process.progress import bar
 
 if TYPE_CHECKING:
     from decentralized.data.preparation.chest_xrays import Entry, Listing
@@ -118,7 +121,7 @@ def index(arguments: argparse.Namespace) -> int:
     _check_fractions(arguments)
     left_out, listing = LeftOut(), Listing.of(folder)
     layout = arguments.layout if arguments.layout != "auto" else _layout_of(listing)
-    entries = _chosen(layout, _entries(layout, listing, left_out, column), arguments.labels, left_out)
+    entries = _chosen(layout, _entries(layout, listing, left_out, column), arguments.labels)
     entries = _owned(layout, entries, arguments.group, left_out)
     entries = _writable(entries, left_out)
     notes = _notes_on_parts(arguments, layout, entries)
@@ -204,7 +207,7 @@ def read_class_folders(listing: Listing, left_out: LeftOut) -> list[Entry]:
 # ---- which of it, and whose --------------------------------------------------------------------------------------
 
 
-def _chosen(layout: str, entries: list[Entry], labels: list[str] | None, left_out: LeftOut) -> list[Entry]:
+def _chosen(layout: str, entries: list[Entry], labels: list[str] | None) -> list[Entry]:
     """The entries with the labels that were asked for. In class folders that is fewer pictures, in tables a picture
     without any of these findings."""
     if labels is None:
@@ -261,8 +264,6 @@ def _writable(entries: list[Entry], left_out: LeftOut) -> list[Entry]:
     """Those whose names a table can hold, and main.py reads back as they are."""
 
     def readable(text: str) -> bool:
-        from decentralized.data.core.file_search import displayable
-
         return text == text.strip() == displayable(text) and "\0" not in text and "\ufffd" not in text
 
     kept = []
@@ -336,10 +337,7 @@ def _examined(
     entries: list[tuple[Entry, str]], folder: Path, arguments: argparse.Namespace, left_out: LeftOut
 ) -> list[Indexed]:
     """Every picture read as main.py will read it; the damaged ones are left out."""
-    import hashlib
-
     from decentralized.data.readers.image_files import read_picture
-    from decentralized.utils.process.progress import bar
 
     def examine(pair: tuple[Entry, str]) -> Indexed | str:
         entry, part = pair
@@ -409,8 +407,6 @@ def _notes(layout: str, rows: list[Indexed]) -> list[str]:
 
 
 def _summary(rows: list[Indexed], out: Path) -> str:
-    from decentralized.data.core.file_search import displayable
-
     count = Counter(row.part for row in rows)
     parts = ", ".join(f"{part} {count[part]:,}" for part in ("train", "val", "test") if count[part])
     labels = {label for row in rows for label in row.entry.labels}

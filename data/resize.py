@@ -32,10 +32,13 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from decentralized.data.core.file_search import displayable
 from decentralized.data.preparation.folder_command import LeftOut, given_folder, in_threads, parser_of, run, say
 from decentralized.utils.config.parser import Parser
 from decentralized.utils.errors import UsageError
+from decentralized.utils.files import check_text
 from decentralized.utils.process.command import command, leave
+from decentralized.utils.process.progress import bar
 
 if TYPE_CHECKING:
     from PIL import Image
@@ -85,7 +88,6 @@ def _parser() -> Parser:
 
 def resize(arguments: argparse.Namespace) -> int:
     """From the arguments to the folder."""
-    from decentralized.data.core.file_search import displayable
     from decentralized.data.readers.image_files import Reading, common_ground, common_levels, find_pictures, say_levels
     from decentralized.utils.process.lock import locked
 
@@ -125,8 +127,6 @@ def resize(arguments: argparse.Namespace) -> int:
 def _out(name: str, folder: Path) -> Path:
     """OUT. Raises UsageError where it is FOLDER, or one lies in the other: pictures would be found, or replaced, that
     this command has made."""
-    from decentralized.utils.files import check_text
-
     check_text("the folder OUT", name)
     out = Path(os.path.abspath(os.path.expanduser(name)))
     real, source = (Path(os.path.realpath(path)) for path in (out, folder))
@@ -170,8 +170,6 @@ def _targets(files: list[str], form: str) -> dict[str, str]:
             suffix = ASKED.get(form, ".png")
         targets[file] = stem + suffix
         if (other := source_of.setdefault(stem + suffix, file)) != file:
-            from decentralized.data.core.file_search import displayable
-
             raise UsageError(
                 f"{displayable(other)} and {displayable(file)} would both be written to {displayable(stem + suffix)}: "
                 + ("rename one." if form == "same" else "use --format same, or rename one.")
@@ -187,7 +185,6 @@ def _store(
     left_out: LeftOut, stored: dict[str, Stored], measured: Callable[[str], bool],
 ) -> None:  # fmt: skip
     """Make what is not there, into ``stored``. ``measured``: whether a file's sha256 and size are wanted."""
-    from decentralized.utils.process.progress import bar
 
     def work(file: str) -> Stored | str:
         return store(folder / file, out / targets[file], arguments.side, reading, measured(file))

@@ -112,7 +112,9 @@ def label_rows(
         part_R, draw_note = draw_test_rows(part_R, strata_R, group_R, digest_R)
         notes.append(draw_note)
     is_test_R = part_R == "test"
-    notes += _describe_shared_groups(group_column, group_R, is_test_R)
+    if group_column is not None and group_R is not None and (shared := count_shared(group_R, is_test_R)):
+        fact = f"{shared:,} test rows have the same {group_column.name} as a training row"
+        notes.append(f"{fact}: results may be too good")
 
     # 4. Encode the targets and number the owners, both by the training rows.
     targets_R, task, target_notes = encode_targets(labels_R, label_columns, ~is_test_R, is_in_text_order)
@@ -141,16 +143,6 @@ def _find_group_column(columns: Sequence[Column], name: str | None) -> Column | 
         if column.kind == "group" or plain_name(column.name) == plain_name(name or ""):
             return column
     return None
-
-
-def _describe_shared_groups(column: Column | None, group_R: np.ndarray | None, is_test_R: np.ndarray) -> list[str]:
-    """Return a note if test rows belong to the same group as a training row."""
-    if column is None or group_R is None:
-        return []
-    shared_count = count_shared(group_R, is_test_R)
-    if not shared_count:
-        return []
-    return [f"{shared_count:,} test rows have the same {column.name} as a training row: results may be too good"]
 
 
 def _find_owners(

@@ -192,7 +192,7 @@ def divide(
     found.notes += say_alike({sample.label for sample in found.samples})
     tested = any(sample.part == "test" for sample in found.samples)
     if not any(sample.part for sample in found.samples):
-        _part_by_lists(found, kind, rules)
+        _part_by_lists(found, rules)
     parts = {sample.part for sample in found.samples}
     found.is_test_drawn = not parts & {"val", "test"}
     if "test" not in parts and "val" in parts:
@@ -207,8 +207,8 @@ def divide(
     _check_classes(path, found, kind, tested and by_hand)
 
 
-def _part_by_lists(found: Found, kind: Kind, rules: int) -> bool:
-    """Whether text files beside the classes list the files for testing (and validation), as testing_list.txt does."""
+def _part_by_lists(found: Found, rules: int) -> None:
+    """Give the samples the parts that text files beside the classes list, as testing_list.txt does."""
     parts: dict[str, str] = {}
     lists = []
     for file in [file for file in found.others if file.lower().endswith(".txt")]:
@@ -220,11 +220,10 @@ def _part_by_lists(found: Found, kind: Kind, rules: int) -> bool:
             parts |= {_end(line.strip()): part for line in lines if line.strip()}
     ends = [_end(sample.file) for sample in found.samples]
     if "test" not in {parts.get(end) for end in ends}:
-        return False
+        return
     found.samples = [replace(s, part=parts.get(end, "train")) for s, end in zip(found.samples, ends, strict=True)]
     found.others = [file for file in found.others if file not in lists]
     found.notes.append(f"the test set is listed in {listed(list(map(os.path.basename, lists)), most=2)}")
-    return True
 
 
 def _end(file: str) -> str:

@@ -21,12 +21,12 @@ from decentralized.data.core.arrays import Arrays, Owners, ReadOptions
 from decentralized.data.core.file_search import displayable, files_under, listed, say_skipped
 from decentralized.data.labelling.folder_layouts import say_alike
 from decentralized.data.labelling.label_columns import find_column, read_classes, read_owners
+from decentralized.data.labelling.label_targets import encode_findings
 from decentralized.data.labelling.manifest_table import COLUMNS, MANIFEST, Row, checked_rows, manifest_of
-from decentralized.data.labelling.sample_list import Kind
+from decentralized.data.labelling.sample_list import Findings, Kind
 from decentralized.data.tables.notation import spell_value
 from decentralized.data.tables.table_files import Table
 from decentralized.data.tasks.classification import Classification
-from decentralized.data.tasks.multilabel import UNKNOWN, Multilabel
 from decentralized.data.tasks.task import Task
 from decentralized.utils.errors import UsageError
 
@@ -70,16 +70,19 @@ def read_manifest(path: Path, options: ReadOptions, kind: Kind) -> Arrays:
     train, test = ([row for row in rows if (row.split == "test") == held_out] for held_out in (False, True))
     owners = _owners(train, test)
     task, targets_k = _targets(names, rows)
+    notes = [*read, *decoded.notes, *_shared_owners(train, test)]
     n, val_n = len(train), None
     if any(row.split == "val" for row in train):
         val_n = torch.tensor([row.split == "val" for row in train])
+        fact = f"the validation set is the rows marked val in manifest.csv ({val_n.sum():,})"
+        notes.append(f"{fact}; --val_fraction has no effect")
     digest_n = None
     if val_n is None and options.rules.has_draw_by_content:
         digest_n = torch.from_numpy(kind.digest_files([str(path / row.file) for row in train]))
     return Arrays(
         decoded.inputs[:n], targets_k[:n], decoded.inputs[n:], targets_k[n:], task, skipped=skipped,
         sources=tuple(displayable(row.file) for row in train), owners=owners,
-        notes=(*read, *decoded.notes) + _shared_owners(train, test) + _own_validation(val_n), val_n=val_n,
+        notes=tuple(notes), val_n=val_n,
         reading=decoded.reading, test_sources=tuple(displayable(row.file) for row in test),
         test_owners=tuple(row.group for row in test) if any(row.group for row in rows) else (), digest_n=digest_n,
     )  # fmt: skip
@@ -122,11 +125,9 @@ def _targets(names: list[str], rows: list[Row]) -> tuple[Task, torch.Tensor]:
     column = {name: c for c, name in enumerate(names)}
     if all(len(row.labels) == 1 and not row.unknown for row in rows):
         return Classification(names), torch.tensor([column[name] for row in rows for name in row.labels])
-    targets = torch.zeros(len(rows), len(names), dtype=torch.uint8)
-    for i, row in enumerate(rows):
-        targets[i, [column[name] for name in sorted(row.labels)]] = 1
-        targets[i, [column[name] for name in sorted(row.unknown)]] = UNKNOWN
-    return Multilabel(names), targets
+    findings = [Findings(row.labels, row.unknown) for row in rows]
+    task, targets_kC, _ = encode_findings(findings, [row.split == "train" for row in rows])
+    return task, targets_kC
 
 
 def _check_groups(file: Path, train: list[Row]) -> None:
@@ -156,15 +157,6 @@ def _unnamed(path: Path, listed_files: list[str], kind: Kind) -> tuple[str, ...]
     files = (file for file in files_under(path) if os.path.splitext(file)[1].lower() in kind.suffixes)
     others = sorted(file for file in files if file not in named)
     return say_skipped(others, "not in manifest.csv", f"{kind.many} that are not in manifest.csv")
-
-
-def _own_validation(val_n: torch.Tensor | None) -> tuple[str, ...]:
-    """A note on rows for validation: they take the place of a share of the training rows."""
-    if val_n is None:
-        return ()
-    return (
-        f"the validation set is the rows marked val in manifest.csv ({val_n.sum():,}); --val_fraction has no effect",
-    )
 
 
 def _shared_owners(train: list[Row], test: list[Row]) -> tuple[str, ...]:

@@ -126,7 +126,7 @@ def read_nih(listing: Listing, left_out: LeftOut, column: str | None = None) -> 
     # Pictures in folders images* first: other folders may hold copies.
     for file in sorted(listing.pictures, key=lambda p: not any(f.startswith("images") for f in Path(p).parts[:-1])):
         where.setdefault(Path(file).stem, file)
-    split_of = _nih_split(listing)
+    split_of, unlisted = _nih_split(listing)
     entries = []
     table = _table(listing, *NIH_TABLES)
     for row in table_rows(table, ("Image Index", "Finding Labels", "Patient ID"), column):
@@ -134,43 +134,30 @@ def read_nih(listing: Listing, left_out: LeftOut, column: str | None = None) -> 
         labels = tuple(label.strip() for label in row["Finding Labels"].split("|"))
         labels = () if labels == ("No Finding",) else labels
         file = where.get(Path(name).stem)
+        split = split_of.get(name, unlisted)
         if file is None:
             left_out.add(MISSING, name)
         elif odd := [label for label in labels if label not in NIH_FINDINGS]:
             left_out.add(ODD_LABEL, f"{name}: {odd[0] or 'none'}")
-        elif split_of is not None and name not in split_of:
+        elif split == NO_LIST:
             left_out.add(NO_LIST, name)
         else:
-            split = split_of[name] if split_of else None
             entries.append(Entry(file, labels, (), row["Patient ID"], split, row.get(column or "", "")))
     return entries
 
 
-class _Rest(dict):
-    """What is in no list, where only one of the two is there."""
-
-    def __init__(self, known: dict[str, str], rest: str) -> None:
-        super().__init__(known)
-        self.rest = rest
-
-    def __contains__(self, name: object) -> bool:
-        return True
-
-    def __missing__(self, name: str) -> str:
-        return self.rest
-
-
-def _nih_split(listing: Listing) -> dict[str, str] | None:
-    """The split of each picture by its name; None where there are no lists."""
+def _nih_split(listing: Listing) -> tuple[dict[str, str], str | None]:
+    """Return the split of each listed picture, and that of the others: NO_LIST if both lists are there."""
     found = {}
     for name, split in NIH_LISTS.items():
         if (path := listing.table(name)) is not None:
             text = read_bytes(listing.root / path).decode("utf-8-sig", "replace")
             found[split] = {line.strip(): split for line in text.splitlines() if line.strip()}
-    if not found:
-        return None
     known = {**found.get("train", {}), **found.get("test", {})}
-    return known if len(found) == 2 else _Rest(known, "test" if "train" in found else "train")
+    if len(found) == 2:
+        return known, NO_LIST
+    other_split = "test" if "train" in found else "train"
+    return known, other_split if known else None
 
 
 # ---- CheXpert ----------------------------------------------------------------------------------------------------

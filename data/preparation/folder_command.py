@@ -12,8 +12,10 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import TypeVar
 
+from decentralized.data.core.file_search import listed
 from decentralized.utils.config.parser import Help, Parser
 from decentralized.utils.errors import UsageError
+from decentralized.utils.files import check_text
 from decentralized.utils.process.command import explain_interrupt
 from decentralized.utils.process.machine import cores
 
@@ -52,8 +54,6 @@ def run(parser: Parser, work: Callable[[argparse.Namespace], int], argv: Sequenc
 
 def given_folder(name: str) -> Path:
     """The folder that a user named. Raises UsageError where there is none."""
-    from decentralized.utils.files import check_text
-
     check_text("the folder", name)
     folder = Path(os.path.abspath(os.path.expanduser(name)))
     if not folder.is_dir():
@@ -96,8 +96,6 @@ class LeftOut:
 
     def lines(self) -> list[str]:
         """A line a reason: how many, why, and the first names."""
-        from decentralized.data.core.file_search import listed
-
         pictures = [
             f"left out {len(names):,} {'image' if len(names) == 1 else 'images'}: {why} ({listed(names, most=3)})"
             for why, names in self.names.items()

@@ -14,6 +14,7 @@ from pathlib import Path
 import torch
 
 from decentralized.data.core.arrays import Arrays, Owners, ReadOptions
+from decentralized.data.core.holdout import split_validation
 from decentralized.data.readers.image_files import read_pictures
 from decentralized.data.tasks.classification import Classification
 from decentralized.utils.errors import UsageError
@@ -40,8 +41,6 @@ def elpv(path: Path, options: ReadOptions) -> Arrays:
     decoded = read_pictures([str(path / name) for name, _, _ in rows_k], options).whole()
     labels_k = torch.tensor([int(probability > 0.5) for _, probability, _ in rows_k])
     types_k = torch.tensor([TYPES.index(kind) for _, _, kind in rows_k])
-    from decentralized.data.core.holdout import split_validation
-
     train, test = split_validation(len(TYPES) * labels_k + types_k, TEST_SHARE, seed=0)
     return Arrays(
         decoded.inputs[train], labels_k[train], decoded.inputs[test], labels_k[test], Classification(CLASSES),

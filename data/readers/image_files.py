@@ -23,6 +23,7 @@ import numpy as np
 from PIL import Image, ImageChops, ImageOps, UnidentifiedImageError
 
 from decentralized.data.core.decoded import Damaged, Decoded
+from decentralized.data.core.file_search import displayable, find_files, listed
 from decentralized.data.core.held_files import HeldFile, read_content
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.machine import cores, memory
@@ -33,7 +34,6 @@ if TYPE_CHECKING:
 
     from decentralized.data.core.arrays import ReadOptions
     from decentralized.data.core.kinds import SampleKind
-from decentralized.data.core.file_search import displayable, find_files, listed
 
 PICTURE_FORMATS = (
     "JPEG", "PNG", "BMP", "DIB", "WEBP", "GIF", "PPM", "TIFF", "JPEG2000", "AVIF", "PCX", "SGI", "SUN", "DDS", "QOI",

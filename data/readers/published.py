@@ -22,6 +22,7 @@ import numpy as np
 import torch
 
 from decentralized.data.core.arrays import Arrays, ReadOptions
+from decentralized.data.core.holdout import split_validation
 from decentralized.data.tasks.classification import Classification
 from decentralized.former_names import forward_names
 from decentralized.utils.errors import UsageError
@@ -48,8 +49,6 @@ def _read_digits() -> tuple[torch.Tensor, torch.Tensor]:
 def digits(path: Path, options: ReadOptions) -> Arrays:
     """The 1,797 8x8 digits inside scikit-learn; a fixed stratified 20 % are the test set."""
     images, labels = _read_digits()
-    from decentralized.data.core.holdout import split_validation
-
     train, test = split_validation(labels, 0.2, seed=0)
     named, tested = (tuple(f"load_digits {i}" for i in part.tolist()) for part in (train, test))
     task = Classification("0123456789")

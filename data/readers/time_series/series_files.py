@@ -112,7 +112,7 @@ def join_series(tables: Iterable[Table], options: ReadOptions, known: Mapping[st
     if options.rules.has_own_notation:
         found, names = join_site_columns(found, seconds, names, asked)
     if known is None:
-        names = _target_first(found[0].table, names, options.target_column)
+        names = _target_first(names, options.target_column)
         layout = _layout(found, seconds, names, mark, options)
         names = [name for name in names if name != layout]
         if is_one_path and layout != "columns":
@@ -313,7 +313,7 @@ def _mark(found: Sequence[Timed], names: Sequence[str], asked: str | None, new: 
     )
 
 
-def _target_first(table: Table, names: list[str], asked: str | None) -> list[str]:
+def _target_first(names: list[str], asked: str | None) -> list[str]:
     """The columns, beginning with the one that is forecast."""
     if asked is None:
         return names
