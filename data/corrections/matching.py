@@ -15,6 +15,7 @@ import torch
 from decentralized.data.core.arrays import Arrays
 from decentralized.data.corrections.correction_file import BadRow, CorrectionFile, CorrectionRow
 from decentralized.data.corrections.label_cells import LabelReader, NameIndex, make_label_reader, spell_loosely
+from decentralized.data.labelling.sample_list import PARTS as FOLDER_PARTS
 from decentralized.data.tables.notation import spell_value
 from decentralized.data.tables.table_files import shortened
 from decentralized.utils.digest import digest_json
@@ -155,7 +156,8 @@ class SampleIndex:
         lengths = {}
         for place in namesakes:
             source = "/" + spell_loosely(self.sources.names[place])
-            is_other_part = path.endswith((f"/test{source}", f"/val{source}"))  # which may number its files alike
+            folder = path.removesuffix(source).rpartition("/")[2]
+            is_other_part = FOLDER_PARTS.get(folder) in ("val", "test")  # which may number its files alike
             if source.endswith(path) or (path.endswith(source) and not is_other_part):
                 lengths[place] = min(len(source), len(path))
         if namesakes and not lengths:

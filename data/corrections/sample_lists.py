@@ -65,7 +65,7 @@ def read_entries(flag: str, path: str) -> list[tuple[int, dict[str, str]]]:
         has_header = not header[0].isdecimal() and not set(header).isdisjoint(KEYS)
         if not has_header or len(header) == 1:
             key, lines = (header[0], lines[1:]) if has_header else ("source", lines)
-            whole_lines = read_bytes(path, flag).decode("utf-8-sig").splitlines()  # a name may contain #
+            whole_lines = re.split(r"\r\n?|\n", read_bytes(path, flag).decode("utf-8-sig"))  # a name may contain #
             return [(number, {key: whole_lines[number - 1].strip().strip('"')}) for number, _ in lines]
     table = read_table(Path(path))
     return list(table.below(0, [plain_name(name) for name in table.cells[:1].to_numpy().flat]).rows())
