@@ -6,7 +6,8 @@
     python -m training.export results/NAME model.onnx --owner NAME    the personal model of an owner
 
 For an image model, the command also writes model_predict.py beside the ONNX file. This script predicts for image files,
-and needs only onnxruntime and Pillow. An export is kept only if its outputs match the model's (docs/manual/predicting.md).
+and needs only onnxruntime and Pillow. An export is kept only if its outputs match the model's
+(docs/manual/predicting.md).
 """
 
 from __future__ import annotations

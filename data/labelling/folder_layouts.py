@@ -22,6 +22,7 @@ from decentralized.data.core.file_search import displayable, find_files, listed,
 from decentralized.data.labelling.file_index import find_parts
 from decentralized.data.labelling.legacy import draw_by_place
 from decentralized.data.labelling.sample_list import PARTS, Found, Kind, Sample, get_stem
+from decentralized.data.tables.earlier_runs import leave_out_runs
 from decentralized.utils.errors import UsageError
 from decentralized.utils.files import read_bytes
 from decentralized.utils.process.notes import Note, NoteKind, get_fact
@@ -40,6 +41,11 @@ def labelled_files(
     if not path.is_dir():
         raise UsageError(f"{kind.dataset}: the folder {path} does not exist; {_expected(path, kind)}")
     found = _walk(path, kind, rules)
+    if Rules(rules).has_separate_rows:  # the plots of a run would become a class
+        kept, run_notes = leave_out_runs(path, [sample.file for sample in found.samples])
+        kept_files = set(kept)
+        found.samples = [sample for sample in found.samples if sample.file in kept_files]
+        found.notes += run_notes
     if Rules(rules).has_labels_as_values:
         found.samples = [replace(one, label=unicodedata.normalize("NFC", one.label)) for one in found.samples]
     if not found.samples:
@@ -197,7 +203,7 @@ def divide(
     found.is_test_drawn = not parts & {"val", "test"}
     if "test" not in parts and "val" in parts:
         found.samples = [replace(s, part="test" if s.part == "val" else s.part) for s in found.samples]
-        found.notes.append(f"there is no test folder: the validation {kind.many} are also the test set")
+        found.notes.append(f"there is no test folder: the validation {kind.many} are the test set")
     elif found.is_test_drawn and Rules(rules).has_draw_by_content:
         found.samples = [replace(sample, part="train") for sample in found.samples]
         return

@@ -188,8 +188,8 @@ def write_federated_page() -> str:
     defaults = " ".join(ast.literal_eval(assignments["DEFAULTS"]))
     secure = Flag("secure", ("--secure",), "not set", "use TLS, and authenticate the SuperNodes")
     blocks = [
-        wrap("These commands need the environment that `make federated` creates. The [manual](../manual/distributing.md) "
-             "shows how to use them."),
+        wrap("These commands need the environment that `make federated` creates. The "
+             "[manual](../manual/distributing.md) shows how to use them."),
         "## demo",
         *format_description(ast.get_docstring(demo)),
         format_flags([secure]),

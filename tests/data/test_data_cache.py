@@ -21,6 +21,7 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import DATASETS
 from decentralized.utils.stored import tensor_files
 from tests.data.picture_files import picture_folder
+from decentralized.data import fingerprint
 
 
 @pytest.fixture
@@ -241,7 +242,7 @@ def test_fingerprint_describes_what_was_loaded(tmp_path, load):
 def test_each_tensor_is_hashed_once_a_load(tmp_path, load, monkeypatch):
     hashed = []
     monkeypatch.setattr(
-        dataset_loader, "digest_tensors", lambda tensors: (hashed.append(tuple(tensors)), digest_tensors(tensors))[1]
+        fingerprint, "digest_tensors", lambda tensors: (hashed.append(tuple(tensors)), digest_tensors(tensors))[1]
     )
     root = picture_folder(tmp_path / "pictures")
     for _ in ("decoded", "from the cache"):

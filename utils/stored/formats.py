@@ -201,7 +201,7 @@ class Rules(int):
     has_missing_codes = Since(10)
     # a column that is constant at each owner is left out, unless its kind is stated
     has_no_owner_names = Since(10)
-    # readers of tables skip the folders of runs; private teams refuse a cell whose lines could be rows
+    # readers skip the folders of runs; private teams refuse a cell whose lines could be rows
     has_separate_rows = Since(10)
     # ridge scales its outputs by the share of the variance that it explains under cross-validation
     has_calibrated_ridge = Since(10)

@@ -52,7 +52,7 @@ def test_validation_images_are_the_test_set_where_there_is_no_other(read):
     data = read(files("Train/a", "Train/b", count=3) + files("valid/a", "valid/b", count=2))
     assert labelled(data) == [(f"Train/{c}/{i}", c) for c in "ab" for i in range(3)]
     assert data.test_targets_m.tolist() == [0, 0, 1, 1] and data.val_n is None
-    assert ["are also the test set" in note for note in data.notes] == [True]
+    assert ["are the test set" in note for note in data.notes] == [True]
 
 
 def test_a_folder_for_validation_is_used_for_it(read):
