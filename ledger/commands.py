@@ -162,7 +162,7 @@ def settle(arguments: argparse.Namespace) -> int:
     return WRONG
 
 
-COMMANDS = {
+COMMANDS: dict[str, Callable[..., int]] = {
     "keys": make,
     "verify": partial(run_check, check_ledger),
     "anchor": anchors,

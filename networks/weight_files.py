@@ -132,7 +132,7 @@ def find_states(content: Any, keys: str = "") -> dict[str, dict[str, Any]]:
     tensors = {str(name): one for name, one in content.items() if isinstance(one, Tensor) and one.is_floating_point()}
     if any("." in name or tensor.dim() > 1 for name, tensor in tensors.items()):  # more than a loss or an accuracy
         return {keys: content}
-    states = {}
+    states: dict[str, dict[str, Any]] = {}
     for key, inner in content.items():
         states |= find_states(inner, f"{keys}[{key!r}]")
     return states

@@ -25,21 +25,8 @@ from decentralized.data.columns.description import LEFT_OUT, Column, read_column
 from decentralized.data.columns.guesses import ONE_VALUE, WRITTEN
 from decentralized.data.columns.quantiles import measure_scale
 from decentralized.data.core.file_search import listed
-from decentralized.data.tables.notation import (
-    OTHER,
-    TRUTH,
-    UNKNOWN,
-    Amounts,
-    NumberCounts,
-    choose_marks,
-    parse_amounts,
-    parse_dates,
-    read_categories,
-    read_hours,
-    spell_category,
-    split_days,
-    write_cells,
-)
+from decentralized.data.tables import notation
+from decentralized.data.tables.notation import Amounts, NumberCounts
 from decentralized.data.tables.table_files import Table, shortened
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.machine import free_memory
@@ -64,12 +51,12 @@ def read_values(table: Table, columns: Sequence[Column]) -> tuple[Values, list[s
     for column in columns:
         cells = table.cells[column.name]
         if column.kind == "category":
-            values[column.name] = read_categories(cells, spell_absent(column)).to_numpy()
+            values[column.name] = notation.read_categories(cells, spell_absent(column)).to_numpy()
             continue
         if column.name in amounts:
             values_R = read_numbers(column, amounts.pop(column.name), marks[column.name], notes)
         elif column.kind == "time":
-            values_R = read_hours(empty_cells(cells, column.absent or ()))
+            values_R = notation.read_hours(empty_cells(cells, column.absent or ()))
         else:
             values_R = read_days(column, empty_cells(cells, column.absent or ()), notes)
         is_unreadable_R = np.isinf(values_R)
@@ -82,12 +69,12 @@ def read_values(table: Table, columns: Sequence[Column]) -> tuple[Values, list[s
 def _parse_numeric_column(table: Table, column: Column) -> Amounts:
     """Parse the cells of a column as numbers, after emptying those that stand for a missing value."""
     cells = empty_cells(table.cells[column.name], column.absent or ())
-    return parse_amounts(cells, table.separator, is_declared=table.types.get(column.name) == "number")
+    return notation.parse_amounts(cells, table.separator, is_declared=table.types.get(column.name) == "number")
 
 
 def _describe_unreadable(name: str, cells: pd.Series) -> str:
     """Say that these cells of a column are read as missing."""
-    example = shortened(write_cells(cells).iloc[0])
+    example = shortened(notation.write_cells(cells).iloc[0])
     if len(cells) == 1:
         return f"{example} in {name} is read as missing"
     return f"{len(cells):,} cells of {name} are read as missing, such as {example}"
@@ -95,14 +82,14 @@ def _describe_unreadable(name: str, cells: pd.Series) -> str:
 
 def spell_absent(column: Column) -> frozenset[str]:
     """Return the words that are missing in a column of categories or labels, as they are compared."""
-    return UNKNOWN if column.absent is None else frozenset(map(spell_category, column.absent))
+    return notation.UNKNOWN if column.absent is None else frozenset(map(notation.spell_category, column.absent))
 
 
 def follow_marks(columns: Sequence[Column], amounts: Mapping[str, Amounts]) -> tuple[dict[str, str], list[str]]:
     """Choose the decimal mark of each numeric column in one table. Return the marks, and notes on the columns whose
     mark differs from their description."""
     counts = {name: column_amounts.counts for name, column_amounts in amounts.items()}
-    marks_of_cells = choose_marks(counts)
+    marks_of_cells = notation.choose_marks(counts)
     is_foreign = _has_other_marks(columns, counts)
 
     marks = {}
@@ -148,7 +135,7 @@ def follow_mark(column: Column, amounts: Amounts, by_itself: str, is_foreign: bo
         return "." if gain > 0 else ","
     if counts.proven or not column.mark:
         return by_itself
-    return OTHER[column.mark] if is_foreign else column.mark
+    return notation.OTHER[column.mark] if is_foreign else column.mark
 
 
 def read_numbers(column: Column, amounts: Amounts, mark: str, notes: list[str]) -> np.ndarray:
@@ -172,7 +159,7 @@ def read_numbers(column: Column, amounts: Amounts, mark: str, notes: list[str]) 
 
 def read_days(column: Column, cells: pd.Series, notes: list[str]) -> np.ndarray:
     """Return days since 1970 [R] in the order of their column, unless far more dates of this table fit another."""
-    by_order, counts = parse_dates(cells)
+    by_order, counts = notation.parse_dates(cells)
     orders = counts.orders
     if not orders or counts.fits[column.order] > 0.6 * counts.dates:
         return by_order[column.order or "ymd"]
@@ -253,7 +240,7 @@ def split_quantities(column: Column, values_R: np.ndarray) -> list[np.ndarray]:
     """Return the quantities [R] that a column can give."""
     if column.kind != "date":
         return [values_R]
-    return [values_R, *split_days(values_R)[1:], (24 * (values_R % 1)).round(4)]
+    return [values_R, *notation.split_days(values_R)[1:], (24 * (values_R % 1)).round(4)]
 
 
 def find_scaling(reading: Mapping[str, Any]) -> tuple[Tensor, Tensor]:
@@ -323,8 +310,8 @@ def encode_given(inputs: Tensor, reading: Mapping[str, Any]) -> Tensor:
 
 def place_categories(column: Column, values_R: np.ndarray) -> np.ndarray:
     """Return the feature [R] of each category, or -1. True, 1 and yes stand for each other."""
-    places = {spell_category(value): k for k, value in enumerate(column.values)}
-    if places.keys() <= YES_OR_NO[0] | YES_OR_NO[1] | TRUTH.keys():
+    places = {notation.spell_category(value): k for k, value in enumerate(column.values)}
+    if places.keys() <= YES_OR_NO[0] | YES_OR_NO[1] | notation.TRUTH.keys():
         places = {
             word: k for same in YES_OR_NO for value, k in places.items() if value in same for word in same
         } | places
@@ -337,7 +324,8 @@ def say_surprises(values: Values, columns: Sequence[Column]) -> Iterator[str]:
         values_R = values[column.name]
         if column.kind == "category":
             odd = [
-                value for value in values_R[place_categories(column, values_R) < 0] if value and value not in UNKNOWN
+                value for value in values_R[place_categories(column, values_R) < 0]
+                if value and value not in notation.UNKNOWN
             ]
             if odd:
                 yield f"cells of {column.name} that the model does not know: {len(odd):,}, such as {shortened(odd[0])}"

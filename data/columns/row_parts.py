@@ -19,15 +19,9 @@ from decentralized.data.columns.leaks import count_shared, number_groups
 from decentralized.data.columns.row_digests import digest_groups, digest_rows, read_as_categories
 from decentralized.data.columns.row_sources import Source, join_cells
 from decentralized.data.columns.targets import encode_targets, read_labels
+from decentralized.data.core import holdout
 from decentralized.data.core.arrays import Owners
 from decentralized.data.core.file_search import displayable, listed, say_skipped
-from decentralized.data.core.holdout import (
-    choose_strata,
-    draw_groups_by_name,
-    draw_test_set,
-    split_groups,
-    split_validation,
-)
 from decentralized.data.labelling.sample_list import PART_COLUMNS, PARTS
 from decentralized.data.tables.notation import name_alike, write_cells
 from decentralized.data.tables.table_files import Table, plain_name, shortened
@@ -108,7 +102,7 @@ def label_rows(
         raise UsageError(f"table: no row of {where} with a label is for training: add such rows")
     if "test" not in part_R:
         targets_R, task, _ = encode_targets(labels_R, label_columns, part_R != "test", is_in_text_order)
-        strata_R = task.strata(targets_R) if digest_R is None else choose_strata(task, targets_R)
+        strata_R = task.strata(targets_R) if digest_R is None else holdout.choose_strata(task, targets_R)
         part_R, draw_note = draw_test_rows(part_R, strata_R, group_R, digest_R)
         notes.append(draw_note)
     is_test_R = part_R == "test"
@@ -186,14 +180,14 @@ def draw_test_rows(
     train = np.flatnonzero(part_R == "train")
     strata_n = strata_R[train]
     if digest_R is None and group_R is None:
-        drawn = train[split_validation(strata_n, TEST_SHARE, seed=0)[1].numpy()]
+        drawn = train[holdout.split_validation(strata_n, TEST_SHARE, seed=0)[1].numpy()]
     elif digest_R is None:
-        drawn = train[split_groups(strata_n, torch.as_tensor(group_R)[train], TEST_SHARE, seed=0)[1].numpy()]
+        drawn = train[holdout.split_groups(strata_n, torch.as_tensor(group_R)[train], TEST_SHARE, seed=0)[1].numpy()]
     elif group_R is None:
         copy_group_n = None if copy_group_R is None else copy_group_R[train]
-        drawn = train[draw_test_set(strata_n.numpy(), digest_R[train], TEST_SHARE, copy_group_n)]
+        drawn = train[holdout.draw_test_set(strata_n.numpy(), digest_R[train], TEST_SHARE, copy_group_n)]
     else:
-        drawn = train[draw_groups_by_name(strata_n.numpy(), digest_R[train], TEST_SHARE, 0)]
+        drawn = train[holdout.draw_groups_by_name(strata_n.numpy(), digest_R[train], TEST_SHARE, 0)]
     part_R = part_R.copy()
     part_R[drawn] = "test"
     how = "at random" if group_R is None else "in whole groups"

@@ -16,21 +16,12 @@ import pandas as pd
 from decentralized.data.columns.description import Column
 from decentralized.data.core.file_search import displayable, find_files, is_about, listed
 from decentralized.data.labelling.sample_list import PARTS
+from decentralized.data.tables import table_files
 from decentralized.data.tables.earlier_runs import leave_out_runs
 from decentralized.data.tables.folder_columns import add_folder_columns, read_folder_columns
 from decentralized.data.tables.headers import name_table
 from decentralized.data.tables.notation import write_cells
-from decentralized.data.tables.table_files import (
-    RARE_SUFFIXES,
-    SUFFIXES,
-    Table,
-    choose_tables,
-    find_types,
-    one_line,
-    plain_name,
-    read_table,
-    write_cell,
-)
+from decentralized.data.tables.table_files import Table
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.notes import NoteKind, get_kind
 from decentralized.utils.stored.formats import FORMAT, Rules
@@ -62,7 +53,7 @@ def read_sources(path: Path, labels: Collection[str], rules: int = FORMAT) -> tu
     sources = []
     for file in files:
         try:
-            table = name_table(read_table(file, rules=rules), labels, rules=rules)
+            table = name_table(table_files.read_table(file, rules=rules), labels, rules=rules)
         except UsageError:
             if file.suffix.lower() != ".txt" or has_only_txt:
                 raise
@@ -95,9 +86,9 @@ def _make_source(table: Table, file: Path, path: Path, rules: int) -> Source:
 
 def _find_tables(folder: Path, rules: Rules) -> tuple[list[Path], list[str]]:
     """Return the tables of a folder with the texts about them, and notes. ARFF and .data count without others."""
-    files = find_files(folder, frozenset((*SUFFIXES, *RARE_SUFFIXES)))[0]
+    files = find_files(folder, frozenset((*table_files.SUFFIXES, *table_files.RARE_SUFFIXES)))[0]
     files, notes = leave_out_runs(folder, files) if rules.has_separate_rows else (files, [])
-    tables = choose_tables(Path(file) for file in files if not is_about(file))
+    tables = table_files.choose_tables(Path(file) for file in files if not is_about(file))
     return tables + list(map(Path, filter(is_about, files))), notes
 
 
@@ -105,17 +96,17 @@ def match_sources(sources: Sequence[Source], labels: Collection[str]) -> tuple[l
     """Give all tables the same columns, and return them with notes on the files and columns that are left out.
 
     The widest table with a label sets the names. A table that only lacks labels gets empty ones."""
-    label_names = set(map(plain_name, labels))
+    label_names = set(map(table_files.plain_name, labels))
 
     def has_label(source: Source) -> bool:
-        return any(plain_name(name) in label_names for name in source.table.cells)
+        return any(table_files.plain_name(name) in label_names for name in source.table.cells)
 
     def rank_source(source: Source) -> tuple[bool, int, int]:
         row_count, column_count = source.table.cells.shape
         return has_label(source), column_count, row_count
 
     names = list(max(sources, key=rank_source).table.cells)
-    feature_names = [name for name in names if plain_name(name) not in label_names]
+    feature_names = [name for name in names if table_files.plain_name(name) not in label_names]
     renamed = [replace(source, table=rename_columns(source.table, names)) for source in sources]
     kept, dropped_files = _keep_similar_sources(renamed, feature_names)
     labelled = list(filter(has_label, kept)) or kept
@@ -157,9 +148,10 @@ def _list_file_notes(table: Table) -> list[str]:
 
 def rename_columns(table: Table, names: Sequence[str]) -> Table:
     """Return a table whose columns are spelled as ``names``, where they differ in letter case or blanks alone."""
-    free = {plain_name(name): name for name in names if name not in table.cells}
+    free = {table_files.plain_name(name): name for name in names if name not in table.cells}
     known = set(names)
-    new = {name: free.pop(plain_name(name)) for name in table.cells if name not in known and plain_name(name) in free}
+    unknown = {name: table_files.plain_name(name) for name in table.cells if name not in known}
+    new = {name: free.pop(plain) for name, plain in unknown.items() if plain in free}
     types = {new.get(name, name): kind for name, kind in table.types.items()}
     return replace(table, cells=table.cells.rename(columns=new), types=types) if new else table
 
@@ -181,13 +173,13 @@ def join_cells(tables: Sequence[Table], column: Column) -> pd.Series:
 def tabulate_frame(frame: pd.DataFrame) -> Table:
     """Return a DataFrame as a table with names and declared types: numbers stay floats, and all else becomes text.
     Raises UsageError where two columns have one name."""
-    names = [one_line(str(name)) or f"column {k + 1}" for k, name in enumerate(frame.columns)]
+    names = [table_files.one_line(str(name)) or f"column {k + 1}" for k, name in enumerate(frame.columns)]
     if len(set(names)) < len(names):
         twice = next(name for name in names if names.count(name) > 1)
         raise UsageError(f"the column {twice!r} of the DataFrame is duplicated: rename or delete one.")
     frame = frame.set_axis(names, axis=1).reset_index(drop=True)
     cells = pd.DataFrame({name: _convert_column(frame[name]) for name in names}, index=frame.index)
-    return Table(Path("the DataFrame"), cells, np.arange(len(frame)), "", types=find_types(frame))
+    return Table(Path("the DataFrame"), cells, np.arange(len(frame)), "", types=table_files.find_types(frame))
 
 
 def _convert_column(column: pd.Series) -> pd.Series:
@@ -202,4 +194,4 @@ def _convert_column(column: pd.Series) -> pd.Series:
         codes_R, values_D = pd.factorize(column)
     except TypeError:  # lists and the like
         codes_R, values_D = np.arange(len(column)), column
-    return pd.Series(np.array([*map(write_cell, values_D), ""], dtype=object)[codes_R], dtype=object)
+    return pd.Series(np.array([*map(table_files.write_cell, values_D), ""], dtype=object)[codes_R], dtype=object)

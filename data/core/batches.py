@@ -15,14 +15,7 @@ from typing import ClassVar
 import torch
 from torch import Tensor
 
-from decentralized.data.core.transforms import (
-    augment,
-    augment_sequences,
-    normalization,
-    scale_and_shift,
-    select_features,
-    standardize,
-)
+from decentralized.data.core import transforms
 from decentralized.data.tasks.classification import Classification
 from decentralized.data.tasks.task import Task
 from decentralized.utils.random import hash64, integers, permutations
@@ -158,7 +151,7 @@ class Samples:
     is_clipped: bool = False  # of sequences: scaled features are clipped smoothly
 
     def __post_init__(self) -> None:
-        self._affine = normalization(self.mean_C, self.std_C, self.dtype)
+        self._affine = transforms.normalization(self.mean_C, self.std_C, self.dtype)
         self._stored = self.inputs_n
         if self.channels_last:  # gathering whole [H, W, C] blocks gives channels_last batches for free
             self._stored = self.inputs_n.movedim(1, -1).contiguous()
@@ -180,7 +173,7 @@ class Samples:
 
     def plain(self, ids_B: Tensor) -> tuple[Tensor, Tensor]:
         """Normalized images [*ids, C, H, W] and labels, as evaluation sees them."""
-        return scale_and_shift(self._gather(ids_B), *self._affine, self.dtype), self.targets_n[ids_B]
+        return transforms.scale_and_shift(self._gather(ids_B), *self._affine, self.dtype), self.targets_n[ids_B]
 
     def training(self, ids_nB: Tensor, keys_nB: Tensor | None) -> tuple[Tensor, Tensor]:
         """Normalized and, where the run augments, augmented images [n, B, C, H, W] and labels [n, B].
@@ -188,9 +181,9 @@ class Samples:
         images = self._gather(ids_nB)
         if self.augmentation != "none" and keys_nB is not None:
             pad = 0 if self.augmentation == "flip" else 4
-            flat = augment(images.flatten(0, -4), keys_nB.flatten(), pad, flip=self.augmentation != "crop")
+            flat = transforms.augment(images.flatten(0, -4), keys_nB.flatten(), pad, flip=self.augmentation != "crop")
             images = flat.unflatten(0, ids_nB.shape)
-        return scale_and_shift(images, *self._affine, self.dtype), self.targets_n[ids_nB]
+        return transforms.scale_and_shift(images, *self._affine, self.dtype), self.targets_n[ids_nB]
 
 
 class SequenceSamples(Samples):
@@ -201,8 +194,8 @@ class SequenceSamples(Samples):
     augmentations: ClassVar = ("none", "noise", "mask")
 
     def __post_init__(self) -> None:
-        selected_nTF = select_features(self.inputs_n, self.places)
-        self._stored = standardize(selected_nTF, self.mean_C, self.std_C, self.is_clipped).to(self.dtype)
+        selected_nTF = transforms.select_features(self.inputs_n, self.places)
+        self._stored = transforms.standardize(selected_nTF, self.mean_C, self.std_C, self.is_clipped).to(self.dtype)
 
     @property
     def shape(self) -> tuple[int, ...]:
@@ -217,7 +210,7 @@ class SequenceSamples(Samples):
         """The same, augmented where the run augments."""
         inputs, targets = self.plain(ids_nB)
         if self.augmentation != "none" and keys_nB is not None:
-            inputs = augment_sequences(inputs, keys_nB, self.augmentation)
+            inputs = transforms.augment_sequences(inputs, keys_nB, self.augmentation)
         return inputs, targets
 
 

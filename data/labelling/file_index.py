@@ -38,7 +38,8 @@ class FileIndex:
         self.files_by_stem: dict[str, list[str]] = defaultdict(list)
         for file in files:
             self.files_by_stem[get_stem(file)].append(file)
-        self.telling_places = set.union(*self.places.values()) - set.intersection(*self.places.values())
+        first, *others = self.places.values()
+        self.telling_places = first.union(*others) - first.intersection(*others)
 
     def find_file(self, stem: str, cell: str, row: Iterable[str], table: Path) -> str:
         """Return the file that a cell names, or '' if it is missing. Raises UsageError if several files fit.

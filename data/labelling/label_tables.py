@@ -13,26 +13,10 @@ import numpy as np
 import pandas as pd
 
 from decentralized.data.core.file_search import displayable, listed, say_skipped
+from decentralized.data.labelling import label_targets, sample_list
 from decentralized.data.labelling.file_index import FileIndex
 from decentralized.data.labelling.label_columns import find_label_columns, normalize_labels, read_classes
-from decentralized.data.labelling.label_targets import (
-    has_one_each,
-    list_findings,
-    name_rarest,
-    read_findings,
-    read_flags,
-)
-from decentralized.data.labelling.sample_list import (
-    LABEL_COLUMNS,
-    PART_COLUMNS,
-    PARTS,
-    SUBMISSION,
-    Findings,
-    Found,
-    Kind,
-    Sample,
-    get_stem,
-)
+from decentralized.data.labelling.sample_list import Findings, Found, Kind, Sample
 from decentralized.data.tables.cell_values import numbers
 from decentralized.data.tables.headers import find_header
 from decentralized.data.tables.notation import read_categories
@@ -44,12 +28,12 @@ from decentralized.utils.stored.formats import Rules
 def label_by_tables(path: Path, found: Found, kind: Kind, rules: int, label_column: str | None) -> bool:
     """Label the files where tables among the others do so for half of them, and return whether they do. Raises
     UsageError where a table names the files, but not clearly their labels."""
-    stems = {get_stem(sample.file) for sample in found.samples}
+    stems = {sample_list.get_stem(sample.file) for sample in found.samples}
     index = None
     if len(stems) < len(found.samples) and Rules(rules).has_labels_by_folder:
         index = FileIndex(path, [sample.file for sample in found.samples])
-    get_key: Callable[[str], str] = str if index else get_stem
-    submissions = [file for file in found.others if SUBMISSION.match(os.path.basename(file))]
+    get_key: Callable[[str], str] = str if index else sample_list.get_stem
+    submissions = [file for file in found.others if sample_list.SUBMISSION.match(os.path.basename(file))]
     found.skipped += say_skipped(submissions, "its labels are examples", "tables with examples of labels")
     found.others = [file for file in found.others if file not in submissions]
     tables: dict[str, dict[str, Sample]] = {}
@@ -111,7 +95,7 @@ def complete_parts(rows: dict[str, Sample], names: str, notes: list[str]) -> dic
     parts that are neither."""
     parts = {row.part for row in rows.values()} - {""}
     is_folded = len(parts) > 1 and all(map(str.isdecimal, parts))
-    if not is_folded and not parts <= PARTS.keys():
+    if not is_folded and not parts <= sample_list.PARTS.keys():
         notes.append(f"the parts in {names} are not used: {listed(sorted(parts), most=4)}; write train, val and test")
     elif parts and (without := [stem for stem, row in rows.items() if not row.part]):
         notes.append(f"rows of {names} without a part or a fold are for training ({len(without):,})")
@@ -126,8 +110,8 @@ def choose_parts_of_files(
     """Return the files with their labels, and with the parts of the tables where these say which are for testing."""
     labelled = [replace(row, file=sample.file) for row, sample in zip(rows, samples, strict=True)]
     parts = {sample.part.lower() for sample in labelled}
-    if parts <= PARTS.keys() and "train" in map(PARTS.get, parts):
-        return [replace(sample, part=PARTS[sample.part.lower()]) for sample in labelled]
+    if parts <= sample_list.PARTS.keys() and "train" in map(sample_list.PARTS.get, parts):
+        return [replace(sample, part=sample_list.PARTS[sample.part.lower()]) for sample in labelled]
     if len(parts) > 1 and all(part.isdecimal() for part in parts):
         last = max(parts, key=int)
         notes.append(f"fold {last} of {names} is the test set")
@@ -141,7 +125,7 @@ def read_rows_of_files(
     """Return the label and the part ('': none) of each file that a table names, by its stem, or with an ``index`` by
     its path; nothing where it names none, or one with several labels. Raises UsageError where that is not clear."""
     cells, is_one_path = table.cells, Rules(rules).has_one_table_path
-    stems_of = {k: find_stems(cells[k], stems) if is_one_path else cells[k].map(get_stem) for k in cells}
+    stems_of = {k: find_stems(cells[k], stems) if is_one_path else cells[k].map(sample_list.get_stem) for k in cells}
     order = list(cells)
     if Rules(rules).has_labels_by_folder:  # row numbers fit numbered files too, but they have no title or are shorter
         order.sort(key=lambda k: (not any(cells[k].iloc[:1]), -cells[k].iloc[1:].map(len).sum()))
@@ -153,7 +137,7 @@ def read_rows_of_files(
     above = first - 1 if Rules(rules).has_names_below_titles else 0
     has_names = first > 0
     if is_one_path and has_names:  # the first rows may name files that are not there
-        wanted = [*LABEL_COLUMNS, *PART_COLUMNS, *(label_column or "").split(",")]
+        wanted = [*sample_list.LABEL_COLUMNS, *sample_list.PART_COLUMNS, *(label_column or "").split(",")]
         row, has_names = find_header(cells.iloc[:SAMPLE], [name for name in wanted if name])
         above = min(row, above)
     header = [str(cell) for cell in cells.iloc[above]] if has_names else [f"column {k + 1}" for k in cells]
@@ -163,9 +147,9 @@ def read_rows_of_files(
     if index:
         mentions = zip(keys, named[files.name], named.to_numpy(), strict=True)
         keys = [index.find_file(stem, cell, row, table.file) for stem, cell, row in mentions]
-    parts = next((cells.columns[plain.index(name)] for name in PART_COLUMNS if name in plain), None)
+    parts = next((cells.columns[plain.index(name)] for name in sample_list.PART_COLUMNS if name in plain), None)
     others = [k for k in cells if k != parts and not files.equals(stems_of[k])]
-    part = PARTS.get(re.split(r"[\W_]", table.file.name.lower())[0], "")  # train.csv
+    part = sample_list.PARTS.get(re.split(r"[\W_]", table.file.name.lower())[0], "")  # train.csv
     part_R = [part] * len(named) if parts is None else named[parts].tolist()
     titled = named[others].set_axis([header[k] for k in others], axis=1)
     if is_one_path:
@@ -176,7 +160,7 @@ def read_rows_of_files(
         labels = cells.columns[header.index(asked[0])] if len(asked) == 1 else None
     else:
         asked = []
-        labels = next((cells.columns[plain.index(name)] for name in LABEL_COLUMNS if name in plain), None)
+        labels = next((cells.columns[plain.index(name)] for name in sample_list.LABEL_COLUMNS if name in plain), None)
     if labels is None and Rules(rules).has_labels_as_values:
         if found := read_label_columns(titled, asked):
             pairs = zip(keys, found, part_R, strict=True)
@@ -199,7 +183,7 @@ def find_stems(column: pd.Series, stems: set[str]) -> pd.Series:
     stored = {unicodedata.normalize("NFC", stem): stem for stem in stems if not stem.isascii()}
 
     def find_stem(cell: str) -> str:
-        stem = get_stem(cell.replace("\\", "/"))
+        stem = sample_list.get_stem(cell.replace("\\", "/"))
         return stem if stem in stems else stored.get(unicodedata.normalize("NFC", stem), stem)
 
     return column.map({cell: find_stem(cell) for cell in column.unique()})
@@ -213,7 +197,8 @@ def find_fitting_column(cells: pd.DataFrame, names: Sequence[str] | None, file: 
     if names is not None:
         fitting = [k for k in fitting if not has_fractions(cells[k])]
         in_words = [k for k in fitting if has_words(cells[k])]
-        fitting = in_words if len(in_words) == 1 and len(read_flags(cells[fitting]).columns) < 2 else fitting
+        if len(in_words) == 1 and len(label_targets.read_flags(cells[fitting]).columns) < 2:
+            fitting = in_words
         if len(fitting) > 1:
             raise UsageError(
                 f"{file} names the files, but several of its columns may have the labels "
@@ -239,17 +224,17 @@ def read_label_columns(cells: pd.DataFrame, asked: Sequence[str] = ()) -> list[S
     """Return the labels of each row ('': unknown) where each label has a column of 1 and 0, and no column of words may
     have them instead; else nothing. ``asked``: the columns that the user names."""
     if asked:
-        return name_samples(read_findings(cells[list(asked)]))
-    flags = read_flags(cells) if cells.columns.is_unique else pd.DataFrame()
+        return name_samples(label_targets.read_findings(cells[list(asked)]))
+    flags = label_targets.read_flags(cells) if cells.columns.is_unique else pd.DataFrame()
     others = [cells[name] for name in cells if name not in flags and 2 <= cells[name].nunique() <= len(cells) / 2]
     if len(flags.columns) < 2 or any(map(has_words, others)):
         return []
-    if has_one_each(flags):
+    if label_targets.has_one_each(flags):
         return [Sample("", str(label)) for label in flags.eq(1).idxmax(axis=1)]
-    return name_samples(list_findings(flags))
+    return name_samples(label_targets.list_findings(flags))
 
 
 def name_samples(findings: Sequence[Findings | None]) -> list[Sample]:
     """Return samples with these labels, whose files are not known yet."""
-    labels = iter(name_rarest(one for one in findings if one is not None))
+    labels = iter(label_targets.name_rarest(one for one in findings if one is not None))
     return [Sample("") if one is None else Sample("", next(labels), findings=one) for one in findings]

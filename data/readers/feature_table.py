@@ -19,18 +19,11 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from decentralized.data.columns import guesses
+from decentralized.data.columns import encoding, guesses
 from decentralized.data.columns.cell_counts import FEW, add_summaries, summarize_table
 from decentralized.data.columns.column_file import collect_choices, list_named_labels, read_column_file, tabulate_column
 from decentralized.data.columns.description import FEATURES, LABELS, LEFT_OUT, Choice, Column, read_column
-from decentralized.data.columns.encoding import (
-    Values,
-    encode_values,
-    fit_column,
-    measure_scales,
-    read_values,
-    say_surprises,
-)
+from decentralized.data.columns.encoding import Values
 from decentralized.data.columns.leaks import say_given_away, suggest_group
 from decentralized.data.columns.misleading_values import add_missing_codes, is_constant
 from decentralized.data.columns.row_parts import LabelledRows, find_split, label_rows
@@ -109,7 +102,7 @@ def make_samples(
         reasons = "; ".join(source_notes + left_out_notes) or "there is none"
         raise UsageError(f"table: no column of {where} beside {rows.label!r} can be used: {reasons}")
     values = {column.name: values[column.name] for column in features}
-    inputs_R1F = torch.from_numpy(encode_values(values, features))[:, None]
+    inputs_R1F = torch.from_numpy(encoding.encode_values(values, features))[:, None]
 
     # 4. Record how the tables were read, for the user and for the model.
     notes = (
@@ -155,7 +148,7 @@ def _read_feature_values(tables: Sequence[Table], columns: Sequence[Column]) -> 
     values_by_table = []
     notes = []
     for table in tables:
-        table_values, table_notes = read_values(table, features)
+        table_values, table_notes = encoding.read_values(table, features)
         values_by_table.append(table_values)
         notes += table_notes
     values = {column.name: np.concatenate([part[column.name] for part in values_by_table]) for column in features}
@@ -312,13 +305,13 @@ def fit_features(
         if column.kind not in FEATURES:
             fitted = column
         elif known_column is None:
-            fitted = fit_column(column, [values[column.name][is_train_R]])
+            fitted = encoding.fit_column(column, [values[column.name][is_train_R]])
             has_rare_values = fitted.kind == "category" and fitted.remark != column.remark
             if has_rare_values:
                 notes.append(f"{column.name}: {fitted.remark}")
         elif column.kind == "category":
             fitted = replace(column, values=known_column.values)
-            notes += say_surprises(values, [fitted])
+            notes += encoding.say_surprises(values, [fitted])
         else:
             fitted = _rescale_known_column(column, values[column.name][is_train_R], known_column)
         fitted_columns.append(fitted)
@@ -327,7 +320,7 @@ def fit_features(
 
 def _rescale_known_column(column: Column, values_n: np.ndarray, known: Column) -> Column:
     """Measure new scales for a column that a model knows. Their ranges also cover the model's earlier values."""
-    measured = measure_scales(column, [values_n], of_dates=len(known.quantities))
+    measured = encoding.measure_scales(column, [values_n], of_dates=len(known.quantities))
     scales = []
     for new, old in zip(measured.scales, known.scales or measured.scales, strict=True):
         scales.append(new._replace(low=min(new.low, old.low), high=max(new.high, old.high)))
@@ -414,8 +407,9 @@ def encode_rows(found: Table, reading: Mapping[str, Any]) -> tuple[Tensor, list[
     found = rename_columns(found, [one.name for one in columns])
     if missing := [one.name for one in columns if one.name not in found.cells]:
         raise UsageError(f"{found.file} has no column {listed(missing, most=5)}, which the model needs")
-    values, notes = read_values(found, columns)
-    return torch.from_numpy(encode_values(values, columns))[:, None], [*notes, *say_surprises(values, columns)]
+    values, notes = encoding.read_values(found, columns)
+    features_RF = torch.from_numpy(encoding.encode_values(values, columns))
+    return features_RF[:, None], [*notes, *encoding.say_surprises(values, columns)]
 
 
 def decode_rows(files: list[str], samples: SampleKind) -> tuple[list[str], Tensor]:

@@ -21,15 +21,8 @@ from decentralized.data.columns.description import Choice
 from decentralized.data.columns.targets import read_labels
 from decentralized.data.core.arrays import ReadOptions
 from decentralized.data.core.file_search import ABOUT, displayable, find_files, listed, say_skipped
+from decentralized.data.labelling import label_columns
 from decentralized.data.labelling.folder_layouts import divide, draw_test_samples, labelled_files
-from decentralized.data.labelling.label_columns import (
-    find_column,
-    find_label_columns,
-    normalize_labels,
-    read_classes,
-    read_owners,
-    read_parts,
-)
 from decentralized.data.labelling.label_tables import read_label_columns
 from decentralized.data.labelling.label_targets import read_flags
 from decentralized.data.labelling.sample_list import LABEL_COLUMNS, PARTS, SUBMISSION, Found, Kind, Sample
@@ -215,7 +208,7 @@ def read_rows(
     is_one_path, of_labels = options.rules.has_one_table_path, []
     for table, part in tables:
         names = list(table.cells)
-        text = find_column(table.cells, options.text_column, TEXT_COLUMNS, "text_column")
+        text = label_columns.find_column(table.cells, options.text_column, TEXT_COLUMNS, "text_column")
         is_unnamed = names[-1:] == [f"column {len(names)}"] or any(len(name.split()) >= WORDS for name in names)
         if text is None and options.text_column is None and is_unnamed:
             raise UsageError(
@@ -227,9 +220,9 @@ def read_rows(
                 f"text: {table.file}{table.say_sheet()} has no column 'text' (its columns are "
                 f"{listed(names, most=6)}): set the text column with --text_column"
             )
-        labels = find_label_columns(table.cells, options.label_column, LABEL_COLUMNS)
+        labels = label_columns.find_label_columns(table.cells, options.label_column, LABEL_COLUMNS)
         label = labels[0] if len(labels) == 1 else None
-        owner = find_column(table.cells, options.owner_column, OWNER_COLUMNS, "owner_column")
+        owner = label_columns.find_column(table.cells, options.owner_column, OWNER_COLUMNS, "owner_column")
         if label and options.language:
             found.notes.append(f"{table.file.name}: a language model does not use the labels in the column {label!r}")
         samples = []
@@ -258,7 +251,7 @@ def read_rows(
             )
         if label:
             of_labels.append(replace(table, cells=table.cells[[label]]))
-        parts_R = read_parts(table.cells, part)
+        parts_R = label_columns.read_parts(table.cells, part)
         if not samples:
             samples = [Sample("", name) for name in _cells(table, label)]
         rows = zip(table.line_R.tolist(), parts_R, samples, _cells(table, text), _cells(table, owner), strict=True)
@@ -267,7 +260,7 @@ def read_rows(
             found.samples.append(Text(source, name, of, row.findings, text=words, owner=displayable(who)))
     texts = [sample for sample in found.samples if isinstance(sample, Text)]
     if is_one_path and any(one.owner for one in texts):
-        owners, notes = read_owners([one.owner for one in texts])
+        owners, notes = label_columns.read_owners([one.owner for one in texts])
         found.samples = [replace(one, owner=owner) for one, owner in zip(texts, owners, strict=True)]
         found.notes += notes
     if not options.language:
@@ -316,10 +309,10 @@ def _take_classes(found: Found, rules: Rules) -> None:
     """Give the texts labels that compare as values."""
     written = labels = [sample.label for sample in found.samples]
     if rules.has_one_table_path and not any(sample.findings for sample in found.samples):
-        labels, notes = read_classes(written)
+        labels, notes = label_columns.read_classes(written)
         found.notes += notes
     elif rules.has_labels_as_values:
-        labels = normalize_labels(written)
+        labels = label_columns.normalize_labels(written)
         if "-1" in written and not all(labels):
             found.notes.append("the label -1 means that a text has no label: write a word where it is a class")
     found.samples = [replace(one, label=label) for one, label in zip(found.samples, labels, strict=True)]
@@ -348,7 +341,7 @@ def _has_labels(table: Table, asked: str | None) -> bool:
 def text_column_of(table: Table, asked: str | None, rules: int = FORMAT) -> pd.Series | None:
     """The cells of the column that holds the texts; None where no column is called so."""
     named = _named(table, asked, rules)
-    column = find_column(named.cells, asked, TEXT_COLUMNS, "text_column")
+    column = label_columns.find_column(named.cells, asked, TEXT_COLUMNS, "text_column")
     return None if column is None else named.cells[column]
 
 
@@ -359,7 +352,7 @@ def rows_of_text(file: Path, known: str | None = None, rules: int = FORMAT) -> l
         whole = read_table(file, rules=rules)
         has_known = known and plain_name(known) in map(plain_name, whole.cells.iloc[:SAMPLE].to_numpy().flat)
         table = _named(whole, known if has_known else None, rules)
-    column = find_column(table.cells, known if has_known else None, TEXT_COLUMNS, "text_column")
+    column = label_columns.find_column(table.cells, known if has_known else None, TEXT_COLUMNS, "text_column")
     if column is None:
         names = listed(list(table.cells), most=6)
         raise UsageError(

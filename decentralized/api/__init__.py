@@ -12,6 +12,7 @@ from typing import Any
 import pandas as pd
 from torch import nn
 
+from decentralized.api import user_network
 from decentralized.api.behaviour import record_behaviour
 from decentralized.api.changed_code import check_same_code, choose_run, has_own_code, is_own_code
 from decentralized.api.correction_table import save_corrections
@@ -29,14 +30,6 @@ from decentralized.api.own_ideas import register_ideas, reopen_ideas
 from decentralized.api.run_object import Run
 from decentralized.api.stored_answers import check_answers, find_first_stage, read_answers, write_answers
 from decentralized.api.user_graph import match_owners, register_graph, reopen_graph
-from decentralized.api.user_network import (
-    find_original_network,
-    keep_network,
-    register_network,
-    reopen_network,
-    trim_start,
-    write_start,
-)
 from decentralized.communication.graph_objects import count_dimensions
 from decentralized.data.core.arrays import Arrays, ReadOptions
 from decentralized.data.readers.tokens import rules_of
@@ -119,7 +112,7 @@ def name_objects(model: Any, graph: Any, workers: int | None, settings: dict[str
     if graph is not None:
         settings["mode"] = graph
     if model is not None:
-        settings["model"] = model if isinstance(model, str) else register_network(model)
+        settings["model"] = model if isinstance(model, str) else user_network.register_network(model)
     if isinstance(settings.get("label_column"), list | tuple):
         settings["label_column"] = ",".join(map(str, settings["label_column"]))
     return settings
@@ -144,12 +137,12 @@ def train_in_folder(config: Config, model: Any, given: GivenData | HeldData | No
     is_object = not isinstance(model, str | None)
     with lock_run_folder(folder):
         if is_object:
-            write_start(config.model, folder)
+            user_network.write_start(config.model, folder)
         train_with_records(config)
         if isinstance(model, nn.Module):
-            trim_start(config.model, folder)
+            user_network.trim_start(config.model, folder)
         if is_object:
-            keep_network(config.model, folder)
+            user_network.keep_network(config.model, folder)
         if isinstance(given, HeldData):
             given = given.describe(find_options(Run(folder)))
         if config.plots:
@@ -331,7 +324,7 @@ def reopen_same_network(run: Run, model: Any) -> None:
     """Register the network of a run again. Raises UsageError where it behaves otherwise than it did, and then leaves
     what was registered. A run without recorded answers can be compared only where its data are here."""
     name, before = run.config["model"], NETWORKS.get(run.config["model"])
-    reopen_network(name, model, run.folder, run.record.get("versions", {}))
+    user_network.reopen_network(name, model, run.folder, run.record.get("versions", {}))
     stage = (run.seeds or [run])[0].stage
     try:
         check_same_code(stage) if read_answers(find_first_stage(stage)) is None else check_answers(stage)
@@ -340,12 +333,12 @@ def reopen_same_network(run: Run, model: Any) -> None:
         if before is not None:
             register_entry(NETWORKS, name, before)
         raise
-    keep_network(name, run.folder)
+    user_network.keep_network(name, run.folder)
 
 
 def reopen_original_network(run: Run) -> None:
     """Register the network of a run again, if this process has trained it and the program still has the object."""
-    network = find_original_network(run.config["model"])
+    network = user_network.find_original_network(run.config["model"])
     if network is not None:
         with contextlib.suppress(UsageError):  # it has changed since: the run opens without a network
             reopen_same_network(run, network)

@@ -15,16 +15,10 @@ from typing import Any
 
 import numpy as np
 
+from decentralized.api import usual_records
 from decentralized.api.behaviour import RECORD, WEIGHTS, leave_no_trace, measure_behaviour, sketch_weights
 from decentralized.api.sketches import Figure, parse_values
 from decentralized.api.stored_answers import find_first_stage, has_other_answers
-from decentralized.api.usual_records import (
-    DATA,
-    has_other_test_loss,
-    measure_first_losses,
-    read_first_losses,
-    sketch_setup,
-)
 from decentralized.communication.topology import Topology
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import check_algorithm
@@ -172,7 +166,7 @@ def compare_run(config: Config, stage: Path, record: dict[str, Any], measured: d
     for name, figure in figures.items():
         if name not in stored_figures or figure.is_near(stored_figures[name]):
             continue
-        if name == DATA and not is_own_code(config, "dataset_name"):
+        if name == usual_records.DATA and not is_own_code(config, "dataset_name"):
             return None  # other files are refused, as in every run
         if figure.is_exact or is_beyond_chance(name, stored_figures[name], figures, measure(is_nudged=True)):
             return f"a difference in {name}"
@@ -188,7 +182,7 @@ def compare_run(config: Config, stage: Path, record: dict[str, Any], measured: d
 def _has_other_predictions(job: Job, stage: Path) -> bool:
     """Return whether the stored weights give another test loss, or other outputs, in today's network."""
     with try_code():
-        has_other_loss = has_other_test_loss(job, stage)
+        has_other_loss = usual_records.has_other_test_loss(job, stage)
     return has_other_loss or has_other_answers(stage)
 
 
@@ -205,10 +199,10 @@ def read_figures(stage: Path, record: dict[str, Any]) -> dict[str, np.ndarray]:
     """Return the figures of the beginning of a stored run. Raises UsageError where its files are damaged."""
     try:
         topology = Topology.from_json(read_json(RunFolder(stage).topology_path))
-        setup = sketch_setup(record.get("identity") or {}, topology)
+        setup = usual_records.sketch_setup(record.get("identity") or {}, topology)
         found = {name: figure.values for name, figure in setup.items()}
         if RECORD not in record:
-            return found | read_first_losses(stage)
+            return found | usual_records.read_first_losses(stage)
         if not all(length > 0 for length in (record[RECORD]["epochs"], *record[RECORD]["restarts"])):
             raise ValueError
         return found | {name: parse_values(line) for name, line in record[RECORD]["figures"].items()}
@@ -219,11 +213,11 @@ def read_figures(stage: Path, record: dict[str, Any]) -> dict[str, np.ndarray]:
 def measure_figures(job: Job, stage: Path, length: list[Any] | None, is_nudged: bool) -> Figures:
     """Return those figures of today's job that a stored run has. ``length``: the epochs and restarts with which it
     recorded its behaviour, if it did."""
-    figures = sketch_setup(job.identity, job.topology)
+    figures = usual_records.sketch_setup(job.identity, job.topology)
     with try_code():
         if length:
             return figures | measure_behaviour(change_length(job, length[0], tuple(length[1])), is_nudged)
-        return figures | {WEIGHTS: sketch_weights(job)} | measure_first_losses(job, stage, is_nudged)
+        return figures | {WEIGHTS: sketch_weights(job)} | usual_records.measure_first_losses(job, stage, is_nudged)
 
 
 @contextlib.contextmanager

@@ -53,16 +53,10 @@ from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.utils.process.command import restore_settings
 from decentralized.utils.process.progress import say
+from decentralized.utils.stored import sentences
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_json, read_metrics, read_partition, read_result
 from decentralized.utils.stored.run_result import Result
-from decentralized.utils.stored.sentences import (
-    SMALL_SHARE,
-    describe_growing_cost,
-    describe_length,
-    describe_result,
-    suggest_pruning,
-)
 from decentralized.utils.stored.stage_folders import is_stage, seeds_of, stages_of
 from decentralized.workers.engines.row_layout import RowLayout
 
@@ -340,8 +334,8 @@ class Run:
             announce_selections(stage1.config, stage1.job)
             record = prune(stage1, method, keep, reuse=True)
             if not stage1.config.quiet:
-                advice = suggest_pruning(record, keep) if keep <= SMALL_SHARE else []
-                for line in filter(None, [describe_growing_cost(record, keep), *advice]):
+                advice = sentences.suggest_pruning(record, keep) if keep <= sentences.SMALL_SHARE else []
+                for line in filter(None, [sentences.describe_growing_cost(record, keep), *advice]):
                     say(line)
         return Run(stage1.folder / record["runs"]["stage2"][0], self._data, record["verdict"])
 
@@ -446,7 +440,9 @@ class Run:
         return draw_run([run.stage for run in self.seeds] or stages_of(folder)[:1], folder)
 
     def __repr__(self) -> str:
-        result = describe_result(Result.of(self.summary)) if self._has_ended else "interrupted, continue it with train"
+        result = "interrupted, continue it with train"
+        if self._has_ended:
+            result = sentences.describe_result(Result.of(self.summary))
         line = f"Run({str(self.folder)!r}): {result}"
         return f"{line}; {self.verdict}" if self.verdict else line
 
@@ -457,12 +453,12 @@ class Run:
         config = self.config
         graph = f" on {config['mode']}" if asks_graph(SimpleNamespace(**config)) else ""
         facts = {
-            "result": describe_result(Result.of(self.summary)),
+            "result": sentences.describe_result(Result.of(self.summary)),
             "comparison": self.verdict,
             "data": config["dataset_path"] or config["dataset_name"],
             "workers": f"{config['num_workers']}, {config['protocol']}{graph}",
             "network": config["model"],
-            "length": describe_length(Result.of(self.summary)),
+            "length": sentences.describe_length(Result.of(self.summary)),
             "folder": self.folder,
         }
         rows = "".join(

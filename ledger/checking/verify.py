@@ -17,18 +17,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from decentralized.ledger.signing import signed_records
 from decentralized.ledger.signing.keys import PUBLIC, is_digest, read_public
-from decentralized.ledger.signing.signed_records import (
-    NO_RECORD,
-    Ledger,
-    Record,
-    closed,
-    digest_of,
-    has_sent,
-    is_signed,
-    record_payload,
-    sent_message,
-)
+from decentralized.ledger.signing.signed_records import Ledger, Record
 from decentralized.ledger.signing.store import Store
 from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.folder_reader import RunFolder
@@ -91,7 +82,8 @@ def verify(folder: Path, keys: list[str] | None = None, anchors: Iterable[str] =
     run = hashlib.sha256(RunFolder(folder).config_path.read_bytes()).hexdigest()
     found = in_rounds(ledger, public, run)
     known = {line["chain"] for line in lines}
-    before, previous, chain, records = {}, dict.fromkeys(range(len(public)), NO_RECORD), NO_RECORD, []
+    previous = dict.fromkeys(range(len(public)), signed_records.NO_RECORD)
+    before, chain, records = {}, signed_records.NO_RECORD, []
     for at, line in enumerate(lines):
         r, kind = line["round"], line["kind"]
         here = found.pop((r, kind), {})
@@ -113,7 +105,7 @@ def verify(folder: Path, keys: list[str] | None = None, anchors: Iterable[str] =
             raise Wrong(f"{name} follows round {then}, but --ledger_every is {every}: records are missing")
         if kind == "round":
             check_rows(here, name, public, run)
-        again = closed(chain, r, [here[k].digest for k in range(len(public))])
+        again = signed_records.closed(chain, r, [here[k].digest for k in range(len(public))])
         if again != {n: line.get(n) for n in again}:
             raise Wrong(f"{name}: the root or chain hash does not match its records and the previous round")
         before = {k: record.what["after"] for k, record in here.items()}
@@ -159,7 +151,7 @@ def in_rounds(ledger: Ledger, public: list[str], run: str) -> dict[tuple[int, st
             here = found.setdefault((r, kind), {})
             if here.setdefault(k, record).digest != record.digest:
                 both = (here[k], record)
-                if all(one.what["run"] == run and is_signed(one.envelope, public[k]) for one in both):
+                if all(one.what["run"] == run and signed_records.is_signed(one.envelope, public[k]) for one in both):
                     raise Wrong(f"round {r}: worker {k} signed two different records", k)
                 raise Wrong(f"round {r}: there are two records of worker {k}, and one of them is not from this worker "
                             "or not from this run")  # fmt: skip
@@ -196,9 +188,9 @@ def check_record(
 ) -> None:
     """One record against its key, its run and the same worker's record before."""
     k, what = record.worker, record.what
-    if not is_signed(record.envelope, public):
+    if not signed_records.is_signed(record.envelope, public):
         raise Wrong(f"{name}: the signature of worker {k} is invalid (forged, or the record was changed after signing)")
-    if digest_of(record_payload(record.kind, what)) != record.digest:
+    if signed_records.digest_of(signed_records.record_payload(record.kind, what)) != record.digest:
         raise Wrong(f"{name}: the record of worker {k} has an invalid format (subject or encoding)", k)
     if what["run"] != run:
         raise Wrong(f"{name}: worker {k} signed this record for a different run (another config.json)")
@@ -222,13 +214,13 @@ def check_rows(records: Mapping[int, Record], name: str, public: list[str], run:
                 raise Wrong(f"{name}: worker {k} reports parameters from worker {j}, which does not exist", k)
             if (row, got["signature"]) == (records[j].what["sent"], records[j].what["signature"]):
                 continue
-            message = sent_message(run, record.round, j, row)
-            if row != records[j].what["sent"] and has_sent(public[j], message, got["signature"]):
+            message = signed_records.sent_message(run, record.round, j, row)
+            if row != records[j].what["sent"] and signed_records.has_sent(public[j], message, got["signature"]):
                 raise Wrong(f"{name}: worker {j} sent worker {k} parameters that differ from its record, and signed "
                             "both (different parameters to different neighbours)", j)  # fmt: skip
             raise Wrong(f"{name}: worker {k} reports parameters of worker {j} that were never sent", k)
-        message = sent_message(run, record.round, k, record.what["sent"])
-        if not has_sent(public[k], message, record.what["signature"]):
+        message = signed_records.sent_message(run, record.round, k, record.what["sent"])
+        if not signed_records.has_sent(public[k], message, record.what["signature"]):
             raise Wrong(f"{name}: worker {k} did not sign the parameters that it sent", k)
 
 

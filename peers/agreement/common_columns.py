@@ -15,18 +15,10 @@ import numpy as np
 import pandas as pd
 import torch
 
-from decentralized.data.columns import guesses
+from decentralized.data.columns import encoding, guesses
 from decentralized.data.columns.column_file import tabulate_column
 from decentralized.data.columns.description import FEATURES, LABELS, LEFT_OUT, Column
-from decentralized.data.columns.encoding import (
-    CATEGORY_CELLS,
-    FEWEST_CATEGORIES,
-    MOST_CATEGORIES,
-    Values,
-    encode_values,
-    read_values,
-    split_quantities,
-)
+from decentralized.data.columns.encoding import Values
 from decentralized.data.columns.misleading_values import is_constant
 from decentralized.data.columns.quantiles import measure_scale
 from decentralized.data.columns.row_sources import join_cells
@@ -201,7 +193,7 @@ def read_own_values(table: OwnTable, features: Sequence[Column]) -> tuple[Values
         if feature.kind == "number" and feature.absent:
             column = replace(column, absent=(*feature.absent, *(column.absent or ())))
         columns.append(column)
-    found = [read_values(one, columns) for one in table.tables]
+    found = [encoding.read_values(one, columns) for one in table.tables]
     values = {
         feature.name: np.concatenate([of_table[column.name] for of_table, _ in found])[table.rows.kept_R]
         for feature, column in zip(features, columns, strict=True)
@@ -219,7 +211,7 @@ def list_categories(table: OwnTable, values: Values, features: Sequence[Column])
         cells = pd.DataFrame({"category": values[column.name], "person": table.person_R}).iloc[table.fitted_rows]
         counts = cells.drop_duplicates()["category"].value_counts()
         frequent = counts[(counts >= OFTEN) & (counts.index != "")]
-        categories[column.name] = sorted(frequent.index[:MOST_CATEGORIES])
+        categories[column.name] = sorted(frequent.index[:encoding.MOST_CATEGORIES])
     return Categories(categories)
 
 
@@ -247,14 +239,14 @@ def fit_together(
         rows, *counts = pool.count(counted).tolist()
         if not named or max(counts) == rows:
             return constant if named else replace(constant, remark="no owner has a value often enough to name it")
-        most = max(FEWEST_CATEGORIES, min(MOST_CATEGORIES, CATEGORY_CELLS // rows))
+        most = max(encoding.FEWEST_CATEGORIES, min(encoding.MOST_CATEGORIES, encoding.CATEGORY_CELLS // rows))
         ranked = sorted(zip(named, counts, strict=True), key=lambda pair: -pair[1])[:most]
         return replace(column, values=tuple(sorted(value for value, _ in ranked)))
     is_date = column.kind == "date"
     rows, gaps, timed = pool.count(
         [[len(part), np.isnan(part).sum(), is_date and (part[np.isfinite(part)] % 1).any()] for part in parts]
     ).tolist()
-    quantities = zip(*(split_quantities(column, part)[: 3 + bool(timed)] for part in parts), strict=True)
+    quantities = zip(*(encoding.split_quantities(column, part)[: 3 + bool(timed)] for part in parts), strict=True)
     scales = tuple(measure_scale(one, add_histograms) for one in quantities)
     has_one_value = scales[0].low == scales[0].high and gaps in (0, rows)
     return constant if has_one_value else replace(column, scales=scales, has_gaps=gaps > 0)
@@ -266,7 +258,7 @@ def encode_own_table(
     """Return an owner's samples with the features of these columns, their description, and notes."""
     features = [one for one in columns if one.kind in FEATURES]
     values = {one.name: values[one.name] for one in features}
-    inputs_R1F = torch.from_numpy(encode_values(values, features))[:, None]
+    inputs_R1F = torch.from_numpy(encoding.encode_values(values, features))[:, None]
     agreed = {plain_name(one.name): one for one in columns}
     described = []
     for own in table.columns:

@@ -6,22 +6,12 @@ import itertools
 from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
+from decentralized.peers.links import wire
 from decentralized.peers.links.mailboxes import Outcome
 from decentralized.peers.links.owner_keys import Key
 from decentralized.peers.links.presence import Presence
 from decentralized.peers.links.seals import Label
-from decentralized.peers.links.wire import (
-    LONGEST_WAIT,
-    OPTIONS,
-    SERVICE,
-    Head,
-    Traffic,
-    grpc,
-    read_frame,
-    read_news,
-    write_frames,
-    write_news,
-)
+from decentralized.peers.links.wire import Head, Traffic
 from decentralized.utils.errors import UsageError
 
 
@@ -37,22 +27,22 @@ class Listener:
         self._owners = {card.certificate.encode(): k for k, card in enumerate(routes.cards) if k != routes.me}
         self._connections: set[str] = set()  # where callers have called from
         handlers = {
-            "Status": grpc.unary_unary_rpc_method_handler(self._answer_status),
-            "Room": grpc.unary_unary_rpc_method_handler(self._answer_room),
-            "Put": grpc.stream_unary_rpc_method_handler(self._answer_put),
-            "Get": grpc.unary_stream_rpc_method_handler(self._answer_get),
+            "Status": wire.grpc.unary_unary_rpc_method_handler(self._answer_status),
+            "Room": wire.grpc.unary_unary_rpc_method_handler(self._answer_room),
+            "Put": wire.grpc.stream_unary_rpc_method_handler(self._answer_put),
+            "Get": wire.grpc.unary_stream_rpc_method_handler(self._answer_get),
         }
         # A caller has a Status open, and a Put and a Get for each mailbox. The calls of broken connections stay for a
         # while. Threads are made only when they are needed.
         calls = sum(3 + 2 * len(routes.list_guests(k)) for k in routes.callers)
         self._threads = ThreadPoolExecutor(4 * calls + len(routes.cards), "listener")
-        self._server = grpc.server(
+        self._server = wire.grpc.server(
             self._threads,
-            [grpc.method_handlers_generic_handler(SERVICE, handlers)],
-            options=[*OPTIONS, ("grpc.so_reuseport", 0)],
+            [wire.grpc.method_handlers_generic_handler(wire.SERVICE, handlers)],
+            options=[*wire.OPTIONS, ("grpc.so_reuseport", 0)],
         )
         own = [(key.tls_key, key.card.certificate.encode())]
-        credentials = grpc.ssl_server_credentials(own, b"".join(self._owners), require_client_auth=True)
+        credentials = wire.grpc.ssl_server_credentials(own, b"".join(self._owners), require_client_auth=True)
         for address in addresses:
             try:
                 self._server.add_secure_port(address, credentials)
@@ -67,24 +57,24 @@ class Listener:
         stopped.wait()
         self._threads.shutdown()
 
-    def _answer_status(self, frame: bytes, context: grpc.ServicerContext) -> bytes:
+    def _answer_status(self, frame: bytes, context: wire.grpc.ServicerContext) -> bytes:
         caller, head, piece = self._read_call(frame, context)
         presence = self._presence
-        is_same_version = presence.accept_versions(caller, read_news(piece, len(self._routes.cards)))
-        news = [write_news(presence.make_news(caller))]
+        is_same_version = presence.accept_versions(caller, wire.read_news(piece, len(self._routes.cards)))
+        news = [wire.write_news(presence.make_news(caller))]
         if is_same_version and presence.accept_head(caller, head):
             return next(self._write_answer(caller, Outcome.DONE, news, guests=presence.describe_guests(caller)))
         return next(self._write_answer(caller, Outcome.LATER, news))
 
-    def _answer_room(self, frame: bytes, context: grpc.ServicerContext) -> bytes:
+    def _answer_room(self, frame: bytes, context: wire.grpc.ServicerContext) -> bytes:
         caller, head, _ = self._read_call(frame, context)
         outcome = Outcome.LATER
         if self._presence.accept_head(caller, head):
             label = self._make_label(head, caller, head.other, context)
-            outcome = self._mailboxes.ask_room(label, head.size, LONGEST_WAIT if head.may_wait else 0)
+            outcome = self._mailboxes.ask_room(label, head.size, wire.LONGEST_WAIT if head.may_wait else 0)
         return next(self._write_answer(caller, outcome))
 
-    def _answer_put(self, frames: Iterator[bytes], context: grpc.ServicerContext) -> bytes:
+    def _answer_put(self, frames: Iterator[bytes], context: wire.grpc.ServicerContext) -> bytes:
         caller, head, piece = self._read_call(next(frames, b""), context)
         outcome = Outcome.LATER
         if self._presence.accept_head(caller, head):
@@ -94,41 +84,41 @@ class Listener:
                 outcome = self._mailboxes.put(label, head.size, counted_pieces)
         return next(self._write_answer(caller, outcome))
 
-    def _answer_get(self, frame: bytes, context: grpc.ServicerContext) -> Iterator[bytes]:
+    def _answer_get(self, frame: bytes, context: wire.grpc.ServicerContext) -> Iterator[bytes]:
         caller, head, _ = self._read_call(frame, context)
         if not self._presence.accept_head(caller, head):
             yield from self._write_answer(caller, Outcome.LATER)
             return
         label = self._make_label(head, head.other, caller, context)
         try:
-            outcome, pieces = self._mailboxes.get(label, head.size, LONGEST_WAIT if head.may_wait else 0)
+            outcome, pieces = self._mailboxes.get(label, head.size, wire.LONGEST_WAIT if head.may_wait else 0)
             served_pieces = self._presence.transfers.serve(pieces)
             yield from self._write_answer(caller, outcome, served_pieces, size=self._mailboxes.get_size(label))
         except OSError:
-            context.abort(grpc.StatusCode.DATA_LOSS, "the message cannot be read")
+            context.abort(wire.grpc.StatusCode.DATA_LOSS, "the message cannot be read")
 
-    def _read_call(self, frame: bytes, context: grpc.ServicerContext) -> tuple[int, Head, bytes]:
+    def _read_call(self, frame: bytes, context: wire.grpc.ServicerContext) -> tuple[int, Head, bytes]:
         """Return who calls, its head, and the first piece."""
         certificate = next(iter(context.auth_context().get("x509_pem_cert", ())), b"")
         if certificate not in self._owners:
-            context.abort(grpc.StatusCode.PERMISSION_DENIED, "not an owner of this team")
+            context.abort(wire.grpc.StatusCode.PERMISSION_DENIED, "not an owner of this team")
         caller = self._owners[certificate]
         self._traffic.count_bytes(received=len(frame), both=Traffic.CALL)
         if context.peer() not in self._connections:
             self._connections.add(context.peer())
             self._traffic.count_bytes(both=Traffic.HANDSHAKE)
         try:
-            head, piece = read_frame(frame, self._presence.team, len(self._routes.cards))
+            head, piece = wire.read_frame(frame, self._presence.team, len(self._routes.cards))
         except ValueError:
-            context.abort(grpc.StatusCode.INVALID_ARGUMENT, "the head cannot be read")
+            context.abort(wire.grpc.StatusCode.INVALID_ARGUMENT, "the head cannot be read")
         return caller, head, piece
 
-    def _make_label(self, head: Head, sender: int, receiver: int, context: grpc.ServicerContext) -> Label:
+    def _make_label(self, head: Head, sender: int, receiver: int, context: wire.grpc.ServicerContext) -> Label:
         """Name the message that a call means, of which the caller is one end, if its mailbox lies here."""
         routes = self._routes
         is_here = sender != receiver and routes.find_keeper(sender, receiver) == routes.me
         if head.place is None or head.other in routes.without or not is_here:
-            context.abort(grpc.StatusCode.PERMISSION_DENIED, "no such mailbox")
+            context.abort(wire.grpc.StatusCode.PERMISSION_DENIED, "no such mailbox")
         assert head.place is not None
         return Label(head.place, sender, receiver)
 
@@ -142,4 +132,4 @@ class Listener:
         self, caller: int, outcome: Outcome, pieces: Iterable[bytes] = (), **parts: object
     ) -> Iterator[bytes]:
         head = self._presence.make_head(caller, outcome=outcome, **parts)
-        return self._traffic.count_frames(write_frames(head, pieces))
+        return self._traffic.count_frames(wire.write_frames(head, pieces))

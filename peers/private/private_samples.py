@@ -37,18 +37,10 @@ from decentralized.data.readers.tokens import LEARNED, Tokenizer, rules_of
 from decentralized.data.tables.notation import UNKNOWN
 from decentralized.data.tables.table_files import shortened, text_of
 from decentralized.networks.input_size import read_input_size
+from decentralized.peers.private import private_rows
 from decentralized.peers.private.codebook import Codebook, count_features
 from decentralized.peers.private.private_cells import encode_rows, place_labels, record_reading
-from decentralized.peers.private.private_rows import (
-    TABLE_SUFFIXES,
-    BrokenTable,
-    Row,
-    Tally,
-    Wanted,
-    has_suffix,
-    list_files,
-    read_rows,
-)
+from decentralized.peers.private.private_rows import BrokenTable, Row, Tally, Wanted
 from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError
 from decentralized.utils.hub import CONFIG, read_settings
@@ -305,8 +297,9 @@ def _read_entries(
 ) -> list[Entry]:
     """Return an entry for each row of one table."""
     if group_column is not None:
-        return [Entry(row) for row in read_rows(file, name, [label_names, [group_column], *input_names], tally)]
-    rows = read_rows(file, name, [label_names, *input_names], tally)
+        rows = private_rows.read_rows(file, name, [label_names, [group_column], *input_names], tally)
+        return [Entry(row) for row in rows]
+    rows = private_rows.read_rows(file, name, [label_names, *input_names], tally)
     for row in rows:
         row.cells.insert(1, "")
     return [Entry(row) for row in rows]
@@ -326,8 +319,8 @@ def _list_table_entries(
     if not path.is_dir():
         return _read_entries(path, path.name, label_names, group_column, input_names, tally)
     entries = []
-    for file in list_files(path, tally) if files is None else files:
-        if not has_suffix(file, TABLE_SUFFIXES):
+    for file in private_rows.list_files(path, tally) if files is None else files:
+        if not private_rows.has_suffix(file, private_rows.TABLE_SUFFIXES):
             tally.count("files left out because of their ending", displayable(file))
             continue
         if any(posixpath.splitext(part)[0].lower() in PARTS for part in file.split("/")):
@@ -361,9 +354,9 @@ def _list_text_entries(path: Path, config: Config, classes: Sequence[str], tally
     """Return the rows of all tables and all .txt files. Both are read, so that no file decides on a layout."""
     label_names = [config.label_column] if config.label_column else LABEL_NAMES
     text_names = [config.text_column] if config.text_column else TEXT_COLUMNS
-    files = list_files(path, tally) if path.is_dir() else []
-    text_files = [file for file in files if has_suffix(file, [".txt"])]
-    other_files = [file for file in files if not has_suffix(file, [".txt"])]
+    files = private_rows.list_files(path, tally) if path.is_dir() else []
+    text_files = [file for file in files if private_rows.has_suffix(file, [".txt"])]
+    other_files = [file for file in files if not private_rows.has_suffix(file, [".txt"])]
     entries = _list_table_entries(path, label_names, config.group_column, [text_names], tally, other_files)
     return entries + _list_class_files(text_files, classes, tally)
 
@@ -378,8 +371,8 @@ def _list_image_entries(path: Path, config: Config, classes: Sequence[str], tall
         flag = "--group_column" if config.group_column is not None else "--label_column"
         raise UsageError(f"{flag} needs a table that lists the images: add {path / MANIFEST}")
     image_files = []
-    for file in list_files(path, tally):
-        if has_suffix(file, picture_suffixes()):
+    for file in private_rows.list_files(path, tally):
+        if private_rows.has_suffix(file, picture_suffixes()):
             image_files.append(file)
         else:
             tally.count("files left out because of their ending", displayable(file))

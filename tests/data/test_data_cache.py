@@ -11,7 +11,7 @@ from PIL import Image
 from safetensors import safe_open
 from safetensors.torch import load_file, save_file
 
-from decentralized.data import dataset_loader
+from decentralized.data import fingerprint
 from decentralized.data.core.arrays import Arrays
 from decentralized.data.dataset_loader import load_dataset
 from decentralized.data.fingerprint import data_differences
@@ -21,7 +21,6 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import DATASETS
 from decentralized.utils.stored import tensor_files
 from tests.data.picture_files import picture_folder
-from decentralized.data import fingerprint
 
 
 @pytest.fixture

@@ -31,13 +31,9 @@ from decentralized.training.core.image_size import choose_image_size
 from decentralized.training.core.new_labels import read_new_labels, replace_labels
 from decentralized.training.core.start_model import choose_read_options, find_start
 from decentralized.utils.args import Config, ShardFlags
+from decentralized.utils.config import defaults
 from decentralized.utils.config.data_flags import ReaderFlags
-from decentralized.utils.config.defaults import (
-    ProvisionalName,
-    choose_network_by_width,
-    choose_table_epochs,
-    models_language,
-)
+from decentralized.utils.config.defaults import ProvisionalName
 from decentralized.utils.config.fields import select_group
 from decentralized.utils.errors import UsageError, spell_flags
 from decentralized.utils.process.command import compute_once
@@ -77,7 +73,7 @@ def load_data(config: Config, **more: Any) -> Dataset:
     if name in ("imagefolder", "audiofolder") and not rules.has_labels_as_values:
         options["label_column"] = None
     if get_reader_name(name) == "text":
-        options |= {"language": models_language(config.model), "tokenizer": rules_of(config.tokenizer, rules)}
+        options |= {"language": defaults.models_language(config.model), "tokenizer": rules_of(config.tokenizer, rules)}
     if (start := find_start(config)) is not None:
         options |= choose_read_options(config, start)
     if not config.scale:
@@ -111,9 +107,9 @@ def resolve_workers(config: C) -> C:
     rows = len(split_ids(config, dataset)[0])
     found: dict[str, Any] = {}
     if is_network_open:
-        found["model"] = choose_network_by_width(rows, len(dataset.reading.get("columns", ())))
+        found["model"] = defaults.choose_network_by_width(rows, len(dataset.reading.get("columns", ())))
     if config.epochs is None:
-        found["epochs"] = choose_table_epochs(rows, config.num_workers, config.batch_size)
+        found["epochs"] = defaults.choose_table_epochs(rows, config.num_workers, config.batch_size)
     if config.min_shard is None:
         fitting = max(1, rows // (3 * config.num_workers))  # a third of the mean, which random shards soon reach
         is_lower = config.partition_kind == "dirichlet" and fitting < Config.min_shard

@@ -15,16 +15,10 @@ import torch
 from decentralized.data.tasks.task import Task
 from decentralized.training.core.new_labels import KINDS, view_labels
 from decentralized.training.core.prepared_job import Job
+from decentralized.training.labels import model_outputs
 from decentralized.training.labels.checked_run import CheckedRun, prepare_check
 from decentralized.training.labels.equal_samples import find_conflicts, settle_conflicts
 from decentralized.training.labels.label_noise import Judgement, judge_classes, judge_findings
-from decentralized.training.labels.model_outputs import (
-    collect_outputs,
-    is_solved,
-    leave_one_out,
-    list_parts,
-    read_copy_groups,
-)
 from decentralized.training.labels.value_outliers import judge_values
 from decentralized.training.scoring.stage1 import FinishedRun
 from decentralized.utils.errors import UsageError
@@ -90,7 +84,7 @@ def judge_labels(run: CheckedRun, has_test: bool = True) -> LabelCheck:
     are no labels, or too few."""
     job, data = run.job, run.job.dataset
     check_task(data.task)
-    ids = [ids.numpy() for _, ids in list_parts(job, has_test)]
+    ids = [ids.numpy() for _, ids in model_outputs.list_parts(job, has_test)]
     ids_m, part_m = np.concatenate(ids), np.repeat(range(len(ids)), list(map(len, ids)))
     fewest = FEWEST_SAMPLES if run.others is None else FEWEST_IN_TEAM
     if len(ids_m) < fewest:
@@ -101,7 +95,7 @@ def judge_labels(run: CheckedRun, has_test: bool = True) -> LabelCheck:
     worker_m = np.concatenate([worker_n[ids[TRAIN]], np.full(len(ids_m) - len(ids[TRAIN]), -1)])
     targets_m = torch.cat([data.targets_n[job.train_ids], data.targets_n[job.val_ids], data.test_targets_m])
     targets_m = targets_m[: len(ids_m)]
-    labels_m, outputs_SmC = view_labels(targets_m, data.task.kind).numpy(), collect_outputs(run, has_test)
+    labels_m, outputs_SmC = view_labels(targets_m, data.task.kind).numpy(), model_outputs.collect_outputs(run, has_test)
     is_trained_m = part_m == TRAIN
     is_trained_m[: len(ids[TRAIN])] = job.sample_weights_n[job.train_ids].numpy() > 0
     has_misfiled_labels = job.execution.rules.has_misfiled_labels
@@ -113,13 +107,13 @@ def judge_labels(run: CheckedRun, has_test: bool = True) -> LabelCheck:
         judge_one_class = partial(judge_classes, has_batches=has_misfiled_labels, others=run.others)
         judge = judge_one_class if data.task.one_class else judge_findings
         judgement = judge(outputs_SmC, labels_m, is_trained_m, group_m, read_rows(job, has_test))
-        if is_solved(job) and judgement.is_wrong_m.any():  # wrong labels also spoil the outputs for other samples
+        if model_outputs.is_solved(job) and judgement.is_wrong_m.any():  # wrong labels also spoil the others' outputs
             trust_m = 1 - judgement.expected_m * judgement.is_wrong_m
-            outputs_SmC = leave_one_out(job, trust_m, has_test, run.other_sums_S)[None].float().numpy()
+            outputs_SmC = model_outputs.leave_one_out(job, trust_m, has_test, run.other_sums_S)[None].float().numpy()
             judgement = judge(outputs_SmC, labels_m, is_trained_m, group_m)
     conflicts = []
     if has_misfiled_labels:
-        conflicts = find_conflicts(read_copy_groups(job, has_test, is_exact=True), labels_m, data.task)
+        conflicts = find_conflicts(model_outputs.read_copy_groups(job, has_test, is_exact=True), labels_m, data.task)
     if conflicts and data.task.one_class:
         judgement = settle_conflicts(judgement, conflicts, labels_m)
     return LabelCheck(run, part_m, ids_m, worker_m, labels_m, judgement, tuple(conflicts))
@@ -144,7 +138,7 @@ def read_rows(job: Job, has_test: bool = True) -> np.ndarray | None:
     """Return the standardized features [m, F] where samples are rows of a table, or else None."""
     if not has_rows(job):
         return None
-    parts = list_parts(job, has_test)
+    parts = model_outputs.list_parts(job, has_test)
     rows = [samples.plain(ids.to(samples.targets_n.device))[0][:, 0] for samples, ids in parts]
     return torch.cat(rows).float().cpu().numpy()
 

@@ -18,15 +18,8 @@ from decentralized.data.duplicates import find_copies
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.labels.checked_run import CheckedRun
 from decentralized.training.labels.ridge_twins import leave_twins_out
-from decentralized.training.protocols import load_protocol
-from decentralized.training.protocols.ridge import (
-    Ridge,
-    Sums,
-    choose_scale,
-    find_penalty_rule,
-    solve_ridge,
-    standardize_sums,
-)
+from decentralized.training.protocols import load_protocol, ridge
+from decentralized.training.protocols.ridge import Ridge, Sums
 from decentralized.training.scoring.stage1 import has_rows
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.machine import memory
@@ -113,8 +106,8 @@ def leave_one_out(
     for piece in read_pieces():
         total_S = total_S + Sums.of_samples(*piece).flatten()
     sums = Sums.from_vector(total_S, job.samples.shape[0] + 1, C)
-    solution = solve_ridge(sums, 1, penalty_rule=find_penalty_rule(job))
-    moments, _ = standardize_sums(sums, 1)
+    solution = ridge.solve_ridge(sums, 1, penalty_rule=ridge.find_penalty_rule(job))
+    moments, _ = ridge.standardize_sums(sums, 1)
     inverse_FF = torch.linalg.inv(moments.covariance_FF + solution.penalty * torch.eye(len(moments.std_F)).double())
     outputs, leverages = [], []
     for features_bF, targets_bC, weights_b in read_pieces():
@@ -127,4 +120,4 @@ def leave_one_out(
     if job.execution.rules.has_ridge_for_copies:
         copy_group_m = read_copy_groups(job, has_test)
         leave_twins_out(outputs_mC, read_pieces(), torch.cat(leverages), copy_group_m, solution, moments, inverse_FF)
-    return outputs_mC * (choose_scale(solution, job.execution.rules) if task.one_class else 1.0)
+    return outputs_mC * (ridge.choose_scale(solution, job.execution.rules) if task.one_class else 1.0)

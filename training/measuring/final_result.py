@@ -20,17 +20,14 @@ from decentralized.networks import save_model
 from decentralized.networks.frozen_parts import list_shared_tensors
 from decentralized.training.core.meaning import Meaning
 from decentralized.training.core.prepared_job import Job
+from decentralized.training.measuring import simple_models
 from decentralized.training.measuring.finetune import finetune
 from decentralized.training.measuring.guessing import is_guessing
 from decentralized.training.measuring.model_check import check_model_file
 from decentralized.training.measuring.own_tests import save_alone_tests, save_personal_tests
 from decentralized.training.measuring.owner_figures import Answers, compute_answers, measure_owners
 from decentralized.training.measuring.run_end import RunEnd
-from decentralized.training.measuring.simple_models import (
-    predict_by_simple_forecasts,
-    predict_by_simple_models,
-    score_balanced_accuracy,
-)
+from decentralized.training.measuring.simple_models import predict_by_simple_models
 from decentralized.training.personal.all_owners import make_personal_models
 from decentralized.training.personal.owners import Owner
 from decentralized.training.setup.privacy import spent, steps_made
@@ -79,7 +76,7 @@ def measure_balanced_lead(a_m: np.ndarray, b_m: np.ndarray, targets_m: np.ndarra
         gained = (np.sum(is_a_right & ~is_b_right) + 0.5) / count
         lost = (np.sum(is_b_right & ~is_a_right) + 0.5) / count
         variances.append((gained + lost - (gained - lost) ** 2) / count)
-    mean = score_balanced_accuracy(a_m, targets_m) - score_balanced_accuracy(b_m, targets_m)
+    mean = simple_models.score_balanced_accuracy(a_m, targets_m) - simple_models.score_balanced_accuracy(b_m, targets_m)
     half = 1.96 * float(np.sqrt(sum(variances))) / len(variances)
     return mean, mean - half, mean + half
 
@@ -97,14 +94,14 @@ def compare_with_simple_models(job: Job, predicted_m: np.ndarray | None) -> dict
     if is_weighted:
         weights_n = job.samples.task.weights(job.samples.targets_n).cpu()[ids].numpy()
         predictions = predict_by_simple_models(data, ids, weights_n)
-    elif rules.has_simple_forecasts and (predictions := predict_by_simple_forecasts(data, ids)):
+    elif rules.has_simple_forecasts and (predictions := simple_models.predict_by_simple_forecasts(data, ids)):
         key = "simple_forecasts"
     else:
         predictions = predict_by_simple_models(data, ids) if rules.has_simple_models else {}
     if not predictions:
         return {}
 
-    score = score_balanced_accuracy if is_weighted else data.task.score
+    score = simple_models.score_balanced_accuracy if is_weighted else data.task.score
     comparison: dict[str, Any] = {key: {name: score(one_m, targets_m) for name, one_m in predictions.items()}}
     if is_weighted:
         comparison["compared_by"] = "balanced_accuracy"

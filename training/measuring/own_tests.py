@@ -17,14 +17,9 @@ from torch import Tensor
 
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.measuring.owner_figures import group_test_ids
+from decentralized.training.personal import owner_fit
 from decentralized.training.personal.all_owners import wants_personal_models
-from decentralized.training.personal.owner_fit import (
-    NoPersonalModel,
-    PersonalFit,
-    check_personal_task,
-    compute_personal_outputs,
-    read_targets,
-)
+from decentralized.training.personal.owner_fit import NoPersonalModel, PersonalFit
 from decentralized.training.personal.owners import Owner, list_owners
 from decentralized.utils.errors import in_short
 from decentralized.utils.statistics import FEWEST_TO_COMPARE
@@ -59,7 +54,7 @@ def save_alone_tests(job: Job, fleet: Fleet, stage: RunFolder, is_lead: bool) ->
     if not stage.is_alone or not wants_personal_models(job, has_named_owners):
         return
     try:
-        check_personal_task(job)
+        owner_fit.check_personal_task(job)
     except NoPersonalModel:
         return
     rows_ND = fleet.collect(fleet.rows_RD)
@@ -83,7 +78,7 @@ def measure_personal_models(
         fit = fits.get(owners[number].name) if number < len(owners) else None
         if fit is None:
             continue
-        outputs = compute_personal_outputs(job, model_1D, fit.model, ids_k)
+        outputs = owner_fit.compute_personal_outputs(job, model_1D, fit.model, ids_k)
         record_outputs(job, arrays, "personal", ids_k, outputs.personal_mC)
         if fit.model.simple is not None and outputs.simple_mC is not None:
             record_outputs(job, arrays, "simple", ids_k, outputs.simple_mC)
@@ -121,7 +116,7 @@ def bound_validation_loss(job: Job, model_1D: Tensor, ids_k: Tensor) -> float:
     if len(ids_k) < FEWEST_TO_COMPARE:
         return np.nan
     outputs_kC = compute_outputs(job.engine, model_1D, job.samples, ids_k)[0].cpu().double()
-    targets_k, weights_k = read_targets(job.samples, ids_k)
+    targets_k, weights_k = owner_fit.read_targets(job.samples, ids_k)
     if job.dataset.task.one_class:
         losses_k = weights_k * torch.nn.functional.cross_entropy(outputs_kC, targets_k, reduction="none")
     else:

@@ -36,15 +36,8 @@ from decentralized.networks.architectures.smooth import ENLARGED, has_batch_norm
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.measuring.guessing import is_guessing
 from decentralized.training.protocols import load_protocol
-from decentralized.training.scoring.retrain import (
-    StoredResults,
-    choose_fleet_size,
-    draw_groups,
-    is_complete,
-    mask_samples,
-    to_json,
-    train_replicas,
-)
+from decentralized.training.scoring import retrain
+from decentralized.training.scoring.retrain import StoredResults
 from decentralized.training.scoring.selections import announce_selections, choose_selection
 from decentralized.training.scoring.stage1 import FEW_VALIDATION_SAMPLES, Stage1, describe_objective, warn_of_few_judges
 from decentralized.utils.config.defaults import OF_NETWORKS
@@ -247,9 +240,9 @@ def measure_smoothness(stage1: Stage1) -> dict[str, Any]:
     """Measure the metasmoothness of a run along the first groups of an audit. Return the record with its mean and
     interval, which is also written. What was measured before is read."""
     config, job, rounds = stage1.config, stage1.job, stage1.run.rounds
-    removed = draw_groups(stage1)[:DIRECTIONS].tolist()
+    removed = retrain.draw_groups(stage1)[:DIRECTIONS].tolist()
     results = open_smoothness(stage1)
-    room = choose_fleet_size(job, 1 + 2 * len(removed), config.memory_gb * 1e9)
+    room = retrain.choose_fleet_size(job, 1 + 2 * len(removed), config.memory_gb * 1e9)
     parts = [part.tolist() for part in torch.arange(len(removed)).split(max(1, (room - 1) // 2))]
     parts = results.list_missing(parts)
 
@@ -277,7 +270,7 @@ def measure_smoothness(stage1: Stage1) -> dict[str, Any]:
 
 def open_smoothness(stage1: Stage1) -> StoredResults:
     """Open the results that were measured along the first groups."""
-    digest = digest_tensors({"groups": draw_groups(stage1)[:DIRECTIONS]})
+    digest = digest_tensors({"groups": retrain.draw_groups(stage1)[:DIRECTIONS]})
     return StoredResults(stage1, "smoothness", {"rounds": stage1.run.rounds, "groups": digest})
 
 
@@ -293,13 +286,13 @@ def compute_smoothness(
     """Train with each group of ``removed`` samples at full, half and no weight, ``side_by_side`` trainings at once, and
     return the metasmoothness along each."""
     weights_n = job.sample_weights_n
-    off_Mn = mask_samples(weights_n, removed)
+    off_Mn = retrain.mask_samples(weights_n, removed)
     both_Mn = torch.stack([(weights_n + off_Mn) / 2, off_Mn], dim=1).flatten(0, 1)
     masks_Mn = torch.cat([weights_n[None], both_Mn])
 
     def train_each() -> Iterator[Tensor]:
         for part_Mn in masks_Mn.split(side_by_side):
-            fleet = train_replicas(job, rounds, part_Mn, progress)
+            fleet = retrain.train_replicas(job, rounds, part_Mn, progress)
             yield from fleet.rows_RD[:, : fleet.layout.P].unflatten(0, (len(part_Mn), -1))
 
     parameters_NP = train_each()
@@ -316,7 +309,8 @@ def compare_steps(whole_NP: Tensor, half_NP: Tensor, without_NP: Tensor) -> floa
 
 def run_smoothness(job: Job, work: dict[str, Any]) -> list[float | str]:
     """Do the ``work`` of a recipe: return the metasmoothness along each group of ``removed`` samples."""
-    is_sound = is_complete(work, len(job.sample_weights_n), rounds=int, side_by_side=int)
+    is_sound = retrain.is_complete(work, len(job.sample_weights_n), rounds=int, side_by_side=int)
     if not is_sound or work["side_by_side"] < 1:
         raise UsageError("smoothness is 'rounds', 'side_by_side', and for each direction the ids of 'removed' samples.")
-    return to_json(compute_smoothness(job, **{name: work[name] for name in ("rounds", "removed", "side_by_side")}))
+    arguments = {name: work[name] for name in ("rounds", "removed", "side_by_side")}
+    return retrain.to_json(compute_smoothness(job, **arguments))

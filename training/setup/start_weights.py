@@ -15,16 +15,8 @@ from torch import Tensor, nn
 
 from decentralized.data.core.file_search import listed
 from decentralized.data.tasks.task import Task
-from decentralized.networks import build_from_blueprint
+from decentralized.networks import build_from_blueprint, weight_files
 from decentralized.networks.lora import add_lora
-from decentralized.networks.weight_files import (
-    align_names,
-    copy_weights,
-    find_lora_rank,
-    find_plain_head,
-    merge_lora,
-    read_state,
-)
 from decentralized.training.core.meaning import IN_STATE, Meaning
 from decentralized.training.core.start_model import (
     find_meaning_of_weights,
@@ -48,22 +40,22 @@ def load_weights(config: Config, model: nn.Module, seed: int) -> list[str]:
     path = Path(str(config.weights))
     start = find_meaning_of_weights(config)
     state = read_weights(path, model, has_meaning=start is not None)
-    if rank := find_lora_rank(state):
+    if rank := weight_files.find_lora_rank(state):
         if start is None:
             warnings.warn(f"--weights: LoRA matrices are read with lora_alpha {2 * rank}, twice the rank", stacklevel=2)
-        if find_lora_rank(model.state_dict()) or (config.trainable, config.lora_rank) == ("lora", rank):
+        if weight_files.find_lora_rank(model.state_dict()) or (config.trainable, config.lora_rank) == ("lora", rank):
             add_lora(model, rank, seed)
         else:
-            state = merge_lora(state, model)
+            state = weight_files.merge_lora(state, model)
 
-    head = find_plain_head(model)
+    head = weight_files.find_plain_head(model)
     is_filled = is_head_filled_later(model, head, state, start)
     has_body = any(name.rpartition(".")[0] != head for name, _ in model.named_parameters())
     fresh: list[str] = []
     unused: list[str] = []
     if has_body or not is_filled:
         steps = start.input_shape[0] if start is not None and start.samples.name == "texts" else None
-        fresh, unused = copy_weights(model, state, f"{name_flag('weights')} {path}", steps)
+        fresh, unused = weight_files.copy_weights(model, state, f"{name_flag('weights')} {path}", steps)
     if f"{head}.weight" not in fresh and hasattr(model, "has_new_head"):
         model.has_new_head = False  # type: ignore[assignment]
     fresh = [name for name in fresh if not is_filled or name.rpartition(".")[0] != head]
@@ -87,7 +79,7 @@ def lengthen_texts(blueprint: Mapping[str, Any], model: nn.Module, outputs: int,
     if not has_longer_texts(blueprint, shape) or blueprint["model"].startswith("hf:"):
         return model
     longer = build_from_blueprint({**blueprint, "built_for": shape}, outputs, shape)
-    copy_weights(longer, model.state_dict(), "the model", blueprint["built_for"][0])
+    weight_files.copy_weights(longer, model.state_dict(), "the model", blueprint["built_for"][0])
     for new, old in zip(longer.parameters(), model.parameters(), strict=True):
         new.requires_grad_(old.requires_grad)
     return longer
@@ -95,8 +87,9 @@ def lengthen_texts(blueprint: Mapping[str, Any], model: nn.Module, outputs: int,
 
 def read_weights(path: Path, model: nn.Module, has_meaning: bool) -> dict[str, Tensor]:
     """Return the weights in a file, under the names that they have in a network."""
-    state = read_state(path)
-    return align_names({key: one for key, one in state.items() if not has_meaning or key not in IN_STATE}, model)
+    state = weight_files.read_state(path)
+    weights = {key: one for key, one in state.items() if not has_meaning or key not in IN_STATE}
+    return weight_files.align_names(weights, model)
 
 
 def keep_outputs(config: Config, models: Sequence[nn.Module], task: Task) -> None:
@@ -109,7 +102,7 @@ def keep_outputs(config: Config, models: Sequence[nn.Module], task: Task) -> Non
         return
     if start is not None and config.protocol == "ridge":
         warn_of_discarded_head()
-    place = find_plain_head(models[0])
+    place = weight_files.find_plain_head(models[0])
     is_regression = task.kind == "regression"
     if start is not None:
         old = start.task.names

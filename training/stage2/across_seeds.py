@@ -14,16 +14,10 @@ from decentralized.training.scoring.audit import Detection
 from decentralized.training.stage2.losing_groups import find_losers_over_seeds
 from decentralized.training.stage2.stage_comparison import write_comparison
 from decentralized.utils.statistics import mean_interval
+from decentralized.utils.stored import sentences
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import write_json
 from decentralized.utils.stored.run_result import BESIDE, Metric
-from decentralized.utils.stored.sentences import (
-    align_columns,
-    describe_comparison,
-    describe_sweep,
-    describe_verdict,
-    name_method,
-)
 
 STAGES = ("stage2", "control", "stage1")
 
@@ -82,13 +76,13 @@ def summarize_comparisons(folder: Path, records: Sequence[dict[str, Any]]) -> st
             for what in first["saved"]
         },
     }
-    record["verdict"] = describe_verdict(record, metric)
+    record["verdict"] = sentences.describe_verdict(record, metric)
     name = first["runs"]["stage2"][0]
     if is_mixed:
         name = name.replace(f"_{method}_{ratios[0]:g}", f"_{method}_chosen", 1)
     write_comparison(folder, folder / name, record)
     shown = record | {"shares": first.get("shares")}  # a share that --choose_ratio chose gets no advice
-    return f"mean and standard deviation of {S} seeds:\n{describe_comparison(shown)}"
+    return f"mean and standard deviation of {S} seeds:\n{sentences.describe_comparison(shown)}"
 
 
 def merge_conditions(records: Sequence[dict[str, Any]]) -> dict[str, Any]:
@@ -134,7 +128,7 @@ def summarize_sweeps(folder: Path, records: Sequence[dict[str, Any]]) -> str:
         "metric": vars(metric),
     }
     write_json(RunFolder(folder).sweep_path, record)
-    return f"mean and standard deviation of {len(records)} seeds:\n{describe_sweep(record)}"
+    return f"mean and standard deviation of {len(records)} seeds:\n{sentences.describe_sweep(record)}"
 
 
 def summarize_audits(folder: Path, records: Sequence[dict[str, Any]]) -> str:
@@ -143,9 +137,9 @@ def summarize_audits(folder: Path, records: Sequence[dict[str, Any]]) -> str:
     for method in records[0]["methods"]:
         spread = compute_spread([one["methods"][method]["lds"] for one in records])
         methods[method] = {"lds": spread}
-        rows.append([name_method(method), f"{spread['mean']:.3f} ± {spread['std']:.3f}"])
+        rows.append([sentences.name_method(method), f"{spread['mean']:.3f} ± {spread['std']:.3f}"])
     write_json(RunFolder(folder).audit_path, {"seeds": len(records), "methods": methods})
-    return align_columns(rows)
+    return sentences.align_columns(rows)
 
 
 def summarize_flipped_labels(_: Path, records: Sequence[Detection]) -> str:
@@ -154,9 +148,9 @@ def summarize_flipped_labels(_: Path, records: Sequence[Detection]) -> str:
     for method in records[0]:
         mean, low, high = mean_interval([record[method]["found_as_many"] for record in records])
         chance = records[0][method]["chance"]
-        rows.append([name_method(method), f"{100 * mean:.0f} %", f"[{100 * low:.0f}, {100 * high:.0f}]",
+        rows.append([sentences.name_method(method), f"{100 * mean:.0f} %", f"[{100 * low:.0f}, {100 * high:.0f}]",
                      f"{100 * chance:.0f} %"])  # fmt: skip
-    return align_columns(rows)
+    return sentences.align_columns(rows)
 
 
 def compute_spread(values_S: Sequence[float | None]) -> dict[str, Any]:

@@ -12,13 +12,8 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from decentralized.training.scoring.retrain import (
-    StoredResults,
-    choose_fleet_size,
-    compute_objective,
-    mask_samples,
-    train_replicas,
-)
+from decentralized.training.scoring import retrain
+from decentralized.training.scoring.retrain import StoredResults, train_replicas
 from decentralized.training.scoring.stage1 import (
     Stage1,
     compute_t_statistics,
@@ -87,12 +82,13 @@ def measure_losses_by_fold(stage1: Stage1, removed: list[Tensor], F: int) -> np.
     digest = digest_tensors({str(t): ids for t, ids in enumerate(removed)})
     settings = {"rounds": rounds, **describe_objective(config), "folds": F, "removed": digest}
     results = StoredResults(stage1, "shares", settings)
-    size = choose_fleet_size(job, len(removed), config.memory_gb * 1e9) * F
+    size = retrain.choose_fleet_size(job, len(removed), config.memory_gb * 1e9) * F
     fleets = results.list_missing([part.tolist() for part in torch.arange(len(removed) * F).split(size)])
     with bar(len(fleets) * rounds, "--choose_ratio: retrainings", "round", config.quiet) as ticks:
         for fleet in fleets:
             off = [removed[i // F].tolist() for i in fleet[::F]]
-            made = train_replicas(job, rounds, mask_samples(job.sample_weights_n, off), ticks.update)
-            losses = [compute_objective(job, made, config.target, select_fold(stage1.run, f, F)) for f in range(F)]
+            made = train_replicas(job, rounds, retrain.mask_samples(job.sample_weights_n, off), ticks.update)
+            fold_ids = [select_fold(stage1.run, f, F) for f in range(F)]
+            losses = [retrain.compute_objective(job, made, config.target, ids) for ids in fold_ids]
             results.add(fleet, torch.stack(losses, dim=1).flatten().tolist())
     return np.array([results.values[i] for i in range(len(removed) * F)]).reshape(-1, F)

@@ -19,13 +19,8 @@ from decentralized.training.runner import prepare_run
 from decentralized.training.scoring.own_methods import label_method, list_own_options
 from decentralized.training.scoring.stage1 import FinishedRun, Stage1
 from decentralized.training.stage2.growth import plan_growth
+from decentralized.training.storage import stored_run
 from decentralized.training.storage.run_folder import format_name
-from decentralized.training.storage.stored_run import (
-    compare_settings,
-    is_continued,
-    list_other_settings,
-    read_run_record,
-)
 from decentralized.training.trainer import train
 from decentralized.utils.config.conditions import list_takers, select_taken
 from decentralized.utils.config.pruning_flags import PruningConfig
@@ -61,11 +56,12 @@ def train_stage2(
             text = stamp_list(stage1, folder, flag, text)
             write_atomically(unfinished[flag], operator.methodcaller("write", text.encode()))
         if is_same and not (config.resume or config.overwrite) and is_only_control(run_dir):
-            if not list_other_settings(config, read_json(folder.config_path)):
+            if not stored_run.list_other_settings(config, read_json(folder.config_path)):
                 say(f"reusing {run_dir} as the run with random pruning")
                 return read_result(run_dir), run_dir
-        if is_continued(config, run_dir):
-            compare_settings(config, run_dir, read_run_record(run_dir))  # epochs too: a finished stage 2 gets no more
+        if stored_run.is_continued(config, run_dir):
+            record = stored_run.read_run_record(run_dir)
+            stored_run.compare_settings(config, run_dir, record)  # epochs too: a finished stage 2 gets no more
             if folder.is_finished:
                 return read_result(run_dir), run_dir
         job = prepare_run(config, run_dir, stage1.job.execution if config.model == stage1.config.model else None)
@@ -83,7 +79,7 @@ def train_stage2(
 def stamp_list(stage1: Stage1 | FinishedRun, stage2: RunFolder, flag: str, text: str) -> str:
     """Return a list with the stamp of its data, unless the stored stage 2 is bound to the list without one."""
     if stage2.has_run and not stage1.config.overwrite:
-        if read_run_record(stage2.path)["files"].get(flag) == hashlib.sha256(text.encode()).hexdigest():
+        if stored_run.read_run_record(stage2.path)["files"].get(flag) == hashlib.sha256(text.encode()).hexdigest():
             return text
     sources = read_sources(stage1.run_dir)  # as recorded, so that the list stays the same if a file is renamed
     return text.replace("\n", f"; data {stamp_data(stage1.job.dataset.fingerprint, sources)}\n", 1)

@@ -23,6 +23,7 @@ from decentralized.visualization.drawing.picture import Picture
 from decentralized.visualization.drawing.redrawing import is_up_to_date, pause_garbage_collection
 from decentralized.visualization.drawing.style import add_owner_key, save
 from decentralized.visualization.plot_utils import draw_run_losses
+from decentralized.visualization.plots import training_plots
 from decentralized.visualization.plots.audit_plots import draw_audit, draw_sweep
 from decentralized.visualization.plots.class_plots import draw_class_mix, draw_confusion
 from decentralized.visualization.plots.graph_influence import draw_run_edges, draw_run_node_view
@@ -30,13 +31,6 @@ from decentralized.visualization.plots.overview import draw_overview
 from decentralized.visualization.plots.prediction_plots import draw_areas, draw_run_predicted
 from decentralized.visualization.plots.pruning_plots import draw_all_comparisons, draw_run_comparison, prunings
 from decentralized.visualization.plots.score_plots import draw_run_scores
-from decentralized.visualization.plots.training_plots import (
-    draw_consensus_distance,
-    draw_finetune,
-    draw_run_stages,
-    draw_run_topology,
-    draw_training,
-)
 from decentralized.visualization.reading.run_records import Records
 from decentralized.visualization.reading.stage_groups import UNFINISHED, add_progress
 
@@ -72,11 +66,11 @@ FIGURES: dict[str, Plot] = {
     ),
     "training": Plot(  # the report has these curves as SVG, and those of the consensus distance
         needs=("metrics.jsonl",),
-        draw=lambda run: draw_training(run.lines, shown=run.shown),
+        draw=lambda run: training_plots.draw_training(run.lines, shown=run.shown),
     ),
     "consensus_distance": Plot(
         needs=("metrics.jsonl",),
-        draw=lambda run: draw_consensus_distance(run.lines),
+        draw=lambda run: training_plots.draw_consensus_distance(run.lines),
     ),
     "class_mix": Plot(
         section="Data and owners",
@@ -88,7 +82,7 @@ FIGURES: dict[str, Plot] = {
         section="Graph",
         alt="Communication graph, coloured by the metric of each worker",
         needs=("topology.json",),
-        draw=draw_run_topology,
+        draw=training_plots.draw_run_topology,
     ),
     "node_view_*": Plot(
         section="Graph",
@@ -126,13 +120,14 @@ FIGURES: dict[str, Plot] = {
         section="Predictions",
         alt="Each worker before and after fine-tuning on its own data",
         needs=("summary.json",),
-        draw=lambda run: add_owner_key(draw_finetune(found), run.names) if (found := run.result.finetune) else None,
+        draw=lambda run: add_owner_key(training_plots.draw_finetune(found), run.names)
+        if (found := run.result.finetune) else None,
     ),
     "stages": Plot(
         section="Predictions",
         alt="How the network is cut into stages",
         needs=("config.json",),
-        draw=draw_run_stages,
+        draw=training_plots.draw_run_stages,
     ),
     "label_check": Plot(
         section="Wrong labels",

@@ -21,22 +21,8 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.schema import Graph, NodeView
 from decentralized.utils.stored.score_files import EDGES, read_scores
 from decentralized.utils.stored.sentences import spell_method
-from decentralized.visualization.drawing.style import (
-    BLACK,
-    GREY,
-    add_owner_key,
-    draw_edges,
-    graph_edges,
-    index_ticks,
-    label_workers,
-    mark_rows,
-    node_diameter,
-    place_workers,
-    plain,
-    power_ticks,
-    round_ticks,
-    styled,
-)
+from decentralized.visualization.drawing import style
+from decentralized.visualization.drawing.style import styled
 
 if TYPE_CHECKING:
     from decentralized.visualization.reading.run_records import Records
@@ -78,8 +64,8 @@ def draw_node_view(view: NodeView, topology: Graph, owners: Sequence[str] = ()) 
     bars, graph = figure.subplots(1, 2, width_ratios=(2, 3))
     largest = float(np.nanmax(np.abs(influence_N), initial=0)) or 1.0
     colour_N4 = SIGNS(Normalize(-largest, largest)(influence_N))
-    _bars(bars, influence_N, colour_N4, bad, label_workers(workers, owners))
-    title = f"Influence of each worker's data ({plain(spell_method(view['algorithm']))})"
+    _bars(bars, influence_N, colour_N4, bad, style.label_workers(workers, owners))
+    title = f"Influence of each worker's data ({style.plain(spell_method(view['algorithm']))})"
     bars.set_title(f"{title}\n■ corrupted data" if bad else title)
     if table_NN is not None and workers > MOST_DRAWN_WORKERS:
         _heat_map(figure, graph, table_NN, bad)
@@ -102,8 +88,8 @@ def _bars(axes: Axes, influence_N: np.ndarray, colour_N4: np.ndarray, bad: Colle
     marked = [row for row, k in enumerate(order_N) if int(k) in bad]
     for row in marked:
         bars[row].set_hatch("/////")
-    mark_rows(axes, marked)
-    axes.axvline(0, color=BLACK, linewidth=0.9)
+    style.mark_rows(axes, marked)
+    axes.axvline(0, color=style.BLACK, linewidth=0.9)
     axes.grid(False, axis="y")
     axes.set(ylim=(-0.7, workers - 0.3), ylabel="worker")
     if workers <= MOST_NAMED_BARS:
@@ -112,7 +98,7 @@ def _bars(axes: Axes, influence_N: np.ndarray, colour_N4: np.ndarray, bad: Colle
     else:
         axes.set(yticks=[], ylabel=f"{workers:,} workers, sorted")
     axes.locator_params(axis="x", nbins=5)
-    power_ticks(axes.xaxis, "total influence (sum of the scores of its samples)")
+    style.power_ticks(axes.xaxis, "total influence (sum of the scores of its samples)")
 
 
 def _ripples(
@@ -124,21 +110,21 @@ def _ripples(
 ) -> None:
     """Draw the graph: nodes in the colours of the bars, an arrow for each strong effect on another worker."""
     workers = len(colour_N4)
-    lines_E2, arrows_E2 = graph_edges(topology)
-    place_N2, torus = place_workers(topology["mode"], workers, np.concatenate([lines_E2, arrows_E2]))
+    lines_E2, arrows_E2 = style.graph_edges(topology)
+    place_N2, torus = style.place_workers(topology["mode"], workers, np.concatenate([lines_E2, arrows_E2]))
     axes.set_aspect("equal")
     axes.axis("off")
     axes.margins(0.1)
     if workers == 1:
         axes.set(xlim=(-2, 2), ylim=(-1, 3))
-    diameter = 0.8 * node_diameter(place_N2)
+    diameter = 0.8 * style.node_diameter(place_N2)
     if table_NN is None:
-        draw_edges(axes, place_N2, lines_E2, arrows_E2, torus, diameter)
+        style.draw_edges(axes, place_N2, lines_E2, arrows_E2, torus, diameter)
     else:
         draw_arrows(axes, table_NN, place_N2, diameter)
     for k in range(workers):
         marker = "s" if k in bad else "o"
-        edge = {"markeredgecolor": BLACK, "markeredgewidth": 2.2 if k in bad else 0.8 * (diameter > 8)}
+        edge = {"markeredgecolor": style.BLACK, "markeredgewidth": 2.2 if k in bad else 0.8 * (diameter > 8)}
         size = diameter * (0.85 if k in bad else 1)
         axes.plot(*place_N2[k], marker, markersize=size, color=colour_N4[k], zorder=3, **edge)
         if diameter >= 2 + 5.2 * len(str(workers - 1)):
@@ -178,7 +164,7 @@ def draw_arrows(
             )
         )  # fmt: skip
     if not drawn:
-        axes.text(0.5, 0, "no worker had an effect on another", transform=axes.transAxes, ha="center", color=GREY)
+        axes.text(0.5, 0, "no worker had an effect on another", transform=axes.transAxes, ha="center", color=style.GREY)
         return
     handles = [
         Line2D([], [], color=color, linewidth=3, label=label)
@@ -198,11 +184,11 @@ def _heat_map(figure: Figure, axes: Axes, table_NN: np.ndarray, bad: Collection[
     look = {"cmap": SIGNS, "vmin": -limit, "vmax": limit, "interpolation": "nearest"}
     image = axes.imshow(table_NN, extent=(0, workers, workers, 0), **look)
     bar = figure.colorbar(image, ax=axes, extend="both", shrink=0.8)
-    power_ticks(bar.ax.yaxis, "estimated effect of its data, positive: help")
+    style.power_ticks(bar.ax.yaxis, "estimated effect of its data, positive: help")
     axes.grid(False)
     for axis in axes.xaxis, axes.yaxis:
-        index_ticks(axis, workers, list(map(str, range(workers))), most=12)
-    mark_rows(axes, [k + 0.5 for k in bad])
+        style.index_ticks(axis, workers, list(map(str, range(workers))), most=12)
+    style.mark_rows(axes, [k + 0.5 for k in bad])
     axes.set(xlabel="worker that is affected", ylabel="worker that holds the data")
 
 
@@ -220,7 +206,7 @@ def draw_run_edges(run: Records) -> Figure:
     if len(ends) and not 0 <= ends.min() <= ends.max() < topology["num_workers"]:
         raise UsageError(f"{path} names workers that {run.stage} does not have; --edges computes them again")
     figure = draw_edge_influence(record["helped"], record["receiver"], record["sender"], topology)
-    return add_owner_key(figure, run.names)
+    return style.add_owner_key(figure, run.names)
 
 
 @styled
@@ -244,9 +230,9 @@ def draw_edge_influence(
     sum_B = binned_BE.sum(1)
     time.stairs(np.maximum(sum_B, 0), bins, fill=True, color=SIGNS(0.85))
     time.stairs(np.minimum(sum_B, 0), bins, fill=True, color=SIGNS(0.15))
-    time.axhline(0, color=BLACK, linewidth=0.8)
+    time.axhline(0, color=style.BLACK, linewidth=0.8)
     time.set_title("Reduction of the validation loss by all edges")
-    power_ticks(time.yaxis, "per round")
+    style.power_ticks(time.yaxis, "per round")
     names = [f"{k} → {l}" for k, l in zip(sender_E, receiver_E, strict=True)]
     _draw_edges_by_round(figure, table, binned_BE, bins, total_E, names)
     return figure
@@ -257,7 +243,7 @@ def _draw_edges_on_graph(
 ) -> None:
     N = topology["num_workers"]
     pairs_E2 = np.stack([sender_E, receiver_E], 1)
-    place_N2, _ = place_workers(topology["mode"], N, pairs_E2)
+    place_N2, _ = style.place_workers(topology["mode"], N, pairs_E2)
     table_NN = np.zeros((N, N))
     table_NN[sender_E, receiver_E] = total_E
     axes.set_aspect("equal")
@@ -265,9 +251,10 @@ def _draw_edges_on_graph(
     axes.margins(0.1)
     if N == 1:
         axes.set(xlim=(-2, 2), ylim=(-1, 3))
-    diameter = 0.8 * node_diameter(place_N2)
+    diameter = 0.8 * style.node_diameter(place_N2)
     draw_arrows(axes, table_NN, place_N2, diameter, "lowered the loss", "raised the loss")
-    axes.scatter(*place_N2.T, s=diameter**2, c="#DDDDDD", edgecolors=BLACK, linewidths=0.8 * (diameter > 8), zorder=3)
+    outline = 0.8 if diameter > 8 else 0.0
+    axes.scatter(*place_N2.T, s=diameter**2, c="#DDDDDD", edgecolors=style.BLACK, linewidths=outline, zorder=3)
     if diameter >= 2 + 5.2 * len(str(N - 1)):
         for k, (x, y) in enumerate(place_N2):
             axes.text(x, y, str(k), ha="center", va="center_baseline", size=9, zorder=4)
@@ -293,10 +280,10 @@ def _draw_edges_by_round(
     axes.tick_params(axis="y", left=False)
     axes.grid(False)
     bar = figure.colorbar(mesh, ax=axes, extend="both", shrink=0.9)
-    power_ticks(bar.ax.yaxis, "reduction of the validation loss per round")
+    style.power_ticks(bar.ax.yaxis, "reduction of the validation loss per round")
     left_out = len(total_E) - len(order_E)
     half = MOST_DRAWN_EDGES // 2
     which = f"The {half} most helpful and {half} most harmful edges" if left_out else "Each edge"
     axes.set_title(f"{which}, by round")
     axes.set(xlabel="round")
-    round_ticks(axes)
+    style.round_ticks(axes)

@@ -17,28 +17,10 @@ from matplotlib.figure import Figure
 from matplotlib.patches import Patch, Wedge
 
 from decentralized.utils.stored.owner_results import OwnerGain, OwnerGains, Pair
+from decentralized.visualization.drawing import style
 from decentralized.visualization.drawing.fonts import measure_text
 from decentralized.visualization.drawing.measures import Measure, metric_scale, number_axis
-from decentralized.visualization.drawing.style import (
-    BLUE,
-    GREEN,
-    GREY,
-    LONGEST_OWNER,
-    RED,
-    draw_edges,
-    graph_edges,
-    label_workers,
-    line,
-    measure_spacing,
-    note_if_empty,
-    place_workers,
-    plain,
-    round_ticks,
-    series,
-    set_graph_limits,
-    styled,
-    worker_lines,
-)
+from decentralized.visualization.drawing.style import styled
 from decentralized.visualization.reading.own_table import MODELS, OwnRow, OwnTable, advise_owner
 
 if TYPE_CHECKING:
@@ -49,7 +31,8 @@ MOST_NAMED_WORKERS = 32
 MOST_NAMED_CLASSES = 20
 MOST_NAMED_PIES = 16  # owners; more have their numbers there
 MOST_NAMED_OWNERS = 80
-MODEL_MARKS = {"alone": (RED, "o", 9), "together": (BLUE, "o", 6), "personal": (GREEN, "D", 4)}  # with their sizes
+# The colour, the shape and the size of each mark.
+MODEL_MARKS = {"alone": (style.RED, "o", 9), "together": (style.BLUE, "o", 6), "personal": (style.GREEN, "D", 4)}
 LEGEND_LETTERS = 66  # that fit side by side below the pies; a colour takes the room of 5
 
 
@@ -116,12 +99,12 @@ def _draw_with_personal_models(run: Records, table: OwnTable) -> Figure:
     draw_loss_gains(panels[-1], table, is_named)
 
     first = 0 if is_named else len(rows) - 1
-    labels = [f"{plain(row.name, LONGEST_OWNER)} ({row.samples:,})" for row in rows]
+    labels = [f"{style.plain(row.name, style.LONGEST_OWNER)} ({row.samples:,})" for row in rows]
     panels[0].set_yticks(range(first, len(rows)), labels[first:])
     noun = "owner" if table.has_named_owners else "worker"
     panels[0].set(ylim=(len(rows) - 0.3, -0.7), ylabel=f"{noun} (own test samples)")
     for axes in panels:
-        axes.axhline(len(table.owners) - 0.5, color=GREY, linewidth=0.8)
+        axes.axhline(len(table.owners) - 0.5, color=style.GREY, linewidth=0.8)
         axes.locator_params(axis="x", nbins=4)
     handles, models = panels[-3].get_legend_handles_labels()
     figure.legend(handles, models, loc="outside lower center", ncols=len(MODELS))
@@ -170,7 +153,7 @@ def draw_loss_gains(axes: Axes, table: OwnTable, is_named: bool) -> None:
         colour = MODEL_MARKS[model][0]
         axes.hlines(height_N + shift, low_N, high_N, color=colour, linewidth=1.5 if is_named else 0.5)
         axes.plot(mean_N, height_N + shift, "o", color=colour, markersize=3.5 if is_named else 1)
-    axes.axvline(0, color=GREY, linewidth=0.8)
+    axes.axvline(0, color=style.GREY, linewidth=0.8)
     axes.set(xlabel="loss saved (95 % interval)", title="Gain of the personal\nmodel over alone\nand over together")
     if is_named:
         advice = axes.secondary_yaxis("right")
@@ -191,9 +174,9 @@ def draw_owned_data(axes: Axes, run: Records) -> None:
     mode, edges_E2 = "", np.empty((0, 2), int)
     if run.has_graph and run.stage_folder.topology_path.is_file():
         topology = run.stage_folder.read_graph()
-        mode, edges_E2 = topology["mode"], np.concatenate(graph_edges(topology))
-    place_N2, is_torus = place_workers(mode, N, edges_E2)
-    nearest, size_N = measure_spacing(place_N2), counts_NC.sum(1)
+        mode, edges_E2 = topology["mode"], np.concatenate(style.graph_edges(topology))
+    place_N2, is_torus = style.place_workers(mode, N, edges_E2)
+    nearest, size_N = style.measure_spacing(place_N2), counts_NC.sum(1)
     radius_N = (0.36 if is_torus else 0.46) * nearest * np.sqrt(size_N / size_N.max()).clip(0.3)
     if run.has_server:
         place_N2 = np.vstack([place_N2, place_N2.mean(0)])  # the server
@@ -204,10 +187,10 @@ def draw_owned_data(axes: Axes, run: Records) -> None:
             "server",
             ha="center",
             va="center",
-            bbox={"fc": "white", "ec": GREY},
+            bbox={"fc": "white", "ec": style.GREY},
             zorder=5,
         )
-    draw_edges(axes, place_N2, edges_E2, edges_E2[:0], is_torus, diameter=20 if N <= MOST_PIES else 4)
+    style.draw_edges(axes, place_N2, edges_E2, edges_E2[:0], is_torus, diameter=20 if N <= MOST_PIES else 4)
 
     if run.shown.group == "value":  # ranges, in their order
         colours = colormaps["viridis"](np.linspace(0, 1, C))
@@ -234,15 +217,15 @@ def draw_owned_data(axes: Axes, run: Records) -> None:
         for k, (x, y) in enumerate(place_N2[:N] + outwards_N2 * apart_N[:, None]):
             if run.names and N <= MOST_NAMED_PIES:
                 side = "left" if outwards_N2[k, 0] > 0.1 else "right" if outwards_N2[k, 0] < -0.1 else "center"
-                axes.text(x, y, plain(run.names[k], 16), ha=side, va="center", fontsize=9, zorder=4)
+                axes.text(x, y, style.plain(run.names[k], 16), ha=side, va="center", fontsize=9, zorder=4)
             else:
                 axes.text(x, y, str(k), ha="center", va="center", fontsize=9, zorder=4)
     axes.set_aspect("equal")
     axes.axis("off")
-    set_graph_limits(axes, place_N2, float(radius_N.max()) + 0.1 * nearest)
+    style.set_graph_limits(axes, place_N2, float(radius_N.max()) + 0.1 * nearest)
     axes.set_title(f"Data of the {N:,} workers, by {run.shown.group}")
     if C <= MOST_NAMED_CLASSES:
-        labels = [plain(name, 22) for name in names]
+        labels = [style.plain(name, 22) for name in names]
         handles = [Patch(color=colours[c], label=labels[c]) for c in range(C)]
         columns = int(np.clip(LEGEND_LETTERS // (max(map(measure_text, labels)) + 5), 1, 10))
         columns = -(-C // -(-C // columns))  # rows of equal length
@@ -255,13 +238,13 @@ def draw_owned_data(axes: Axes, run: Records) -> None:
 def draw_curves(axes: Axes, run: Records) -> None:
     """Draw the validation metric of each worker and of the averaged model."""
     name = run.metric.name
-    worker_lines(axes, run.lines, "epoch", f"worker_val_{name}", label="each worker")
-    line(axes, *series(run.lines, "epoch", f"val_{name}"), label="mean", color=BLUE, linewidth=2.6)
-    model = series(run.lines, "epoch", f"consensus_val_{name}")
+    style.worker_lines(axes, run.lines, "epoch", f"worker_val_{name}", label="each worker")
+    style.line(axes, *style.series(run.lines, "epoch", f"val_{name}"), label="mean", color=style.BLUE, linewidth=2.6)
+    model = style.series(run.lines, "epoch", f"consensus_val_{name}")
     if len(model[0]):
-        line(axes, *model, label="averaged model", color=RED, linewidth=2, linestyle="--")
-    note_if_empty(axes)
-    round_ticks(axes)
+        style.line(axes, *model, label="averaged model", color=style.RED, linewidth=2, linestyle="--")
+    style.note_if_empty(axes)
+    style.round_ticks(axes)
     metric_scale(axes, run.metric)
     axes.set(xlabel="epoch", ylabel=run.metric.label("validation"), title="Training")
     axes.legend(loc="lower right" if run.metric.higher_is_better else "upper right")
@@ -274,13 +257,13 @@ def draw_gain(axes: Axes, own_N: np.ndarray, alone_N: np.ndarray, metric: Measur
     height_N = np.arange(N)
     axes.hlines(height_N, alone_N[order], own_N[order], color="0.8", linewidth=4 if N <= MOST_NAMED_WORKERS else 1)
     size = 7 if N <= MOST_NAMED_WORKERS else 2.5
-    for values_N, colour, words in ((alone_N, RED, "trained alone"), (own_N, BLUE, "in this run")):
+    for values_N, colour, words in ((alone_N, style.RED, "trained alone"), (own_N, style.BLUE, "in this run")):
         mean = metric.text(float(np.nanmean(values_N)))
         axes.plot(values_N[order], height_N, "o", color=colour, markersize=size, label=f"{words} (mean {mean})")
     axes.invert_yaxis()
     axes.set(xlabel=metric.label("test"), ylabel="worker", title="Gain over training alone,\non all test samples")
     number_axis(axes.xaxis, metric)
-    axes.set_yticks(*((height_N, label_workers(N, names)) if N <= MOST_NAMED_WORKERS else ([],)))
+    axes.set_yticks(*((height_N, style.label_workers(N, names)) if N <= MOST_NAMED_WORKERS else ([],)))
     axes.legend(loc="upper center", bbox_to_anchor=(0.5, -0.14), fontsize=9)
 
 
@@ -291,16 +274,16 @@ def draw_owner_gain(axes: Axes, gains: OwnerGains, owners: Sequence[OwnerGain], 
     (alone_N, together_N), height_N = np.array(pairs).T, np.arange(len(rows))
     axes.hlines(height_N, alone_N, together_N, color="0.8", linewidth=4 if is_named else 1)
     totals = []
-    for values_N, colour, words, size in ((alone_N, RED, "alone", 9), (together_N, BLUE, gains.model, 6)):
+    for values_N, colour, words, size in ((alone_N, style.RED, "alone", 9), (together_N, style.BLUE, gains.model, 6)):
         if np.isfinite(values_N).any():
             totals += [f"{words} {metric.text(values_N[-1])}"] if np.isfinite(values_N[-1]) else []
             axes.plot(values_N, height_N, "o", color=colour, markersize=size / (1 if is_named else 3), label=words)
     numbers = {name: f"{k} " for k, name in enumerate(run.names) if MOST_NAMED_PIES < run.workers}
-    labels = [numbers.get(row.name, "") + plain(row.name, LONGEST_OWNER) for row in rows]
+    labels = [numbers.get(row.name, "") + style.plain(row.name, style.LONGEST_OWNER) for row in rows]
     labels = [f"{label} ({row.samples:,})" for label, row in zip(labels, rows, strict=True)] if is_own else labels
     first = 0 if is_named else len(owners)
     axes.set_yticks(height_N[first:], labels[first:])
-    axes.axhline(len(owners) - 0.5, color=GREY, linewidth=0.8)
+    axes.axhline(len(owners) - 0.5, color=style.GREY, linewidth=0.8)
     title = "On its own test samples" if is_own else f"On all {gains.samples:,} test samples"
     axes.set(xlabel=metric.label("test"), ylim=(len(rows) - 0.3, -0.7), title=f"{title}\n{', '.join(totals)}")
     axes.set_ylabel("owner (samples)" if is_own else "")

@@ -26,15 +26,8 @@ from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import PathLike, read_predictions
 from decentralized.utils.stored.stage_folders import first_stage
 from decentralized.utils.wording import count_noun
-from decentralized.visualization.drawing.measures import (
-    ACCURACY,
-    OTHER_LOSS,
-    Measure,
-    Shown,
-    metric_scale,
-    number_axis,
-    read_shown,
-)
+from decentralized.visualization.drawing import measures
+from decentralized.visualization.drawing.measures import Measure, Shown
 from decentralized.visualization.drawing.method_looks import Look, style_stages
 from decentralized.visualization.drawing.style import (
     BLUE,
@@ -105,9 +98,9 @@ def was_pruned(stage: PathLike) -> bool:
 
 def common_measures(stages: Sequence[PathLike]) -> Shown:
     """Return the measures that these stages share. Raises UsageError where they differ in it."""
-    shown = [read_shown(stage) for stage in stages]
-    if any(one.loss == OTHER_LOSS for one in shown):  # of the user's
-        shown = [replace(one, loss=OTHER_LOSS) for one in shown]
+    shown = [measures.read_shown(stage) for stage in stages]
+    if any(one.loss == measures.OTHER_LOSS for one in shown):  # of the user's
+        shown = [replace(one, loss=measures.OTHER_LOSS) for one in shown]
     for stage, other in zip(stages, shown, strict=True):
         if other.both != shown[0].both:
             metrics = [f"{path}: {one.metric.words}{one.metric.units}" for path, one in
@@ -120,7 +113,7 @@ def common_measures(stages: Sequence[PathLike]) -> Shown:
 def draw_compare(
     runs: dict[str, Sequence[Lines]],
     finals: dict[str, Final],
-    measure: Measure = ACCURACY,
+    measure: Measure = measures.ACCURACY,
     chosen: bool = False,
     looks: Sequence[Look] | None = None,
 ) -> Figure:
@@ -163,7 +156,7 @@ def draw_compare(
         bytes_scale(axes) if x == "bytes" else round_ticks(axes, most=5, whole=x != "virtual_seconds")
     choice = "\n(its samples were used for pruning)" * chosen
     all_axes[0].set_ylabel(f"validation {measure.words}{measure.units}, {of}{choice}")
-    loss_scale(all_axes[0]) if is_loss else metric_scale(all_axes[0], measure)
+    loss_scale(all_axes[0]) if is_loss else measures.metric_scale(all_axes[0], measure)
     if any(len(each) > 1 for each in runs.values()):
         all_axes[0].set_title("Over epochs, ± deviation over seeds")
     if len({look["color"] for look in looks}) < len(runs):  # else the colours of the rows say it
@@ -229,7 +222,7 @@ def draw_seeds(
         axes.set(xlabel="epoch", ylabel=f"validation {measure.words}{units}, {of}")
         axes.set_title(f"Validation {measure.words} of {count_noun(len(runs), 'seed')}")
         round_ticks(axes)
-        loss_scale(axes) if measure is shown.loss else metric_scale(axes, measure)
+        loss_scale(axes) if measure is shown.loss else measures.metric_scale(axes, measure)
         if not common:
             note(axes, "no round that all seeds logged")
     if final is not None and np.isfinite(final.mean):
@@ -310,7 +303,7 @@ class Final:
         return (self.mean - deviation, self.mean + deviation) if np.isfinite(deviation) else None
 
 
-def load_final(run_dirs: Sequence[PathLike], measure: Measure = ACCURACY) -> Final:
+def load_final(run_dirs: Sequence[PathLike], measure: Measure = measures.ACCURACY) -> Final:
     """The test figure of a run, or of the same run of several seeds; an accuracy of one run with its interval. Raises
     UsageError where a record is damaged; a run that is not finished has none."""
     results = [RunFolder(path).read_result() for path in run_dirs]
@@ -355,7 +348,7 @@ def draw_finals(
     finals: Sequence[Final],
     names: Sequence[str],
     looks: Sequence[dict[str, Any]],
-    measure: Measure = ACCURACY,
+    measure: Measure = measures.ACCURACY,
 ) -> None:
     """A row each, the first on top: its bar, a dot a seed, and the figure in words at the right edge."""
     for row, (final, look) in enumerate(zip(finals, looks, strict=True)):
@@ -378,7 +371,7 @@ def draw_finals(
     axes.set_yticklabels(["\n".join(filter(None, label)) for label in labels])
     axes.margins(x=0.08)
     axes.xaxis.set_major_locator(MaxNLocator(4, steps=[1, 2, 5, 10]))
-    number_axis(axes.xaxis, measure)
+    measures.number_axis(axes.xaxis, measure)
     if measure.is_accuracy:
         low, high = axes.get_xlim()
         least = max(0.0, 0.02 - (high - low)) / 2  # small differences stay small

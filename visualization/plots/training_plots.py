@@ -15,6 +15,7 @@ from matplotlib.figure import Figure
 from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.run_result import Finetuning, Result
 from decentralized.utils.stored.schema import Graph, NetworkStage
+from decentralized.visualization.drawing import style
 from decentralized.visualization.drawing.measures import (
     ACCURACY,
     BRIGHT_IS_GOOD,
@@ -23,32 +24,7 @@ from decentralized.visualization.drawing.measures import (
     metric_scale,
     number_axis,
 )
-from decentralized.visualization.drawing.style import (
-    BLACK,
-    BLUE,
-    GRAPH_TITLES,
-    GREY,
-    RED,
-    Lines,
-    add_owner_key,
-    category,
-    draw_edges,
-    graph_edges,
-    legend_below,
-    line,
-    log_ticks,
-    loss_scale,
-    node_diameter,
-    note,
-    note_if_empty,
-    place_workers,
-    plain,
-    round_ticks,
-    series,
-    set_graph_limits,
-    styled,
-    worker_lines,
-)
+from decentralized.visualization.drawing.style import Lines, styled
 
 if TYPE_CHECKING:
     from decentralized.visualization.reading.run_records import Records
@@ -66,23 +42,24 @@ def draw_training(lines: Lines, x: str = "round", shown: Shown | None = None) ->
     loss, metric = figure.subplots(1, 2)
     for axes, measure in (loss, shown.loss), (metric, shown.metric):
         what = measure.name
-        worker_lines(axes, lines, x, f"worker_val_{what}")
+        style.worker_lines(axes, lines, x, f"worker_val_{what}")
         if measure is shown.loss:
-            train = series(lines, x, "train_loss")
-            line(axes, *train, label="training, mean of workers", color=BLACK, linestyle=":", linewidth=1.8)
-        mean, consensus = series(lines, x, f"val_{what}"), series(lines, x, f"consensus_val_{what}")
-        line(axes, *mean, label="validation, mean of workers", color=BLUE, linewidth=2.4)
+            train = style.series(lines, x, "train_loss")
+            style.line(axes, *train, label="training, mean of workers", color=style.BLACK, linestyle=":", linewidth=1.8)
+        mean, consensus = style.series(lines, x, f"val_{what}"), style.series(lines, x, f"consensus_val_{what}")
+        style.line(axes, *mean, label="validation, mean of workers", color=style.BLUE, linewidth=2.4)
         if len(consensus[0]):
-            line(axes, *consensus, label="validation, averaged model", color=RED, linewidth=2.4, linestyle="--")
+            label = "validation, averaged model"
+            style.line(axes, *consensus, label=label, color=style.RED, linewidth=2.4, linestyle="--")
         axes.set_xlabel(x)
-        round_ticks(axes)
-        note_if_empty(axes)
+        style.round_ticks(axes)
+        style.note_if_empty(axes)
     loss.set(ylabel=f"{shown.loss.long}{shown.loss.units}", title=f"Loss over {x}s")
-    loss_scale(loss)
+    style.loss_scale(loss)
     said = f"Validation {shown.metric.words} over {x}s{shown.metric.direction}"
     metric.set(ylabel=f"validation {shown.metric.words}{shown.metric.units}", title=said)
     metric_scale(metric, shown.metric)
-    legend_below(figure, loss)
+    style.legend_below(figure, loss)
     return figure
 
 
@@ -91,7 +68,7 @@ def draw_consensus_distance(lines: Lines, x: str = "round") -> Figure:
     """Draw how far the workers' parameters are from their mean over ``x``, on a log scale."""
     figure = Figure(figsize=(5.6, 3.6))
     axes = figure.subplots()
-    x_T, distance_T = series(lines, x, "consensus_distance")
+    x_T, distance_T = style.series(lines, x, "consensus_distance")
     if len(x_T) > 1 and distance_T[0] < 1e-4 * distance_T[1]:
         x_T, distance_T = x_T[1:], distance_T[1:]  # a common start: rounding alone, decades below the rest
     axes.set(
@@ -102,15 +79,15 @@ def draw_consensus_distance(lines: Lines, x: str = "round") -> Figure:
     positive_T = distance_T > 0
     if positive_T.any():
         axes.set_yscale("log")
-        line(axes, x_T[positive_T], distance_T[positive_T], color=BLUE, linewidth=2)
-        log_ticks(axes.yaxis)
+        style.line(axes, x_T[positive_T], distance_T[positive_T], color=style.BLUE, linewidth=2)
+        style.log_ticks(axes.yaxis)
     elif len(x_T):
-        line(axes, x_T, distance_T, color=BLUE, linewidth=2)
+        style.line(axes, x_T, distance_T, color=style.BLUE, linewidth=2)
         axes.set_ylim(-0.05, 1)
-        note(axes, "the workers never differ")
+        style.note(axes, "the workers never differ")
     else:
-        note(axes, "not measured in this run")
-    round_ticks(axes)
+        style.note(axes, "not measured in this run")
+    style.round_ticks(axes)
     return figure
 
 
@@ -138,7 +115,7 @@ def draw_run_topology(run: Records) -> Figure | None:
             f"topology.json of {run.stage} is of {topology['num_workers']} workers, the {what} of {len(figure_N)}: "
             "they are of different runs; restore one of them"
         )
-    return add_owner_key(draw_topology(topology, figure_N, what, run.metric), run.names)
+    return style.add_owner_key(draw_topology(topology, figure_N, what, run.metric), run.names)
 
 
 @styled
@@ -150,15 +127,15 @@ def draw_topology(
     A pair that weighs each other alike is joined by a line; otherwise arrows point at the receiver.
     """
     workers = topology["num_workers"]
-    lines_E2, arrows_E2 = graph_edges(topology)
-    place_N2, torus = place_workers(topology["mode"], workers, np.concatenate([lines_E2, arrows_E2]))
+    lines_E2, arrows_E2 = style.graph_edges(topology)
+    place_N2, torus = style.place_workers(topology["mode"], workers, np.concatenate([lines_E2, arrows_E2]))
     figure = Figure(figsize=(6.4, 5.6))
     axes = figure.subplots()
     axes.set_aspect("equal")
     axes.axis("off")
-    set_graph_limits(axes, place_N2)
-    diameter = node_diameter(place_N2)
-    hidden = draw_edges(axes, place_N2, lines_E2, arrows_E2, torus, diameter)
+    style.set_graph_limits(axes, place_N2)
+    diameter = style.node_diameter(place_N2)
+    hidden = style.draw_edges(axes, place_N2, lines_E2, arrows_E2, torus, diameter)
 
     figure_N = np.full(workers, np.nan) if figure_N is None else figure_N
     known_N = np.isfinite(figure_N)
@@ -186,7 +163,7 @@ def draw_topology(
 
 def _topology_title(topology: Graph, left_out: str) -> str:
     mode, workers, gap = topology["mode"], topology["num_workers"], topology.get("spectral_gap")
-    title = f"{GRAPH_TITLES.get(mode) or plain(mode)} of {workers:,} worker{'s' * (workers != 1)}"
+    title = f"{style.GRAPH_TITLES.get(mode) or style.plain(mode)} of {workers:,} worker{'s' * (workers != 1)}"
     if gap is not None:
         title += f", spectral gap {gap:.3g}"
     if len(topology["matrices"]) > 1:
@@ -205,8 +182,8 @@ def draw_finetune(record: Finetuning) -> Figure:
     axes = figure.add_subplot()
     axes.vlines(place_N, before_N, after_N, color="0.7", linewidth=1.5, zorder=1)
     size = max(8, 40 - len(order) / 4)
-    axes.scatter(place_N, before_N, s=size, color=category(0)["color"], marker="o", zorder=2, label="before")
-    axes.scatter(place_N, after_N, s=size, color=category(1)["color"], marker="^", zorder=3, label="after")
+    axes.scatter(place_N, before_N, s=size, color=style.category(0)["color"], marker="o", zorder=2, label="before")
+    axes.scatter(place_N, after_N, s=size, color=style.category(1)["color"], marker="^", zorder=3, label="after")
     metric_scale(axes, ACCURACY)
     if len(order) <= MOST_NAMED_WORKERS:
         axes.set_xticks(place_N, map(str, order))
@@ -237,13 +214,13 @@ def draw_stages(stages: list[NetworkStage]) -> Figure:
     S, total = len(stages), max(1, sum(parameters_S))
     figure = Figure(figsize=(7.5, max(2.2, min(9.0, 0.6 * S + 1.4))))
     axes = figure.subplots()
-    for shift, values_S, colour, name in ((-0.2, shares_S, BLUE, "multiplications of a sample"),
-                                          (0.2, [p / total for p in parameters_S], GREY, "parameters")):  # fmt: skip
+    for shift, values_S, colour, name in ((-0.2, shares_S, style.BLUE, "multiplications of a sample"),
+                                          (0.2, [p / total for p in parameters_S], style.GREY, "parameters")):
         bars = axes.barh([s + shift for s in range(S)], [100 * v for v in values_S], 0.38, color=colour, label=name)
         if S <= MOST_NAMED_STAGES:
             axes.bar_label(bars, [f" {v:.0%}" for v in values_S], fontsize=8, color="#444444")
     if S <= MOST_NAMED_STAGES:
-        ends = [f"{plain(b[0])} ... {plain(b[-1])}" if len(b) > 1 else plain(b[0]) for b in blocks]
+        ends = [f"{style.plain(b[0])} ... {style.plain(b[-1])}" if len(b) > 1 else style.plain(b[0]) for b in blocks]
         axes.set_yticks(range(S), [f"stage {s + 1}\n{end}" for s, end in enumerate(ends)], fontsize=8)
     axes.invert_yaxis()
     axes.set(xlabel="% of the network", title="Stages of the network")

@@ -13,13 +13,8 @@ from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.sentences import format_share, name_pruning
 from decentralized.utils.stored.stage_folders import seeds_or_stage
 from decentralized.utils.user_code import is_own, short
+from decentralized.visualization.reading import varied_settings
 from decentralized.visualization.reading.run_rows import Row, number_data, read_row
-from decentralized.visualization.reading.varied_settings import (
-    choose_settings,
-    find_alike,
-    get_effective_setting,
-    spell_setting,
-)
 
 READERS = ("imagefolder", "audiofolder", "timeseries", "text", "table")  # they say what kind of data, not which
 PATHS = {  # settings that may name a file or a folder
@@ -64,7 +59,7 @@ def name_runs(folders: Sequence[PathLike]) -> list[str]:
 
 def list_unlike_settings(folders: Sequence[PathLike]) -> list[str]:
     """Return the settings, other than the seed, that tell these runs apart."""
-    return [spell_flag(name) for name in choose_settings(_read_rows(folders)) if name != "seed"]
+    return [spell_flag(name) for name in varied_settings.choose_settings(_read_rows(folders)) if name != "seed"]
 
 
 def phrase_flags(flags: dict[str, str]) -> str:
@@ -83,7 +78,7 @@ def _read_rows(folders: Sequence[PathLike]) -> list[Row]:
 
 def name_rows(rows: Sequence[Row]) -> list[str]:
     """Return a different name for each row, as :func:`name_runs` does."""
-    settings = choose_settings(rows)
+    settings = varied_settings.choose_settings(rows)
     if len(rows) == 1 and not settings:
         settings = ["data", "model", "mode"]
     parts = zip(_name_alike(rows, settings), phrase_settings(rows, settings), strict=True)
@@ -94,7 +89,7 @@ def name_rows(rows: Sequence[Row]) -> list[str]:
 def _name_alike(rows: Sequence[Row], settings: Sequence[str]) -> list[str]:
     """Return for the runs that these settings do not tell apart the last part of their paths that does; empty for the
     other runs."""
-    is_alike = find_alike(rows, settings)
+    is_alike = varied_settings.find_alike(rows, settings)
     paths = [row.folder.parts[::-1] for row, alike in zip(rows, is_alike, strict=True) if alike]
     differences = [depth for depth, parts in enumerate(zip(*paths, strict=False)) if len(set(parts)) > 1]
     if not differences:
@@ -140,7 +135,7 @@ def get_given_name(row: Row) -> str:
 def list_own_names(rows: Sequence[Row]) -> list[str]:
     """Return what a table shows beside the settings: the name that a user gave, or the folder of a run that no setting
     tells from another. It is empty for the other runs."""
-    is_alike = find_alike(rows, choose_settings(rows))
+    is_alike = varied_settings.find_alike(rows, varied_settings.choose_settings(rows))
     return [get_given_name(row) or (row.name if alike else "") for row, alike in zip(rows, is_alike, strict=True)]
 
 
@@ -148,9 +143,9 @@ def spell_settings(rows: Sequence[Row], name: str) -> list[str]:
     """Return for each run a setting as a reader expects it; empty where it does not apply to the run."""
     if name == "pruning":
         return [_spell_pruning(row) for row in rows]
-    values = [get_effective_setting(row, name) for row in rows]
+    values = [varied_settings.get_effective_setting(row, name) for row in rows]
     texts = [_spell_value(name, value) for value in values]
-    return number_alike(texts, [spell_setting(value) for value in values])
+    return number_alike(texts, [varied_settings.spell_setting(value) for value in values])
 
 
 def _spell_pruning(row: Row) -> str:
@@ -169,7 +164,7 @@ def _spell_value(name: str, value: object) -> str:
     if name == "kept" and isinstance(value, int | float):
         return format_share(value)
     if not isinstance(value, str):
-        return spell_setting(value)
+        return varied_settings.spell_setting(value)
     if value.startswith("hf:"):  # hf:OWNER/NAME, or a folder
         return value if re.fullmatch(r"hf:\w[\w.-]*(/[\w.-]+)?", value) else f"hf:{shorten_path(value[3:])}"
     if name in PATHS or is_own(value):
