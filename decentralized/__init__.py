@@ -14,7 +14,7 @@ import sys
 
 from decentralized.former_names import PACKAGE, TOP_LEVEL, install_finder
 
-__version__ = "0.3.0"
+__version__ = "0.4.0"
 
 _HOME = os.path.dirname(os.path.realpath(__file__))
 if not os.path.isdir(os.path.join(_HOME, "utils")):
