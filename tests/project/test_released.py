@@ -45,6 +45,7 @@ RUNS = [
     "05e8e03/local", "05e8e03/d2", *(f"5cf48c2/{name}" for name in ("table", "hub", "weighted", "ridge", "averaged")),
     *(f"5c3ca8e/{name}" for name in ("digits", "table", "hub")),
     *(f"88569aa/{name}" for name in ("digits", "table", "text", "series", "pictures")),
+    *(f"b07667e/{name}" for name in ("digits", "table", "ridge", "pictures")),
 ]  # fmt: skip
 KILLED = [name for name in RUNS if len([*(STORED / name / "stage1" / "checkpoints").iterdir()]) > 1]
 

@@ -14,7 +14,7 @@ from matplotlib.figure import Figure
 from matplotlib.image import imread
 
 from decentralized.utils.stored.run_files import MetricsLog, write_json
-from decentralized.visualization import plot_utils, runs
+from decentralized.visualization import plot_command, plot_utils, runs
 from decentralized.visualization.drawing.style import style
 from decentralized.visualization.plots.figures import draw_figures
 from decentralized.visualization.report import write_report
@@ -63,7 +63,7 @@ def draw(monkeypatch):
 
     def run_command(*words: object) -> Figure:
         figures = []
-        monkeypatch.setattr(plot_utils, "save", lambda figure, path: figures.append(figure) or path)
+        monkeypatch.setattr(plot_command, "save", lambda figure, path: figures.append(figure) or path)
         assert plot_utils.main(list(map(str, words))) == 0
         return figures[-1]
 
