@@ -6,6 +6,7 @@ import sys
 
 import pytest
 
+from decentralized.main import has_pruning_flag
 from decentralized.utils.args import Config
 from decentralized.utils.config.pruning_flags import PruningConfig
 from tests import ROOT
@@ -51,3 +52,9 @@ def test_flags_keep_their_order():
     orders = (ROOT / "tests" / "released" / "field_order.txt").read_text().splitlines()
     for config_class, order in zip((Config, PruningConfig), map(str.split, orders), strict=True):
         assert [field.name for field in dataclasses.fields(config_class) if field.name in order] == order
+
+
+@pytest.mark.parametrize("words, is_pruning", [("--audit", True), ("--no-control", True), ("--train-ratio=1", True),
+                                               ("--stages 2 --no-plots", False)])  # fmt: skip
+def test_main_hands_the_flags_of_pruning_on(words, is_pruning):
+    assert has_pruning_flag(words.split()) == is_pruning

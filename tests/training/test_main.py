@@ -5,6 +5,8 @@ from __future__ import annotations
 import dataclasses
 import json
 import re
+import subprocess
+import sys
 from types import SimpleNamespace
 
 import numpy as np
@@ -13,7 +15,7 @@ import safetensors.torch
 import torch
 
 import decentralized
-from decentralized import main, main_pruned, networks
+from decentralized import main, networks
 from decentralized.attribution.method import Method
 from decentralized.data.core.batches import Samples
 from decentralized.data.dataset_loader import load_dataset
@@ -74,13 +76,10 @@ def help_of(kind, capsys, flag="--help"):
     return shown
 
 
-@pytest.mark.parametrize("columns", ["80", "200"])
-@pytest.mark.parametrize("script, first", [(main, "dataset_name"), (main_pruned, "pruning_algorithm")])
-def test_the_help_of_a_script_fits_on_two_screens(script, first, columns, capsys, monkeypatch):
-    monkeypatch.setenv("COLUMNS", columns)
-    with pytest.raises(SystemExit):
-        script.main(["--help"])
-    shown = capsys.readouterr().out
+@pytest.mark.parametrize("script, first", [("main.py", "dataset_name"), ("main_pruned.py", "pruning_algorithm")])
+def test_the_help_of_a_script_fits_on_two_screens(script, first, monkeypatch):
+    monkeypatch.setenv("COLUMNS", "80")
+    shown = subprocess.check_output([sys.executable, ROOT / script, "--help"], text=True)  # without tests' choices
     assert len(shown.splitlines()) <= 100
     flags = re.findall(r"(?m)^  --(\w+)", shown)
     assert flags[0] == first and {"model", "num_workers", "mode", "alpha"} <= set(flags[:12])

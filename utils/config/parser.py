@@ -48,7 +48,7 @@ OVERVIEW = {  # what their --help shows, as far as a script has these flags
     "the experiment": "pruning_algorithm train_ratio selection stage dataset_name dataset_path download model "
     "num_workers mode alpha epochs seeds",
     "other data and training": "label_column image_size batch_size lr protocol device",
-    "the run's folder": "run_name stage1_dir resume overwrite",
+    "the run's folder": "results_dir run_name stage1_dir resume overwrite plots",
 }
 LONG_LIST = 8  # so many choices are printed only for the first flag that takes them
 

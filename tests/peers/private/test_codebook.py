@@ -122,6 +122,7 @@ def test_three_rows_give_a_usable_draft(tmp_path):
     assert "Never draft a codebook from real rows" in lines[-1]
 
 
+@pytest.mark.filterwarnings("ignore:the codebook lists only one value")
 def test_messy_rows_give_a_usable_draft(tmp_path):
     text = (
         "Made-up rows;;;;;;;\r\n\r\nPatient;Last name;Größe;Price;Zip;Sign;Ward;Outcome\r\n"

@@ -68,7 +68,6 @@ def test_bad_booleans(name, tmp_path, capsys):
         ["--lr"],
         ["-lr", "0.1"],
         ["--", "--lr", "1"],
-        ["--audit"],  # a flag of main_pruned.py
     ],
 )
 def test_command_lines_that_are_none(flags, tmp_path, capsys):
@@ -293,18 +292,13 @@ def test_paths_that_are_not_utf8_are_legitimate():
 @pytest.mark.parametrize("command", ["main", "main_pruned"])
 def test_a_path_that_is_not_utf8_can_be_printed(command, tmp_path, monkeypatch, capsys):
     done = {"test_accuracy": 0.5, "epochs": 1, "rounds": 1, "seconds": 1}
-    record = {"algorithm": "noprune", "stage1": done, "stage2": done, "ratio": 1.0, "verdict": None}
-    record["runs"] = {"stage2": ["stage2_noprune"]}
-    stage1 = SimpleNamespace(folder=Path("caf\udce9", "run"))
+    stage1 = SimpleNamespace(folder=Path("caf\udce9", "run"), config=PruningConfig(audit=True, plots=False))
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr("training.runner.train_seeds", lambda _: (done, []))
     monkeypatch.setattr("training.scoring.stage1.open_stage1", lambda *_: stage1)
-    monkeypatch.setattr("training.scoring.reliability.introduce_stage1", lambda _: None)
-    monkeypatch.setattr("training.stage2.prune.check_ratios", lambda _: None)
-    monkeypatch.setattr("training.scoring.reliability.warn_of_unreliable_scores", lambda _: None)
-    monkeypatch.setattr("training.stage2.prune.prune", lambda *_, **__: record)
+    monkeypatch.setattr("decentralized.inspections.inspect_stage1", lambda _: {})
     monkeypatch.setattr("training.scoring.audit.print_flipped_labels", lambda _: {})
-    flags = ["--pruning_algorithm", "noprune"] if command == "main_pruned" else []
+    flags = ["--audit"] if command == "main_pruned" else []
     monkeypatch.setattr(sys, "argv", arguments(Path("caf\udce9"), *flags))
     sys.argv.insert(0, command)
     with pytest.raises(SystemExit, match="0"):

@@ -200,7 +200,7 @@ def test_the_bar_of_cascade_ends_where_it_says(tmp_path, monkeypatch, memory, sn
 
 
 def test_testing_many_workers_shows_a_bar(tmp_path, monkeypatch, capsys, terminal):
-    monkeypatch.setattr("training.trainer.LONG_TEST", 100)
+    monkeypatch.setattr("training.ending.LONG_TEST", 100)
     words = [w for w in arguments(tmp_path) if w != "--quiet"]
     assert main.main(words) == 0
     assert "testing: 100%" in capsys.readouterr().err
