@@ -44,7 +44,8 @@ def dirichlet_partition(
     if num_workers * min_shard > n:
         raise UsageError(
             f"{num_workers} workers with at least {min_shard} samples each (--min_shard) need "
-            f"{num_workers * min_shard} training samples, but there are {n}: lower --num_workers or --min_shard."
+            f"{num_workers * min_shard} training samples, but there are {n}: try --num_workers "
+            f"{max(1, n // (2 * min_shard))}, or lower --min_shard."
         )
 
     members_of_class = [np.flatnonzero(labels_n == label) for label in np.unique(labels_n)]

@@ -216,7 +216,7 @@ def test_a_table_keeps_lines_owners_and_values_and_text_stays_text(tmp_path, cap
     generator = np.random.default_rng(0)
     size = generator.normal(size=300).round(3) + np.resize([-3, 3], 300)
     table = pd.DataFrame({"size": size, "colour": np.resize(["red", "<b>blue</b>", "green"], 300)})
-    table["day"], table["site"] = np.resize(["2024-01-05", "2024-03-09"], 300), np.resize(["=north", "south"], 300)
+    table["day"], table["site"] = np.repeat(["2024-01-05", "2024-03-09"], 150), np.resize(["=north", "south"], 300)
     table["kind"] = np.where((size > 0) ^ (np.arange(300) % 29 == 0), "@big", "small")
     table.to_csv(file := tmp_path / "things.csv", index=False)
     before = file.read_bytes()
