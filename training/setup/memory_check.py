@@ -42,6 +42,8 @@ def check_memory(job: Job) -> None:
 def _check(job: Job) -> None:
     device = job.initial_ND.device
     needs = estimate_training(job)
+    if job.engine.batched and job.config.num_workers <= job.engine.workers_a_chunk:  # fewer workers make fewer passes
+        needs = MemoryNeeds(needs.least, needs.most + needs.passes[1] // job.config.num_workers, (needs.passes[0],) * 2)
     check_room(job.config, needs.least, needs.most, device, needs.passes)
     if device.type != "cpu":  # a checkpoint is copied, and then reordered matrix by matrix
         check_room(job.config, count_stored_bytes(job), 2 * count_stored_bytes(job), torch.device("cpu"))
