@@ -47,7 +47,7 @@ PARTS = {
     "ring-0": (*BY_ALL, COVER, *SMALL_SHARE),
     "all-0": BY_ALL,
     "ring-1": (*BY_IF, COVER),
-    "ring-2": (*BY_IF, COVER),
+    "ring-2": BY_IF,
 }
 DEFAULTS = ("--model", "cnn_quick", "--num_workers", "10", "--results_dir", "results/benchmarks/full_size")
 

@@ -13,6 +13,7 @@ from decentralized.peers.exchange.post import AGREE, TRAIN
 from decentralized.peers.learning import team_checks
 from decentralized.peers.page import describe_result
 from decentralized.peers.team_file import read_team
+from decentralized.training.protocols import ridge
 from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError
 from tests.peers import teams
@@ -188,6 +189,8 @@ def test_statistics_hold_the_square_of_every_float32():
 
 @pytest.mark.slow
 def test_scores_survive_where_the_model_is_sure(tmp_path, monkeypatch):
+    choose_scale = ridge.choose_scale
+    monkeypatch.setattr(ridge, "choose_scale", lambda solution, rules=9: choose_scale(solution, 9))  # a surer model
     folders = [write_images(tmp_path / f"images{k}", ["a", "b"], count=60, seed=k) for k in range(3)]
     team = SmallTeam(tmp_path, folders, "--protocol ridge --model cnn")
     scores_n = team.simulate().scores_n
