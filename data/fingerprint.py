@@ -67,7 +67,7 @@ def data_differences(then: dict[str, Any], now: dict[str, Any]) -> str | None:
 
 
 def describe_misfit(arrays: Arrays) -> str | None:
-    """Where inputs, targets and the task do not fit each other, in words."""
+    """Describe how inputs, targets and the task do not fit each other, or return None."""
     n = len(arrays.targets_n)
     for part, inputs, targets in (
         ("training", arrays.inputs_n, arrays.targets_n), ("test", arrays.test_inputs_m, arrays.test_targets_m)

@@ -1,4 +1,4 @@
-"""What main_pruned.py can do with stage 1 besides one pruning: audits, sweeps, edges and explanations."""
+"""Inspect stage 1 for main_pruned.py: audits, sweeps, edges and explanations."""
 
 from __future__ import annotations
 

@@ -109,7 +109,8 @@ def score_with_ekfac(
     fit the layer, a bad setting, and features or weights that are not finite."""
     parts = (train_features_nF, train_labels_n), (val_features_vF, val_labels_v)
     if_variants.check_inputs(head, *parts, batch_size, regularization)
-    F, C, n, v = head.in_features, head.out_features, len(train_labels_n), len(val_labels_v)
+    F, C = head.in_features, head.out_features
+    n, v = len(train_labels_n), len(val_labels_v)
     parameters = [head.weight] if head.bias is None else [head.weight, head.bias[:, None]]
     layer_CA = torch.cat(parameters, 1).detach().double()
     A = layer_CA.shape[1]

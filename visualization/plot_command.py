@@ -240,7 +240,8 @@ def _draw_chosen(args: argparse.Namespace, given: Sequence[str], write: Callable
     drawn: dict[str, Figure] = {}
     if not args.plot and (figure := figures.get("overview", lambda: None)()):
         drawn["overview"] = figure
-    for name in dict.fromkeys(args.plot or ["training"] * (not drawn)):
+    default_names = [] if drawn else ["training"]
+    for name in dict.fromkeys(args.plot or default_names):
         if name not in figures:
             hint = f" To plot one training, name a seed, such as {of_seeds[0]}." if of_seeds else ""
             raise UsageError(f"{unknown_name('plot', name, figures)}{hint}")
