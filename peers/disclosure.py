@@ -23,7 +23,7 @@ from decentralized.peers.learning.team_job import TeamJob
 from decentralized.peers.links.routes import Routes
 from decentralized.peers.team_file import Team
 from decentralized.training.protocols import RoundPlan, load_protocol
-from decentralized.training.storage.checkpoint import KEEP, snapshot_interval
+from decentralized.training.storage.checkpoint import KEEP, count_bytes, snapshot_interval
 from decentralized.training.storage.kept_models import STATES
 from decentralized.training.trainer import describe_job
 from decentralized.utils.args import Config
@@ -184,13 +184,8 @@ def estimate_rounds(job: TeamJob, fleet: PeerFleet, is_scored: bool) -> Traffic:
     scale = rounds / planned_rounds
     if not is_scored:  # the journal reaches back only to the last checkpoints
         return Traffic(sent * scale, journal, sorted(receivers))
-    snapshots = rounds // snapshot_interval(rounds) * count_state_bytes(fleet)
+    snapshots = rounds // snapshot_interval(rounds) * count_bytes(fleet)
     return Traffic(sent * scale, 2 * journal * scale + snapshots, sorted(receivers))  # forwards and backwards
-
-
-def count_state_bytes(fleet: PeerFleet) -> int:
-    """Return the size of a checkpoint, with the state of an algorithm that has started."""
-    return sum(tensor.nbytes for tensor in (fleet.rows_RD, fleet.state_RS, *fleet.extra.values()))
 
 
 def list_matrices(plan: RoundPlan) -> list[sparse.csr_array]:
@@ -209,7 +204,7 @@ def count_ridge_bytes(job: TeamJob) -> int:
 def estimate_results(job: TeamJob, fleet: PeerFleet) -> float:
     """Return the bytes of models, checkpoints and records. The baseline borrows the frozen part of the network."""
     row_bytes = fleet.rows_RD.nbytes
-    checkpoints = KEEP * count_state_bytes(fleet)
+    checkpoints = KEEP * count_bytes(fleet)
     trainings = 1 if job.config.compare_alone is False else 2
     kept_models = STATES * row_bytes if load_protocol(job.config).has_steps else 0
     frozen_tensors = list(constants_of(job.model, duplicates=False).values())

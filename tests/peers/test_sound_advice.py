@@ -7,7 +7,6 @@ import numpy as np
 import pytest
 
 from decentralized.data import cache_command
-from decentralized.peers.disclosure import count_state_bytes
 from decentralized.peers.officer_page import write_officer_page
 from decentralized.peers.owner_folder import keep_warnings
 from decentralized.peers.owner_run import Choices, read_owner
@@ -17,7 +16,7 @@ from decentralized.peers.private.codebook_draft import draft_codebook
 from decentralized.training.exporting.model_notes import describe_outputs
 from decentralized.training.personal.personal_files import personalize_model
 from decentralized.training.prediction.trained_model import open_model
-from decentralized.training.storage.checkpoint import snapshot
+from decentralized.training.storage.checkpoint import count_bytes, snapshot
 from decentralized.utils.stored.run_files import read_summary, write_json
 from decentralized.utils.stored.run_result import Metric
 from decentralized.visualization.reading.own_table import MODELS, advise_owner, measure_row
@@ -43,7 +42,7 @@ def test_a_team_leaves_out_its_names_and_shares_its_codes(tmp_path):
     assert data.inputs_n.isnan().sum() + data.test_inputs_m.isnan().sum() == 1
     assert re.search("constant at each owner.*left out: city, beds", "\n".join(data.notes))
     assert owner.fleet.extra
-    assert count_state_bytes(owner.fleet) == sum(tensor.nbytes for tensor in snapshot(owner.fleet).values())
+    assert count_bytes(owner.fleet) == sum(tensor.nbytes for tensor in snapshot(owner.fleet).values())
 
 
 @pytest.mark.parametrize("counts, is_constant, words", [
