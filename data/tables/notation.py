@@ -189,8 +189,8 @@ def _parse_written_amounts(
 
 def _sum_by_key(keys: np.ndarray, counts: np.ndarray) -> Counter[str]:
     """Add up the counts that have the same key."""
-    sums = pd.Series(counts).groupby(keys).sum()
-    return Counter({str(key): int(total) for key, total in sums.items()})
+    codes, names = pd.factorize(keys, sort=True)
+    return Counter({str(name): int(total) for name, total in zip(names, np.bincount(codes, counts), strict=True)})
 
 
 def _collect_plain(values_R: np.ndarray, texts: list[str], separator: str) -> Amounts:

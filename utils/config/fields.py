@@ -133,6 +133,7 @@ def select_group(config: Any, group: type) -> dict[str, Any]:
     return {name: getattr(config, name) for name in read_type_hints(group)}
 
 
+@cache
 def declared(config_class: type, name: str, what: str) -> Sequence[Any]:
     """What the declaration of a flag says of ``when``, ``marks`` or ``common``, or that of the flag in whose place it
     stands."""
