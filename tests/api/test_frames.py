@@ -128,8 +128,7 @@ def test_columns_that_differ_in_letter_case_train_on(tmp_path):
     np.testing.assert_allclose(later.predict_proba(frame), first.predict_proba(frame), atol=1e-5)
 
 
-@pytest.mark.filterwarnings("ignore:.*microbatches 1 is less than stages")
 @pytest.mark.filterwarnings("error:.*no effect")
 def test_flags_of_tables_apply_to_numbers_without_a_warning(tmp_path):
-    run = dl.train(make_numbers(), ignore_columns=["weight"], stages=2, results_dir=tmp_path, **FEW)
+    run = dl.train(make_numbers(), ignore_columns=["weight"], stages=2, microbatches=2, results_dir=tmp_path, **FEW)
     assert [one["name"] for one in run.model.reading["columns"]] == ["age"]

@@ -160,6 +160,7 @@ def test_every_form_of_a_method_gives_the_same(run):
     assert PruningConfig(pruning_algorithm="my/odd <name>").prunes_by == "my/odd <name>"
 
 
+@pytest.mark.slow
 def test_losses_and_outputs_are_those_of_the_workers_models(run):
     def entropy(trajectory):
         outputs_nC = trajectory.sample_outputs(trajectory.final())

@@ -8,6 +8,7 @@ from decentralized.attribution import method
 from decentralized.utils.registry import INFLUENCE
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore")
 def test_the_example_of_a_method_runs(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)

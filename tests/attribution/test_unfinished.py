@@ -37,7 +37,7 @@ def interrupt_after(ticks):
     return progress
 
 
-@pytest.mark.fast_cases(1)
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "settings",
     [

@@ -80,6 +80,7 @@ def test_equals_flwr_datasets(labels_n, num_workers, alpha, seed, min_shard, sel
         assert np.array_equal(mine, other)  # the order after the final shuffle as well
 
 
+@pytest.mark.slow
 def test_goes_on_drawing_where_flwr_datasets_gives_up():
     arguments = (BALANCED, 16, 0.05, 0, 10, False)
     with pytest.raises(ValueError, match="max number of attempts"):

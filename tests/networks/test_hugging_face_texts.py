@@ -92,6 +92,7 @@ def test_texts_are_classified_with_the_tokenizer_of_the_network(encoder, reviews
     assert run.workers[0].model(torch.full((2, 8), 4)).shape == (2, 2)
 
 
+@pytest.mark.slow
 def test_a_language_model_begins_as_published_and_learns(decoder, tmp_path, transformers):
     (tmp_path / "texts").mkdir()
     for k in range(2):

@@ -73,6 +73,7 @@ def cards(tmp_path, monkeypatch):
     return "keys/bonn.card keys/graz.card"
 
 
+@pytest.mark.fast_cases(5)
 @pytest.mark.parametrize("flags, line", [
     ("--protocol fedasync", "simulated clock"), ("--dp_noise 1", "from the seed"), ("--tokenizer bpe", "learned"),
     ("--patience 3", "common decision"), ("--flip_labels 0.1", "as they are"), ("--stages 2", "not a flag of a team"),

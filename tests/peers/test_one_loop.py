@@ -17,6 +17,7 @@ def make_team(folder, flags, count=2):
     return SmallTeam(folder, [make_patients(k) for k in range(count)], flags)
 
 
+@pytest.mark.slow
 def test_metrics_count_what_the_owner_has_sent(tmp_path, bare_results):
     team = make_team(tmp_path, SGD)
     owner, _ = team.finish("train")

@@ -54,6 +54,7 @@ def test_every_algorithm(tmp_path, count, flags):
     check_same_bits(SmallTeam(tmp_path, [make_patients(k) for k in range(count)], f"{SGD} {flags}"))
 
 
+@pytest.mark.slow
 def test_a_run_without_a_derivative_keeps_a_short_journal(tmp_path):
     team = SmallTeam(tmp_path, [make_patients(k) for k in range(2)], f"{SGD} --protocol choco")
     owners = team.finish("train", flags={"checkpoint_every": 1})
@@ -85,6 +86,7 @@ def test_images_with_batch_norm_dropout_and_augmentation(tmp_path):
     assert len(team.read_models()) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("flags", ["", pytest.param("--class_weights balanced", marks=pytest.mark.slow)])
 def test_ridge_is_one_masked_sum(tmp_path, flags):
     team = SmallTeam(tmp_path, [make_patients(k) for k in range(3)], f"--model mlp --protocol ridge {flags}")

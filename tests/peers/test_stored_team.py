@@ -30,6 +30,7 @@ def test_a_team_is_stored():
     assert STORED
 
 
+@pytest.mark.fast_cases(1)
 def test_the_team_file_gives_the_stored_model(folder):
     data = [f"{name}={folder / name}.csv" for name in ("north", "south")]
     assert main(["simulate", folder / "team.json", *data, "--results_dir", folder, "--run_name", "again"]) == 0

@@ -158,6 +158,7 @@ def test_metrics_may_be_torn_but_not_broken(folder):
     assert f"{path} is damaged (line 1" in refusal(DRAWN_BY["stage1/metrics.jsonl"], folder)
 
 
+@pytest.mark.fast_cases(6)
 @pytest.mark.parametrize("name, way, wrong, said", [
     ("stage1/topology.json", ("num_workers",), 5, "matrices[0] has no row for some of the 5 workers"),
     ("stage1/topology.json", ("num_workers",), 3, "matrices[0].receiver is not a list of whole numbers from 0 to 2"),

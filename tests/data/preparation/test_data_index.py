@@ -404,6 +404,7 @@ def test_the_shares_are_those_asked_for():
 # ---- a whole run -------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_run_on_an_indexed_folder(tmp_path, monkeypatch, capsys):
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
     rng = random.Random(0)

@@ -351,6 +351,7 @@ def test_older_runs_read_what_they_were_trained_on(greys, load):
         assert data.inputs_n[7:9, :, 0, 0].tolist() == [[7] * channels, [200] * channels]
 
 
+@pytest.mark.slow
 def test_a_run_goes_on_with_the_pictures_that_it_was_begun_with(greys, tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
     root, odd = greys

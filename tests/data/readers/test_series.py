@@ -291,6 +291,7 @@ def test_a_linear_autoregression_has_the_published_skill(air):
     assert skill.item() == pytest.approx(0.2755, abs=1e-3)
 
 
+@pytest.mark.slow
 def test_places_of_stations_are_as_far_apart_as_the_haversine_formula_says(air):
     import csv
 

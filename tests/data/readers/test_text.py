@@ -144,6 +144,7 @@ def test_words_that_pandas_takes_for_missing_are_classes(tmp_path):
     assert {s.label for s in read_texts(tmp_path, ReadOptions()).samples} == {"None", "-"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["csv", "semicolons", "jsonl", "parquet", "saved"])
 def test_tables_hold_texts_labels_and_owners(tmp_path, kind):
     arrays = text(write_rows(tmp_path / "data", kind), ReadOptions())

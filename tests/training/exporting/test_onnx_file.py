@@ -170,6 +170,7 @@ def test_the_description_of_a_table_lies_beside_its_model(tmp_path):
     np.testing.assert_allclose(found, run.predict_proba(table[:2]), atol=1e-5)
 
 
+@pytest.mark.slow
 def test_features_of_tables_and_series_are_named_in_their_order():
     columns = [
         {"name": "age", "kind": "number", "missing": True}, {"name": "sex", "kind": "category", "values": ["f", "m"]},

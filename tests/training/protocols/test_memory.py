@@ -56,7 +56,7 @@ class Held(TorchDispatchMode):
         self.now -= size
 
 
-@pytest.mark.fast_cases(1)
+@pytest.mark.slow
 @pytest.mark.parametrize("engine", ["loop", "vmap"])
 @pytest.mark.parametrize("protocol", [name for name in PROTOCOLS if name != "ridge"])  # it trains none
 @pytest.mark.filterwarnings("ignore:--protocol d2 adjusts the weights")

@@ -122,6 +122,7 @@ def one_worker(monkeypatch):
     monkeypatch.setattr("training.remote.cluster.connected", connected)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "error,said",
     [

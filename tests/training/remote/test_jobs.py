@@ -187,6 +187,7 @@ def rewritten(path: Path, signed: bool = True, **changes: object) -> None:
     path.write_text(json.dumps(record))
 
 
+@pytest.mark.fast_cases(5)
 @pytest.mark.parametrize("signed,changes,words", [
     (False, {"work": {"members": [[0]], "more": 1}}, "damaged"),
     (False, {"run": "0" * 64}, "damaged"),

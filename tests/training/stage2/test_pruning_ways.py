@@ -91,6 +91,7 @@ def test_folds_are_parts_of_the_validation_set(by_folds):
     np.testing.assert_allclose(weights @ by_fold, whole, rtol=1e-4, atol=1e-5 * np.abs(whole).max())
 
 
+@pytest.mark.slow
 def test_what_the_folds_agree_on_is_pruned(by_folds):
     by_fold = scores_by_fold(by_folds)
     t = by_fold.mean(0) / (by_fold.std(0, ddof=1) / 3**0.5)
@@ -172,6 +173,7 @@ def test_no_share_is_chosen_but_for_sure(chosen, monkeypatch, capsys, changes, s
     assert ("all samples are kept" in page) == (share == 1)
 
 
+@pytest.mark.slow
 def test_what_was_judged_is_not_judged_again(chosen, monkeypatch):
     monkeypatch.setattr("training.stage2.ratio_choice.train_replicas", None)
     prune(chosen.parent, *CHOOSE)

@@ -268,6 +268,7 @@ def test_a_flag_that_is_declared_anew_keeps_its_conditions_and_marks():
     assert "named" in declared(ValuationConfig, "alpha", "marks")
 
 
+@pytest.mark.fast_cases(25)
 @pytest.mark.parametrize("name", EXAMPLES)
 def test_flags_without_effect(name):
     for silent, counted in EXAMPLES[name]:

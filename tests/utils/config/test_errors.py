@@ -36,6 +36,7 @@ def test_every_flag_has_bad_values():
         assert wanted <= {name for table in tables for name in table}
 
 
+@pytest.mark.fast_cases(25)
 @pytest.mark.parametrize("name", BAD)
 def test_bad_values_of_main(name, tmp_path, capsys):
     for value in BAD[name]:

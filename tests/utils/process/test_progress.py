@@ -107,6 +107,7 @@ def job_like(train: int, val: int, test: int, epochs: float, products: int = 10*
     )
 
 
+@pytest.mark.slow
 @given(
     train=st.integers(10, 10**6), val=st.integers(1, 10**5), test=st.integers(1, 10**5),
     epochs=st.floats(0.1, 500), rounds=st.integers(1, 10**5), workers=st.integers(0, 2000),

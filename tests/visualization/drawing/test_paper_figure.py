@@ -98,6 +98,7 @@ def test_a_panel_keeps_its_colours_rows_and_legend(finished_run):
         FigureCanvasAgg(figure).draw()
 
 
+@pytest.mark.slow
 def test_titles(finished_run):
     titles = [[axes.get_title(loc="left") for axes in fit_figure(draw(finished_run, "training"), titles=given).axes]
               for given in ([""], ["a", "b"], ["whole"])]  # fmt: skip

@@ -173,6 +173,7 @@ def test_drawing_leaves_the_users_matplotlib_alone(runs):
     assert matplotlib.get_backend() == backend and pyplot.get_fignums() == []
 
 
+@pytest.mark.slow
 def test_training_shows_each_worker_the_mean_and_the_consensus(runs):
     metrics = read_metrics(runs[8])
     loss, accuracy = draw_training(metrics).axes
@@ -221,6 +222,7 @@ def test_consensus_distance_is_logarithmic_unless_the_workers_agree():
     assert axes.get_yscale() == "linear" and list(axes.lines[0].get_ydata()) == [0.0]
 
 
+@pytest.mark.slow
 def test_class_mix_counts_and_draws_every_shard():
     labels_n = np.array([0, 2, 2, 1, 0, 2])
     shards = [np.array([0, 4, 1]), np.array([], dtype=int), np.array([5, 2, 3])]
