@@ -168,8 +168,8 @@ def score_with_pydvl(layer: LastLayer, damping: float, batch_size: int | None = 
     eigenvalue. Raises :class:`UsageError` for losses that pyDVL does not know."""
     ekfac_class = load_ekfac()
     batch_size = batch_size or min(1024, max(1, PYDVL_FLOATS // layer.head.weight.numel()))
-    weights = [one for one in (layer.train_weights, layer.val_weights) if one is not None]
-    if layer.has_own_loss or layer.train_curvatures is not None or any(bool((one != 1).any()) for one in weights):
+    is_weighted = layer.train_weights is not None and bool((layer.train_weights != 1).any())
+    if layer.has_own_loss or layer.train_curvatures is not None or is_weighted:
         raise UsageError("--if_backend pydvl supports only cross-entropy without class weights: remove the flag.")
     train, val = (
         list(zip(features_nF.detach().double().split(batch_size), labels_n.long().split(batch_size), strict=True))
@@ -177,6 +177,8 @@ def score_with_pydvl(layer: LastLayer, damping: float, batch_size: int | None = 
             (layer.train_features, layer.train_targets), (layer.val_features, layer.val_targets),
         )
     )  # fmt: skip
+    # The gradient of the expected error is that of the loss, with a weight for each validation sample.
+    weights_v = torch.ones(len(layer.val_targets)) if layer.val_weights is None else layer.val_weights
     dtype = torch.get_default_dtype()
     torch.set_default_dtype(torch.float64)  # in which pyDVL allocates
     try:
@@ -185,7 +187,8 @@ def score_with_pydvl(layer: LastLayer, damping: float, batch_size: int | None = 
             ekfac = ekfac_class(model, update_diagonal=True).fit(train)
             ((_, (_, _, _, diagonal_P)),) = ekfac.ekfac_representation
             ekfac.hessian_regularization = damping * diagonal_P.mean().item()
-            factor_1P = sum(ekfac.influence_factors(*batch).sum(0, keepdim=True) for batch in val)
+            weighted = zip(weights_v.to(diagonal_P).split(batch_size), val, strict=True)
+            factor_1P = sum(weights_B[None] @ ekfac.influence_factors(*batch) for weights_B, batch in weighted)
             factor_1P = factor_1P / len(layer.val_targets)
             scores = [ekfac.influences_from_factors(factor_1P, *batch)[0] for batch in train]
     finally:

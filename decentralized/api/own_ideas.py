@@ -85,8 +85,8 @@ def name_method(method: Any, taken: tuple[str, ...] = ()) -> str:
 
 
 def ask_for_method(name: str, flags: dict[str, Any]) -> dict[str, Any]:
-    """Return the keywords with which a method scores: a user's own is named, so that it may run and gets options."""
-    return {**flags, "pruning_algorithm": name} if is_of_user(INFLUENCE, name) else flags
+    """Return the keywords with which a method scores: it is named, so that its flags count and a user's may run."""
+    return {**flags, "pruning_algorithm": name} if flags or is_of_user(INFLUENCE, name) else flags
 
 
 def reopen_ideas(config: dict[str, Any], ideas: dict[str, Any]) -> None:

@@ -19,6 +19,7 @@ from sklearn.datasets import load_digits
 from sklearn.metrics import roc_auc_score
 from torch import Tensor, nn
 
+import decentralized as dl
 from decentralized import main_pruned
 from decentralized.attribution.if_variants import DAMPING, compute_gradient_ratio, score_with_pydvl
 from decentralized.attribution.trajectory import LastLayer
@@ -328,6 +329,16 @@ def test_pydvl_gives_the_same_scores():
     for unknown in ({"train_curvatures": layer.train_features}, {"train_weights": torch.full((60,), 2.0)}):
         with pytest.raises(UsageError, match="only cross-entropy without class weights"):
             score_with_pydvl(last_layer(**unknown), DAMPING)
+
+
+@pytest.mark.filterwarnings("ignore:scores of 'if' may be unreliable")
+@pytest.mark.parametrize("flags", [{}, {"objective": "loss"}])
+def test_both_backends_give_a_run_the_same_scores(flags, finished_run, copy_run, monkeypatch, recwarn):
+    pytest.importorskip("pydvl", reason="make test-numpy1")
+    monkeypatch.setattr("decentralized.attribution.if_variants.PYDVL_FLOATS", 7 * 640)  # several batches
+    run = dl.open(copy_run(finished_run))
+    np.testing.assert_allclose(run.scores("if", if_backend="pydvl", **flags), run.scores("if", **flags), rtol=1e-5)
+    assert not any("no effect" in str(warning.message) for warning in recwarn)
 
 
 def test_without_pydvl_a_line_says_what_to_install(tmp_path, capsys, monkeypatch):
