@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import os
+import secrets
 import sys
 from collections.abc import Callable
 from functools import partial
@@ -63,7 +64,7 @@ def check_ledger(arguments: argparse.Namespace) -> int:
         shards_fit(checked, job, {k: keys.salt(k) for k in N})
         said.append("the commitments of all workers match the samples of their shards")
     if job is not None and arguments.replay:
-        rounds = chosen(arguments.replay, checked)
+        rounds = chosen(arguments.replay, checked, seed=secrets.randbits(31))  # a cheater must not foresee them
         replay = Replay(checked, job)
         with bar(len(rounds), "replay", "round", arguments.quiet) as ticks:
             compared = replay.check(rounds, ticks.update)

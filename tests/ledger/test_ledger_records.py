@@ -13,7 +13,7 @@ from hypothesis import given, strategies as st
 from decentralized import main as main_py
 from decentralized.ledger.__main__ import main as ledger_main
 from decentralized.ledger.checking.dispute import judge
-from decentralized.ledger.checking.replay import job_of
+from decentralized.ledger.checking.replay import Replay, job_of
 from decentralized.ledger.checking.verify import Wrong, check_store, verify
 from decentralized.ledger.payment.audited_values import held
 from decentralized.ledger.signing import merkle
@@ -343,3 +343,13 @@ def test_what_the_command_line_refuses(copied, capsys, words, said):
     assert ledger_main([word.format(ledger=copied) for word in words]) == 2
     [line] = capsys.readouterr().err.strip().splitlines()
     assert line.startswith("error: ") and said in line
+
+
+def test_each_verification_draws_its_own_rounds(copied, monkeypatch):
+    seeds = iter(range(3))
+    draws = set()
+    monkeypatch.setattr("secrets.randbits", lambda bits: next(seeds))
+    monkeypatch.setattr(Replay, "check", lambda self, rounds, progress: draws.add(tuple(rounds)))
+    for _ in range(3):
+        assert ledger_main(["verify", str(copied), "--replay", "sample:2", "--quiet"]) == 0
+    assert len(draws) > 1
