@@ -42,6 +42,7 @@ IN_PROCESS_ONLY = {
     "keep_momentum": "workers keep no state between rounds",
     "server_momentum": "the server only averages",
     "finetune": "the server has no access to the workers' data",
+    "ledger": "nodes do not sign its records",
     "dp_noise": "its noise follows from --seed, which all nodes know, so any of them could remove it",
 }
 
@@ -62,6 +63,8 @@ def configuration(flags: str, own_flags: str = "") -> Config:
     Raises :class:`UsageError` for another protocol than fedavg, and for what needs one process.
     """
     shared = _parse(flags)
+    if shared.dataset_path and not has_dataset_name(flags):
+        raise UsageError("a deployment does not recognize data by --dataset_path: add --dataset_name.")
     config = _parse(f"{flags} {own_flags}") if own_flags else shared
     changed = differences(config.changing_results(), shared.changing_results())
     if changed:
@@ -87,13 +90,18 @@ def follow_stored_run(flags: str) -> Config:
     return resolve_config(configuration(flags), read_flags(Config, _split(flags), ""))
 
 
+def has_dataset_name(flags: str) -> bool:
+    """Return whether the flags name the data set, or a stored run that does."""
+    return bool(read_flags(Config, shlex.split(flags), "").keys() & {"dataset_name", "config"})
+
+
 def _parse(flags: str) -> Config:
     return parse(Config, _split(flags), "flags of a federated run")
 
 
 def _split(flags: str) -> list[str]:
     words = shlex.split(flags)
-    if not {"--dataset_name", "--config"} & set(words):  # a node's path is not there on the server to be recognized
+    if not has_dataset_name(flags):  # a node's path is not there on the server to be recognized
         words = ["--dataset_name", Config.dataset_name, *words]
     return ["--protocol", "fedavg", *words]
 

@@ -115,8 +115,11 @@ def test_a_damaged_model_is_refused():
         ("--dp_noise 1", "all nodes know"),
         ("--init per_worker", "init per_worker needs a run in one process"),
         ("--seeds 3", "one seed per run"),
+        ("--ledger records", "ledger needs a run in one process"),
+        ("--dataset_path images", "add --dataset_name"),
     ],
 )
+@pytest.mark.filterwarnings("ignore:--dataset_path has no effect here")
 def test_what_a_deployment_cannot_do_is_refused(flags, message):
     with pytest.raises(UsageError, match=message):
         configuration(flags)
