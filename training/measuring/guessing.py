@@ -25,7 +25,7 @@ def is_guessing(data: Dataset, summary: Mapping[str, Any]) -> bool:
     def is_near(value: float, chance: float) -> bool:
         return value <= chance + min(LARGEST_LUCK, 2 * math.sqrt(chance * (1 - chance) / len(targets_m)))
 
-    if result.metric.name == "auroc":
+    if result.metric.name == "macro_auroc":
         return is_near(result.value, 0.5)
     if not data.task.one_class:
         return False
