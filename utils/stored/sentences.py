@@ -192,8 +192,8 @@ SELECTIONS = {"influence": "influence", "cover": "cover", "grow": "grown", "top"
 UNSCORED = ("random", "noprune", *CLEANINGS)  # prunings in which no score has a say
 SUBJECTS = {"random": "random pruning", "noprune": "retraining without pruning", **CLEANINGS}  # of their verdicts
 MEANINGS = {  # what the scores decide in each selection
-    "influence": "the absolute scores decide which samples of each class are safe, and others are removed so that "
-    "their influences cancel",
+    "influence": "the absolute scores decide which samples of each class must stay; the removed ones are chosen so "
+    "that together they change the model little",
     "cover": "each worker keeps samples that represent all its data; the scores only weight them",
     "grow": "each worker starts from a cover, which the scores only weight, and adds the samples that its model still "
     "gets wrong",
