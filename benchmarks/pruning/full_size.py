@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 
 from decentralized.benchmarks.common import format_interval
 from decentralized.benchmarks.harness import FurtherOptions, Report, benchmark, option
-from decentralized.benchmarks.pruning.by_influence import select_by
+from decentralized.benchmarks.pruning.by_influence import RANDOM_SCORES, offer_random_scores, select_by
 from decentralized.benchmarks.tables import Table
 from decentralized.training.scoring.stage1 import Stage1, open_stage1
 from decentralized.training.stage2.kept_samples import select_kept_samples, suspect_labels
@@ -43,11 +43,12 @@ BY_IF = (Pruning("random"), Pruning("if"))
 BY_ALL = (*BY_IF, Pruning("dice"), Pruning("delete"))
 COVER = Pruning("if", 0.6, "cover")
 SMALL_SHARE = (Pruning("random", 0.2), Pruning("if", 0.2, "cover"))
+LARGE_SHARE = (Pruning("if", 0.9), Pruning("if", 0.9, "cover"))
 PARTS = {
     "ring-0": (*BY_ALL, COVER, *SMALL_SHARE),
     "all-0": BY_ALL,
     "ring-1": (*BY_IF, COVER),
-    "ring-2": BY_IF,
+    "ring-2": (*BY_IF, COVER, *LARGE_SHARE, Pruning(RANDOM_SCORES)),
 }
 DEFAULTS = ("--model", "cnn_quick", "--num_workers", "10", "--results_dir", "results/benchmarks/full_size")
 
@@ -66,7 +67,7 @@ def main(options: Options) -> Report:
     for part in options.parts:
         mode, seed = part.split("-")
         folder = Path(config.results_dir, part)
-        with lock_run_folder(folder):
+        with lock_run_folder(folder), offer_random_scores():
             with record_time(folder, "stage 1", is_whole=not RunFolder(folder).stage1.has_run):
                 stage1 = open_stage1(dataclasses.replace(config, mode=mode, seed=int(seed), run_name=part, resume=True))
             rows = []
@@ -97,9 +98,10 @@ def measure_prunings(stage1: Stage1, prunings: tuple[Pruning, ...]) -> Iterator[
         if method != "random" and not has_scores:
             time_choice(selecting, method, share)
         summary, run_dir = run_stage2(selecting, method, share, reuse=True)
-        random_dir = random_dirs.setdefault(share, run_dir)
+        if method == "random":
+            random_dirs[share] = run_dir
         name = name_pruning({"algorithm": method, "selection": selection})
-        differences = subtract(run_dir, random_dir), subtract(run_dir, stage1.run_dir)
+        differences = subtract(run_dir, random_dirs.get(share, run_dir)), subtract(run_dir, stage1.run_dir)
         yield [format_share(share), name, f"{100 * summary['test_accuracy']:.1f}", *differences]
 
 
