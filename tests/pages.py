@@ -1,4 +1,4 @@
-"""The Python blocks of pages, which tests run as they stand."""
+"""The Python blocks of pages, which tests run."""
 
 import re
 

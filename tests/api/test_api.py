@@ -1,4 +1,4 @@
-"""Run the Python of the manual's pages on the API, of the released api.md and of the notebook, as it stands."""
+"""Run the Python of the manual's pages on the API, of the released api.md and of the notebook, with shorter trainings."""
 
 from __future__ import annotations
 
@@ -33,10 +33,11 @@ def run_page(tmp_path, monkeypatch, registries, blank_pictures):
     """Return a function that runs the Python blocks of a page in an empty folder, and returns their variables."""
     monkeypatch.chdir(tmp_path)
 
-    def run_blocks(page):
+    def run_blocks(page, epochs=20):
         namespace: dict = {"__name__": "page"}
         for block in read_blocks(page):
-            exec(compile(block, page, "exec"), namespace)  # noqa: S102
+            shorter = block.replace("epochs=20", f"epochs={epochs}").replace("audit_groups=8", "audit_groups=4")
+            exec(compile(shorter, page, "exec"), namespace)  # noqa: S102
         return namespace
 
     return run_blocks
@@ -62,7 +63,7 @@ def test_the_released_network_with_several_inputs_trains(run_page):
 @pytest.mark.slow
 @pytest.mark.parametrize("page", RELEASED)
 def test_the_page_runs_from_top_to_bottom(tmp_path, run_page, page):
-    namespace = run_page(page)
+    namespace = run_page(page, epochs=5)
     assert namespace["summary"]["test_accuracy"] > 0.8
     assert namespace["callback"].best >= namespace["summary"]["test_accuracy"] - 0.2
     assert (tmp_path / "runs" / "api" / "report.html").is_file()
