@@ -152,6 +152,7 @@ def test_built_in_networks_take_inputs_that_are_not_scaled(train):
     np.testing.assert_array_equal(run.predict_proba(IMAGES[:3]), run.predict_proba(IMAGES[:3].transpose(0, 2, 3, 1)))
 
 
+@pytest.mark.slow
 def test_one_logit_learns_by_binary_cross_entropy(train):
     run = train(ROWS, nn.Linear(4, 1), labels=np.array(["no", "yes"])[y])
     logits = run.model(torch.tensor(ROWS))[:, 1].detach()
@@ -201,6 +202,7 @@ def test_a_module_that_does_not_fit_is_one_line(train, inputs, make, flags, word
         train(inputs, make(), **flags)
 
 
+@pytest.mark.slow
 def test_new_inputs_that_do_not_fit_are_one_line(train):
     run = train(IDS, embed(), max_rounds=1)
     for inputs, words in ((IDS + 30, "outside the embedding"), (IDS[:, :3], "shape"), (IDS / 7, "trained on int64")):

@@ -243,6 +243,7 @@ def test_new_images_are_read_in_the_range_of_the_run():
     assert len(slightly_more.inputs_n.unique()) == 17
 
 
+@pytest.mark.slow
 def test_models_of_a_regression_give_values(tmp_path):
     values = X.sum(1) + 0.5
     run = dl.train((X, values), epochs=1, workers=2, results_dir=tmp_path, quiet=True)

@@ -116,6 +116,7 @@ def test_a_table_may_be_named_itself(tmp_path):
         recognize(str(tmp_path / "cat.png"))
 
 
+@pytest.mark.slow
 def test_other_tables_have_a_column_to_predict(tmp_path):
     """Whatever their columns are called, and also beside times where the column is named."""
     fill(tmp_path / "a", "a.csv", content="length,width\n" + "5.1,2\n4.9,3\n5.1,4\n" * 9)

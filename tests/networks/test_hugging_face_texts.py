@@ -66,6 +66,7 @@ def reviews(tmp_path):
     return tmp_path / "data"
 
 
+@pytest.mark.slow
 def test_a_classifier_gives_what_transformers_gives(encoder):
     """However many tokens fill up a text."""
     assert read_text_ends(str(encoder)) == ([2], [3])
@@ -112,6 +113,7 @@ def test_a_language_model_begins_as_published_and_learns(decoder, tmp_path, tran
     torch.testing.assert_close(found_BTV[..., 257], expected_BTV[..., 0])  # the text ends
 
 
+@pytest.mark.slow
 def test_lora_begins_as_the_network_and_trains_matrices_of_a_low_rank():
     plain = load_model("transformer", 3, (8,), seed=0, sizes={"vocabulary": 20, "width": 16, "layers": 2})
     lora = load_model("transformer", 3, (8,), seed=0, sizes={"vocabulary": 20, "width": 16, "layers": 2})

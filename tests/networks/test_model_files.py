@@ -48,6 +48,7 @@ def test_the_first_model_stands_alone_and_a_pruned_one_says_what_it_needs(pruned
         load_trained(shutil.copy(second, tmp_path))
 
 
+@pytest.mark.slow
 def test_a_pruned_model_outlives_its_first_stage(pruned, copy_run, tmp_path):
     second = locate_models(copy_run(pruned))[1]
     before = load_trained(second)
@@ -61,6 +62,7 @@ def test_an_earlier_result_keeps_its_pruned_model(pruned, copy_run, tmp_path):
     assert_equal(load_trained(locate_models(tmp_path / "run" / "epochs-2")[1]), before)
 
 
+@pytest.mark.slow
 def test_a_run_starts_from_a_pruned_model(pruned, tmp_path):
     second = locate_models(pruned)[1]
     stage = train(tmp_path, "--weights", second, "--lr", 1e-12)

@@ -157,6 +157,7 @@ def test_yes_and_no_in_two_spellings_are_a_disagreement(tmp_path):
         agree(tmp_path, tables)
 
 
+@pytest.mark.slow
 def test_dates_in_two_orders_and_several_findings(tmp_path):
     tables, days = [], pd.date_range("2024-01-13", periods=45, freq="5D")
     for k, written in enumerate(("%Y-%m-%d", "%d.%m.%Y")):

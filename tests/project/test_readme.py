@@ -69,7 +69,7 @@ def test_the_python_example_of_the_readme_runs_as_printed(tmp_path, monkeypatch,
     assert "suggested" in printed
 
 
-@pytest.mark.parametrize("typed", TYPED)
+@pytest.mark.parametrize("typed", [pytest.param(t, marks=pytest.mark.slow) if "hf:" in t else t for t in TYPED])
 def test_every_command_is_understood_and_every_flag_counts(typed, place_ideas):
     program, *words = place_ideas(shlex.split(typed)[1:])
     if "..." in words or any(word.startswith("--help") for word in words) or "--config" in words:

@@ -106,6 +106,7 @@ def test_an_interrupt_keeps_what_was_computed(monkeypatch):
     assert counts == [BATCH, 243 - 3 * 32, 359]
 
 
+@pytest.mark.slow
 def test_other_inputs_have_other_features(tmp_path):
     """Also where the data set is the same and a flag corrupts it."""
     config = Config(max_train=100, num_workers=2, trainable="head")

@@ -353,6 +353,7 @@ def test_steps_are_those_that_were_made(monkeypatch, settings):
     assert len(numbers) == counted_N.sum()  # each has a draw and noise of its own
 
 
+@pytest.mark.slow
 def test_epsilon_is_that_of_the_accountant():
     accountants = pytest.importorskip("opacus.accountants")
     cases = [(1.1, 0.1, 50, 1e-3), (0.3, 0.13, 7, 1e-3), (1.1, 1.0, 50, 1e-3), (20.0, 0.01, 5, 0.05),
@@ -397,6 +398,7 @@ def test_each_worker_has_its_own_epsilon():
     assert f"epsilon {found['epsilon']:.3g}" in describe_privacy(found) and "worker 0" in describe_privacy(found)
 
 
+@pytest.mark.slow
 def test_runs_of_older_rules_keep_their_batches_and_count_without_chance():
     """They go through their shards in passes: commit 4877c18 came to this loss and these models."""
     pytest.importorskip("opacus")
@@ -478,6 +480,7 @@ def test_influence_methods_say_why_not():
 SMALL = dict(quiet=True, threads=1, epochs=2, num_workers=3, max_train=150, engine="threads")
 
 
+@pytest.mark.slow
 def test_shared_features_get_noise_in_units_of_their_deviation():
     from tests.valuation.test_valuation import study_of
 

@@ -74,6 +74,7 @@ def test_weekdays_and_hours_are_those_of_the_place(tmp_path, name):
     assert (found["seen: weekday"] == dates.weekday).all() and (found["seen: hour"] == 19).all()
 
 
+@pytest.mark.slow
 def test_none_and_dashes_are_classes_and_categories(tmp_path):
     people = make_people(outcome=["None", "-", "mild", "NA", "?"], drug=["None", "insulin", "n/a"], smoker=["x", ""])
     data = read(tmp_path, people)
@@ -259,6 +260,7 @@ def test_dates_with_one_day_of_the_month_are_not_taken_for_one_year(tmp_path):
         read(tmp_path, make_people(seen=months.strftime("15/%m/%y")))
 
 
+@pytest.mark.slow
 def test_a_stated_mark_wins(tmp_path):
     (tmp_path / "columns.csv").write_text("column,kind,notation\nx,number,point\n")
     people = make_people(x=["6.096", "2,5"])

@@ -81,6 +81,7 @@ def test_a_table_is_scaled_by_median_and_quartiles(tmp_path):
 # ---- shown and overridden
 
 
+@pytest.mark.slow
 def test_columns_are_shown_as_they_are_read(tmp_path):
     assert format_rows(read(tmp_path, make_mixed(), ";").description) == [
         "  column   kind      notation  unit  missing  example                 remark",
@@ -170,7 +171,7 @@ def test_a_run_writes_the_file_and_takes_it_back(tmp_path, capsys):
     assert load(tmp_path / "a" / "stage1" / "config.json")["owners"] == ["north", "south", "west"]
 
 
-@pytest.mark.fast_cases(1)
+@pytest.mark.slow
 @pytest.mark.parametrize("rules", ["7", "8"])
 def test_predict_returns_the_cells_as_they_were(tmp_path, capsys, rules):
     rows = save(tmp_path / "t.csv", make_people(outcome=["=1+1", "+ve", "other"], dose=["1,5", "-2,5"]), ";")

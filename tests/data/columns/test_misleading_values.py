@@ -32,6 +32,7 @@ def test_a_code_is_missing_in_training_and_in_new_rows(tmp_path):
         assert get_features(read(tmp_path, people, ";", **options)).sugar.max() == 9999
 
 
+@pytest.mark.slow
 def test_a_column_that_is_constant_at_each_simulated_owner_is_left_out(tmp_path):
     people = make_people(site=["a", "b"], beds=[120, 450], smokes=["x", "", ""])
     data = read(tmp_path, people, owner_column="site")

@@ -90,6 +90,7 @@ def test_cells_that_are_missing_are_named(package, load):
         load(image_size=12)
 
 
+@pytest.mark.slow
 def test_a_run_over_the_types(package, tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
     flags = ("--dataset_name", "elpv", "--image_size", "12", "--partition", "natural", "--num_workers", "2")

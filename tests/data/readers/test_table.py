@@ -84,6 +84,7 @@ def test_numbers_are_values_and_simple_models_are_compared(tmp_path):
     assert summary["test_rmse"] < 0.2 * prices.price.std() and summary["simple_models"]["linear regression"] < 20
 
 
+@pytest.mark.slow
 @pytest.mark.simple_models
 def test_the_simple_model_is_that_of_scikit_learn(tmp_path):
     train, test = make_patients(200), make_patients(100, seed=1)
@@ -109,6 +110,7 @@ def test_what_is_not_clear_is_one_line(tmp_path, capsys):
         table(tmp_path / "a.csv", ReadOptions(label_column="widht"))
 
 
+@pytest.mark.slow
 def test_rows_without_a_label_are_left_out(tmp_path):
     """Also all test rows, so that a test set is drawn."""
     rows = make_patients(100)

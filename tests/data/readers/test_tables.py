@@ -308,6 +308,7 @@ def workbook(file, **sheets):
     return file
 
 
+@pytest.mark.slow
 def test_the_fullest_sheet_is_read_and_named(tmp_path):
     """Runs of older formats read the one with the largest rectangle."""
     rows = [["day", "pm10"], *([k, 20 + k] for k in range(40))]

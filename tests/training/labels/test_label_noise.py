@@ -144,6 +144,7 @@ def test_a_gross_error_gets_a_suggestion_among_the_usual_values():
     assert np.flatnonzero(found.is_wrong_m).tolist() == [7] and abs(found.suggested_m[7, 0]) < 0.001 and found.is_unsure
 
 
+@pytest.mark.slow
 def test_errors_in_one_direction_between_two_classes():
     generator, outputs, true_m = draw_outputs(11, C=2, lead=4.0)
     is_missed_m = (true_m == 1) & (generator.random(len(true_m)) < 0.25)

@@ -57,7 +57,7 @@ def test_every_kind_of_data_is_checked_raw_where_it_has_files(tmp_path, checked,
     assert (found[0] is None) == (make is store.series)
 
 
-@pytest.mark.fast_cases(1)
+@pytest.mark.slow
 @pytest.mark.filterwarnings(f"always:{DIFFERS}")
 @pytest.mark.parametrize(
     "make, module, name",

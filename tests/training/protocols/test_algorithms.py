@@ -122,7 +122,7 @@ def test_replicas_are_runs_of_their_own(name, directed):
     assert not torch.equal(ends[1], ends[2])
 
 
-@pytest.mark.fast_cases(1)
+@pytest.mark.slow
 @pytest.mark.parametrize("engine", ["vmap", "threads", "graph"])
 @pytest.mark.parametrize("name", ["d2", "scaffold", "fedprox", "relay"])
 @pytest.mark.filterwarnings("ignore:--protocol d2 adjusts the weights")
@@ -169,6 +169,7 @@ def test_diloco_without_an_outer_optimizer_is_averaging():
     torch.testing.assert_close(one.rows_RD, two.rows_RD, rtol=1e-11, atol=1e-13)
 
 
+@pytest.mark.slow
 def test_fedprox_without_its_penalty_is_fedavg():
     one, two = (trained(job_of(dict(protocol=name, **extra)))[0] for name, extra in (
         ("fedprox", dict(prox=0.0)), ("fedavg", {})))  # fmt: skip
@@ -380,7 +381,7 @@ def test_what_does_not_fit_is_refused(settings, words, directed):
         load_protocol(job.config.protocol).check(job)
 
 
-@pytest.mark.fast_cases(2)
+@pytest.mark.slow
 @pytest.mark.parametrize("settings", [dict(protocol="tracking"), dict(protocol="qg"), dict(protocol="scaffold")])
 def test_a_rate_that_falls_to_nothing(settings):
     """1e-40 is no float32 that could be divided by."""

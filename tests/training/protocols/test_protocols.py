@@ -124,6 +124,7 @@ def test_a_round_without_a_mixing_matrix_is_a_round_of_local(monkeypatch, order)
     assert torch.equal(trained(job)[0].rows_RD, alone.rows_RD)
 
 
+@pytest.mark.slow
 def test_messages_and_bytes():
     ring = trained(digits_job(engine="vmap"), 1)[1][0]
     assert ring.messages == 2 * 8
@@ -152,6 +153,7 @@ def test_virtual_time_follows_the_slowest_and_the_links():
     assert any(s > 0 for u in updates for s in u.staleness)
 
 
+@pytest.mark.slow
 def test_sampling_is_a_mask_and_idle_workers_hold_the_global_row():
     job = digits_job(engine="vmap", protocol="fedavg", fraction_fit=0.25, epochs=4)
     fleet, events = trained(job)

@@ -138,6 +138,7 @@ def test_samples_without_weight_do_not_count():
     assert torch.equal(Sums.from_vector(masked.flatten(), 4, 2).products_GC, masked.products_GC)
 
 
+@pytest.mark.slow
 def test_the_command_chooses_what_it_needs(tmp_path, capsys):
     words = ["--protocol", "ridge", "--max_train", "300", "--quiet", "--no-plots", "--results_dir", str(tmp_path)]
     assert main.main([*words, "--run_name", "a", "--num_workers", "5"]) == 0
@@ -154,6 +155,7 @@ def test_flags_for_a_training_in_steps_are_refused(tmp_path, capsys, flags):
     assert refused(capsys, main.main([*words, *flags.split()]))
 
 
+@pytest.mark.slow
 def test_double_precision(tmp_path):
     words = ["--max_train", "100", "--num_workers", "2", "--quiet", "--no-plots", "--results_dir", str(tmp_path)]
     assert main.main([*words, "--protocol", "ridge", "--dtype", "float64", "--run_name", "a"]) == 0

@@ -166,7 +166,7 @@ def test_a_missing_file_is_said_before_anything_is_trained(tmp_path, capsys):
     assert not list(tmp_path.rglob("stage1"))
 
 
-@pytest.mark.fast_cases(1)
+@pytest.mark.slow
 @pytest.mark.parametrize("asked,warned", [(["--explain", "3"], False), (["--edges"], True)])
 def test_few_validation_samples_matter_where_they_judge(folder, capsys, monkeypatch, asked, warned):
     monkeypatch.setattr("training.scoring.stage1.FEW_VALIDATION_SAMPLES", 10**6)

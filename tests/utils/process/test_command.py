@@ -132,6 +132,7 @@ def test_installed_commands_are_functions_of_commands():
         assert callable(getattr(importlib.import_module(module), function))
 
 
+@pytest.mark.slow
 def test_installed_commands_set_threads_before_torch_loads():
     code = """
 import atexit, os, sys

@@ -354,7 +354,7 @@ def test_ripples_are_the_strongest_effects_of_each_worker():
     assert "2 hops" in graph.get_title(loc="left")
 
 
-@pytest.mark.fast_cases(1)
+@pytest.mark.slow
 @pytest.mark.parametrize("mode, workers", [("ring", 1), ("ring", 2), ("grid", 16), ("random", 32)])
 def test_graphs_are_legible(mode, workers):
     figure = draw_node_view(node_view(workers, bad=[0]), build_topology(mode, workers).to_json())
