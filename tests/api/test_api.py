@@ -1,4 +1,4 @@
-"""Run the Python of the manual's pages on the API, of the released api.md and of the notebook, with shorter trainings."""
+"""Run the Python of api.md, of its released versions and of the notebook, partly with shorter trainings."""
 
 from __future__ import annotations
 
