@@ -119,7 +119,7 @@ def read_field(config_class: type[Config], actions: Sequence[argparse.Action]) -
         meaning=meaning,
         choices=(*choices, *also_taken(choices)) if choices else (),
         limits=field.metadata["check"][1] if field.metadata["check"] else "",
-        conditions=tuple(when.needs for when in declared(config_class, name, "when")),
+        conditions=tuple(when.needs for when in declared(config_class, name, "when")),  # type: ignore[arg-type]
         group=field.metadata["group"],
     )
 
