@@ -85,7 +85,7 @@ def name_method(method: Any, taken: tuple[str, ...] = ()) -> str:
 
 
 def ask_for_method(name: str, flags: dict[str, Any]) -> dict[str, Any]:
-    """Return the keywords with which a method scores: it is named, so that its flags count and a user's may run."""
+    """Return the keywords for scoring. They name the method if flags are given, or if it is the user's own."""
     return {**flags, "pruning_algorithm": name} if flags or is_of_user(INFLUENCE, name) else flags
 
 

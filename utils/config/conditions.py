@@ -151,6 +151,7 @@ def without_effect(config: Any, given: Mapping[str, Any]) -> Iterator[tuple[str,
     for name in given:
         if isinstance(given[name], bool) and given[name] == defaults[name]:
             continue
-        row = next((row for row in declared(type(config), name, "when") if not row.counts(config)), None)  # type: ignore[arg-type]
+        conditions = declared(type(config), name, "when")  # type: ignore[arg-type]
+        row = next((row for row in conditions if not row.counts(config)), None)
         if row is not None:
             yield name, row

@@ -1,4 +1,4 @@
-"""Whether a model is no better than guessing."""
+"""Test that a run says when its model is no better than guessing."""
 
 import numpy as np
 import pytest
