@@ -28,12 +28,13 @@ def run_ci(tmp_path):
 
 
 def test_the_lanes_of_the_workflow_make_every_target_and_run_every_test_once(run_ci):
-    calls = [line for lane in LANES for line in run_ci(lane).stdout.splitlines()]
+    calls = [line for lane in LANES for line in run_ci(lane).stdout.splitlines() if not line.startswith(".venv/")]
     whole = [line for line in run_ci().stdout.splitlines() if line and not line.startswith(("==", ".venv/"))]
     assert sorted({call.split()[0] for call in calls}) == sorted(call.split()[0] for call in whole)
     assert "test-all SKIP=fast" in whole
 
-    words = " ".join(call.removeprefix("test-all TESTS=") for call in calls if call.startswith("test-all")).split()
+    slow_calls = [call for call in calls if call.startswith("test-all")]
+    words = " ".join(call.removeprefix("test-all SKIP=fast TESTS=") for call in slow_calls).split()
     ignored = sorted(word.removeprefix("--ignore=") for word in words if word.startswith("--ignore="))
     named = sorted(word for word in words if not word.startswith("--ignore="))
     assert named == ["tests", *ignored]

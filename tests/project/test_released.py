@@ -311,6 +311,7 @@ def test_an_agent_walks(copied):
     assert homogeneous([*words, "--resume", "--quiet", "--agent", "none"]) == 0
 
 
+@pytest.mark.slow
 def test_a_ledger_is_verified_and_computed_again(copied, capsys):
     """To rounding: only the processor that signed the records gives their bits."""
     pytest.importorskip("securesystemslib", reason="pip install -r requirements/ledger.txt")
