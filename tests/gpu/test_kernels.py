@@ -89,7 +89,7 @@ FAST = {("RNN", "delete"), ("LSTMCell", "delete")}
 )
 @in_own_process
 def test_they_are_scored_as_on_the_cpu(name, method):
-    on_both(lambda job: score_samples(method, recorded(job), Options()), name)
+    on_both(lambda job: score_samples(method, recorded(job), Options(dice_rounds=1, delete_checkpoints=1)), name)
 
 
 @pytest.mark.parametrize("sizes", [(2, 3, 8), (8,)], ids=["done", "failed"])

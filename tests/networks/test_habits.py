@@ -154,12 +154,14 @@ def plain(tmp_path_factory):
 @pytest.mark.parametrize("kind", [*AS_PLAIN, ViewOfWeights, ShuffledChannels, Temperature, DropConnect, Experts])
 def test_a_network_trains_gets_scores_and_is_pruned(tmp_path, plain, kind):
     run = train(tmp_path, kind)
-    for method in ("if", "dice", "delete", "cascade"):
-        scores = run.scores(method).dropna()
+    methods = {"if": {}, "dice": {"dice_rounds": 2}, "delete": {"delete_checkpoints": 2}, "cascade": {}}
+    for method, flags in methods.items():
+        scores = run.scores(method, **flags).dropna()
         assert scores.abs().max() > 0
         if kind in AS_PLAIN:
-            np.testing.assert_allclose(scores, plain.scores(method).dropna(), atol=1e-3 * scores.abs().max())
-    assert (run.prune(method="if", keep=0.6).predict(IMAGES) == LABELS).mean() > 0.7
+            expected = plain.scores(method, **flags).dropna()
+            np.testing.assert_allclose(scores, expected, atol=1e-3 * scores.abs().max())
+    assert (run.prune(method="if", keep=0.6, control=False).predict(IMAGES) == LABELS).mean() > 0.7
 
 
 @pytest.mark.parametrize(("kind", "flags", "advice"), [

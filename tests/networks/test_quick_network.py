@@ -5,6 +5,7 @@ import dataclasses
 import pytest
 import torch
 
+import decentralized as dl
 from decentralized.networks import load_model
 from decentralized.training import export
 from decentralized.training.run_start import describe_slow_training
@@ -50,9 +51,11 @@ def test_a_training_of_hours_names_it():
 def test_it_resumes_prunes_and_exports(tmp_path):
     whole = train(tmp_path, *LONGER, *QUICK, name="whole")
     train_until_killed(tmp_path, 12, *QUICK)
-    flags = "--resume", "--sweep", "0.6", "--methods", "if", "dice", "delete"
-    flags += "--dice_rounds", "1", "--delete_checkpoints", "1"
+    flags = "--resume", "--pruning_algorithm", "if", "--train_ratio", "0.6", "--no-control"
     folder = prune(tmp_path, *LONGER, *QUICK, *flags)
     assert same_tensors(whole / "model.safetensors", folder / "stage1/model.safetensors")
-    assert all(method["test_accuracy"][0] > 0.8 for method in load(folder / "sweep.json")["methods"].values())
+    assert load(folder / "comparison.json")["stage2"]["test_accuracy"] > 0.8
+    run = dl.open(folder)
+    assert run.scores("dice", dice_rounds=1).std() > 0
+    assert run.scores("delete", delete_checkpoints=1).std() > 0
     assert export.main([str(folder), str(tmp_path / "model.onnx")]) == 0

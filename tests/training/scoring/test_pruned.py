@@ -370,7 +370,7 @@ def test_retraining_one_by_one_gives_the_same(audited, tmp_path):
 @pytest.mark.usefixtures("forked_processes")
 def test_retraining_on_a_cluster_gives_the_same(tmp_path, engine, cluster):
     """To the bit where a worker is a chunk of its own; a batched product rounds by the size of the batch."""
-    flags = [*SMOOTH, *AUDIT, "--audit_queries", "2", "--engine", engine]
+    flags = [*SMOOTH, *AUDIT, "--audit_groups", "4", "--audit_queries", "2", "--engine", engine]
     here = prune(tmp_path, *flags)
     record = command.load(here / "audit.json")
     forget_audit(here)

@@ -191,7 +191,7 @@ def test_multi_label_beats_chance(tmp_path):
     images, digits = load_digits(return_X_y=True)
     labels = np.stack([digits % 2 == 0, digits > 4, np.isin(digits, [0, 6, 8, 9]), digits == 3], 1).astype(int)
     run = train((images, labels), tmp_path, seed=1, epochs=10, eval_every=1000)
-    grown = run.prune("if", keep=0.15, selection="grow")
+    grown = run.prune("if", keep=0.15, selection="grow", control=False)
     assert grown.summary["test_macro_auroc"] > run.prune("random", keep=0.15).summary["test_macro_auroc"] + 0.005
 
 

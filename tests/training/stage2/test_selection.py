@@ -68,7 +68,7 @@ def test_global_pruning_keeps_the_highest_scores_and_random_pruning_is_uniform(c
 
 @pytest.mark.slow
 def test_language_models_keep_the_highest_scores(tmp_path, capsys):
-    (tmp_path / "book.txt").write_text(" ".join(f"line {i * i} of a book." for i in range(400)))
+    (tmp_path / "book.txt").write_text(" ".join(f"line {i * i} of a book." for i in range(150)))
     flags = ("--dataset_name", "text", "--dataset_path", tmp_path / "book.txt", "--model", "gpt", "--context", "16")
     flags += ("--max_rounds", "2", "--engine", "auto", "--pruning_algorithm", "delete", "--no-control")
     assert "use top" in refused(capsys, main_pruned.main(arguments(tmp_path, *flags, "--selection", "cover")))
@@ -175,7 +175,8 @@ def test_a_cover_of_findings_beats_chance(tmp_path):
     X, y = load_digits(return_X_y=True)
     labels = np.stack([y % 2 == 0, y > 4, np.isin(y, [0, 6, 8, 9]), y == 3], 1) * 1
     run = train((X, labels), tmp_path, seed=1, eval_every=1000)
-    cover, chance = (run.prune(name, keep=0.2).summary["test_macro_auroc"] for name in ("if", "random"))
+    cover = run.prune("if", keep=0.2, control=False).summary["test_macro_auroc"]
+    chance = run.prune("random", keep=0.2).summary["test_macro_auroc"]
     assert cover > chance + 0.005
 
 
