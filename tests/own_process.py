@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import functools
-import gc
 import importlib
 import multiprocessing
 import os
@@ -18,16 +17,11 @@ import pytest
 from tests import ROOT
 
 PROCESSES = multiprocessing.get_context("forkserver")
-SLOW_IMPORTS = [  # that these processes end up with: once for all of them
-    "torch._dynamo", "sklearn.datasets", "distributed", "decentralized.main", "decentralized.main_pruned",
-    "decentralized.pruning_grid", "decentralized.utils.torchvision_shim", "tests.gpu.device_runs",
-    "decentralized.peers.page",
-]  # fmt: skip
 
 
 def start_fork_server() -> None:
     """Start the process that all others are forked from, unless it runs."""
-    PROCESSES.set_forkserver_preload(["tests.own_process", *SLOW_IMPORTS])
+    PROCESSES.set_forkserver_preload(["tests.fork_server"])
     with mock.patch.dict(os.environ, PYTHONPATH=str(ROOT)):
         ensure_running()  # the server knows nothing of sys.path
 
@@ -56,7 +50,6 @@ def in_own_process(test: Callable[..., None]) -> Callable[..., None]:
 
 
 def _child(answer: Connection, module: str, name: str, arguments: dict) -> None:
-    gc.freeze()  # each capture of a graph collects garbage, which would copy all pages of the parent
     try:
         getattr(importlib.import_module(module), name).__wrapped__(**arguments)
         answer.send(("passed", ""))

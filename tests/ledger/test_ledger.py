@@ -5,10 +5,7 @@ from __future__ import annotations
 import base64
 import hashlib
 import json
-import os
 import shutil
-import subprocess
-import sys
 
 import pytest
 
@@ -20,6 +17,7 @@ from decentralized.ledger.signing.keys import make_keys, read_keys
 from decentralized.training.storage import checkpoint
 from tests import ROOT
 from tests.command import arguments, refused, train
+from tests.forked_python import run_ranks
 from tests.ledger.ledger_runs import (
     SMALL,
     Cheater,
@@ -216,10 +214,7 @@ def test_processes_sign_for_their_own_workers_alone(tmp_path):
         "sys.exit(main.main([*sys.argv[1:], '--ledger_keys', keys]))\n"
     )
     flags = arguments(tmp_path, *SMALL, "--mode", "ring", "--ledger", str(tmp_path / "ledger"))
-    command = [sys.executable, "-m", "torch.distributed.run", "--standalone", "--nproc-per-node=2", str(script), *flags]
-    environment = {**os.environ, "OMP_NUM_THREADS": "1", "CUDA_VISIBLE_DEVICES": ""}
-    done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=600)
-    assert done.returncode == 0, done.stderr[-2000:]
+    run_ranks(2, [script, *flags])
     parts = [(tmp_path / "ledger" / f"records-{p}.jsonl").read_text().splitlines() for p in range(2)]
     signers = [{json.loads(decoded(line))["predicate"]["worker"] for line in part} for part in parts]
     assert signers == [{0, 1}, {2, 3}]

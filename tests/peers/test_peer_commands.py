@@ -2,11 +2,8 @@
 
 import contextlib
 import io
-import os
 import re
 import socket
-import subprocess
-import sys
 import time
 
 import pandas as pd
@@ -15,6 +12,7 @@ import pytest
 import decentralized as dl
 from decentralized import check_labels, main_pruned
 from decentralized.benchmarks.namespaces import can_make_namespaces, make_namespaces
+from decentralized.peers import demo
 from decentralized.peers.__main__ import main
 from decentralized.peers.page import describe_result
 from decentralized.training import predict
@@ -22,8 +20,8 @@ from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.score_files import read_scores
 from decentralized.visualization import plot_utils, runs, samples
 from decentralized.visualization.report import write_report
-from tests import ROOT
 from tests.command import refused
+from tests.forked_python import ForkedPython
 from tests.peers.teams import NAMES, SmallTeam, make_patients
 
 PATIENCE = 300  # seconds; only a test that fails waits so long
@@ -96,12 +94,9 @@ def test_three_machines_with_a_kill_and_a_cut_link_end_as_the_simulation(tmp_pat
 
         def start(k, command):
             words = f"{command} ../team.json --dataset_path patients.csv --run_name run --no-plots --no-compare_alone"
-            processes[k] = subprocess.Popen(
-                [*(machines.get_prefix(k) if machines else []), sys.executable, "-m", "peers", *words.split()],
-                cwd=NAMES[k], env=os.environ | {"PYTHONPATH": str(ROOT)},
-            )  # fmt: skip
-            stack.callback(processes[k].wait)
-            stack.callback(processes[k].kill)
+            namespace = machines.names[k] if machines else None
+            process = ForkedPython(["-m", "decentralized.peers", *words.split()], cwd=NAMES[k], namespace=namespace)
+            processes[k] = stack.enter_context(process)
 
         def kill_at(k, entries, command):
             wait_for(lambda: any(folders[k].glob(f"journal/{entries}")), processes.values())
@@ -163,6 +158,15 @@ def test_ridge_checks_labels_by_the_sums_of_all_although_features_are_all_but_co
 
 @pytest.mark.slow
 def test_the_demo_ends_with_one_model_file(tmp_path, capfd, monkeypatch):
+    """Graz's commands start as in the demo, and the others are forked."""
+    start_command = demo.start_command
+
+    def start_or_fork(folder, words, is_shown):
+        if folder.name == "graz":
+            return start_command(folder, words, is_shown)
+        return ForkedPython(["-m", "decentralized.peers", *words.split()], cwd=folder)
+
+    monkeypatch.setattr(demo, "start_command", start_or_fork)
     monkeypatch.setattr("decentralized.peers.demo.FLAGS", "--model mlp_smooth --epochs 5 --local_steps 2")
     monkeypatch.setattr("decentralized.peers.demo.KILLED_AFTER", 5)
     assert main(["demo", "--results_dir", tmp_path]) == 0

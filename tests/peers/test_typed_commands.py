@@ -3,7 +3,6 @@
 import contextlib
 import itertools
 import multiprocessing
-import os
 import re
 import shlex
 import shutil
@@ -12,9 +11,9 @@ import stat
 import pytest
 
 from tests import ROOT
-from tests.own_process import PROCESSES, start_fork_server
+from tests.forked_python import ForkedPython
 from tests.peers.teams import NAMES
-from tests.released.interrupted_team import PATIENCE, find_free_address
+from tests.released.interrupted_team import find_free_address
 
 OWNERS = NAMES[:3]
 COMMAND = re.compile(r"^python -m peers (.*?)(?: +#.*)?$", re.MULTILINE)
@@ -38,29 +37,19 @@ def write_example_tables(folder, page=MANUAL):
         exec(program, {})
 
 
-def type_command(folder, words):
-    from decentralized.peers.__main__ import main
-
-    os.chdir(folder)
-    raise SystemExit(main(words))
-
-
 def run_side_by_side(folders, words):
     """Run a command in each folder."""
     run_processes([(folder, words) for folder in folders])
 
 
 def run_processes(commands):
-    """Run commands at once, each in its folder. The processes are forked from one that has loaded PyTorch."""
-    start_fork_server()
+    """Run commands at once, each in its folder."""
     with contextlib.ExitStack() as running:
-        processes = [PROCESSES.Process(target=type_command, args=command) for command in commands]
-        for process in processes:
-            process.start()
-            running.callback(process.kill)
-        for process in processes:
-            process.join(PATIENCE)
-        assert [process.exitcode for process in processes] == [0] * len(commands), commands
+        processes = [
+            running.enter_context(ForkedPython(["-m", "decentralized.peers", *words], cwd=folder))
+            for folder, words in commands
+        ]
+        assert [process.wait() for process in processes] == [0] * len(commands), commands
 
 
 @pytest.mark.slow

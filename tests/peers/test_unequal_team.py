@@ -2,15 +2,13 @@
 
 import contextlib
 import os
-import subprocess
-import sys
 
 import pytest
 
 from decentralized.benchmarks.namespaces import can_make_namespaces, make_namespaces
 from decentralized.peers.__main__ import main
-from tests import ROOT
 from tests.command import load
+from tests.forked_python import ForkedPython
 from tests.peers.teams import make_patients
 from tests.released.interrupted_team import PATIENCE, find_free_address
 
@@ -49,14 +47,12 @@ def test_unequal_owners_end_with_one_model(tmp_path, monkeypatch):
         words = "train team.json --dataset_path patients.csv --run_name run --no-plots --no-compare_alone".split()
         programs = ON_CPU, ON_GPU, BEHIND_RELAY.format(address=address)
         environment = {name: value for name, value in os.environ.items() if not name.lower().endswith("_proxy")}
-        environment["PYTHONPATH"] = str(ROOT)
         processes = []
         for k, name in enumerate(ROWS):
             (tmp_path / name / "team.json").write_text((tmp_path / "team.json").read_text())
-            prefix = machines.get_prefix(k) if machines else []
-            command = [*prefix, sys.executable, "-c", BEGINNING + programs[k], *words]
-            processes.append(stack.enter_context(subprocess.Popen(command, cwd=name, env=environment)))
-            stack.callback(processes[-1].kill)
+            namespace = machines.names[k] if machines else None
+            process = ForkedPython(["-c", BEGINNING + programs[k], *words], name, environment, namespace)
+            processes.append(stack.enter_context(process))
         assert [process.wait(PATIENCE) for process in processes] == [0, 0, 0]
 
     stages = {name: tmp_path / name / "results" / "run" / "stage1" for name in ROWS}

@@ -1,8 +1,6 @@
 """The cache of frozen features: what it notices, its limit, its command, and several processes."""
 
 import os
-import subprocess
-import sys
 
 import pytest
 import torch
@@ -15,7 +13,7 @@ from decentralized.training.setup.build import build
 from decentralized.utils.args import Config
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import NETWORKS
-from tests import ROOT
+from tests.forked_python import run_ranks
 
 SETTINGS = dict(max_train=100, num_workers=2, trainable="head", model="changing", quiet=True)
 
@@ -142,12 +140,7 @@ distributed.leave()
 
 @pytest.mark.slow
 def test_processes_share_the_work_and_get_the_bits_of_one(tmp_path):
-    (tmp_path / "process.py").write_text(PROCESS)
-    start = [sys.executable, "-m", "torch.distributed.run", "--standalone", "--local-addr=127.0.0.1"]
-    environment = {**os.environ, "PYTHONPATH": str(ROOT), "CUDA_VISIBLE_DEVICES": ""}
-    words = [*start, "--nproc-per-node=2", str(tmp_path / "process.py"), str(tmp_path)]
-    done = subprocess.run(words, env=environment, timeout=800, capture_output=True, text=True)
-    assert done.returncode == 0, done.stderr
+    run_ranks(2, ["-c", PROCESS, tmp_path])
     job = build(Config(max_train=100, num_workers=2, trainable="head", device="cpu"))
     expected = torch.cat([job.samples.inputs_n, job.test_samples.inputs_n])
     found = [load_file(tmp_path / f"{rank}.safetensors") for rank in range(2)]

@@ -3,9 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
-import subprocess
-import sys
 
 import pytest
 import torch
@@ -27,6 +24,7 @@ from decentralized.workers.tuning import batch_parts, products
 from decentralized.workers.worker_vision import Fleet
 from tests import ROOT, command
 from tests.command import arguments, metrics, refused, same_tensors, train
+from tests.forked_python import run_ranks
 from tests.helpers import run_steps, small_fleet
 
 # The digits' CNN is large enough to be cut only with large batches: two parts of 64.
@@ -189,12 +187,8 @@ def test_scores_and_retraining_go_the_same_way(whole):
 
 @pytest.mark.slow
 def test_several_processes_give_the_bits_of_one(tmp_path, whole):
-    torchrun = [sys.executable, "-m", "torch.distributed.run", "--standalone"]
     flags = ("--config", str(whole / "config.json"), "--results_dir", str(tmp_path), "--run_name", "many", "--no-plots")
-    subprocess.run(
-        [*torchrun, "--nproc-per-node=2", str(ROOT / "main.py"), *flags],
-        check=True, env={**os.environ, "OMP_NUM_THREADS": "1"}, timeout=800, capture_output=True,
-    )  # fmt: skip
+    run_ranks(2, [ROOT / "main.py", *flags])
     assert same_tensors(tmp_path / "many" / "stage1" / "model.safetensors", whole / "model.safetensors")
 
 

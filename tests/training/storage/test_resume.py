@@ -7,8 +7,6 @@ import os
 import random
 import resource
 import signal
-import subprocess
-import sys
 import time
 from pathlib import Path
 
@@ -35,6 +33,7 @@ from tests.command import (
     train,
     train_until_killed,
 )
+from tests.forked_python import ForkedPython
 
 pytestmark = pytest.mark.numpy1  # also runs with NumPy 1
 
@@ -437,32 +436,24 @@ def test_a_file_where_the_checkpoints_go(tmp_path, capsys):
 # ---- real kills -------------------------------------------------------------------------------------------
 
 
-def start(folder: Path, *more: str) -> subprocess.Popen:
-    """main.py as a process of its own."""
-    words = [sys.executable, "main.py", *arguments(folder, *LONGER, "--engine", "threads", *more)]
-    return subprocess.Popen(words, cwd=ROOT, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True)
+def start(folder: Path, *more: str) -> ForkedPython:
+    """main.py as a process of its own, which gets kill -9 at the end of the block."""
+    return ForkedPython([ROOT / "main.py", *arguments(folder, *LONGER, "--engine", "threads", *more)])
 
 
-def wait_for(path: Path, process: subprocess.Popen) -> None:
+def wait_for(path: Path, process: ForkedPython) -> None:
     """Until the file is there or the process has ended."""
     end = time.monotonic() + 60
     while not path.exists() and process.poll() is None and time.monotonic() < end:
         time.sleep(0.002)
 
 
-def kill(process: subprocess.Popen) -> None:
-    """kill -9."""
-    process.send_signal(signal.SIGKILL)
-    process.communicate()
-
-
 @pytest.mark.slow
 def test_kill_9(tmp_path):
     whole = train(tmp_path, *LONGER, "--engine", "threads", name="whole")
-    process = start(tmp_path)
     run_dir = tmp_path / "run" / "stage1"
-    wait_for(run_dir / "checkpoints", process)
-    kill(process)
+    with start(tmp_path) as process:
+        wait_for(run_dir / "checkpoints", process)
     assert process.returncode == -signal.SIGKILL and not (run_dir / "summary.json").exists()
     assert_same_end(train(tmp_path, *LONGER, "--engine", "threads", "--resume"), whole)
 
@@ -476,14 +467,11 @@ def test_kill_9_at_twenty_random_instants(tmp_path):
     run_dir = tmp_path / "run" / "stage1"
     kills = torn = 0
     for _ in range(20):
-        process = start(tmp_path, *flags, "--resume")
-        wait_for(run_dir / "config.json", process)
-        time.sleep(chosen.uniform(0.0, 1.0) if kills else 0.0)
-        if process.poll() is None:
-            kill(process)
-            kills += 1
-        else:
-            process.communicate()
+        with start(tmp_path, *flags, "--resume") as process:
+            wait_for(run_dir / "config.json", process)
+            time.sleep(chosen.uniform(0.0, 1.0) if kills else 0.0)
+        assert process.returncode in (0, -signal.SIGKILL)
+        kills += process.returncode != 0
         torn += len(list(run_dir.rglob("*.tmp")))
         if (run_dir / "summary.json").exists():
             break

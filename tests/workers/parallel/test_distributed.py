@@ -24,6 +24,7 @@ from decentralized.workers.parallel import distributed
 from decentralized.workers.parallel.distributed import block
 from tests import ROOT
 from tests.command import same_tensors
+from tests.forked_python import run_ranks
 from tests.workers.parallel.torchrun_jobs import ALGORITHMS, MEAN, MODES, config_of
 
 JOBS = ROOT / "tests" / "workers" / "parallel" / "torchrun_jobs.py"
@@ -67,13 +68,7 @@ def boundary_rows(mode, processes):
 @pytest.mark.slow
 @pytest.mark.parametrize("processes", [1, 3])
 def test_the_run_is_the_same_over_processes(alone, tmp_path, processes):
-    subprocess.run(
-        [*TORCHRUN, f"--nproc-per-node={processes}", str(JOBS), str(tmp_path)],
-        check=True,
-        env=ENVIRONMENT,
-        timeout=800,
-        capture_output=True,
-    )
+    run_ranks(processes, [JOBS, tmp_path])
     for name in ALGORITHMS:
         left, right = (final(folder / name / "stage1") for folder in (alone, tmp_path))
         assert left.keys() == right.keys()
@@ -193,20 +188,13 @@ runpy.run_path({root!r} + "/main.py", run_name="__main__")
 """
 
 
-def start_with_an_odd_rank(tmp_path, extra, patch=""):
-    """Two processes, of which the second has ``extra`` flags, or other code; what they print and their exit code."""
+def start_with_an_odd_rank(tmp_path, extra, patch="", exit_code=0):
+    """Two processes, of which the second has ``extra`` flags, or other code; the errors that they print."""
     script = tmp_path / "odd.py"
     script.write_text(ODD_RANK.format(root=str(ROOT), extra=list(extra), patch=patch))
     flags = ["--model", "mlp", "--epochs", "2", "--quiet", "--no-plots", "--results_dir", str(tmp_path / "results")]
-    result = subprocess.run(
-        [*TORCHRUN, "--nproc-per-node=2", str(script), *flags],
-        env=ENVIRONMENT,
-        timeout=800,
-        capture_output=True,
-        text=True,
-    )
-    errors = [line for line in result.stderr.splitlines() if line.startswith("error: ")]
-    return result.returncode, errors
+    output = run_ranks(2, [script, *flags], exit_code)
+    return [line for line in output.splitlines() if line.startswith("error: ")]
 
 
 OTHER_PIXELS = """
@@ -231,16 +219,15 @@ if os.environ["RANK"] == "1":
     ],
 )
 def test_processes_that_differ_are_refused(tmp_path, extra, patch, words):
-    code, errors = start_with_an_odd_rank(tmp_path, extra, patch)
-    assert code != 0 and errors and all("process 1" in line and words in line for line in errors), errors
+    errors = start_with_an_odd_rank(tmp_path, extra, patch, exit_code=2)
+    assert errors and all("process 1" in line and words in line for line in errors), errors
     assert not list((tmp_path / "results").glob("*/stage1/summary.json"))
 
 
 @pytest.mark.slow
 def test_what_a_process_may_have_of_its_own(tmp_path):
     own = ["--threads", "1", "--dataset_name", "digits", "--dataset_path", str(tmp_path)]
-    code, errors = start_with_an_odd_rank(tmp_path, own)
-    assert (code, errors) == (0, [])
+    assert start_with_an_odd_rank(tmp_path, own) == []
 
 
 @pytest.mark.parametrize("has_public_timeout", [False, True], ids=["torch 2.13", "torch 2.14"])
@@ -276,7 +263,6 @@ def test_what_process_0_refuses_ends_all_in_a_line(tmp_path, kind):
             record["identity"]["digest"] = record["identity"]["data"]["inputs"] = "0" * 64
             path.write_text(json.dumps(record))
             (path.parent / "summary.json").unlink()
-        command = [*TORCHRUN, "--nproc-per-node", "2", str(ROOT / "main.py"), *words, "--resume"]
-        done = subprocess.run(command, env=ENVIRONMENT, capture_output=True, text=True, timeout=800, check=False)
+        output = run_ranks(2, [ROOT / "main.py", *words, "--resume"], exit_code=2)
     said = {"lock": "is in use by process", "data": "the data differ from those"}[kind]
-    assert done.returncode != 0 and said in done.stderr and "[rank" not in done.stderr, done.stderr
+    assert said in output and "Traceback" not in output

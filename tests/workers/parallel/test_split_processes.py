@@ -15,6 +15,7 @@ from decentralized.training.runner import train_run
 from decentralized.training.storage import checkpoint
 from decentralized.training.storage.run_folder import find_run_folder
 from tests.command import load, same_tensors, summary
+from tests.forked_python import run_ranks
 from tests.small_networks import shrink_networks
 from tests.workers.parallel.split_jobs import CASES, config_of
 from tests.workers.parallel.test_distributed import ENVIRONMENT, ODD_RANK, ROOT, TORCHRUN
@@ -29,10 +30,8 @@ SLOW = pytest.mark.slow
 def test_stages_over_processes_are_the_whole_network(tmp_path, monkeypatch, processes):
     shrink_networks(monkeypatch)  # as the script does
     script = ROOT / "tests" / "workers" / "parallel" / "split_jobs.py"
-    command = [*TORCHRUN, f"--nproc-per-node={processes}", str(script), str(tmp_path / "many")]
     (tmp_path / "many").mkdir()
-    done = subprocess.run(command, env=ENVIRONMENT, timeout=800, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stderr
+    run_ranks(processes, [script, tmp_path / "many"])
     for name in [name for name, (_, wanted) in CASES.items() if wanted == processes]:
         unsplit = config_of(name, tmp_path / "one", stages=1, microbatches=1, schedule="gpipe", split_at=())
         train_run(unsplit, find_run_folder(unsplit) / "stage1")

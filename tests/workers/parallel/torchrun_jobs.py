@@ -1,4 +1,4 @@
-"""Started by torchrun from test_distributed.py: several runs in one start of processes."""
+"""Started for each rank by test_distributed.py: several runs in one start of processes."""
 
 import os
 import sys
