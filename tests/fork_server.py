@@ -18,5 +18,8 @@ SLOW_IMPORTS = [
 
 gc.set_threshold(20_000, 10, 10)  # as in conftest.py
 for name in SLOW_IMPORTS:
-    importlib.import_module(name)
+    try:
+        importlib.import_module(name)
+    except ImportError as error:  # multiprocessing would ignore it
+        raise RuntimeError(f"the fork server cannot import {name}") from error
 gc.freeze()  # a collection in a child would copy all pages of this process

@@ -1,6 +1,7 @@
 """Run Python programs in forked processes, which saves each of them the seconds of importing PyTorch.
 
-A test of start-up, of the exit, or of what a program imports needs ``subprocess`` instead.
+A test of start-up, of the exit, or of what a program imports needs ``subprocess`` instead. So does a test that
+processes agree whatever the order of their sets, because forks share one hash seed.
 """
 
 import contextlib
@@ -9,8 +10,11 @@ import os
 import runpy
 import sys
 import tempfile
+import time
 from pathlib import Path
 
+import numpy as np
+import torch
 from torch.distributed import TCPStore
 
 from tests.own_process import PROCESSES, start_fork_server
@@ -83,8 +87,11 @@ def run_ranks(count, words, exit_code=0):
     with contextlib.ExitStack() as running:
         environments = [shared | {"RANK": str(rank), "LOCAL_RANK": str(rank)} for rank in range(count)]
         processes = [running.enter_context(ForkedPython(words, env=environment)) for environment in environments]
-        exit_codes = [process.wait() for process in processes]
-        assert exit_codes == [exit_code] * count, exit_codes
+        deadline = time.monotonic() + PATIENCE
+        while (exit_codes := [process.poll() for process in processes]) != [exit_code] * count:
+            assert set(exit_codes) <= {None, exit_code}, exit_codes
+            assert time.monotonic() < deadline, exit_codes
+            time.sleep(0.02)
         return "".join(process.read_output() for process in processes)
 
 
@@ -97,6 +104,8 @@ def _run_program(words, cwd, environment, namespace, log):
     os.environ.update(environment)
     if namespace:
         _enter_namespace(namespace)
+    torch.seed()  # otherwise all forks would agree on a draw that lacks its seed
+    np.random.seed()
 
     if words[0] == "-m":
         sys.argv = words[1:]

@@ -114,6 +114,7 @@ def test_readers_of_records_say_that_scores_are_outdated(stored, capsys):
     assert "ignore the weights" in write_report(stored).read_text()
 
 
+@pytest.mark.slow
 def test_nothing_is_paid_by_outdated_scores(stored):
     pytest.importorskip("securesystemslib", reason="pip install -r requirements/ledger.txt")
     from decentralized.ledger.payment.audited_values import audited

@@ -56,6 +56,7 @@ def test_it_resumes_prunes_and_exports(tmp_path):
     assert same_tensors(whole / "model.safetensors", folder / "stage1/model.safetensors")
     assert load(folder / "comparison.json")["stage2"]["test_accuracy"] > 0.8
     run = dl.open(folder)
-    assert run.scores("dice", dice_rounds=1).std() > 0
-    assert run.scores("delete", delete_checkpoints=1).std() > 0
+    for scores in (run.scores("dice", dice_rounds=1), run.scores("delete", delete_checkpoints=1)):
+        assert scores.count() == run.scores("if").count()
+        assert scores.std() > 0
     assert export.main([str(folder), str(tmp_path / "model.onnx")]) == 0

@@ -68,7 +68,11 @@ def boundary_rows(mode, processes):
 @pytest.mark.slow
 @pytest.mark.parametrize("processes", [1, 3])
 def test_the_run_is_the_same_over_processes(alone, tmp_path, processes):
-    run_ranks(processes, [JOBS, tmp_path])
+    if processes == 1:
+        run_ranks(1, [JOBS, tmp_path])
+    else:  # each with a hash seed of its own
+        command = [*TORCHRUN, f"--nproc-per-node={processes}", JOBS, tmp_path]
+        subprocess.run(command, env=ENVIRONMENT, check=True, timeout=800)
     for name in ALGORITHMS:
         left, right = (final(folder / name / "stage1") for folder in (alone, tmp_path))
         assert left.keys() == right.keys()
