@@ -69,7 +69,7 @@ class Calibration:
 
     def select(self, places: np.ndarray) -> Calibration:
         """Return some of the samples, in float64."""
-        outputs_SmC = self.outputs_SmC[:, places].astype(float)
+        outputs_SmC = self.outputs_SmC[:, places].astype(float, order="C")  # or each step of a fit would copy them
         return Calibration(outputs_SmC, self.terms_mK[places].astype(float), self.is_trusted)
 
     def guess_parameters(self, labels_m: np.ndarray) -> np.ndarray:
