@@ -69,6 +69,13 @@ class ForkedPython:
         return Path(self._log).read_text(errors="replace")
 
 
+def run_python(words, cwd="."):
+    """Run a program that must succeed, and return its output."""
+    with ForkedPython(words, cwd) as process:
+        assert process.wait() == 0
+        return process.read_output()
+
+
 def run_ranks(count, words, exit_code=0):
     """Run a program ``count`` times with the store and the variables that torchrun provides. Return all output.
 

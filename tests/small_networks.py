@@ -11,7 +11,7 @@ from decentralized.networks.architectures import torchvision_models
 
 
 def shrink_networks(patch: pytest.MonkeyPatch) -> None:
-    """Let the names of the ResNets, DenseNet, EfficientNet and VGG mean narrow and shallow ones."""
+    """Let the names of the ResNets, DenseNet, EfficientNet, MobileNetV3 and VGG mean narrow and shallow ones."""
     from decentralized.utils.torchvision_shim import torchvision
 
     models = torchvision.models
@@ -30,4 +30,7 @@ def shrink_networks(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(models, "densenet121", partial(models.DenseNet, 8, (2, 2, 3, 2), 64, 2))
     blocks = [models.efficientnet.MBConvConfig(*row) for row in ((1, 3, 1, 32, 16, 1), (6, 5, 2, 16, 24, 3))]
     patch.setattr(models.efficientnet, "_efficientnet_conf", lambda *_, **__: (blocks, None))
+    rows = (16, 3, 16, 16, True, "RE", 2), (16, 3, 32, 16, False, "RE", 1), (16, 5, 48, 24, True, "HS", 2)
+    residuals = [models.mobilenetv3.InvertedResidualConfig(*row, dilation=1, width_mult=1) for row in rows]
+    patch.setattr(models.mobilenetv3, "_mobilenet_v3_conf", lambda *_, **__: (residuals, 64))
     patch.setattr(torchvision_models, "LAYERS", (*(width // 8 for width in torchvision_models.LAYERS[:-2]), 512, 0))

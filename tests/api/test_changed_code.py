@@ -143,10 +143,21 @@ CHANGES = [
 @pytest.mark.parametrize(("change", "flags", "what"), CHANGES)
 @pytest.mark.filterwarnings("ignore:.*trainable lora keeps random weights")
 def test_changed_code_gets_a_folder_of_its_own(change, flags, what, tmp_path, capsys):
-    train(tmp_path / "runs", **flags)
-    check_change(tmp_path / "runs", change, **flags)
+    first = train(tmp_path, **flags).folder
+    assert train(tmp_path, **flags).folder == first
+    before = read_files(first)
+    vars(now).update(change)
+    assert train(tmp_path, **flags).folder.name == f"{first.name}_code2"
+    assert read_files(first) == before
     [line] = [line for line in "".join(capsys.readouterr()).splitlines() if "other code" in line]
     assert f"(a difference in {what}" in line and line.endswith("_code2")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("flags", [{"seeds": 2}, {"trainable": "head"}, {"protocol": "ridge"}])
+def test_changed_code_takes_nothing_from_the_first_run_and_finds_its_own_again(flags, tmp_path):
+    train(tmp_path / "runs", **flags)
+    check_change(tmp_path / "runs", {"slope": 0.2}, **flags)
 
 
 @pytest.mark.slow

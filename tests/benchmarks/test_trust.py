@@ -14,6 +14,7 @@ from decentralized.benchmarks.scores import removals, trust
 from decentralized.benchmarks.scores.trust_plot import GOOD, plot_trust, threshold, together
 from decentralized.training.scoring import retrain
 from tests import ROOT
+from tests.forked_python import run_python
 
 POINTS = st.lists(st.tuples(st.floats(-1, 1), st.floats(-1, 1)), min_size=1, max_size=12)
 
@@ -68,12 +69,11 @@ def test_what_is_there_is_not_measured_again(tmp_path):
     words = ["--settings", "MLP", "smooth, GELU", "--seeds", "1", "--out", str(tmp_path / "trust.jsonl"), "--epochs",
              "2", "--max_train", "64", "--num_workers", "2", "--audit_groups", "4"]  # fmt: skip
     words += ["--fractions", "0.05", "--audit_queries", "0"]
-    command = [sys.executable, "-m", "benchmarks.scores.trust", *words]
-    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True)
+    command = ["-m", "benchmarks.scores.trust", *words]
+    done = subprocess.run([sys.executable, *command], cwd=ROOT, capture_output=True, text=True)
+    assert done.returncode == 0, done.stderr
     first = (tmp_path / "trust.jsonl").read_text()
-    again = subprocess.run(command, cwd=ROOT, capture_output=True, text=True)
-    assert done.returncode == again.returncode == 0, done.stderr
-    assert done.stdout == again.stdout and "smooth, GELU" in done.stdout
+    assert done.stdout == run_python(command, ROOT) and "smooth, GELU" in done.stdout
     assert (tmp_path / "trust.jsonl").read_text() == first
     line = json.loads(first.splitlines()[0])
     assert line["setting"] == "MLP" and -1 <= line["smoothness"]["0.05"] <= 1 and len(line["lds"]["0.05"]["if"]) == 3

@@ -49,10 +49,11 @@ def test_a_training_of_hours_names_it():
 
 @pytest.mark.slow
 def test_it_resumes_prunes_and_exports(tmp_path):
-    whole = train(tmp_path, *LONGER, *QUICK, name="whole")
-    train_until_killed(tmp_path, 12, *QUICK)
+    quick = *QUICK, "--eval_every", "100"
+    whole = train(tmp_path, *LONGER, *quick, name="whole")
+    train_until_killed(tmp_path, 12, *quick)
     flags = "--resume", "--pruning_algorithm", "if", "--train_ratio", "0.6", "--no-control"
-    folder = prune(tmp_path, *LONGER, *QUICK, *flags)
+    folder = prune(tmp_path, *LONGER, *quick, *flags)
     assert same_tensors(whole / "model.safetensors", folder / "stage1/model.safetensors")
     assert load(folder / "comparison.json")["stage2"]["test_accuracy"] > 0.8
     run = dl.open(folder)

@@ -18,6 +18,7 @@ from tests.command import arguments, load, metrics, prune, refused, same_tensors
 SMOOTH = ("--model", "mlp_smooth", "--epochs", "4", "--lr", "0.1", "--engine", "threads")
 AUDIT = ("--audit", "--audit_groups", "12", "--methods", "cascade", "--pruning_algorithm", "random")
 AUDIT += ("--audit_queries", "8")
+SHORT_AUDIT = (*SMOOTH, *AUDIT, "--epochs", "1", "--audit_groups", "4", "--audit_queries", "2")
 NOISY = (*SMOOTH, "--max_train", "600", "--epochs", "6", "--num_workers", "6")
 
 
@@ -355,10 +356,11 @@ def forget_audit(folder) -> None:
 
 
 @pytest.mark.slow
-def test_retraining_one_by_one_gives_the_same(audited, tmp_path):
+def test_retraining_one_by_one_gives_the_same(tmp_path):
+    audited = prune(tmp_path / "together", *SHORT_AUDIT)
     shutil.copytree(audited, tmp_path / "run")
     forget_audit(tmp_path / "run")
-    prune(tmp_path, *SMOOTH, *AUDIT, "--memory_gb", "1e-9")
+    prune(tmp_path, *SHORT_AUDIT, "--memory_gb", "1e-9")
     records = [command.load(path / "audit.json") for path in (tmp_path / "run", audited)]
     sums = [record["queries"]["methods"]["cascade"].pop("workers") for record in records]  # of as many scores at once
     assert records[0] == records[1]
@@ -370,7 +372,7 @@ def test_retraining_one_by_one_gives_the_same(audited, tmp_path):
 @pytest.mark.usefixtures("forked_processes")
 def test_retraining_on_a_cluster_gives_the_same(tmp_path, engine, cluster):
     """To the bit where a worker is a chunk of its own; a batched product rounds by the size of the batch."""
-    flags = [*SMOOTH, *AUDIT, "--audit_groups", "4", "--audit_queries", "2", "--engine", engine]
+    flags = [*SHORT_AUDIT, "--engine", engine]
     here = prune(tmp_path, *flags)
     record = command.load(here / "audit.json")
     forget_audit(here)

@@ -1,7 +1,5 @@
 """Weights keep their meaning where a run starts from them: with a learning rate of 1e-12 it answers as the old one."""
 
-import subprocess
-import sys
 import warnings
 
 import numpy as np
@@ -15,8 +13,8 @@ from torch import nn
 import decentralized as dl
 from decentralized.training.core.start_model import match_names, match_outputs
 from decentralized.training.predict import open_model
-from tests import ROOT
 from tests.command import says
+from tests.forked_python import run_python
 from tests.helpers import require_peft
 from tests.released import store
 
@@ -26,7 +24,7 @@ pytestmark = [pytest.mark.filterwarnings(f"error:{UNMATCHED}"), pytest.mark.filt
 
 
 def train(folder, data, model=None, name="first", **flags):
-    flags = {"workers": 2, "partition": "iid", "epochs": 5, **flags}
+    flags = {"workers": 2, "partition": "iid", "epochs": 5, "eval_every": 1000, **flags}
     return dl.train(data, model, results_dir=folder, run_name=name, quiet=True, threads=1, **flags)
 
 
@@ -266,8 +264,7 @@ def test_a_continued_model_opens_in_another_process(tmp_path, wine):
     next(module for module in model.modules() if isinstance(module, nn.Linear)).requires_grad_(False)
     second = train(tmp_path, (X, y), model, "second", epochs=1)
     program = "import sys, torch, decentralized as dl; print(dl.open(sys.argv[1]).workers[1].model(torch.ones(1, 13)))"
-    done = subprocess.run([sys.executable, "-c", program, second.folder], cwd=ROOT, capture_output=True, text=True)
-    assert done.stdout.strip() == str(second.workers[1].model(torch.ones(1, 13))), done.stderr
+    assert run_python(["-c", program, second.folder]).strip() == str(second.workers[1].model(torch.ones(1, 13)))
 
 
 @pytest.mark.slow

@@ -81,7 +81,8 @@ def test_values_and_findings_are_replaced(kind, tmp_path):
     is_wrong = generator.random(true[:1400].shape) < 0.08
     labels = true[:1400] + 60 * is_wrong if kind == "values" else true[:1400] ^ is_wrong
     data = inputs[:1400], labels, inputs[1400:], true[1400:]
-    run = dl.train(data, results_dir=tmp_path, quiet=True, epochs=15, workers=4, lr=0.02 if kind == "values" else 0.2)
+    lr = 0.02 if kind == "values" else 0.2
+    run = dl.train(data, results_dir=tmp_path, quiet=True, epochs=15, workers=4, lr=lr, eval_every=1000)
     cleaned = run.clean_labels("relabel", quiet=True)
     assert cleaned.summary["test_loss"] < 0.9 * run.summary["test_loss"] and "replacing wrong labels" in cleaned.verdict
 
