@@ -168,13 +168,16 @@ def test_a_residual_network_is_replayed(copied, tmp_path):
     torch.testing.assert_close(again.state_dict(), then.state_dict(), rtol=0, atol=1e-4)
 
 
-@pytest.mark.parametrize("name", ["d28febd/digits", "4877c18/digits"])
-def test_a_pruned_run_is_replayed(copied, tmp_path, name):
+@pytest.mark.parametrize("name, stage", [
+    ("d28febd/digits", "stage2_if_0.6"), ("4877c18/digits", "stage2_if_0.6"),
+    ("2cb8928/distilled", "stage2_if_0.3_distilled"),
+])  # fmt: skip
+def test_a_pruned_run_is_replayed(copied, tmp_path, name, stage):
     run, words = copied(name)
-    words[1] = str(run / "stage2_if_0.6" / "config.json")
+    words[1] = str(run / stage / "config.json")
     assert main.main([*words, "--results_dir", str(tmp_path), "--run_name", "again"]) == 0
     again = rows(tmp_path / "again/stage1")
-    torch.testing.assert_close(again, rows(STORED / name / "stage2_if_0.6"), rtol=0, atol=1e-5)
+    torch.testing.assert_close(again, rows(STORED / name / stage), rtol=0, atol=1e-5)
 
 
 @pytest.mark.slow

@@ -27,6 +27,17 @@ def noisy(tmp_path_factory):
     return open_stage1(parse(PruningConfig, arguments(tmp_path_factory.mktemp("noisy"), *flags), ""))
 
 
+def test_whitened_gradients_have_the_products_of_the_dense_inverse():
+    features, logits, residuals = torch.randn(3, 30, 4, generator=torch.Generator().manual_seed(0)).double()
+    inputs = torch.cat([features, torch.ones(30, 1)], 1)
+    fisher = sum(p.diag() - p.outer(p) for p in logits.softmax(1)) / 30
+    factors = [part + 0.1 * part.diagonal().mean() * torch.eye(len(part)) for part in (fisher, inputs.T @ inputs / 30)]
+    gradients = (residuals[:, :, None] * inputs[:, None]).flatten(1)
+    expected = gradients @ torch.kron(*factors).inverse() @ gradients.T
+    left, right = balanced_removal.whiten_gradients(features, logits.softmax(1), residuals)
+    assert (left @ left.T) * (right @ right.T) == pytest.approx(expected.numpy(), abs=1e-3)
+
+
 def draw_influences(count):
     generator = np.random.default_rng(0)
     influences = Influences(generator.normal(0.2, 1, (count, 3)), generator.normal(0.2, 1, (count, 5)))

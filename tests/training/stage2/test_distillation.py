@@ -1,5 +1,7 @@
 """--distill."""
 
+from types import SimpleNamespace
+
 import pytest
 import torch
 import torch.nn.functional as F
@@ -9,18 +11,23 @@ from sklearn.datasets import load_digits
 import decentralized as dl
 from decentralized import main, main_pruned
 from decentralized.data.tasks.classification import Classification
+from decentralized.training.core.soft_labels import format_soft_labels, read_soft_targets
 from tests.command import Killed, arguments, kill_in_round, prune, refused, summary
 
 FIFTH = ("--pruning_algorithm", "random", "--train_ratio", "0.2")
 
 
-def test_the_loss_is_hintons():
+def test_the_loss_is_hintons_from_the_file_of_logits_on(tmp_path):
     student, teacher = torch.randn(2, 5, 3, generator=torch.Generator().manual_seed(0))
     labels = torch.tensor([0, 1, 2, 1, 0])
     soft = (teacher / 2).softmax(1)
     expected = 0.1 * F.cross_entropy(student, labels)
     expected += 0.9 * 4 * F.kl_div((student / 2).log_softmax(1), soft, reduction="batchmean")
-    losses = Classification("abc").losses(student[None], torch.cat([labels[:, None], soft], 1)[None])
+    task = Classification("abc")
+    ids = torch.tensor([3, 0, 4, 1, 2])
+    (tmp_path / "logits").write_bytes(format_soft_labels(ids, teacher[ids]))
+    targets = read_soft_targets(str(tmp_path / "logits"), SimpleNamespace(task=task, targets_n=labels), ids)
+    losses = task.losses(student[None], targets[None])
     assert losses.mean() == pytest.approx(expected)
 
 
