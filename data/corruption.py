@@ -22,12 +22,12 @@ KINDS = ("label_flip", "noise")
 
 def corrupt(
     dataset: Dataset, shards: list[Tensor], flip_share: float, bad_data: str | None, seed: int,
-    worker_flips: Sequence[float] = (),
+    worker_flips: Sequence[float] = (), flip_kind: str = "random",
 ) -> tuple[Dataset, dict[str, Any]]:
     """The data set with flipped labels and bad workers' data, and what was done (empty: nothing).
 
     ``flip_share`` of all training labels become another class, drawn uniformly, and of each worker's a share of its own
-    where ``worker_flips`` says so. ``bad_data``
+    where ``worker_flips`` says so. With the ``flip_kind`` 'pairs', see :func:`confuse_pairs`. ``bad_data``
     'COUNT:label_flip' flips all labels of COUNT workers' shards; 'COUNT:noise' replaces their images by
     noise. Validation and test stay as they are, and the fingerprint is that of the data without all this.
     """
@@ -49,6 +49,10 @@ def corrupt(
     count = round(flip_share * len(train_ids))
     order = permutations(torch.tensor([len(train_ids)]), seed, "flip")[0]
     flipped = train_ids[order[:count]].sort().values
+    has_pairs = flip_kind == "pairs" and count > 0
+    if has_pairs:
+        confused, confused_labels = confuse_pairs(labels_n, train_ids[order], count, seed)
+        flipped = confused.sort().values
     for k, share in enumerate(worker_flips):
         order = permutations(torch.tensor([len(shards[k])]), seed, "flip of worker", k)[0]
         flipped = torch.cat([flipped, shards[k][order[: round(share * len(shards[k]))]]]).unique()
@@ -63,6 +67,27 @@ def corrupt(
     if flips:
         shift = 1 + integers(classes - 1, seed, "flip to", flipped)
         labels_n[flipped] = (labels_n[flipped] + shift) % classes
+    if has_pairs:
+        labels_n[confused] = confused_labels
     record = {"flipped": flipped.tolist(), "flip_share": flip_share, "bad_workers": workers, "kind": kind}
     record |= {"worker_flips": list(worker_flips)} if any(worker_flips) else {}
     return dataclasses.replace(dataset, targets_n=labels_n, inputs_n=images_nCHW), record
+
+
+def confuse_pairs(labels_n: Tensor, shuffled_ids: Tensor, count: int, seed: int) -> tuple[Tensor, Tensor]:
+    """Return ``count`` samples from a third of the classes, and their wrong labels. Each of these classes is mistaken
+    for one of the other classes."""
+    classes_C = labels_n[shuffled_ids].unique()
+    if len(classes_C) < 2:
+        raise UsageError("--flip_kind pairs needs training samples of at least two classes.")
+    classes_C = classes_C[permutations(torch.tensor([len(classes_C)]), seed, "confused classes")[0]]
+    sources, targets, *_ = classes_C.split(round(len(classes_C) / 3))
+    ids = shuffled_ids[torch.isin(labels_n[shuffled_ids], sources)]
+    if len(ids) < count:
+        raise UsageError(
+            f"--flip_kind pairs cannot flip {count:,} labels, because its third of the classes has {len(ids):,} "
+            f"training samples: use at most --flip_labels {1000 * len(ids) // len(shuffled_ids) / 1000:g}."
+        )
+    wrong_label_C = torch.arange(int(classes_C.max()) + 1)
+    wrong_label_C[sources] = targets
+    return ids[:count], wrong_label_C[labels_n[ids[:count]]]

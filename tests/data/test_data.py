@@ -146,3 +146,17 @@ def test_the_fingerprint_is_that_of_the_data_before_they_are_corrupted():
     data = load_dataset("digits")
     flipped, record = corrupt(data, [torch.arange(50)], 0.5, None, 0)
     assert len(record["flipped"]) == 25 and flipped.fingerprint == data.fingerprint
+
+
+@pytest.mark.parametrize("classes, pairs", [(10, 3), (4, 1), (2, 1)])
+def test_pairs_put_all_flips_on_a_third_of_the_classes(classes, pairs):
+    data = load_dataset("digits")
+    ids = (data.targets_n[:1200] < classes).nonzero()[:, 0]
+    confused, record = corrupt(data, list(ids.chunk(2)), 0.2, None, 3, flip_kind="pairs")
+    changed = (confused.targets_n != data.targets_n).nonzero()[:, 0]
+    assert changed.tolist() == record["flipped"] and len(changed) == round(0.2 * len(ids))
+    assert torch.isin(changed, ids).all()
+    confusions = torch.stack([data.targets_n[changed], confused.targets_n[changed]]).unique(dim=1)
+    assert confusions.shape[1] == pairs and len(confusions.unique()) == 2 * pairs
+    with pytest.raises(UsageError, match="use at most --flip_labels 0"):
+        corrupt(data, [ids], 0.7, None, 3, flip_kind="pairs")

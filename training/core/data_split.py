@@ -171,7 +171,7 @@ def split_data(config: Config) -> DataSplit:
         owners = [int(owner_n[s[0]]) for s in positions]
     dataset, corruption = corrupt(
         dataset, shards, config.flip_labels, config.bad_data, derive_seed(config.seed, "corruption"),
-        config.worker_flips,
+        config.worker_flips, config.flip_kind,
     )
     split = DataSplit(dataset, train_ids, val_ids, shards, owners, corruption)
     if config.corrections:  # after all draws, so that parts and shards are those of the run that was reviewed

@@ -210,6 +210,11 @@ class CorruptionFlags:
         0.0, help="share of the training samples that get a wrong label on purpose, to test whether these samples are "
         "found", check=BELOW_ONE,
     )
+    flip_kind: str = flag(
+        "random", help="which labels --flip_labels makes wrong. 'random' gives any sample any other class. 'pairs' "
+        "puts all flips on a third of the classes, each towards one other class", choices=("random", "pairs"),
+        when=When(lambda c: c.flip_labels > 0, "it needs --flip_labels"),
+    )
     worker_flips: tuple[float, ...] = flag(
         (), help="like --flip_labels, with one share for each worker, as in 0 0 0.1 0.2", check=NOT_ABOVE_ONE,
     )

@@ -30,6 +30,7 @@ BAD: dict[str, tuple[str, ...]] = {
     "augment": NAME,
     "loss": (*NAME, "missing.py:loss", "l1-0a1b2c"),
     "flip_labels": ("1", "-0.1", "nan", "some"),
+    "flip_kind": ("pair", ""),
     "worker_flips": ("1.1", "-0.1", "nan", "some", "0.1 0.2 0.3", ""),
     "stages": (*COUNT, "5", HUGE),
     "microbatches": COUNT,
