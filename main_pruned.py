@@ -28,21 +28,21 @@ from pathlib import Path
 from typing import Any
 
 from decentralized.check_labels import clean_labels, publish_report
-from decentralized.inspections import advise_shares, check_command, has_advice, inspect_stage1
-from decentralized.pruning_figures import describe_loss_curves, draw, print_figures
-from decentralized.scoring_only import configure_command, join_scores, print_stage1, score_seed
+from decentralized.pruning.across_seeds import SUMMARIES
+from decentralized.pruning.inspections import advise_shares, check_command, has_advice, inspect_stage1
+from decentralized.pruning.kept_samples import select_kept_samples
+from decentralized.pruning.prune import plan_stage2, train_controls, write_node_view
+from decentralized.pruning.pruning_figures import describe_loss_curves, draw, print_figures
+from decentralized.pruning.ratio_choice import choose_ratio
+from decentralized.pruning.score_table import write_score_table
+from decentralized.pruning.scoring_only import configure_command, join_scores, print_stage1, score_seed
+from decentralized.pruning.stage2_run import train_stage2
+from decentralized.pruning.stage_comparison import compare_stages
 from decentralized.training.grid import has_several_values
 from decentralized.training.runner import each_seed
 from decentralized.training.scoring.audit import print_flipped_labels
 from decentralized.training.scoring.reliability import introduce_pruning
 from decentralized.training.scoring.stage1 import Stage1, load_pruning_scores, open_stage1, run_stage1
-from decentralized.training.stage2.across_seeds import SUMMARIES
-from decentralized.training.stage2.kept_samples import select_kept_samples
-from decentralized.training.stage2.prune import plan_stage2, train_controls, write_node_view
-from decentralized.training.stage2.ratio_choice import choose_ratio
-from decentralized.training.stage2.score_table import write_score_table
-from decentralized.training.stage2.stage2_run import train_stage2
-from decentralized.training.stage2.stage_comparison import compare_stages
 from decentralized.training.storage.resolve import find_pruning_folder, resolve_command
 from decentralized.training.storage.run_folder import describe_progress, lock_run_folder
 from decentralized.utils.config.parser import make_parser, read_flags
@@ -57,7 +57,7 @@ from decentralized.utils.stored.sentences import announce_drawing, describe_comp
 def main(argv: list[str]) -> int:
     """Run the command ``python main_pruned.py`` with the flags in ``argv``."""
     if has_several_values(argv, PruningCommand):
-        from decentralized.pruning_grid import run_experiment
+        from decentralized.pruning.experiment.pruning_grid import run_experiment
 
         return run_experiment(make_parser(PruningCommand, __doc__).spell_flags(argv))
     user_flags = read_flags(PruningCommand, argv, __doc__)

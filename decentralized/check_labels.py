@@ -26,14 +26,14 @@ from typing import Any
 
 from decentralized.data.tables.table_files import one_line
 from decentralized.flag_check import read_label_flags
-from decentralized.pruning_figures import describe_loss_curves
+from decentralized.pruning.cleaned_run import count_suspects, retrain_cleaned
+from decentralized.pruning.pruning_figures import describe_loss_curves
 from decentralized.training.core.data_split import load_data
 from decentralized.training.labels.earlier_corrections import tabulate_for_review
 from decentralized.training.labels.label_check import LabelCheck, check_labels, check_task
 from decentralized.training.labels.label_listing import format_cell
 from decentralized.training.labels.label_results import write_results
 from decentralized.training.scoring.stage1 import open_finished_run
-from decentralized.training.stage2.cleaned_run import count_suspects, retrain_cleaned
 from decentralized.training.storage.resolve import find_pruning_folder
 from decentralized.training.storage.run_folder import lock_run_folder
 from decentralized.training.train_alone import train_baselines

@@ -22,7 +22,7 @@ TOP_LEVEL = {
     "benchmarks", "data", "federated", "homogeneous", "ledger", "main", "main_pruned", "networks", "peers", "training",
     "utils", "valuation", "visualization", "workers",
 }  # fmt: skip
-LINKED = {f"{PACKAGE}.{name}" for name in (*TOP_LEVEL, "attribution", "communication")}
+LINKED = {f"{PACKAGE}.{name}" for name in (*TOP_LEVEL, "attribution", "communication", "pruning")}
 
 
 def read_table(path: str) -> tuple[dict[str, str], dict[str, str]]:

@@ -19,7 +19,7 @@ from decentralized.api.module_inputs import fit_inputs
 from decentralized.api.own_ideas import name_method, name_protocol
 from decentralized.api.user_graph import match_owners, register_graph
 from decentralized.communication.graph_objects import count_dimensions
-from decentralized.pruning_grid import Plan, plan_experiment, run_plan
+from decentralized.pruning.experiment.pruning_grid import Plan, plan_experiment, run_plan
 from decentralized.training.storage.resolve import find_pruning_folder
 from decentralized.utils.args import Config
 from decentralized.utils.config.parser import OPTIONS

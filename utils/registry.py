@@ -236,7 +236,7 @@ DIFFICULTIES = ("el2n", "forgetting")
 BASELINES = (*DIFFICULTIES, RANDOM_SCORES)  # they predict no retraining, so --methods leaves them out
 PRUNINGS = ChainMap({"noprune": None}, INFLUENCE)  # what --pruning_algorithm takes, later entries too
 
-# Those of training/stage2/kept_samples.py, and users' functions (samples, count) -> ids.
+# Those of pruning/kept_samples.py, and users' functions (samples, count) -> ids.
 SELECTION_RULES: dict[str, Any] = dict.fromkeys(("influence", "cover", "grow", "top", "ccs"))
 WITH_LABEL_CHECK = ("influence", "cover", "grow")
 

@@ -22,10 +22,10 @@ from decentralized.benchmarks.harness import POSITIVE, FurtherOptions, Report, b
 from decentralized.benchmarks.pruning.ccs import measure_margins, select_by_ccs
 from decentralized.benchmarks.scores.stages import open_stages, parse_temporary
 from decentralized.benchmarks.tables import Table
+from decentralized.pruning.kept_samples import rank_samples, select_best, select_kept_samples
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import load_protocol
 from decentralized.training.scoring.stage1 import Stage1
-from decentralized.training.stage2.kept_samples import rank_samples, select_best, select_kept_samples
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.stored.run_result import Metric
 

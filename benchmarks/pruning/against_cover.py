@@ -22,10 +22,10 @@ from decentralized.benchmarks.harness import POSITIVE, FurtherOptions, Report, b
 from decentralized.benchmarks.pruning.against_chance import SHARE, retrain, train_and_test
 from decentralized.benchmarks.scores.stages import open_stages, parse_temporary
 from decentralized.benchmarks.tables import Table
+from decentralized.pruning.kept_samples import select_kept_samples
+from decentralized.pruning.stage2_run import configure_stage2
 from decentralized.training.scoring.stage1 import Stage1
 from decentralized.training.setup.build import build
-from decentralized.training.stage2.kept_samples import select_kept_samples
-from decentralized.training.stage2.stage2_run import configure_stage2
 from decentralized.utils.stored.run_result import Metric
 
 ALL = "all"

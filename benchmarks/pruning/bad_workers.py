@@ -15,10 +15,10 @@ import torch
 from decentralized.benchmarks.common import cell
 from decentralized.benchmarks.harness import FurtherOptions, Report, benchmark
 from decentralized.benchmarks.tables import Table
+from decentralized.pruning.prune import plan_stage2, run_stage2
+from decentralized.pruning.stage2_run import train_stage2
 from decentralized.training.runner import each_seed
 from decentralized.training.scoring.stage1 import Stage1, open_stage1
-from decentralized.training.stage2.prune import plan_stage2, run_stage2
-from decentralized.training.stage2.stage2_run import train_stage2
 from decentralized.utils.config.pruning_flags import PruningConfig
 
 DEFAULTS = ("--bad_data", "1:label_flip", "--pruning_algorithm", "if", "--quiet")

@@ -19,8 +19,8 @@ from decentralized.benchmarks.harness import POSITIVE, FurtherOptions, Report, b
 from decentralized.benchmarks.pruning.against_chance import SHARE, retrain
 from decentralized.benchmarks.scores.stages import open_stages, parse_temporary
 from decentralized.benchmarks.tables import Table
+from decentralized.pruning.kept_samples import select_kept_samples
 from decentralized.training.scoring.stage1 import Stage1
-from decentralized.training.stage2.kept_samples import select_kept_samples
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import RANDOM_SCORES
 from decentralized.utils.stored.sentences import format_share

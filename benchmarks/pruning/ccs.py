@@ -10,10 +10,10 @@ import torch
 from scipy.special import softmax
 from torch import Tensor
 
+from decentralized.pruning.rules.score_strata import draw_from_strata
 from decentralized.training.labels.checked_run import prepare_check
 from decentralized.training.labels.model_outputs import collect_outputs
 from decentralized.training.scoring.stage1 import Stage1
-from decentralized.training.stage2.score_strata import draw_from_strata
 from decentralized.utils.random import numpy_rng
 
 

@@ -20,8 +20,8 @@ from decentralized.benchmarks.common import MIB, Probe
 from decentralized.benchmarks.harness import POSITIVE, FurtherOptions, Report, benchmark, option
 from decentralized.benchmarks.scores.stages import parse_temporary
 from decentralized.benchmarks.tables import Table
+from decentralized.pruning.kept_samples import place_in_covers, suspect_labels
 from decentralized.training.scoring.stage1 import open_stage1, run_stage1
-from decentralized.training.stage2.kept_samples import place_in_covers, suspect_labels
 from decentralized.utils.config.pruning_flags import PruningConfig
 
 

@@ -30,6 +30,9 @@ from decentralized.api.own_ideas import ask_for_method, name_method, register_id
 from decentralized.api.stored_answers import check_answers
 from decentralized.api.user_network import find_kept_network, restore_network
 from decentralized.networks import find_head
+from decentralized.pruning.cleaned_run import retrain_cleaned
+from decentralized.pruning.prune import check_ratios, prune
+from decentralized.pruning.selections import announce_selections
 from decentralized.training.core.frozen_features import take_raw_features
 from decentralized.training.export import export_model
 from decentralized.training.labels.earlier_corrections import list_corrections, tabulate_for_review
@@ -40,10 +43,7 @@ from decentralized.training.prediction.model_object import Model
 from decentralized.training.prediction.trained_model import TrainedModel, open_model
 from decentralized.training.scoring.audit import audit
 from decentralized.training.scoring.explain import Queries, cut_texts, explain, find_queries, list_values
-from decentralized.training.scoring.selections import announce_selections
 from decentralized.training.scoring.stage1 import Stage1, open_finished_run, open_stage1
-from decentralized.training.stage2.cleaned_run import retrain_cleaned
-from decentralized.training.stage2.prune import check_ratios, prune
 from decentralized.training.storage import checkpoint
 from decentralized.training.storage.resolve import find_pruning_folder
 from decentralized.training.storage.run_folder import lock_run_folder

@@ -26,7 +26,7 @@ FOLDERS = """
     training/protocols training/setup training/storage
     training/measuring training/remote training training/scoring
     visualization/drawing visualization/reading visualization/plots visualization/report visualization
-    training/labels training/stage2
+    training/labels pruning/rules pruning pruning/experiment
     valuation homogeneous/report homogeneous ledger/signing ledger/checking ledger/payment ledger
     federated federated/app
     peers/links peers/exchange peers/agreement peers/learning peers/private peers
@@ -46,6 +46,7 @@ APPLICATIONS = ("valuation", "homogeneous", "ledger", "federated", "peers")  # t
 LAYER_OF_FILE = {  # files that lie where readers look for them, and count as part of another folder
     "main.py": "decentralized", "main_pruned.py": "decentralized", "utils/args.py": "utils/config",
     "utils/influence.py": "attribution", "visualization/plot_utils.py": "visualization/plots",
+    "pruning/selections.py": "training/scoring",  # the released Stage1.selection asks it
 }  # fmt: skip
 # Of these names the folder says which file is meant.
 MAY_REPEAT = {"__init__", "__main__", "legacy", "args", "commands", "demo", "server", "plots", "page", "influence"}
@@ -158,7 +159,7 @@ def test_folders_say_what_belongs_there():
     assert all(ast.get_docstring(tree_of(ROOT / folder / "__init__.py")) for folder in set(FOLDERS) - {"federated/app"})
 
 
-@pytest.mark.parametrize("folder", ["training/labels", "training/stage2"])
+@pytest.mark.parametrize("folder", ["training/labels", "pruning", "pruning/rules", "pruning/experiment"])
 def test_the_map_of_a_folder_names_its_files(folder):
     named = re.findall(r"\w+\.py", ast.get_docstring(tree_of(ROOT / folder / "__init__.py")))
     assert {"__init__.py", *named} == {path.name for path in (ROOT / folder).glob("*.py")}
@@ -207,11 +208,14 @@ def test_no_cycles():
         visit(name, ())
 
 
-@pytest.mark.parametrize("module", ["main", "main_pruned", "check_labels", "scoring_only", "pruning_figures"])
+@pytest.mark.parametrize(
+    "module", ["main", "main_pruned", "check_labels", "pruning.scoring_only", "pruning.pruning_figures"]
+)
 def test_the_scripts_import_only_drawing_and_grids_late(module):
     path = ROOT / MODULES[module]
     late = imports(path) - imports(path, at_start=True)
-    assert not [name for name in late if not name.startswith(("visualization.", "pruning_grid", "training.grid_plan"))]
+    allowed = ("visualization.", "pruning.experiment.", "training.grid_plan")
+    assert not [name for name in late if not name.startswith(allowed)]
 
 
 def test_files_have_a_docstring():

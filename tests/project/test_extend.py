@@ -16,7 +16,7 @@ import pytest
 
 from tests import ROOT
 
-PACKAGES = "decentralized attribution communication utils networks data workers training visualization".split()
+PACKAGES = "decentralized attribution communication utils networks data workers training pruning visualization".split()
 PACKAGES += ["valuation", "homogeneous", "ledger"]  # the table of figures has their plots
 
 PIECES = {  # registry: the file of a new entry, what it holds, and its line

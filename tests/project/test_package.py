@@ -82,6 +82,15 @@ def test_a_benchmark_that_moved_runs_by_its_former_name():
     assert "--folds" in subprocess.run(words, cwd=ROOT, check=True, capture_output=True, text=True).stdout
 
 
+def test_the_former_package_of_pruning_gives_its_modules():
+    from decentralized import pruning_grid
+    from decentralized.training.scoring import selections
+    from decentralized.training.stage2 import cover, prune, reused_runs
+
+    for module in (pruning_grid, selections, cover, prune, reused_runs):
+        assert module is sys.modules[module.__name__] and module.__name__.startswith("decentralized.pruning.")
+
+
 def test_a_module_gives_the_names_that_left_it():
     left = {
         "data.layouts": "Findings", "data.pictures": "files_under", "data.text_files": "is_about",

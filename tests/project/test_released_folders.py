@@ -8,10 +8,10 @@ import safetensors.torch
 import torch
 
 from decentralized import main, main_pruned
+from decentralized.pruning.prune import run_stage2
 from decentralized.training.measuring.observers import Observer
 from decentralized.training.scoring.stage1 import open_stage1
 from decentralized.training.setup.build import build
-from decentralized.training.stage2.prune import run_stage2
 from decentralized.training.train_alone import train_baselines
 from decentralized.training.trainer import Trainer, train
 from decentralized.utils.args import Config

@@ -196,7 +196,7 @@ def trim(folder: Path) -> None:
 def is_known(name: str) -> bool:
     """Return whether the version has the rule of a kind."""
     if name == "distilled":
-        return Path("training/stage2/distillation.py").is_file()
+        return Path("training/core/soft_labels.py").is_file()
     formats = Path("utils/formats.py")  # where the rules were until format 8
     is_newer = Path("utils/stored/formats.py").is_file()
     return name not in RULES or is_newer or (formats.is_file() and RULES[name] in formats.read_text())

@@ -33,12 +33,12 @@ from torch.utils._python_dispatch import TorchDispatchMode
 
 from decentralized.attribution.if_variants import doubt_convergence, read_last_layer
 from decentralized.networks.architectures.smooth import ENLARGED, has_batch_norm
+from decentralized.pruning.selections import announce_selections, choose_selection
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.measuring.guessing import is_guessing
 from decentralized.training.protocols import load_protocol
 from decentralized.training.scoring import retrain
 from decentralized.training.scoring.retrain import StoredResults
-from decentralized.training.scoring.selections import announce_selections, choose_selection
 from decentralized.training.scoring.stage1 import FEW_VALIDATION_SAMPLES, Stage1, describe_objective, warn_of_few_judges
 from decentralized.utils.config.defaults import OF_NETWORKS
 from decentralized.utils.config.network_defaults import is_fine_tuning

@@ -27,6 +27,7 @@ from decentralized.attribution.method import Options, load_method, score_samples
 from decentralized.data.dataset_loader import Dataset
 from decentralized.data.display import as_plotted, describe_inputs
 from decentralized.former_names import forward_names
+from decentralized.pruning.selections import choose_selection, load_rule
 from decentralized.training.core.data_split import load_data
 from decentralized.training.core.new_labels import KINDS
 from decentralized.training.core.prepared_job import Job
@@ -36,7 +37,6 @@ from decentralized.training.scoring import own_methods, scoring_needs
 from decentralized.training.scoring.outdated import set_outdated_scores_aside
 from decentralized.training.scoring.recorded_run import RecordedRun
 from decentralized.training.scoring.scoring_needs import has_room_for_states
-from decentralized.training.scoring.selections import choose_selection, load_rule
 from decentralized.training.setup.build import build
 from decentralized.training.storage import checkpoint
 from decentralized.training.storage.resolve import find_pruning_folder, use_model_a

@@ -13,6 +13,7 @@ from sklearn.datasets import load_digits
 
 import decentralized as dl
 from decentralized import check_labels as command
+from decentralized.pruning.cleaned_run import select_samples
 from decentralized.training.labels import model_outputs
 from decentralized.training.labels.equal_samples import settle_conflicts
 from decentralized.training.labels.label_check import check_labels
@@ -21,7 +22,6 @@ from decentralized.training.labels.label_noise import Judgement
 from decentralized.training.labels.misfiled_batches import Batch, find_batches
 from decentralized.training.labels.ridge_twins import leave_group_out
 from decentralized.training.protocols.ridge import Sums, choose_scale, find_penalty_rule, solve_ridge
-from decentralized.training.stage2.cleaned_run import select_samples
 from decentralized.visualization.report.checked_labels import summarize_check
 from tests.command import load
 from tests.training.labels.test_label_check import open_run

@@ -8,8 +8,8 @@ import numpy as np
 import pytest
 import torch
 
+from decentralized.pruning.across_seeds import summarize_flipped_labels
 from decentralized.training.scoring.audit import sum_by_worker
-from decentralized.training.stage2.across_seeds import summarize_flipped_labels
 from decentralized.utils.statistics import measure_detection
 from decentralized.utils.stored.sentences import describe_flipped_labels
 

@@ -1,0 +1,174 @@
+"""Summaries of the prunings, sweeps and audits of several seeds, in the folder above them.
+
+Legend: S seeds.
+"""
+
+from __future__ import annotations
+
+import statistics
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Any
+
+from decentralized.pruning.losing_groups import find_losers_over_seeds
+from decentralized.pruning.stage_comparison import write_comparison
+from decentralized.training.scoring.audit import Detection
+from decentralized.training.storage.sweep_files import write_sweep
+from decentralized.utils.significance import subtract_seeds
+from decentralized.utils.statistics import mean_interval
+from decentralized.utils.stored import sentences
+from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.run_files import write_json
+from decentralized.utils.stored.run_result import BESIDE, Metric
+
+STAGES = ("stage2", "control", "stage1")
+
+
+def summarize_comparisons(folder: Path, records: Sequence[dict[str, Any]]) -> str:
+    """Write the comparison over seeds, and return it as lines."""
+    first, S, ratios = records[0], len(records), [record["ratio"] for record in records]
+    method, ratio, is_mixed = first["algorithm"], first["ratio"], len(set(ratios)) > 1
+    if is_mixed:  # --choose_ratio chooses for each seed; what keeps all is its own control
+        ratio = statistics.fmean(ratios)
+        records = [
+            one | {"control": one["stage1"], "runs": one["runs"] | {"control": one["runs"]["stage1"]}}
+            if one["ratio"] == 1 else one
+            for one in records
+        ]  # fmt: skip
+    metric = Metric.of(first["stage1"])
+    key = f"test_{metric.name}"
+    has_equal_steps = all("equal_steps" in one for one in records)
+    stages = (*STAGES, "equal_steps") if has_equal_steps else STAGES
+    summaries = {stage: [one[stage] for one in records] for stage in stages}
+    values = {stage: [one and one[key] for one in summaries[stage]] for stage in stages}
+    known = {stage: values_S for stage, values_S in values.items() if None not in values_S}
+
+    def compare_with(stage: str) -> tuple[float, float, float] | None:
+        if stage not in known:
+            return None
+        intervals = [one.get("over_random" if stage == "control" else f"over_{stage}") for one in records]
+        return subtract_seeds(known["stage2"], known[stage], intervals).interval
+
+    over_stage1, over_random = compare_with("stage1"), compare_with("control")
+    others = {
+        f"{stage}_{other}": compute_spread([one[other] for one in summaries[stage]])
+        for stage in known
+        for other in (f"test_{name}" for name in BESIDE)
+        if all(one.get(other) is not None for one in summaries[stage])
+    }
+    over_equal, losers = compare_with("equal_steps"), find_losers_over_seeds(records)
+    record: dict[str, Any] = {
+        "seeds": S,
+        "algorithm": method,
+        "ratio": ratio,
+        "steps": first["steps"],
+        "folds": first["folds"],
+        **merge_conditions(records),
+        "ratios": ratios,
+        "runs": {stage: list_runs(records, stage) for stage in stages},
+        "metric": vars(metric),
+        **{f"{stage}_{key}": compute_spread(known[stage]) if stage in known else None for stage in stages},
+        **others,
+        "difference": compute_spread([one["difference"][key] for one in records]),
+        "over_stage1": over_stage1,
+        "over_random": over_random,
+        **({"over_equal_steps": over_equal} if "equal_steps" in stages else {}),
+        "losers": losers,
+        "saved": {
+            what: [round(statistics.fmean(one["saved"][what][stage] for one in records)) for stage in (0, 1)]
+            for what in first["saved"]
+        },
+    }
+    record["verdict"] = sentences.describe_verdict(record, metric)
+    name = first["runs"]["stage2"][0]
+    if is_mixed:
+        name = name.replace(f"_{method}_{ratios[0]:g}", f"_{method}_chosen", 1)
+    write_comparison(folder, folder / name, record)
+    return f"mean and standard deviation of {S} seeds:\n{sentences.describe_comparison(record)}"
+
+
+def merge_conditions(records: Sequence[dict[str, Any]]) -> dict[str, Any]:
+    """Return what the comparisons or sweeps of several seeds say of how samples were selected and trained on."""
+    of_all = ["selection", "models", "is_distilled"]
+    merged = {name: records[0][name] for name in of_all if name in records[0]}
+    if costs := [one["trainings"] for one in records if "trainings" in one]:
+        merged["trainings"] = max(costs)
+    if epochs := [one["epochs"] for one in records if "epochs" in one]:  # early stopping makes them differ
+        merged["epochs"] = [statistics.fmean(of_stage) for of_stage in zip(*epochs, strict=True)]
+    if any(one.get("is_guessing") for one in records):
+        merged["is_guessing"] = True
+    if doubtful := [one for one in records if "doubt" in one]:
+        merged["doubt"] = f"in {len(doubtful)} of {len(records)} seeds, {doubtful[0]['doubt']}"
+    return merged
+
+
+def list_runs(records: Sequence[dict[str, Any]], stage: str) -> list[str] | None:
+    """Return the folder of a stage of each seed, from the folder above the seeds; None where one has none."""
+    runs = [one["runs"][stage] and f"seed-{one['seed']}/{one['runs'][stage][0]}" for one in records]
+    return None if None in runs else runs
+
+
+def summarize_sweeps(folder: Path, records: Sequence[dict[str, Any]]) -> str:
+    """Write sweep.json over seeds, with means and deviations in the place of one seed's metrics, and return it as a
+    table."""
+    metric = Metric.of(records[0])
+    key, methods = f"test_{metric.name}", {}
+    for method in records[0]["methods"]:
+        values_SR = [one["methods"][method][key] for one in records]
+        spreads = [compute_spread(values_S) for values_S in zip(*values_SR, strict=True)]
+        methods[method] = {key: [one["mean"] for one in spreads], f"{key}_std": [one["std"] for one in spreads]}
+    unpruned = {
+        stage: compute_spread([one[stage][key] for one in records])
+        for stage in ("stage1", "equal_steps")
+        if all(stage in one for one in records)
+    }
+    record = {
+        "seeds": len(records),
+        "ratios": records[0]["ratios"],
+        "methods": methods,
+        **{stage: {key: spread["mean"], f"{key}_std": spread["std"]} for stage, spread in unpruned.items()},
+        **merge_conditions(records),
+        "metric": vars(metric),
+    }
+    write_sweep(folder, record)
+    return f"mean and standard deviation of {len(records)} seeds:\n{sentences.describe_sweep(record)}"
+
+
+def summarize_audits(folder: Path, records: Sequence[dict[str, Any]]) -> str:
+    """Write audit.json over seeds, the LDS of each, and return it as a table."""
+    methods, rows = {}, [["rank correlation (LDS)", f"mean ± deviation of {len(records)} seeds"]]
+    for method in records[0]["methods"]:
+        spread = compute_spread([one["methods"][method]["lds"] for one in records])
+        methods[method] = {"lds": spread}
+        rows.append([sentences.name_method(method), f"{spread['mean']:.3f} ± {spread['std']:.3f}"])
+    write_json(RunFolder(folder).audit_path, {"seeds": len(records), "methods": methods})
+    return sentences.align_columns(rows)
+
+
+def summarize_flipped_labels(_: Path, records: Sequence[Detection]) -> str:
+    """Return a table of how many of the lowest-scored samples have flipped labels, with 95 % intervals over seeds."""
+    rows = [[f"wrong labels, {len(records)} seeds", "lowest scores", "95 % interval", "all samples"]]
+    for method in records[0]:
+        mean, low, high = mean_interval([record[method]["found_as_many"] for record in records])
+        chance = records[0][method]["chance"]
+        rows.append([sentences.name_method(method), f"{100 * mean:.0f} %", f"[{100 * low:.0f}, {100 * high:.0f}]",
+                     f"{100 * chance:.0f} %"])  # fmt: skip
+    return sentences.align_columns(rows)
+
+
+def compute_spread(values_S: Sequence[float | None]) -> dict[str, Any]:
+    """Return the mean and the standard deviation of the values that are known, and all values."""
+    known = [value for value in values_S if value is not None]
+    return {
+        "mean": statistics.mean(known) if known else None,
+        "std": statistics.stdev(known) if len(known) > 1 else None,
+        "values": list(values_S),
+    }
+
+
+SUMMARIES: dict[str, Callable[[Path, Sequence[dict[str, Any]]], str]] = {
+    "audit": summarize_audits,
+    "sweep": summarize_sweeps,
+    "comparison": summarize_comparisons,
+    "mislabel": summarize_flipped_labels,
+}

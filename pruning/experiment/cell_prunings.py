@@ -1,0 +1,197 @@
+"""Train, score and prune one setting of an experiment with one seed. Its prunings share stage 1 and the controls."""
+
+from __future__ import annotations
+
+import dataclasses
+import os
+import warnings
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+
+from decentralized.attribution.if_variants import ConvergenceWarning
+from decentralized.pruning.kept_samples import describe_wrong_labels, suspect_labels
+from decentralized.pruning.prune import check_ratios, run_stage2
+from decentralized.pruning.score_table import write_score_table
+from decentralized.pruning.selections import label_selection
+from decentralized.pruning.stage2_run import is_distilled, train_for_equal_steps
+from decentralized.pruning.stage_comparison import compare_stages, describe_training_change, measure_difference
+from decentralized.training.core.prepared_job import Job
+from decentralized.training.measuring.guessing import is_guessing
+from decentralized.training.scoring.own_methods import (
+    digest_method,
+    digest_selection,
+    label_method,
+    name_with_options,
+    strip_code,
+)
+from decentralized.training.scoring.reliability import introduce_pruning, warn_of_guessing, warn_of_unreliable_scores
+from decentralized.training.scoring.scoring_needs import plan_for_methods
+from decentralized.training.scoring.stage1 import Stage1, check_scorable, open_stage1, run_stage1
+from decentralized.training.storage.resolve import find_pruning_folder, use_model_a
+from decentralized.training.storage.run_folder import lock_run_folder
+from decentralized.utils.config.defaults import models_language
+from decentralized.utils.config.pruning_flags import PruningConfig
+from decentralized.utils.process.progress import within
+from decentralized.utils.registry import RANDOM_SCORES, WITH_LABEL_CHECK
+from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.run_files import read_partition
+from decentralized.utils.stored.run_result import Metric, Result
+from decentralized.utils.stored.sentences import (
+    EQUAL_STEPS,
+    UNSCORED,
+    describe_stage2_training,
+    format_share,
+    get_selection,
+    spell_method,
+)
+from decentralized.utils.user_code import allow_all, is_own
+from decentralized.visualization.experiment_results import ALL, name_column
+
+
+@dataclass(frozen=True)
+class Prunings:
+    """Hold the flags of each pruning of a cell, and the ``--methods`` that were named."""
+
+    changes: list[dict[str, Any]]
+    methods: Sequence[str]
+
+    def configure(self, config: PruningConfig) -> list[PruningConfig]:
+        """Return the configuration of each stage 2. The controls come first, and each only once."""
+        configs: list[PruningConfig] = []
+        for change in self.changes if config.stage == 2 else ():
+            pruning = dataclasses.replace(config, **change)
+            if pruning.prunes_by == "noprune":
+                pruning = dataclasses.replace(pruning, train_ratio=1.0)
+            if config.control and pruning.train_ratio < 1:
+                configs.append(dataclasses.replace(pruning, pruning_algorithm="random", selection=None))
+                if pruning.prunes_by not in UNSCORED and not keeps_top_scores(pruning):
+                    configs.append(dataclasses.replace(pruning, pruning_algorithm=RANDOM_SCORES))
+            configs.append(dataclasses.replace(pruning, selection=None) if pruning.prunes_by in UNSCORED else pruning)
+        places: dict[str | None, int] = {"random": 0, RANDOM_SCORES: 1}
+        return sorted(dict.fromkeys(configs), key=lambda pruning: places.get(pruning.prunes_by, 2))
+
+    def list_methods(self, config: PruningConfig) -> list[str]:
+        """Return the methods whose scores a cell computes."""
+        if config.stage == 1:
+            methods = [*(change["pruning_algorithm"] for change in self.changes), *self.methods]
+        else:
+            methods = [pruning.prunes_by for pruning in self.configure(config)]
+        return [method for method in dict.fromkeys(methods) if method not in (None, *UNSCORED)]
+
+    def count_trainings(self, config: PruningConfig) -> int:
+        """Return how many runs a cell stores."""
+        has_equal_steps = config.stage == 2 and config.control and config.stage2_epochs not in (None, config.epochs)
+        return 1 + has_equal_steps + len(self.configure(config))
+
+    def count_finished(self, config: PruningConfig) -> int:
+        """Return how many of them are finished."""
+        folder = RunFolder(find_pruning_folder(config))
+        stages = [stage for stage in folder.list_stages() if stage.is_stage2 and stage.is_finished]
+        count = int(folder.stage1.is_finished or folder.is_stage2)
+        if self.count_trainings(config) > 1 + len(self.configure(config)):
+            count += any(f"noprune_epochs{config.stage2_epochs:g}" in stage.path.name for stage in stages)
+        return count + sum(any(is_stage_of(pruning, stage) for stage in stages) for pruning in self.configure(config))
+
+    def introduce(self, job: Job) -> None:
+        """Name the selections, and warn of what the flags determine."""
+        assert isinstance(job.config, PruningConfig)
+        for pruning in self.configure(job.config):
+            introduce_pruning(pruning, job)
+
+    def run_cell(self, config: PruningConfig) -> dict[str, Any]:
+        """Train, score and prune with one setting and one seed. Return the stages that the table compares."""
+        # In another process, too, the user has named this code.
+        allow_all(value for change in self.changes for value in change.values() if is_own(value))
+        for pruning in self.configure(use_model_a(config)):
+            check_scorable(pruning)
+        config = plan_for_methods(use_model_a(config), self.list_methods(config))
+        with lock_run_folder(find_pruning_folder(config)):
+            if config.stage == 1 and config.overwrite and not config.stage1_dir:
+                run_stage1(config)
+            stage1 = open_stage1(config)
+            warn_of_guessing(stage1)
+            for method in self.list_methods(config) if config.stage == 1 else ():
+                stage1.scores(method)
+            stages = self.prune_all(stage1)
+            write_score_table(stage1)
+        unpruned = describe_stage(ALL, stage1.summary, stage1.run_dir)
+        unpruned["folder"] = os.path.relpath(stage1.run_dir, stage1.folder)  # a stage 2 can be pruned again
+        return {
+            "metric": vars(Metric.of(stage1.summary)),
+            "is_guessing": is_guessing(stage1.job.dataset, stage1.summary),
+            "training": describe_stage2_training(describe_training_change(stage1)),
+            "stages": [unpruned, *stages],
+        }
+
+    def prune_all(self, stage1: Stage1) -> list[dict[str, Any]]:
+        """Train each stage 2, and compare it with its controls."""
+        variants = [dataclasses.replace(stage1, config=pruning) for pruning in self.configure(stage1.config)]
+        for variant in variants:
+            check_ratios(variant)
+            warn_of_unreliable_scores(variant)
+        stages: list[dict[str, Any]] = []
+        if equal_steps := train_for_equal_steps(stage1) if variants else None:
+            stages.append(describe_stage(EQUAL_STEPS, *equal_steps))
+        controls: dict[float, Any] = {}
+        by_random_scores: dict[tuple[float, str], Path] = {}
+        for variant in variants:
+            method, ratio = str(variant.config.prunes_by), variant.config.train_ratio
+            name = name_with_options(variant.config, method)
+            with within(f"stage 2, {spell_method(name)}, {format_share(ratio)} kept"), warnings.catch_warnings():
+                if variant.selection != "top":  # where it hardly matters, the comparison records it without a line
+                    warnings.simplefilter("ignore", ConvergenceWarning)
+                stage2 = run_stage2(variant, method, ratio, reuse=True)
+            stage = describe_stage("random", *stage2, share=None if method == "noprune" else ratio)
+            if method == "random":
+                controls[ratio] = stage2
+            else:
+                control = controls.get(ratio, (None, None))
+                record = compare_stages(variant, variant.label(method), ratio, stage2, control, None, equal_steps)
+                stage["name"] = name_column(record | {"algorithm": name})
+                stage |= {"method": name, "selection": get_selection(record), "over_random": record["over_random"]}
+                if method == RANDOM_SCORES:
+                    by_random_scores[ratio, variant.selection] = stage2[1]
+                elif control_dir := by_random_scores.get((ratio, variant.selection)):
+                    stage["over_random_scores"] = measure_difference(stage1.job.dataset.task, stage2[1], control_dir)
+                kept_ids = np.concatenate(read_partition(stage2[1]))
+                if ratio < 1 and variant.selection in WITH_LABEL_CHECK and suspect_labels(variant)[kept_ids].any():
+                    stage["label_note"] = describe_wrong_labels(variant, kept_ids, ratio)
+            stages.append(stage)
+        return stages
+
+
+def is_stage_of(config: PruningConfig, stage: RunFolder) -> bool:
+    """Return whether a stage 2 has the method, the share and the selection of these flags."""
+    record = stage.read_setup()["pruning"] or {}
+    if (record.get("ratio"), record.get("scope")) != (config.train_ratio, config.prune_scope):
+        return False
+    if record.get("rule") != digest_selection(config.selection):
+        return False
+    if record.get("code") != digest_method(str(config.prunes_by)):  # it is reused only if it keeps the same samples
+        return False
+    if ("is_distilled" in record) != is_distilled(config, str(config.prunes_by), config.train_ratio):
+        return False
+    if config.selection:
+        has_selection = get_selection(record) == label_selection(config.selection)
+    else:  # only another selection than the default is in the name
+        has_selection = f"_{get_selection(record)}" not in stage.path.name.partition(f"_{config.train_ratio:g}")[2]
+    return has_selection and strip_code(record["algorithm"]) == label_method(config, str(config.prunes_by))
+
+
+def keeps_top_scores(config: PruningConfig) -> bool:
+    """Return whether the selection will be ``top``, under which random scores are the method ``random``."""
+    if config.selection:
+        return config.selection == "top"
+    return config.prune_scope == "global" or not config.rules_in_force.has_cover or models_language(config.model)
+
+
+def describe_stage(name: str, summary: dict[str, Any], run_dir: Path, share: float | None = None) -> dict[str, Any]:
+    """Return the entry of a training. It holds the result, so that the table outlasts the folder."""
+    entry = {"name": name, "share": share, "folder": run_dir.name, "value": Result.of(summary).value}
+    if len(flipped := RunFolder(run_dir).read_corruption()["flipped"]):
+        entry["flipped"] = int(np.isin(flipped, np.concatenate(read_partition(run_dir))).sum())
+    return entry

@@ -1,0 +1,75 @@
+"""Inspect stage 1 for main_pruned.py: audits, sweeps, edges and explanations."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Sequence
+from typing import Any
+
+from decentralized.pruning import prune
+from decentralized.training.grid import take_flags
+from decentralized.training.scoring import audit, edges, explain, reliability
+from decentralized.training.scoring.stage1 import Stage1
+from decentralized.training.train_alone import train_baselines
+from decentralized.utils.config.pruning_flags import PruningConfig
+from decentralized.utils.process.progress import say
+from decentralized.utils.stored import sentences
+from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.run_result import Result
+from decentralized.visualization.reading.alone_comparison import choose_comparison, describe_alone_comparison
+
+
+def check_command(config: PruningConfig) -> None:
+    """Refuse what would otherwise fail only after stage 1."""
+    prune.check_stage2(config)
+    explain.check_queries(config.explain)
+
+
+def advise_shares(config: PruningConfig, argv: Sequence[str]) -> None:
+    """Say before the training that a large share shows little, and give the command for several shares."""
+    is_one_share = config.only_prunes and not (config.sweep or config.chooses or config.compare_alone)
+    if is_one_share and config.prunes_by not in (None, "noprune") and sentences.LARGE_SHARE <= config.train_ratio < 1:
+        words, _ = take_flags(argv, ["train_ratio"])
+        words = [word for word in words if word != "--overwrite"]
+        command = shlex.join(["python", "main_pruned.py", *words, "--train_ratio", "0.2", "0.6", "0.9"])
+        say(f"keeping {sentences.format_share(config.train_ratio)} removes little; to compare shares, run: {command}")
+
+
+def inspect_stage1(stage1: Stage1) -> dict[str, Any]:
+    """Print what the flags ask about stage 1, and any doubts about it. Return the records of an audit and a sweep."""
+    config = stage1.config
+    results = {}
+    reliability.introduce_stage1(stage1)
+    prune.check_ratios(stage1)
+    if config.compare_alone:
+        train_baselines(config, stage1.summary, [stage1.run_dir])
+        if comparison := choose_comparison([RunFolder(stage1.run_dir)]):
+            print(describe_alone_comparison(comparison))
+    if config.audit:
+        results["audit"] = audit.audit(stage1)
+        print(sentences.describe_audit(results["audit"]))
+    elif config.smoothness:
+        print(sentences.describe_metasmoothness(reliability.measure_smoothness(stage1)))
+    reliability.warn_of_unreliable_scores(stage1)
+    if config.sweep:
+        results["sweep"] = prune.sweep(stage1)
+        print(sentences.describe_sweep(results["sweep"], has_advice(stage1)))
+    if config.edges:
+        edge_scores, _ = edges.load_edges(stage1)
+        owners = Result.of(stage1.summary).worker_names
+        helped_E = edge_scores.helped_TE.sum(0)
+        print(sentences.describe_edge_scores(helped_E, edge_scores.sender_E, edge_scores.receiver_E, owners))
+    if config.explain:
+        queries = explain.find_queries(stage1, config.explain)
+        record = explain.explain(stage1, queries)
+        print(explain.summarize_explanations(record, stage1))
+        if config.plots:
+            from decentralized.visualization.plots.explanations import plot_explanations
+
+            plot_explanations(record, *queries.prepare_plot(stage1.job), stage1.folder / "explain.png")
+    return results
+
+
+def has_advice(stage1: Stage1) -> bool:
+    """Return whether the results of a run come with advice. Several seeds get it once, in their summary."""
+    return bool(stage1.config.stage1_dir) or not RunFolder(stage1.folder).is_seed

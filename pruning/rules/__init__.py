@@ -1,0 +1,8 @@
+"""The selections, which turn scores into kept samples.
+
+    cover.py             --selection cover
+    balanced_removal.py  --selection influence
+    growth.py            --selection grow; additions.py: which samples a worker adds
+    score_strata.py      --selection ccs
+    own_selection.py     a user's function
+"""

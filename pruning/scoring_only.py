@@ -1,0 +1,56 @@
+"""``main_pruned.py --stage 1``: train, write the scores that the flags name, and prune nothing."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+from decentralized.pruning.score_table import join_score_tables, write_score_table
+from decentralized.training.scoring.scoring_needs import plan_for_methods
+from decentralized.training.scoring.stage1 import open_stage1, run_stage1
+from decentralized.utils.config.conditions import check_given, check_options
+from decentralized.utils.config.parser import make_config
+from decentralized.utils.config.pruning_flags import SCORING_FLAGS, PruningCommand, PruningConfig
+from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.run_result import Result
+from decentralized.utils.stored.sentences import describe_guessing, describe_result
+
+
+def configure_command(given: Mapping[str, Any]) -> tuple[PruningCommand, list[str]]:
+    """Return the configuration of the ``given`` flags, and the methods that only score."""
+    named = [given.get("pruning_algorithm"), *given.get("methods", ())]
+    methods = [name for name in named if name and name not in ("random", "noprune")]
+    if given.get("stage") != 1 or not methods:
+        return make_config(PruningCommand, given), []
+    config = make_config(PruningCommand, given, varied=True)
+    check_options(config, config.option, config.stage2_option)
+    check_given(config, {name: value for name, value in given.items() if name not in SCORING_FLAGS})
+    return config, methods
+
+
+def score_seed(config: PruningConfig, methods: list[str]) -> dict[str, Any]:
+    """Train stage 1 of one seed unless it is finished, and write the scores of these methods."""
+    config = plan_for_methods(config, methods)
+    if config.overwrite and not config.stage1_dir:
+        run_stage1(config)
+    stage1 = open_stage1(config)
+    print_stage1(config, stage1.summary)
+    for method in methods:
+        stage1.scores(method)
+    print(f"scores: {write_score_table(stage1)}")
+    return {}
+
+
+def print_stage1(config: PruningConfig, summary: dict[str, Any]) -> None:
+    """Print the result of a stage 1."""
+    print(f"stage 1: {describe_result(Result.of(summary))}")
+    if summary.get("is_guessing"):
+        print(describe_guessing(summary, config.to_json()))
+
+
+def join_scores(folder: Path, config: PruningConfig) -> None:
+    """Write the scores of all seeds as one table."""
+    seeds = range(config.seed, config.seed + config.seeds)
+    runs = [(RunFolder(folder).locate_seed(seed).path, {"seed": seed}) for seed in seeds]
+    print(f"scores of all seeds: {join_score_tables(folder, runs)}")

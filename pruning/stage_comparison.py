@@ -1,0 +1,160 @@
+"""Compare a stage 2 with stage 1 and with its controls, on the test samples.
+
+    results/<run_name>/comparison_<method>_<ratio>.json    comparison.json: the last one
+
+Legend: m test samples.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import warnings
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+
+from decentralized.data.tasks.task import Task
+from decentralized.pruning.losing_groups import find_losers
+from decentralized.pruning.stage2_run import comparison_name, count_steps_and_folds, describe_selection
+from decentralized.training.measuring.final_result import measure_lead
+from decentralized.training.measuring.guessing import is_guessing
+from decentralized.training.scoring.reliability import doubt_pruning_scores
+from decentralized.training.scoring.stage1 import FinishedRun, Stage1
+from decentralized.utils.errors import UsageError
+from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.run_files import read_partition, read_predictions, read_result, write_json
+from decentralized.utils.stored.run_result import BESIDE, Interval, Metric, Result
+from decentralized.utils.stored.sentences import UNSCORED, describe_verdict
+from decentralized.utils.user_code import is_own, short
+
+Predictions = tuple[np.ndarray, np.ndarray, np.ndarray]
+
+
+def compare_stages(
+    stage1: Stage1 | FinishedRun,
+    method: str,
+    ratio: float,
+    stage2: tuple[dict[str, Any], Path],
+    random: tuple[dict[str, Any] | None, Path | None] = (None, None),
+    shares: dict[str, Any] | None = None,
+    equal_steps: tuple[dict[str, Any], Path] | None = None,
+) -> dict[str, Any]:
+    """Compare stage 2 with stage 1 and with its controls, write the comparison, and return it.
+
+    ``stage2`` and the controls are each a summary and a folder. ``random`` was pruned at random, and ``equal_steps``
+    trained on all samples for as many steps as stage 2."""
+    summary, run_dir = stage2
+    control, control_dir = random
+    task = stage1.job.dataset.task
+    before = stage1.summary
+    difference = _subtract_summaries(task, summary, before)
+    predictions = read_both_predictions(task, stage1.run_dir, run_dir)
+    over_stage1 = predictions and measure_lead(task, *reversed(predictions))
+    over_random = None if control_dir is None else measure_difference(task, run_dir, control_dir)
+    over_equal_steps = equal_steps and measure_difference(task, run_dir, equal_steps[1])
+    targets_m = stage1.job.dataset.test_targets_m.numpy()
+    losers = find_losers(before, summary, task.names, targets_m, predictions[1:] if predictions else ())
+    record: dict[str, Any] = {
+        "algorithm": method,
+        "ratio": 1.0 if method == "noprune" else ratio,
+        **count_steps_and_folds(stage1.config, method),
+        **describe_selection(stage1, method, ratio),
+        **describe_training_change(stage1),
+        "seed": stage1.config.seed,
+        "shares": shares,
+        "runs": {
+            "stage1": [stage1.run_dir.name],
+            "stage2": [run_dir.name],
+            "control": control_dir and [control_dir.name],
+        },
+        "stage1": before,
+        "stage2": summary,
+        "control": control,
+        "difference": difference,
+        "over_stage1": over_stage1,
+        "over_random": over_random,
+        "losers": losers,
+        "saved": {
+            "samples": [len(stage1.job.train_ids), sum(map(len, read_partition(run_dir)))],
+            "rounds": [before["rounds"], summary["rounds"]],
+        },
+    }
+    if record["ratio"] == 1:
+        record.pop("is_distilled", None)
+    if equal_steps:
+        record |= {"equal_steps": equal_steps[0], "over_equal_steps": over_equal_steps}
+        record["runs"]["equal_steps"] = [equal_steps[1].name]
+    if isinstance(stage1, Stage1) and method not in UNSCORED and ratio < 1:
+        if doubt := doubt_pruning_scores(stage1, method):
+            record["doubt"] = doubt
+    if is_guessing(stage1.job.dataset, before):
+        record["is_guessing"] = True
+    record["verdict"] = describe_verdict(record, Metric.of(before))
+    write_comparison(stage1.folder, run_dir, record)
+    return record
+
+
+def _subtract_summaries(task: Task, after: dict[str, Any], before: dict[str, Any]) -> dict[str, float | None]:
+    """Return the change of each result from one summary to the other; None where either value is unknown."""
+    shared_keys = [f"test_{name}" for name in BESIDE if f"test_{name}" in after and f"test_{name}" in before]
+    differences: dict[str, float | None] = {}
+    for key in (f"test_{task.metric.name}", *shared_keys, "test_loss", "consensus_distance", "seconds"):
+        is_known = after[key] is not None and before[key] is not None
+        differences[key] = after[key] - before[key] if is_known else None
+    return differences
+
+
+def describe_training_change(stage1: Stage1 | FinishedRun) -> dict[str, Any]:
+    """Return the ``epochs`` and the ``models`` of both stages, each only where they differ, for a record."""
+    config = stage1.config
+    changes: dict[str, Any] = {"is_distilled": True} if config.distill else {}
+    if config.stage2_epochs not in (None, stage1.summary["epochs"]):
+        changes["epochs"] = [stage1.summary["epochs"], config.stage2_epochs]
+    elif not config.stage2_epochs and (epochs := config.changes_for_model_b.get("epochs")):
+        changes["epochs"] = [config.epochs, epochs]  # also equal ones: with other batches, the rounds differ
+    if config.model_B and config.model_B != config.model:
+        changes["models"] = [short(model) if is_own(model) else model for model in (config.model, config.model_B)]
+    return changes
+
+
+def measure_difference(task: Task, run_dir: Path, other_dir: Path) -> Interval | None:
+    """Return the first metric of one run minus that of another, with an interval over the test samples; None where
+    their predictions cannot be compared."""
+    predictions = read_both_predictions(task, other_dir, run_dir)
+    return predictions and measure_lead(task, *reversed(predictions))
+
+
+def read_both_predictions(task: Task, run_dir: Path, other_dir: Path) -> Predictions | None:
+    """Return the targets of the test samples and what each run predicts. Return None where a run did not record its
+    predictions (an older version made it), and with a warning where they are damaged."""
+    if not all(RunFolder(folder).predictions_path.exists() for folder in (run_dir, other_dir)):
+        return None
+    try:
+        (targets_m, a_m), (others_m, b_m) = (read_sound_predictions(task, one) for one in (run_dir, other_dir))
+    except UsageError as error:
+        warnings.warn(f"no confidence interval: {error}", stacklevel=2)
+        return None
+    if not np.array_equal(targets_m, others_m, equal_nan=targets_m.dtype.kind == "f"):
+        return None
+    return targets_m, a_m, b_m
+
+
+def read_sound_predictions(task: Task, run_dir: Path) -> tuple[np.ndarray, np.ndarray]:
+    """Return the targets [m, ...] of the test samples and a run's predictions [m, ...]. Raises :class:`UsageError`
+    where the run's summary has another metric than they do."""
+    targets_m, predicted_m = read_predictions(run_dir)
+    recorded, found = Result.of(read_result(run_dir)).value, None
+    with contextlib.suppress(ValueError, IndexError, TypeError):  # predictions of another shape
+        found = task.score(predicted_m, targets_m) if len(targets_m) else None
+    if found is None or recorded is None or not np.isclose(found, recorded, rtol=1e-4, atol=1e-6):
+        raise UsageError(
+            f"{RunFolder(run_dir).predictions_path} does not match the {task.metric.name} in the summary of the run."
+        )
+    return targets_m, predicted_m
+
+
+def write_comparison(folder: Path, run_dir: Path, record: dict[str, Any]) -> None:
+    """Write the comparison of the stage 2 in ``run_dir``, under its name and as the last one."""
+    write_json(folder / f"{comparison_name(run_dir)}.json", record)
+    write_json(RunFolder(folder).last_comparison_path, record)

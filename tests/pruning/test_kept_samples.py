@@ -1,0 +1,77 @@
+"""The cover and the growth choose what they are meant to, on a whole run. These tests belong to `make test`."""
+
+from types import SimpleNamespace
+
+import numpy as np
+import pytest
+
+from decentralized.pruning.kept_samples import describe_pool, keep_share, place_in_covers, suspect_labels
+from decentralized.pruning.rules import growth, kept_samples
+from decentralized.training.labels.label_check import LabelCheck, measure_margins
+from decentralized.training.labels.pruning_doubts import list_further_suspects
+from decentralized.training.scoring.stage1 import load_pruning_scores, open_stage1
+from decentralized.utils.config.parser import parse
+from decentralized.utils.config.pruning_flags import PruningConfig
+from tests.command import arguments
+
+
+@pytest.fixture(scope="module")
+def stage1(tmp_path_factory):
+    return open_stage1(parse(PruningConfig, arguments(tmp_path_factory.mktemp("kept"), "--epochs", "10"), ""))
+
+
+def test_each_worker_keeps_the_first_samples_of_its_cover(stage1):
+    scores_n = stage1.scores("random")[0]
+    places_n = place_in_covers(stage1, scores_n.numpy(), suspect_labels(stage1))
+    assert places_n[keep_share(stage1, scores_n, 0.25, "cover")].max() < 0.3
+
+
+def test_a_growth_adds_the_classes_that_the_kept_samples_lack(stage1):
+    job = stage1.job
+    labels_n = job.dataset.targets_n.numpy()
+    is_kept_n = (labels_n < 7) & (np.arange(len(labels_n)) % 2 == 0)
+    kept_ids = np.intersect1d(job.train_ids.numpy(), np.flatnonzero(is_kept_n))
+    rows_ND = growth.train_briefly(stage1, kept_ids, stage1.run.rounds, lambda _: None)
+    orders = [shard.numpy() for shard in job.shards]
+    added = growth.find_additions(stage1, rows_ND, describe_pool(stage1), orders, is_kept_n, [2] * 4, ratio=1)
+    assert len(added) == 8 and (labels_n[added] >= 7).sum() >= 7
+
+
+@pytest.mark.filterwarnings("ignore:scores of .if. may be unreliable")
+def test_a_small_cover_has_no_weights_where_many_samples_are_memorized(stage1, monkeypatch):
+    def cover(method, share):
+        return keep_share(stage1, load_pruning_scores(stage1, method), share, "cover").tolist()
+
+    weighted = cover("if", 0.2), cover("if", 0.5)
+    assert weighted[0] != cover("random_scores", 0.2)
+    doubts = kept_samples.load_doubts(stage1)
+    assert not (doubts.is_memorized_n & ~doubts.is_contradicted_n).any()
+    memorizing = doubts._replace(is_memorized_n=stage1.run.worker_of_n.numpy() == 0)
+    monkeypatch.setattr(kept_samples, "load_doubts", lambda stage1: memorizing)
+    assert weighted[0] != cover("if", 0.2) == cover("random_scores", 0.2)
+    assert weighted[1] == cover("if", 0.5)
+
+
+def test_where_many_labels_are_wrong_the_next_suspects_go_too(stage1, tmp_path):
+    flags = "--flip_labels 0.35 --max_train 900 --epochs 8 --partition iid".split()
+    noisy = open_stage1(parse(PruningConfig, arguments(tmp_path, *flags), ""))
+    doubts = kept_samples.load_doubts(noisy)
+    is_flipped_n = np.isin(np.arange(len(doubts.further_n)), noisy.job.corruption["flipped"])
+    kept = keep_share(noisy, noisy.scores("random")[0], 0.5, "influence")
+    assert not doubts.further_n[kept].any() and not doubts.suspicion_n[kept].any()
+    assert is_flipped_n[doubts.further_n > 0].mean() > 3 * is_flipped_n[kept].mean()
+    assert not kept_samples.load_doubts(stage1).further_n.any()
+
+
+def test_further_suspects_follow_the_margin_within_each_workers_estimate():
+    expected_m = np.array([0.9, 0.5, 0.4, 0.3, 0.3, 0.1, 0.1, 0.1])
+    margin_m = np.array([-0.9, 0.8, 0.1, -0.2, 0.2, -0.7, 0.5, 0.5])
+    judgement = SimpleNamespace(expected_m=expected_m, is_wrong_m=expected_m > 0.5, unknown=())
+    zeros_m, worker_m = np.zeros(8, int), np.repeat([0, 1], [5, 3])
+    check = LabelCheck(None, zeros_m, np.arange(8), worker_m, zeros_m, judgement, margin_m=margin_m)
+    assert list_further_suspects(check).tolist() == [3, 1]
+
+
+def test_a_margin_compares_the_label_with_the_likeliest_other_class():
+    logits_mC = np.log([[0.5, 0.3, 0.2]] * 2)
+    np.testing.assert_allclose(measure_margins(logits_mC, np.array([0, 2])), [0.2, -0.3])
