@@ -45,7 +45,8 @@ REFUSED = {  # flags of main.py, and why a team cannot have them
     **dict.fromkeys(("finetune", "finetune_head"), "each owner gets a personal model instead, without a flag"),
     **dict.fromkeys(
         "num_workers partition dirichlet nonIID node_datasize alpha min_shard self_balancing sizes shards_per_worker "
-        "max_train drop_samples keep_samples new_labels soft_labels flip_labels flip_kind worker_flips bad_data".split(),
+        "max_train drop_samples keep_samples new_labels soft_labels flip_labels flip_kind worker_flips "
+        "bad_data".split(),
         "each owner is one worker, with its data as they are",
     ),
     "corrections": "each owner adds its own to 'train'",

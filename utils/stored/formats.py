@@ -12,6 +12,7 @@
     9  (commit 88569aa)
     10 (commit b07667e)
     11 (commit 2cb8928)
+    12 (not released yet)
 
 What an older version stored opens in every later one, and a run continues by the rules that it began with
 (``Execution.rules``), as does its replay. :class:`Rules` says from which format on a rule holds, and other files ask
@@ -27,7 +28,7 @@ from typing import Any
 
 from decentralized.utils.errors import UsageError
 
-FORMAT = 11
+FORMAT = 12
 
 
 class Since:
@@ -241,6 +242,9 @@ class Rules(int):
     has_dots_in_sites = Since(11)
     # arrays of 0, 1 and NaN are multi-label targets; before, regression targets
     has_unknown_labels_in_arrays = Since(11)
+
+    # classifiers are pruned by --selection triage; before, by influence, cover or top
+    has_triage = Since(12)
 
 
 def record_rules(rules: int) -> dict[str, int]:
