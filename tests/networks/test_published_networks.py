@@ -21,6 +21,7 @@ from decentralized.networks.architectures.hub_settings import read_timm_processo
 from decentralized.networks.architectures.hugging_face import describe_network, load_network, rebuild_network
 from decentralized.networks.lora import add_lora
 from decentralized.networks.trial_pass import check_network
+from decentralized.training.core.text_batches import find_ignored_padding
 from decentralized.training.prediction.text_output import written
 from decentralized.utils.config.defaults import find_defaults
 from decentralized.utils.errors import UsageError
@@ -134,6 +135,12 @@ def test_a_network_is_built_again_from_its_description(tmp_path, name, rules):
     for one in (copy.deepcopy(model), add_lora(copy.deepcopy(model), 2, 0)):
         check_network(name, one, inputs_B, (6, V) if is_language else (4,))
     check_rebuilt(model, 4, inputs_B, tmp_path)
+
+
+@pytest.mark.parametrize("name", ["bert", "roberta", "mpnet", "t5", "tuned", "tuned_gpt2"])
+def test_classifiers_of_texts_need_no_padding(tmp_path, name):
+    publish(tmp_path, name)
+    assert find_ignored_padding(load(tmp_path), 6) == V - 1
 
 
 def test_other_modules_have_no_description():

@@ -11,6 +11,7 @@ import decentralized as dl
 from decentralized import main, main_pruned
 from decentralized.networks import find_head, load_model, load_trained
 from decentralized.training.core.frozen_features import BATCH, FrozenNetwork
+from decentralized.training.core.text_batches import find_ignored_padding
 from decentralized.training.prediction.trained_model import open_model
 from decentralized.training.setup.build import build
 from decentralized.utils.args import Config
@@ -157,3 +158,43 @@ def test_a_run_starts_from_the_function_of_the_network():
     with torch.no_grad():
         outputs, expected = (one.model.eval()(one.samples.plain(ids)[0]) for one in (job, whole))
     torch.testing.assert_close(outputs, expected, rtol=1e-4, atol=1e-5)
+
+
+@pytest.fixture
+def texts(tmp_path):
+    """Return the settings of a frozen transformer on short texts and a long one."""
+    rows = [f"{'ab'[k % 2] * (k % 5)}{k},{k % 2}" for k in range(100)]
+    (tmp_path / "texts.csv").write_text("\n".join(["text,label", *rows, "long " * 15 + ",0"]))
+    return Config(
+        dataset_name="text", dataset_path=str(tmp_path / "texts.csv"), model="transformer", layers=1, width=32,
+        trainable="head", num_workers=2,
+    )  # fmt: skip
+
+
+def test_texts_are_not_padded_and_their_bits_depend_on_no_other_text(texts):
+    frozen = build(texts).frozen
+    tokens_nT = frozen.samples.inputs_n
+    padded_nF = frozen.body(tokens_nT.long())
+    batches = []
+    frozen.body.register_forward_pre_hook(lambda _, inputs: batches.append(inputs[0]))
+    features_nF = frozen.compute_inputs(tokens_nT)
+    assert not any(frozen.padding in tokens_BT for tokens_BT in batches)
+    assert torch.allclose(features_nF, padded_nF, atol=1e-5)
+    for tokens_T, features_F in zip(tokens_nT, features_nF, strict=True):
+        assert torch.equal(frozen.compute_inputs(tokens_T[None, tokens_T != frozen.padding])[0], features_F)
+    assert frozen.compute_inputs(torch.full((1, 5), frozen.padding)).isfinite().all()
+
+
+def test_older_runs_keep_their_padded_texts_and_their_own_cache(texts, cache):
+    new = build(texts)
+    old = build(dataclasses.replace(texts, rules=11))
+    padded_BF = old.frozen.body(old.frozen.samples.inputs_n[:BATCH].long())
+    assert torch.equal(old.samples.inputs_n[:BATCH], (padded_BF - old.frozen.mean_F) / old.frozen.std_F)
+    assert torch.allclose(new.samples.inputs_n, old.samples.inputs_n, atol=1e-4)
+    assert len(list((cache / "decentralized-learning" / "features").iterdir())) == 2
+
+
+def test_a_network_that_reads_the_padding_keeps_it(texts):
+    body = build(texts).frozen.body
+    body.norm.register_forward_hook(lambda _, inputs, states_BTW: states_BTW + states_BTW.mean(1, keepdim=True))
+    assert find_ignored_padding(body, 8) is None

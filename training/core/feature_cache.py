@@ -28,14 +28,19 @@ OF_SPREAD, OF_SIZE = 1e-4, 1e-5  # rounding: shares of a feature's deviation ove
 HEADER = 1024  # bytes of a file beside its tensors, at most
 
 
-def make_cache_key(body: nn.Module, parts: Mapping[str, Samples], device: torch.device) -> str:
+def make_cache_key(
+    body: nn.Module, parts: Mapping[str, Samples], device: torch.device, is_unpadded: bool = False
+) -> str:
     """Return the key of the features that a network computes of these samples. Devices round differently, so each kind
-    has its own."""
+    has its own, and so have texts without padding."""
     tensors = {f"network {name}": tensor for name, tensor in (*body.named_parameters(), *body.named_buffers())}
     for name, part in parts.items():
         tensors |= {f"{name} {key}": getattr(part, key) for key in ("inputs_n", "mean_C", "std_C")}
     layers = re.sub(r" at 0x[0-9a-fA-F]+", "", repr(body))  # addresses differ from process to process
-    return digest_json([digest_tensors(tensors), layers, device.type])
+    facts = [digest_tensors(tensors), layers, device.type]
+    if is_unpadded:
+        facts.append("unpadded")
+    return digest_json(facts)
 
 
 def read_features(key: str, probes_pF: Tensor) -> dict[str, Tensor] | None:

@@ -26,13 +26,14 @@ from decentralized.data.core.batches import FeatureSamples, Samples
 from decentralized.networks import find_head
 from decentralized.networks.pretrained import is_counter
 from decentralized.training.core.feature_cache import make_cache_key, read_features, write_features
+from decentralized.training.core.text_batches import choose_batch_size, find_ignored_padding, measure_lengths
 from decentralized.utils.errors import UsageError, in_short
 from decentralized.utils.process.machine import cores, memory
 from decentralized.utils.process.progress import bar
 from decentralized.utils.stored.formats import FORMAT, Rules
 from decentralized.workers.parallel import distributed
 
-BATCH = 32  # samples whose features are computed at once
+BATCH = 32  # samples whose features are computed at once, at most
 SECONDS_BETWEEN_WRITES = 60  # of features, while others are computed
 SHARE_OF_MEMORY = 0.6  # that features may take
 CONSTANT = 1e-6  # deviation below which a feature is not scaled
@@ -47,6 +48,7 @@ class FrozenNetwork:
     mean_F, std_F: of the features of the training data, which standardize them
     device: where features are computed. The network and the samples stay on the CPU.
     is_one_by_one: each sample passes through the network alone, so that no other can change a bit of its features
+    padding: the token that is cut from the end of each text; None where samples keep their shape
     """
 
     body: nn.Module
@@ -56,33 +58,61 @@ class FrozenNetwork:
     std_F: Tensor
     device: torch.device = CPU
     is_one_by_one: bool = False
+    padding: int | None = None
+
+    def split_batches(self, samples: Samples, ids_m: Tensor) -> list[Tensor]:
+        """Return the ids of each batch. They keep their order, except that texts without padding go by length."""
+        if self.padding is None:
+            return list(ids_m.split(BATCH))
+        lengths_m = measure_lengths(samples.inputs_n[ids_m], self.padding)
+        batches: list[Tensor] = []
+        for length in lengths_m.unique().tolist():
+            batches += ids_m[lengths_m == length].split(self._choose_batch_size(length))
+        return batches
+
+    def _choose_batch_size(self, length: int) -> int:
+        return min(choose_batch_size(length), BATCH) if self.device == CPU else BATCH
 
     def compute_features(self, samples: Samples, ids_m: Tensor, threads: int = 1) -> Iterator[Tensor]:
-        """Yield the features [b, F] of these samples, a batch after the other, in float32 on the CPU.
+        """Yield the features [b, F] of each batch of :meth:`split_batches`, in float32 on the CPU.
 
-        Each thread computes whole batches, all of one size, so that the bits of a sample's features depend neither on
-        the number of threads nor on the other samples that are asked for. A GPU holds a copy of the network until
+        Each thread computes whole batches, which copies fill up, so that the bits of a sample's features depend neither
+        on the number of threads nor on the other samples that are asked for. A GPU holds a copy of the network until
         the last batch."""
         body = self.body if self.device == CPU else copy.deepcopy(self.body).to(self.device)
 
-        def compute_batch(ids_b: Tensor) -> Tensor:
-            whole = ids_b[torch.arange(BATCH) % len(ids_b)]
-            with torch.no_grad():
-                if self.is_one_by_one:
-                    inputs = (samples.plain(id_1)[0].to(self.device) for id_1 in ids_b.split(1))
-                    return torch.cat([body(input_1).float().cpu() for input_1 in inputs])
-                return body(samples.plain(whole)[0].to(self.device))[: len(ids_b)].float().cpu()
+        @torch.no_grad()
+        def apply_body(ids_b: Tensor, length: int | None) -> Tensor:
+            inputs_b = samples.plain(ids_b)[0]
+            if length is not None:
+                inputs_b = inputs_b[:, :length]
+            return body(inputs_b.to(self.device)).float().cpu()
 
+        def compute_batch(ids_b: Tensor) -> Tensor:
+            size = BATCH
+            length = None
+            if self.padding is not None:
+                length = int(measure_lengths(samples.inputs_n[ids_b[:1]], self.padding))
+                size = self._choose_batch_size(length)
+            if self.is_one_by_one:
+                return torch.cat([apply_body(id_1, length) for id_1 in ids_b.split(1)])
+            ids_B = ids_b[torch.arange(size) % len(ids_b)]
+            return apply_body(ids_B, length)[: len(ids_b)]
+
+        batches = self.split_batches(samples, ids_m)
         if self.device != CPU:  # one thread feeds it
-            yield from map(compute_batch, ids_m.split(BATCH))
+            yield from map(compute_batch, batches)
             return
         with ThreadPoolExecutor(threads) as pool:
-            yield from pool.map(compute_batch, ids_m.split(BATCH))  # an interrupt cancels those that wait
+            yield from pool.map(compute_batch, batches)  # an interrupt cancels those that wait
 
     def compute_inputs(self, inputs_k: Tensor) -> Tensor:
         """Return the features [k, F] of inputs as data sets hold them."""
         samples = dataclasses.replace(self.samples, inputs_n=inputs_k, targets_n=torch.zeros(len(inputs_k)))
-        return torch.cat(list(self.compute_features(samples, torch.arange(len(inputs_k)))))
+        ids_k = torch.arange(len(inputs_k))
+        order_k = torch.cat(self.split_batches(samples, ids_k))
+        features_kF = torch.cat(list(self.compute_features(samples, ids_k)))
+        return features_kF[order_k.argsort()]
 
     def transform(self, inputs_k: Tensor) -> Tensor:
         """Return the standardized features [k, F] of inputs as data sets hold them."""
@@ -118,6 +148,8 @@ def freeze_network(
     frozen, parts = cut_network(model, samples), {"train": samples, "test": test_samples}
     if device is not None and device.type == "cuda" and Rules(rules).has_published_use:
         frozen.device = device
+    if Rules(rules).has_unpadded_texts:
+        frozen.padding = find_ignored_padding(frozen.body, samples.shape[-1])
     if distributed.started():  # the processes of a machine share its cores
         threads = min(threads, max(1, cores() // int(os.environ.get("LOCAL_WORLD_SIZE", "1"))))
     wanted = {"train": used_ids, "test": torch.arange(len(test_samples.targets_n))}
@@ -167,7 +199,7 @@ def collect_features(
     count, F = sum(len(part.targets_n) for part in parts.values()), probes_pF.shape[1]
     if 4 * count * F > SHARE_OF_MEMORY * memory():
         raise UsageError(f"{F:,} features of {count:,} samples do not fit into the memory: use a smaller network.")
-    key = make_cache_key(frozen.body, parts, frozen.device)
+    key = make_cache_key(frozen.body, parts, frozen.device, is_unpadded=frozen.padding is not None)
     distributed.check_same_on_all_ranks({"frozen": key}, "frozen parts of the network")
     is_kept = distributed.rank() == 0
     features = read_features(key, probes_pF) if is_kept else None
@@ -215,7 +247,7 @@ def compute_together(
     """Yield the ids [b] and the features [b, F] of these samples, a batch after the other. Processes take a batch each
     and then exchange them, so that none waits for longer than a batch takes."""
     rank, world = distributed.rank(), distributed.world()
-    batches = ids_m.split(BATCH) if len(ids_m) else ()
+    batches = frozen.split_batches(samples, ids_m) if len(ids_m) else []
     own = batches[rank::world]
     computed = frozen.compute_features(samples, torch.cat(own), threads) if own else iter(())
     for first in range(0, len(batches), world):

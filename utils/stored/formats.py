@@ -243,6 +243,8 @@ class Rules(int):
     # arrays of 0, 1 and NaN are multi-label targets; before, regression targets
     has_unknown_labels_in_arrays = Since(11)
 
+    # a frozen network gets texts without padding; before, all had the length of the longest, which rounds differently
+    has_unpadded_texts = Since(12)
     # classifiers are pruned by --selection triage; before, by influence, cover or top
     has_triage = Since(12)
 
