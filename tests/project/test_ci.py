@@ -2,6 +2,7 @@
 
 import os
 import re
+import shutil
 import subprocess
 
 import pytest
@@ -17,7 +18,7 @@ def run_ci(tmp_path):
     """Return a function that runs .ci/run, with a make that fails for the target ``failing``."""
 
     def run(*words, failing="none"):
-        programs = {"make": f'echo "$*"; test "$1" != {failing}', "chromium": "", "ip": "", "micromamba": "exit 1"}
+        programs = {"make": f'echo "$*"; test "$1" != {failing}', "chromium": "", "ip": ""}
         for name, script in programs.items():
             (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
             (tmp_path / name).chmod(0o755)
@@ -44,6 +45,17 @@ def test_the_lanes_of_the_workflow_make_every_target_and_run_every_test_once(run
 @pytest.mark.parametrize("target", ["demo", "lint", "docs", "test", "test-numpy1", "test-report", "test-all"])
 def test_any_failure_fails_the_whole_run(run_ci, target):
     assert run_ci(failing=target).returncode != 0
+
+
+@pytest.mark.parametrize("lane,package", [("checks", "chromium"), ("applications", "iproute2")])
+def test_a_failed_installation_fails_its_lane(tmp_path, lane, package):
+    for name, program in {"bash": "bash", "dirname": "dirname", "make": "echo", "apt-get": "false"}.items():
+        (tmp_path / name).symlink_to(shutil.which(program))
+    environment = {"PATH": str(tmp_path)}
+    process = subprocess.run(["bash", ROOT / ".ci" / "run", lane], env=environment, capture_output=True, text=True)
+    assert process.returncode == 1
+    assert f"install the package {package}" in process.stderr
+    assert "test-" not in process.stdout
 
 
 def test_an_unknown_lane_is_refused(run_ci):
