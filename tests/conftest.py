@@ -2,13 +2,10 @@
 same examples each time, so that a change is what makes a test fail; HYPOTHESIS_PROFILE=random draws others."""
 
 import atexit
-import copy
 import ctypes
 import gc
-import hashlib
 import mmap
 import os
-import pickle
 import re
 import shutil
 import sys
@@ -114,7 +111,7 @@ def publish(tmp_path_factory, monkeypatch):
     return publish_weights
 
 
-# --- what takes longer than the training of a small network: baselines, pictures and the check of labels
+# --- what takes longer than the training of a small network: baselines, personal models and pictures
 
 
 @pytest.hookimpl(wrapper=True)
@@ -146,23 +143,6 @@ def save_blank_picture(figure, file, **_):
         add_fonts(figure)
         figure.draw_without_rendering()
     Image.new("RGB", (8, 8), "white").save(file, format="png")
-
-
-@pytest.fixture(scope="session", autouse=True)
-def share_fits_of_label_noise():
-    """Fit the noise once for equal outputs and labels: many tests prune the same small run."""
-    from decentralized.training.labels import label_noise
-
-    fit_noise = label_noise.fit_noise
-    fits = {}
-
-    def fit_once(*arguments):
-        key = hashlib.sha256(pickle.dumps((arguments, label_noise.MOST_FITTED))).digest()
-        if key not in fits:
-            fits[key] = fit_noise(*arguments)
-        return copy.deepcopy(fits[key])
-
-    label_noise.fit_noise = fit_once
 
 
 @pytest.fixture

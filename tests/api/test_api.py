@@ -1,4 +1,4 @@
-"""Run the Python of api.md, of its released versions and of the notebook, partly with shorter trainings."""
+"""Run the Python of api.md and of its released versions as it is printed, and the notebook with shorter trainings."""
 
 from __future__ import annotations
 
@@ -33,16 +33,10 @@ def run_page(tmp_path, monkeypatch, registries):
     """Return a function that runs the Python blocks of a page in an empty folder, and returns their variables."""
     monkeypatch.chdir(tmp_path)
 
-    def run_blocks(page, epochs=20, digits=None):
+    def run_blocks(page):
         namespace: dict = {"__name__": "page"}
-        fewer_digits = f"(part[:{digits}] for part in load_digits(return_X_y=True))"
         for block in read_blocks(page):
-            shorter = block.replace("epochs=20", f"epochs={epochs}")
-            shorter = shorter.replace("audit_groups=8", "audit_groups=4, audit_queries=2")
-            shorter = shorter.replace("corrections=table)", "corrections=table, epochs=1)")
-            shorter = shorter.replace("flip_labels=0.1)  #", "flip_labels=0.1, epochs=1)  #")
-            shorter = shorter.replace("load_digits(return_X_y=True)", fewer_digits)
-            exec(compile(shorter, page, "exec"), namespace)  # noqa: S102
+            exec(compile(block, page, "exec"), namespace)  # noqa: S102
         return namespace
 
     return run_blocks
@@ -51,7 +45,7 @@ def run_page(tmp_path, monkeypatch, registries):
 @pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:with 143 validation samples")
 def test_the_first_page_trains_scores_and_prunes(run_page):
-    page = run_page("docs/manual/api.md", epochs=5)
+    page = run_page("docs/manual/api.md")
     assert page["run"].summary["test_accuracy"] > 0.8
     assert len(page["table"]) == len(page["scores"]) == len(page["X"])
     assert "95 %" in page["pruned"].verdict
@@ -69,7 +63,7 @@ def test_the_released_network_with_several_inputs_trains(run_page):
 @pytest.mark.slow
 @pytest.mark.parametrize("page", RELEASED)
 def test_the_page_runs_from_top_to_bottom(tmp_path, run_page, page):
-    namespace = run_page(page, epochs=2, digits=1000)
+    namespace = run_page(page)
     assert namespace["summary"]["test_accuracy"] > 0.8
     assert namespace["callback"].best >= namespace["summary"]["test_accuracy"] - 0.2
     assert (tmp_path / "runs" / "api" / "report.html").is_file()
