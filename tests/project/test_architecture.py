@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import configparser
 import gc
 import re
 import tomllib
@@ -184,9 +185,14 @@ def test_the_settings_name_the_folders_and_files_that_are_there():
     packages = [name for name, path in MODULES.items() if path.stem == "__init__"]
     shipped = {find_present_name(name) for name in packages if not name.startswith(("benchmarks", "federated"))}
     assert set(settings["setuptools"]["packages"]) == shipped
-    assert {"decentralized", "requirements/install.py", "docs/tools"} <= set(settings["mypy"]["files"])
-    [unchecked] = [override for override in settings["mypy"]["overrides"] if override.get("ignore_errors")]
-    assert {name.removeprefix("decentralized.") for name in unchecked["module"]} <= set(MODULES)
+
+
+def test_mypy_checks_the_source_and_exempts_only_files_that_exist():
+    settings = configparser.ConfigParser()
+    settings.read(ROOT / "mypy.ini")
+    assert {"decentralized", "requirements/install.py", "docs/tools"} <= set(settings["mypy"]["files"].split(", "))
+    for line in settings["mypy"]["exclude"].splitlines()[1:-1]:
+        assert (ROOT / f"{line.removeprefix('| ')}.py").is_file()
 
 
 def test_no_cycles():
