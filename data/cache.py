@@ -21,7 +21,7 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.process.notes import Note, NoteKind, get_fact, get_kind
 from decentralized.utils.stored.tensor_files import PRIVATE, read_tensor_file, write_tensor_file
 
-CACHE_VERSION = "16"  # raise it when a reader gives other samples or another order, or the cache holds something else
+CACHE_VERSION = "17"  # raise it when a reader gives other samples or another order, or the cache holds something else
 TENSORS = ("inputs_n", "targets_n", "test_inputs_m", "test_targets_m")
 
 
@@ -85,6 +85,7 @@ def read_cache(file: Path, files: str) -> tuple[Arrays, dict[str, Any]] | None:
             digest_n=tensors.get("digest_n"),
             copies=copies,
             wordings=json.loads(tensors["wordings"].numpy().tobytes()) if "wordings" in tensors else {},
+            has_given_test=notes["has_given_test"],
         )
         return arrays, notes["fingerprint"]
     except (OSError, ValueError, KeyError, TypeError) as error:
@@ -113,6 +114,7 @@ def write_cache(file: Path, arrays: Arrays, fingerprint: dict[str, Any], files: 
             "test_sources": arrays.test_sources,
             "test_owners": arrays.test_owners,
             "description": arrays.description,
+            "has_given_test": arrays.has_given_test,
             "fingerprint": fingerprint,
         }
     )

@@ -5,7 +5,7 @@ Legend: R rows, n training rows, m test rows, G owners.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 import numpy as np
@@ -22,6 +22,7 @@ from decentralized.data.columns.targets import encode_targets, read_labels
 from decentralized.data.core import holdout
 from decentralized.data.core.arrays import Owners
 from decentralized.data.core.file_search import displayable, listed, say_skipped
+from decentralized.data.labelling.part_names import WITHOUT_TEST, check_part_cells
 from decentralized.data.labelling.sample_list import PART_COLUMNS, PARTS
 from decentralized.data.tables.notation import name_alike, write_cells
 from decentralized.data.tables.table_files import Table, plain_name, shortened
@@ -54,6 +55,7 @@ class LabelledRows:
     notes: list[str]
     digest_R: np.ndarray | None = None
     group_name_R: np.ndarray | None = None  # '' where a row names no group
+    has_given_test: bool = False
 
     def get_training_digests(self) -> Tensor | None:
         """Return the digests of the training and validation rows, for ``Arrays.digest_n``."""
@@ -100,7 +102,8 @@ def label_rows(
     part_R = read_parts(sources, split=[column for column in columns if column.kind == "split"])[kept_R]
     if "train" not in part_R:
         raise UsageError(f"table: no row of {where} with a label is for training: add such rows")
-    if "test" not in part_R:
+    has_given_test = "test" in part_R
+    if not has_given_test:
         targets_R, task, _ = encode_targets(labels_R, label_columns, part_R != "test", is_in_text_order)
         strata_R = task.strata(targets_R) if digest_R is None else holdout.choose_strata(task, targets_R)
         part_R, draw_note = draw_test_rows(part_R, strata_R, group_R, digest_R)
@@ -128,6 +131,7 @@ def label_rows(
         skipped=skipped,
         notes=[*target_notes, *owner_notes, *notes],
         digest_R=digest_R,
+        has_given_test=has_given_test,
     )
 
 
@@ -158,6 +162,16 @@ def find_split(tables: Sequence[Table]) -> list[str]:
     return []
 
 
+def check_split(sources: Sequence[Source], names: Iterable[str]) -> None:
+    """Name the cell for which one of these columns was not taken for the split."""
+    sources = [source for source in sources if not source.part]
+    for name in names:
+        if plain_name(name) in PART_COLUMNS:
+            cells = (cell for source in sources for cell in write_cells(source.table.cells[name]))
+            places = (place for source in sources for place in source.name_rows())
+            check_part_cells(name, cells, places)
+
+
 def read_parts(sources: Sequence[Source], split: Sequence[Column]) -> np.ndarray:
     """Return the part of each row [R]: what its file is called, what the column ``split`` says, or train."""
     parts = []
@@ -166,7 +180,8 @@ def read_parts(sources: Sequence[Source], split: Sequence[Column]) -> np.ndarray
         if split and not source.part:
             words = write_cells(source.table.cells[split[0].name]).str.lower()
         if odd := sorted(set(words) - PARTS.keys() - {""}):
-            raise UsageError(f"table: {shortened(odd[0])} in {split[0].name} is not train, val or test: correct it")
+            place = source.name_rows()[words.tolist().index(odd[0])]
+            raise UsageError(f"{place}: {shortened(odd[0])} in {split[0].name} is not train, val or test: correct it")
         parts.append(words.map(PARTS | {"": "train"}).to_numpy(dtype=object))
     return np.concatenate(parts)
 
@@ -192,7 +207,10 @@ def draw_test_rows(
     part_R[drawn] = "test"
     how = "at random" if group_R is None else "in whole groups"
     share = f"{len(drawn):,} of {len(part_R):,} rows"
-    return part_R, Note(f"there is no test set: {share} are drawn {how}, the same in every run", NoteKind.DRAWN_TEST)
+    note = f"there is no test set: {share} are drawn {how}, the same in every run"
+    if "val" in part_R:
+        note += f"; {WITHOUT_TEST}"
+    return part_R, Note(note, NoteKind.DRAWN_TEST)
 
 
 def read_owners(column: Column, cells_R: pd.Series, is_test_R: np.ndarray) -> tuple[Owners, tuple[str, ...], list[str]]:

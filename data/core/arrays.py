@@ -122,6 +122,7 @@ class Arrays:
     copies: Copies | None = None  # kept by load_dataset; ask data.duplicates.find_copies
     # Texts as they were written, by data.readers.tokens.identify_tokens, where a tokenizer may have changed them.
     wordings: Mapping[str, str] = field(default_factory=dict)
+    has_given_test: bool = False  # the user's files or objects say which samples are for testing
 
     @property
     def pictures(self) -> bool:

@@ -21,6 +21,7 @@ import numpy as np
 from decentralized.data.core.file_search import displayable, find_files, listed, say_skipped, visible
 from decentralized.data.labelling.file_index import find_parts
 from decentralized.data.labelling.legacy import draw_by_place
+from decentralized.data.labelling.part_names import VALIDATION_AS_TEST
 from decentralized.data.labelling.sample_list import PARTS, Found, Kind, Sample, get_stem
 from decentralized.data.tables.earlier_runs import leave_out_runs
 from decentralized.utils.errors import UsageError
@@ -203,7 +204,7 @@ def divide(
     found.is_test_drawn = not parts & {"val", "test"}
     if "test" not in parts and "val" in parts:
         found.samples = [replace(s, part="test" if s.part == "val" else s.part) for s in found.samples]
-        found.notes.append(f"there is no test folder: the validation {kind.many} are the test set")
+        found.notes.append(VALIDATION_AS_TEST)
     elif found.is_test_drawn and Rules(rules).has_draw_by_content:
         found.samples = [replace(sample, part="train") for sample in found.samples]
         return

@@ -9,6 +9,7 @@ from collections.abc import Collection, Iterable, Sequence
 import pandas as pd
 
 from decentralized.data.core.file_search import listed
+from decentralized.data.labelling.part_names import check_part_cells
 from decentralized.data.labelling.sample_list import PART_COLUMNS, PARTS
 from decentralized.data.tables.cell_values import MISSING
 from decentralized.data.tables.notation import NO_NUMBER, UNKNOWN, name_alike, read_categories
@@ -80,3 +81,15 @@ def read_parts(cells: pd.DataFrame, part: str) -> list[str]:
             if set(words) <= PARTS.keys():
                 return words.map(PARTS).tolist()
     return [part] * len(cells)
+
+
+def read_checked_parts(cells: pd.DataFrame, part: str, places: Sequence[str]) -> list[str]:
+    """Return the parts as :func:`read_parts` does, but an empty cell means train, and a mistyped one is named.
+    ``places``: where each row lies."""
+    names = [] if part else [name for name in cells if plain_name(str(name)) in PART_COLUMNS]
+    filled_names = [name for name in names if cells[name].ne("").any()]
+    parts = read_parts(cells[filled_names].replace("", "train"), part)
+    if not any(parts):
+        for name in filled_names:
+            check_part_cells(str(name), cells[name], places)
+    return parts

@@ -16,6 +16,7 @@ from decentralized.data.core.file_search import displayable, listed, say_skipped
 from decentralized.data.labelling import label_targets, sample_list
 from decentralized.data.labelling.file_index import FileIndex
 from decentralized.data.labelling.label_columns import find_label_columns, normalize_labels, read_classes
+from decentralized.data.labelling.part_names import MistypedPart, check_part_cells
 from decentralized.data.labelling.sample_list import Findings, Found, Kind, Sample
 from decentralized.data.tables.cell_values import numbers
 from decentralized.data.tables.headers import find_header
@@ -45,6 +46,8 @@ def label_by_tables(path: Path, found: Found, kind: Kind, rules: int, label_colu
         try:
             table = read_table(Path(file), rules=rules)
             of_table = read_rows_of_files(table, stems, rules, label_column, index)
+        except MistypedPart:
+            raise
         except UsageError as error:
             is_meant = Rules(rules).has_one_table_path and "label" in os.path.basename(file).lower()
             errors += [error] if table or is_meant else []  # else it may be about anything
@@ -155,6 +158,9 @@ def read_rows_of_files(
     if is_one_path:
         part_R = read_categories(pd.Series(part_R, dtype=object)).tolist()
         titled = titled.apply(read_categories, is_cased=True)
+    if parts is not None and Rules(rules).has_checked_parts:
+        places = (f"{displayable(table.file.name)}, line {line}" for line in table.line_R[is_named_R.to_numpy()])
+        check_part_cells(header[parts], part_R, places)
     if label_column is not None:
         asked = find_label_columns(titled, label_column, ())
         labels = cells.columns[header.index(asked[0])] if len(asked) == 1 else None

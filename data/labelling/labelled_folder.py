@@ -53,7 +53,8 @@ def read_folder(path: Path, options: ReadOptions, kind: Kind) -> Arrays:
         decoded = replace(decoded, inputs=decoded.inputs[order_k])
         digest_k = digest_k[order_k]
     arrays = arrays_of(path, found.samples, shown_names, decoded, skipped, found.notes)
-    return replace(arrays, digest_n=torch.from_numpy(digest_k[: len(arrays.targets_n)]))
+    digest_n = torch.from_numpy(digest_k[: len(arrays.targets_n)])
+    return replace(arrays, digest_n=digest_n, has_given_test=not found.is_test_drawn)
 
 
 def arrays_of(

@@ -74,15 +74,14 @@ def read_manifest(path: Path, options: ReadOptions, kind: Kind) -> Arrays:
     n, val_n = len(train), None
     if any(row.split == "val" for row in train):
         val_n = torch.tensor([row.split == "val" for row in train])
-        fact = f"the validation set is the rows marked val in manifest.csv ({val_n.sum():,})"
-        notes.append(f"{fact}; --val_fraction has no effect")
+        notes.append(f"the validation set is the rows marked val in manifest.csv ({val_n.sum():,})")
     digest_n = None
     if val_n is None and options.rules.has_draw_by_content:
         digest_n = torch.from_numpy(kind.digest_files([str(path / row.file) for row in train]))
     return Arrays(
         decoded.inputs[:n], targets_k[:n], decoded.inputs[n:], targets_k[n:], task, skipped=skipped,
         sources=tuple(displayable(row.file) for row in train), owners=owners,
-        notes=tuple(notes), val_n=val_n,
+        notes=tuple(notes), val_n=val_n, has_given_test=True,
         reading=decoded.reading, test_sources=tuple(displayable(row.file) for row in test),
         test_owners=tuple(row.group for row in test) if any(row.group for row in rows) else (), digest_n=digest_n,
     )  # fmt: skip

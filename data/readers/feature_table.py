@@ -26,7 +26,7 @@ from decentralized.data.columns.description import FEATURES, LABELS, LEFT_OUT, C
 from decentralized.data.columns.encoding import Values
 from decentralized.data.columns.leaks import say_given_away, suggest_group
 from decentralized.data.columns.misleading_values import add_missing_codes, is_constant
-from decentralized.data.columns.row_parts import LabelledRows, find_split, label_rows
+from decentralized.data.columns.row_parts import LabelledRows, check_split, find_split, label_rows
 from decentralized.data.columns.row_sources import Source, join_cells, match_sources, read_sources, rename_columns
 from decentralized.data.columns.targets import read_labels
 from decentralized.data.core.arrays import Arrays, ReadOptions
@@ -210,6 +210,7 @@ def _split_samples(
         group_n=None if rows.group_R is None else torch.from_numpy(rows.group_R[is_train_R]),
         digest_n=rows.get_training_digests(),
         description=description,
+        has_given_test=rows.has_given_test,
     )
 
 
@@ -254,7 +255,10 @@ def choose_columns(
     if sources[0].names is not None and choices[labels[0]].absent is None and len(labels) == 1:
         choices[labels[0]] = replace(choices[labels[0]], absent=("?",))  # a DataFrame has NaN, so NA is meant
     if not any(choice.kind == "split" for choice in choices.values()):
-        choices |= {name: Choice("split") for name in find_split(tables) if not choices[name].kind}
+        split_names = find_split(tables)
+        if not split_names and options.rules.has_checked_parts:
+            check_split(sources, [name for name in tables[0].cells if not choices[name].kind])
+        choices |= {name: Choice("split") for name in split_names if not choices[name].kind}
     return choices
 
 

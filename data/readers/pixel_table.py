@@ -14,14 +14,16 @@ import pandas as pd
 import torch
 
 from decentralized.data.columns.description import Column
-from decentralized.data.columns.row_parts import draw_test_rows, find_split, read_parts
+from decentralized.data.columns.row_parts import check_split, draw_test_rows, find_split, read_parts
 from decentralized.data.columns.row_sources import match_sources, read_sources
 from decentralized.data.columns.targets import encode_targets
 from decentralized.data.core.arrays import Arrays, ReadOptions
 from decentralized.data.core.digests import digest_samples
 from decentralized.data.core.file_search import displayable, files_under, say_skipped
 from decentralized.data.core.near_copies import group_images
+from decentralized.data.labelling import sample_list
 from decentralized.data.labelling.label_columns import find_column, normalize_labels, read_classes
+from decentralized.data.labelling.part_names import check_part_cells
 from decentralized.data.labelling.sample_list import LABEL_COLUMNS
 from decentralized.data.readers import legacy
 from decentralized.data.tables.cell_values import numbers
@@ -29,6 +31,7 @@ from decentralized.data.tables.notation import parse_amounts
 from decentralized.data.tables.table_files import is_table, plain_name
 from decentralized.data.tasks.classification import Classification
 from decentralized.utils.errors import UsageError
+from decentralized.utils.stored.formats import Rules
 
 LABELS = (*LABEL_COLUMNS, "emotion")
 PIXEL = re.compile(r"(pixel|px|p|column)?[ _]?\d+")
@@ -83,12 +86,14 @@ def read_pixel_tables(path: Path, options: ReadOptions) -> Arrays | None:
         raise UsageError(f"imagefolder: {source}: the pixel {cell!r} is not a number")
     images = torch.from_numpy(values).view(-1, 1, side, side)
     images = (images * (255 if images.max() <= 1 else 1)).round().clamp(0, 255).to(torch.uint8)
-    part_R = read_usage(cells, part_R)
+    part_R = read_usage(cells, part_R, source_R, options.rules)
+    has_given_validation = "val" in part_R and options.rules.has_checked_parts
+    has_given_test = "test" in part_R
     digest_R = digest_samples(images) if options.rules.has_draw_by_content else None
     if is_one_path:
         targets_R, task, of_classes = encode_targets(labels_R, [Column(label, "classes")], part_R != "test")
         notes += of_labels + of_classes
-        if "test" not in part_R:
+        if not has_given_test:
             copy_group_R = None if digest_R is None else group_images([images], digest_R).group_k
             part_R, drawn = draw_test_rows(part_R, targets_R, None, digest_R, copy_group_R)
             notes.append(drawn)
@@ -103,6 +108,7 @@ def read_pixel_tables(path: Path, options: ReadOptions) -> Arrays | None:
         notes=(f"images are read from the pixels in {displayable(path.name)}", *notes),
         sources=tuple(source_R[train.numpy()]), test_sources=tuple(source_R[test.numpy()]),
         digest_n=None if digest_R is None else torch.from_numpy(digest_R)[train],
+        val_n=torch.from_numpy(part_R == "val")[train] if has_given_validation else None, has_given_test=has_given_test,
     )  # fmt: skip
 
 
@@ -113,14 +119,21 @@ def _read_rows(path: Path, label: str | None, rules: int) -> tuple[pd.DataFrame,
     sources, notes = match_sources(sources, labels)
     tables = [source.table for source in sources]
     source_R = np.array([row for source in sources for row in source.name_rows()], dtype=object)
-    part_R = read_parts(sources, [Column(name, "split") for name in find_split(tables)])
+    split_names = find_split(tables)
+    if not split_names and Rules(rules).has_checked_parts:
+        check_split(sources, tables[0].cells)
+    part_R = read_parts(sources, [Column(name, "split") for name in split_names])
     return pd.concat([table.cells for table in tables], ignore_index=True), source_R, part_R, beside + notes
 
 
-def read_usage(cells: pd.DataFrame, part_R: np.ndarray) -> np.ndarray:
+def read_usage(cells: pd.DataFrame, part_R: np.ndarray, source_R: np.ndarray, rules: Rules) -> np.ndarray:
     """Return the part of each row: that of its file, or what the column Usage says."""
     usage = next((name for name in cells if plain_name(str(name)) == "usage"), None)
     if usage is None:
         return part_R
-    parts = cells[usage].str.lower().map(PARTS)
+    known_parts = PARTS
+    if rules.has_checked_parts:
+        known_parts = PARTS | sample_list.PARTS
+        check_part_cells(str(usage), cells[usage], source_R, known_parts)
+    parts = cells[usage].str.lower().map(known_parts)
     return part_R if parts.isna().any() else parts.to_numpy(dtype=object)

@@ -74,7 +74,7 @@ def make_samples(found: Found, options: ReadOptions, where: str) -> Arrays:
     reading |= record_rules(options.rules)
     return replace(
         arrays, skipped=tuple(skipped), notes=(*found.notes, *notes, *arrays.notes), vocabulary=tokenizer.size,
-        reading=reading,
+        reading=reading, has_given_test=not options.language and not found.is_test_drawn,
     )  # fmt: skip
 
 

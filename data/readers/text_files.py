@@ -251,12 +251,16 @@ def read_rows(
             )
         if label:
             of_labels.append(replace(table, cells=table.cells[[label]]))
-        parts_R = label_columns.read_parts(table.cells, part)
+        sources = [row_names[line] if row_names else f"{place}, line {line}" for line in table.line_R.tolist()]
+        if options.rules.has_checked_parts:
+            parts_R = label_columns.read_checked_parts(table.cells.drop(columns=labels), part, sources)
+        else:
+            parts_R = label_columns.read_parts(table.cells, part)
         if not samples:
             samples = [Sample("", name) for name in _cells(table, label)]
-        rows = zip(table.line_R.tolist(), parts_R, samples, _cells(table, text), _cells(table, owner), strict=True)
-        for line, of, row, words, who in rows:
-            source, name = row_names[line] if row_names else f"{place}, line {line}", displayable(row.label)
+        rows = zip(sources, parts_R, samples, _cells(table, text), _cells(table, owner), strict=True)
+        for source, of, row, words, who in rows:
+            name = displayable(row.label)
             found.samples.append(Text(source, name, of, row.findings, text=words, owner=displayable(who)))
     texts = [sample for sample in found.samples if isinstance(sample, Text)]
     if is_one_path and any(one.owner for one in texts):

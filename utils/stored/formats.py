@@ -245,6 +245,8 @@ class Rules(int):
 
     # a frozen network gets texts without padding; before, all had the length of the longest, which rounds differently
     has_unpadded_texts = Since(12)
+    # all readers of a column split refuse a mistyped cell, train on an empty one, and validate on the rows marked val
+    has_checked_parts = Since(12)
     # classifiers are pruned by --selection triage; before, by influence, cover or top
     has_triage = Since(12)
 

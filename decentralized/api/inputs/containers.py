@@ -33,6 +33,7 @@ from decentralized.data.columns.row_sources import match_sources, read_sources
 from decentralized.data.core.file_search import listed
 from decentralized.data.labelling.folder_layouts import labelled_files
 from decentralized.data.labelling.manifest_table import MANIFEST
+from decentralized.data.labelling.part_names import VALIDATION_AS_TEST
 from decentralized.data.labelling.sample_list import OUTCOMES, PARTS, Kind
 from decentralized.data.readers.audio import AUDIO
 from decentralized.data.readers.image_folders import IMAGES
@@ -56,7 +57,7 @@ def gather_data(data: Any, owners: Any = None, flags: Flags | None = None) -> Ga
         splits = _add_owners(splits, owners)
     if "val" in splits and "test" not in splits:
         splits["test"] = splits.pop("val")
-        notes.append("there is no test set: the validation samples are the test set")
+        notes.append(VALIDATION_AS_TEST)
     train = splits["train"]
     if val := splits.get("val"):
         train = join_parts({"train": train, "validation": replace(val, names=_mark_validation(val.names))})

@@ -144,7 +144,7 @@ def _read(data: Any, label_column: str | None) -> tuple[Arrays, pd.Index, np.nda
         inputs[0], targets[0], inputs[1], targets[1], task, sources=sources, reading=reading, test_sources=test_sources,
         raw_test_inputs=raw_inputs[:RAW_SAMPLES].clone(), notes=(*gathered.notes, *notes, *_say_row_numbers(tables[0])),
         val_n=torch.from_numpy(rows >= len(rows) - val_count) if val_count else None,
-        given_inputs=(unchanged[0], unchanged[1]),
+        given_inputs=(unchanged[0], unchanged[1]), has_given_test=len(gathered.parts) > 1,
     )  # fmt: skip
     if gathered.has_owners:
         owner_k = np.array(gathered.list_owners(), object)

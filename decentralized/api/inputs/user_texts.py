@@ -25,7 +25,7 @@ from decentralized.data.readers.text_dataset import make_samples
 from decentralized.data.readers.text_files import OWNER_COLUMNS, TEXT_COLUMNS, Text, is_in_words, read_rows
 from decentralized.data.tables.table_files import SAMPLE, plain_name, write_cell
 from decentralized.utils.errors import UsageError
-from decentralized.utils.process.notes import get_fact
+from decentralized.utils.process.notes import Note, get_fact, get_kind
 
 PIECE = re.compile(r", part \d+ of \d+$")  # of a text that a language model reads in pieces
 
@@ -71,7 +71,8 @@ class Texts(HeldData):
         found = read_rows(Path("the data"), self._tables, options, names)
         if self.gathered.has_owners:
             found.samples = fill_missing_owners(found.samples)
-        reader_notes = map(get_fact, found.notes)  # advice on folders does not suit objects
+        # Advice on folders does not suit objects.
+        reader_notes = [Note(get_fact(note), get_kind(note)) for note in found.notes]
         found.notes = [*reader_notes, *class_notes, *describe_unused_columns(frame, labels, options)]
         arrays = make_samples(found, options, "the data")
         data = TableData(arrays, find_rows(arrays.sources, names), find_rows(arrays.test_sources, names))

@@ -122,7 +122,7 @@ def test_rows_for_validation_are_those_that_the_table_names(write, load):
         assert data.inputs_n[:, 0, 0, 0].tolist() == [1, 2, 3] and data.val_n.tolist() == [False, False, True]
         assert [ids.tolist() for ids in validation_split(data, 0.5, seed=3)] == [[0, 1], [2]]
         assert data.notes == (
-            "the validation set is the rows marked val in manifest.csv (1); --val_fraction has no effect",
+            "the validation set is the rows marked val in manifest.csv (1)",
         )
     first = data.fingerprint
     write((CATS[0], "a/1.png,cat,anna,train", "b/2.png,dog,ben,val", "3.png,dog,anna,train", *CATS[4:]))
