@@ -14,6 +14,7 @@ from decentralized.networks.frozen_parts import list_shared_tensors
 from decentralized.networks.own_forms import has_one_logit
 from decentralized.networks.own_outputs import find_selected_output
 from decentralized.training.core.prepared_job import Job
+from decentralized.training.core.validation_set import say_unused_fraction
 from decentralized.training.setup.adaptation import describe_adaptation
 from decentralized.training.setup.build import describe
 from decentralized.training.setup.stage_plan import in_words
@@ -79,6 +80,7 @@ def introduce_run(job: Job, rounds: int, run_dir: Path) -> None:
         say_once(f"left out: {note}")
     for note in list_data_notes(job):
         say_once(note)
+    say_unused_fraction(job.config, job.dataset)
     if RunFolder(run_dir).is_stage1:
         say_copy_groups(job)
     if slowness := describe_slow_training(job, rounds):

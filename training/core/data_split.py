@@ -30,6 +30,7 @@ from decentralized.data.readers.tokens import rules_of
 from decentralized.training.core.image_size import choose_image_size, is_enlarged_by_network
 from decentralized.training.core.new_labels import read_new_labels, replace_labels
 from decentralized.training.core.start_model import choose_read_options, find_start
+from decentralized.training.core.validation_set import advise_more_validation
 from decentralized.utils.args import Config, ShardFlags
 from decentralized.utils.config import defaults
 from decentralized.utils.config.data_flags import ReaderFlags
@@ -199,7 +200,8 @@ def correct_split(split: DataSplit, corrections: Corrections) -> DataSplit:
             raise UsageError(f"--corrections leaves out all samples of {name}: keep some.")
     val_ids = remove_left_out(split.val_ids, corrections)
     if len(val_ids) == 0:
-        raise UsageError("--corrections leaves out all validation samples: keep some, or raise --val_fraction.")
+        advice = advise_more_validation(dataset)
+        raise UsageError(f"--corrections leaves out all validation samples: keep some, or {advice}.")
     corruption = split.corruption
     if corruption:  # a label that was flipped on purpose and then corrected is no longer one to find
         is_corrected_s = corrections.is_changed_s | corrections.is_left_out_s

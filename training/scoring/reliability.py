@@ -35,6 +35,7 @@ from decentralized.attribution.if_variants import doubt_convergence, read_last_l
 from decentralized.networks.architectures.smooth import ENLARGED, has_batch_norm
 from decentralized.pruning.selections import announce_selections, choose_selection
 from decentralized.training.core.prepared_job import Job
+from decentralized.training.core.validation_set import advise_more_validation
 from decentralized.training.measuring.guessing import is_guessing
 from decentralized.training.protocols import load_protocol
 from decentralized.training.scoring import retrain
@@ -128,7 +129,8 @@ def warn_of_flags(config: PruningConfig, job: Job, pruning: set[str], doubt: Cal
     count = len(job.val_ids)
     if pruning and FEW_VALIDATION_SAMPLES <= count < FEW_TO_PRUNE_BY and not job.corruption.get("flipped"):
         lines.append(
-            f"with {count} validation samples pruning helps only where many labels are wrong: raise --val_fraction"
+            f"with {count} validation samples pruning helps only where many labels are wrong: "
+            f"{advise_more_validation(job.dataset)}"
         )
     for line in lines:
         warnings.warn(f"{line} (docs/manual/influence.md)", stacklevel=3)

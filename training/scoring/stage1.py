@@ -31,6 +31,11 @@ from decentralized.pruning.selections import choose_selection, load_rule
 from decentralized.training.core.data_split import load_data
 from decentralized.training.core.new_labels import KINDS
 from decentralized.training.core.prepared_job import Job
+from decentralized.training.core.validation_set import (
+    advise_more_validation,
+    say_drawn_validation,
+    warn_of_missing_classes,
+)
 from decentralized.training.protocols import check_differentiable, load_protocol
 from decentralized.training.runner import check_packages, prepare_run
 from decentralized.training.scoring import own_methods, scoring_needs
@@ -193,11 +198,15 @@ def open_stage1(config: PruningConfig, introduce: Introduce | None = None) -> St
 
 
 def warn_of_few_judges(config: PruningConfig, job: Job) -> None:
-    """Warn where the validation samples are too few for any score."""
-    if len(job.val_ids) < FEW_VALIDATION_SAMPLES and not config.only_explains:
-        warnings.warn(
-            f"only {len(job.val_ids)} validation samples: scores overfit them; raise --val_fraction", stacklevel=3
-        )
+    """Warn where the validation samples are too few for any score, or for the scores of a class."""
+    if config.only_explains:
+        return
+    if not config.quiet:
+        say_drawn_validation(job.dataset)
+    if len(job.val_ids) < FEW_VALIDATION_SAMPLES:
+        advice = advise_more_validation(job.dataset)
+        warnings.warn(f"only {len(job.val_ids)} validation samples: scores overfit them; {advice}", stacklevel=3)
+    warn_of_missing_classes(job.dataset, job.train_ids, job.val_ids)
 
 
 def open_finished_run(config: PruningConfig, introduce: Introduce | None = None) -> FinishedRun:
