@@ -54,16 +54,26 @@ class LabelCheck:
             is_conflict_m[places_k] = True
         return is_conflict_m
 
+    @cached_property
+    def confused_class_m(self) -> np.ndarray:
+        """Return the class that each sample of a possibly misfiled batch looks like, and -1 for all others."""
+        class_m = np.full(len(self.ids_m), -1)
+        for batch in self.judgement.batches:
+            if not batch.is_clear:  # a clear one is called wrong, and has a suggestion
+                class_m[batch.places_k] = batch.suggested
+        return class_m
+
     @property
     def is_first_m(self) -> np.ndarray:
-        """Return which samples precede all others in the ranking: those in a conflict, and those called wrong."""
-        return self.is_conflict_m | self.judgement.is_wrong_m
+        """Return which samples precede all others in the ranking: in a conflict, called wrong, or confused."""
+        return self.is_conflict_m | self.judgement.is_wrong_m | (self.confused_class_m >= 0)
 
     @cached_property
     def order_m(self) -> np.ndarray:
         """Return the places of the samples, most suspicious first: equal samples with different labels, then the other
-        samples that are called wrong, then the rest."""
-        return np.lexsort((-self.judgement.suspicion_m, ~self.judgement.is_wrong_m, ~self.is_conflict_m))
+        samples that are called wrong, then those of a confusion, then the rest."""
+        judgement = self.judgement
+        return np.lexsort((-judgement.suspicion_m, ~self.is_first_m, ~judgement.is_wrong_m, ~self.is_conflict_m))
 
     @property
     def trust_m(self) -> np.ndarray:

@@ -41,6 +41,9 @@ def tabulate_labels(check: LabelCheck, classes: Sequence[Any] | None = None) -> 
             "probability": found.probability_m,
         }
     )
+    if (check.confused_class_m >= 0).any():
+        names = data.task.names if classes is None else classes
+        table["predicted"] = pd.Series([names[c] if c >= 0 else None for c in check.confused_class_m], dtype=object)
     table = table.iloc[check.order_m].reset_index(drop=True)
     table.attrs = {"estimate": round(float(found.expected_m.sum())), "suspects": int(found.is_wrong_m.sum())}
     return table
@@ -181,6 +184,11 @@ def describe_check(check: LabelCheck) -> list[str]:
         first = f"the first {called:,} samples are" if called > 1 else "the first sample is"
         lines.append(f"{first} probably wrong, and another label is suggested")
     lines += [describe_batch(batch, task) for batch in found.batches[:MOST_BATCHES]]
+    if confused_count := np.count_nonzero(check.confused_class_m >= 0):
+        lines.append(
+            f"the column 'predicted' marks the {confused_count:,} samples in doubt; to settle it, check a few labels: "
+            "docs/manual/pruning.md#cheap-labels-a-few-checked"
+        )
     if found.is_unsure:
         lines.append(
             "the model is often unsure, so the estimate is rough: a more accurate model finds more wrong labels"

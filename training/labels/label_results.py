@@ -53,6 +53,8 @@ def record_review(check: LabelCheck, table: pd.DataFrame) -> dict[str, Any]:
         sample["original"] = format_cell(row.get("original", row["label"]))
         shown = {"probability": row["probability"], "content": contents[k], "picture": pictures[k]}
         shown["twin_labels"] = twin_labels.get(places_k[k], [])
+        if "predicted" in row:
+            shown["predicted"] = format_cell(row["predicted"])
         samples.append(sample | shown | {"is_wrong": bool(is_wrong_m[places_k[k]])})
     return {
         "kind": data.task.kind,

@@ -203,11 +203,12 @@ class Tally(TypedDict):
 class ReviewedSample(Suspect):
     """A suspect with all digits of its labels. ``original``: its label before the run's corrections. ``picture``: what
     follows 'data:image/' in the address of its picture, if it has one. ``twin_labels``: the other labels of samples
-    that equal it."""
+    that equal it. ``predicted``: the class that it looks like, if it belongs to a confusion."""
 
     original: str
     picture: str
     twin_labels: list[str] | None
+    predicted: str | None
 
 
 class LabelReview(TypedDict):

@@ -201,3 +201,20 @@ def test_ridge_leaves_a_picture_out_with_all_its_copies(tmp_path):
     layer_GC = torch.linalg.solve(without.gram_GG + penalty_G.diag(), without.products_GC)
     expected_kC = choose_scale(solution) * (features_mF[is_copy_m] @ layer_GC[:-1] + layer_GC[-1])
     assert torch.allclose(model_outputs.leave_one_out(job)[is_copy_m], expected_kC, atol=1e-4)
+
+
+@pytest.mark.slow
+def test_the_rows_of_a_named_confusion_are_listed_with_the_predicted_class(tmp_path, monkeypatch, capsys):
+    def find_confusion(outputs_mC, labels_m, *_, is_table):
+        return [Batch(9, 0, np.flatnonzero(labels_m == 9)[:12], confidence=0.6, is_clear=False)]
+
+    monkeypatch.setattr("decentralized.training.labels.label_noise.find_batches", find_confusion)
+    run = fit(tmp_path, "digits", epochs=5, workers=2, plots=False)
+    assert command.main([str(run.folder)]) == 0
+    output = capsys.readouterr().out
+    assert "12 samples with the label 9 look like 0" in output
+    assert "probability  predicted" in output and "#cheap-labels-a-few-checked" in output
+    table = pd.read_csv(run.folder / "label_check.csv")
+    assert table["label"][table["predicted"] == 0].tolist() == [9] * 12
+    assert (table["predicted"].notna() | (table["suggested"] != table["label"])).is_monotonic_decreasing
+    assert (run.folder / "report.html").read_text().count("Looks like <bdi>0</bdi>") == 12
