@@ -76,6 +76,8 @@ def check_agent(config: WalkConfig) -> None:
 def choose_policies(config: WalkConfig) -> list[str]:
     """Return the names of the policies that ``--policies`` asks for, or of all that suit the optimizer."""
     names = chosen(config.policies)
+    if "agent" in names and config.agent == "none":
+        raise UsageError("--policies agent cannot be combined with --agent none: remove one of them.")
     if "gradient" in names and (config.paper or config.optimizer != "sgd"):
         if config.policies:
             raise UsageError(f"--policies gradient needs --optimizer sgd, not {config.optimizer}.")

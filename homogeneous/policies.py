@@ -118,7 +118,7 @@ def chosen(names: Sequence[str]) -> list[str]:
     """The policies of these names, or all. Raises :class:`UsageError` of an unknown one."""
     known = dict.fromkeys((*POLICIES, *LEARNED))
     for name in names:
-        choose(known, name, "policy")
+        choose(known | {"agent": None}, name, "policy")
     return list(dict.fromkeys(names)) or list(known)
 
 

@@ -15,6 +15,7 @@ from typing import Any
 import numpy as np
 
 from decentralized.homogeneous.policies import ORACLES, Policy, run
+from decentralized.homogeneous.report.page import FEWEST_EPISODES, TOO_FEW_EPISODES
 from decentralized.homogeneous.world import Walking, World
 from decentralized.utils.process.progress import bar
 from decentralized.utils.random import numpy_rng
@@ -66,7 +67,10 @@ def printed(result: dict[str, Any]) -> str:
     """What of :func:`compared` is shown: the table, and what the agent adds."""
     notes = {name: f"  ({why})" for name, why in ORACLES.items()}
     lines = [table(result["policies"], result["reduction"], notes)]
-    if result["agent_reduction"]:
+    episodes = min(len(policy["hops"]) for policy in result["policies"].values())
+    if episodes < FEWEST_EPISODES:
+        lines.append(TOO_FEW_EPISODES)
+    elif result["agent_reduction"]:
         lines.append(verdict(result["agent_reduction"]))
         if "random" in result["agent_reduction"]:
             arrived = float(np.mean(result["policies"]["agent"]["reached"]))
@@ -76,12 +80,12 @@ def printed(result: dict[str, Any]) -> str:
 
 
 def against_random(less: dict[str, Any]) -> str:
-    """The two figures of the paper, which has -50.8 and -74.6 %."""
+    """The two figures of the paper, whose agent saves 50.8 and 74.6 %."""
     parts = []
     for key, what in (("hops", "hops"), ("cost", "distance")):
         low, high = less[f"{key}_interval"]
-        parts.append(f"{what} {100 * -less[key]:+.1f} % [{100 * -high:+.1f} %, {100 * -low:+.1f} %]")
-    return f"agent compared with the random policy: {', '.join(parts)}"
+        parts.append(f"{what} {100 * less[key]:+.1f} % [{100 * low:+.1f} %, {100 * high:+.1f} %]")
+    return f"saved by the agent, compared with the random policy: {', '.join(parts)}"
 
 
 def reduction(own: dict[str, list], other: dict[str, list], seed: int) -> dict[str, Any]:
@@ -103,7 +107,7 @@ def verdict(agent: dict[str, dict[str, Any]]) -> str:
     for name, less in agent.items():
         low, high = less["total_interval"]
         word = "needs less than" if low > 0 else "needs more than" if high < 0 else "does not differ significantly from"
-        words[word].append(f"{name} ({100 * less['total']:+.0f} % [{100 * low:+.0f} %, {100 * high:+.0f} %])")
+        words[word].append(f"{name} (saves {100 * less['total']:+.0f} % [{100 * low:+.0f} %, {100 * high:+.0f} %])")
     said = [f"{word} {', '.join(names)}" for word, names in words.items() if names]
     return f"hops + weighted distance: the agent {'; '.join(said)}"
 
@@ -122,7 +126,9 @@ def table(policies: dict[str, dict[str, list]], reduction: dict[str, dict[str, A
         less = ""
         if name in reduction:
             low, high = reduction[name]["total_interval"]
-            less = f"{100 * reduction[name]['total']:+.1f} % [{100 * low:+.1f} %, {100 * high:+.1f} %]"
+            less = f"{100 * reduction[name]['total']:+.1f} %"
+            if len(own["hops"]) >= FEWEST_EPISODES:
+                less += f" [{100 * low:+.1f} %, {100 * high:+.1f} %]"
         lines.append(
             f"{name:14s} {hops:6.1f} {_within(hops - low_hops)} {np.median(own['counted']):6.1f} "
             f"{100 * np.mean(own['reached']):6.0f} % {np.mean(own['cost']):9.3f} "

@@ -12,6 +12,9 @@ from decentralized.visualization.plots.figures import find_pictures
 from decentralized.visualization.report.html_page import Cell, Report, Section, Table, Text, number
 from decentralized.visualization.report.page_frame import list_last_sections, make_page
 
+FEWEST_EPISODES = 6  # of fewer, one of two equal policies wins all in over 5 % of comparisons
+TOO_FEW_EPISODES = f"no verdict: that needs at least {FEWEST_EPISODES} test episodes for each policy"
+
 
 def report_of_walks(folder: Path) -> Report:
     """The report of ``python -m homogeneous``. Raises UsageError where a record is damaged."""
@@ -24,8 +27,11 @@ def report_of_walks(folder: Path) -> Report:
         )
     ]
     less = record.get("reduction") or {}
+    has_verdict = len(record["seeds"]) >= FEWEST_EPISODES
+    if not has_verdict:
+        said.append(Text(f"{TOO_FEW_EPISODES.capitalize()}.", "unknown"))
     for name in ("agent", "gradient"):
-        if name in less:
+        if has_verdict and name in less:
             share, (low, high) = less[name]["total"], less[name]["total_interval"]
             text = f"{name} needs {_share(share, low, high)} less than the random policy (hops and weighted distance)."
             if low > 0:
@@ -36,7 +42,9 @@ def report_of_walks(folder: Path) -> Report:
     for name, one in policies.items():
         means = [number(float(np.mean(one[key])), ".3g") for key in ("counted", "cost", "total")]
         found = less.get(name)
-        saved = Cell(_share(found["total"], *found["total_interval"]), found["total"]) if found else Cell("–")
+        saved = Cell("–")
+        if found and has_verdict:
+            saved = Cell(_share(found["total"], *found["total_interval"]), found["total"])
         rows.append([name, *means, number(float(np.mean(one["reached"])), ".0%"), saved])
     head = ["policy", "hops", "distance", "hops and weighted distance", "goal reached", "less than random, 95 %"]
     drawn = find_pictures(folder / "plots")

@@ -14,7 +14,7 @@ from decentralized import main as main_py
 from decentralized.homogeneous.__main__ import main
 from decentralized.homogeneous.args import WalkConfig, config_class
 from decentralized.homogeneous.policies import ORACLES, POLICIES, run
-from decentralized.homogeneous.policy_comparison import record, reduction, verdict
+from decentralized.homogeneous.policy_comparison import compared, printed, record, reduction, verdict
 from decentralized.homogeneous.walk import Walks
 from decentralized.homogeneous.world import Rules, World, distances
 from decentralized.training.protocols import load_protocol
@@ -149,6 +149,16 @@ def test_not_arriving_counts_twice(small):
     assert "needs less than stay" in verdict({"stay": less})
 
 
+def test_a_verdict_needs_six_episodes_and_savings_are_positive():
+    def compare(episodes):
+        keys = ("hops", "counted", "cost", "total", "reached")
+        records = {"agent": dict.fromkeys(keys, [1] * episodes), "random": dict.fromkeys(keys, [2] * episodes)}
+        return printed(compared(records, seed=0))
+
+    assert "no verdict" in compare(5) and "needs less" not in compare(5) and "[" not in compare(5)
+    assert "needs less than random (saves +50 %" in compare(6) and "hops +50.0 %" in compare(6)
+
+
 def test_the_policies_alone_need_no_further_package(tmp_path, monkeypatch, capsys):
     monkeypatch.setattr("importlib.util.find_spec", lambda name: None)
     flags = [*SMALL, "--results_dir", str(tmp_path), "--run_name", "r", "--policies", "random", "tour"]
@@ -165,6 +175,7 @@ def test_the_policies_alone_need_no_further_package(tmp_path, monkeypatch, capsy
 @pytest.mark.parametrize("flags,words", [
     (["--policies", "tuor"], "tour"), (["--num_workers", "1"], "two workers"), (["--distances", "nowhere"], "nowhere"),
     (["--protocol", "gossip"], "chained"), (["--goal", "2"], "this value is impossible"),
+    (["--policies", "agent", "--agent", "none"], "remove one"),
 ])  # fmt: skip
 def test_bad_values_are_refused(tmp_path, capsys, flags, words):
     argv = [*SMALL, "--results_dir", str(tmp_path), "--agent", "none", *flags]
@@ -190,7 +201,7 @@ def test_an_environment_passes_both_checks(small):
 @pytest.mark.slow
 def test_the_agent_learns_again_what_it_learned(tmp_path, capsys):
     pytest.importorskip("stable_baselines3")
-    flags = [*SMALL, "--results_dir", str(tmp_path), "--policies", "random", "--episodes", "9", "--side_by_side", "3"]
+    flags = [*SMALL, "--results_dir", str(tmp_path), "--policies", "agent", "--episodes", "9", "--side_by_side", "3"]
     assert main([*flags, "--run_name", "a"]) == 0
     folder = tmp_path / "a" / "homogeneous"
     agent, lines = (folder / "agent.safetensors").read_bytes(), (folder / "episodes.jsonl").read_text().splitlines(True)

@@ -3,7 +3,6 @@
 import dataclasses
 import json
 import math
-import re
 
 import numpy as np
 import pytest
@@ -131,7 +130,7 @@ def test_the_agent_of_the_paper_learns_again_what_it_learned(tmp_path, capsys, m
     assert main(flags) == 0
     folder = tmp_path / "p" / "homogeneous"
     out = capsys.readouterr().out
-    assert re.search(r"agent compared with the random policy: hops [-+]\d.*, distance [-+]\d", out)
+    assert "no verdict" in out
     record = json.loads((folder / "policies.json").read_text())
     assert set(record["policies"]) == {"random", "agent", "agent_explores"}
     assert record["policies"]["agent"]["counted"] == record["policies"]["agent"]["hops"]
