@@ -55,7 +55,7 @@ def demonstrate(flags: str, nodes: int, folder: Path, secure: bool) -> None:
             if keys:
                 flower.register(keys / f"node-{worker}")
             flower.start_node(worker, nodes)
-        print(f"a server and {nodes} nodes run on {HOST}; training (logs in {folder})")
+        print(f"a server and {nodes} nodes run on {HOST}; training (logs in {folder})", flush=True)
         flower.run(flags)
         print(next(line for line in reversed(flower.log("run")) if line.startswith(("test accuracy", "the run"))))
 

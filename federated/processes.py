@@ -192,10 +192,26 @@ class Loopback:
             )
         return self.processes[name]
 
+    def _follow_rounds(self, process: subprocess.Popen, name: str, timeout: float | None) -> int:
+        """Wait for a process as ``process.wait`` does, and meanwhile print the rounds that its log reports."""
+        start = time.monotonic()
+        printed_count = 0
+        while True:
+            code = process.poll()
+            rounds = [line for line in self.log(name) if line.startswith("round ") and line.endswith(" is done")]
+            for line in rounds[printed_count:]:
+                print(line, flush=True)
+            printed_count = len(rounds)
+            if code is not None:
+                return code
+            if timeout is not None and time.monotonic() - start > timeout:
+                raise subprocess.TimeoutExpired(process.args, timeout)
+            time.sleep(0.2)
+
     def _call(self, command: list[str], name: str, timeout: float | None = None) -> None:
         process = self._start(name, command)
         try:
-            code = process.wait(timeout)
+            code = self._follow_rounds(process, name, timeout)
         except subprocess.TimeoutExpired:
             raise UsageError(
                 f"'flwr {name}' did not finish within {timeout:.0f} s: check the logs in {self.folder}."

@@ -16,6 +16,8 @@ from flwr.serverapp import Grid, ServerApp
 from decentralized.federated.exchange import DeployedFedAvg, execution, follow_stored_run
 from decentralized.federated.node_keys import PublicKey, read_allow_list
 from decentralized.federated.nodes import Nodes
+from decentralized.training.measuring.observers import Observer, Watched
+from decentralized.training.protocols import Round
 from decentralized.training.runner import prepare_run
 from decentralized.training.storage.run_folder import find_run_folder, lock_run_folder
 from decentralized.training.trainer import Trainer
@@ -26,6 +28,18 @@ from decentralized.utils.stored.run_result import Result
 from decentralized.utils.stored.sentences import describe_result
 
 app = ServerApp()
+
+
+class RoundLines(Observer):
+    """Print a line for each round, because Flower's log cannot show a bar."""
+
+    def begin(self, trainer: Watched) -> None:
+        self._done = trainer.done
+        self._rounds = trainer.stop_after
+
+    def round(self, event: Round) -> None:
+        self._done += 1
+        print(f"round {self._done} of {self._rounds} is done", flush=True)
 
 
 @app.main()
@@ -58,6 +72,7 @@ def train(grid: Grid, context: Context, config: Config) -> None:
     nodes = Nodes(grid, job, context.run_id, keys, float(settings["nodes-seconds"]), float(settings["reply-seconds"]))
     trainer = Trainer(job, run_dir, notes={"deployment": {"flwr": version("flwr"), "nodes": config.num_workers}})
     trainer.protocol = DeployedFedAvg(nodes.exchange)
+    trainer.observers.append(RoundLines())
     summary = trainer.train()
     if config.plots:
         from decentralized.visualization.plot_command import plot_run

@@ -119,7 +119,8 @@ def pytest_runtest_protocol(item):
     """Switch these off for a test and for the fixtures that it sets up, unless a marker asks for them."""
     with pytest.MonkeyPatch.context() as patch:
         if not item.get_closest_marker("simple_models"):
-            patch.setattr("decentralized.training.measuring.final_result.predict_by_simple_models", lambda *_: {})
+            name = "decentralized.training.measuring.final_result.predict_by_simple_models"
+            patch.setattr(name, lambda *_, quiet: {})
         if not item.get_closest_marker("personal_models"):
             patch.setattr("decentralized.training.personal.all_owners.is_made_unasked", lambda _: False)
         if not item.get_closest_marker("pixels") and not item.get_closest_marker("browser"):

@@ -362,3 +362,12 @@ def test_other_machines_cannot_register_nodes_or_start_runs(flower, tmp_path):
             assert status(path, "127.0.0.2") == 403
             assert status(path, HOST) not in (403, 404)
         assert status("/v1/fleet/register-node", "127.0.0.2") not in (200, 403, 404)  # Flower's own refusal
+
+
+def test_the_rounds_in_the_log_of_flower_are_printed_once(tmp_path, capsys):
+    (tmp_path / "flower-superlink").touch()
+    script = "#!/bin/sh\necho INFO; echo round 1 of 2 is done; sleep 0.3; echo round 2 of 2 is done\n"
+    (tmp_path / "flwr").write_text(script)
+    (tmp_path / "flwr").chmod(0o755)
+    Loopback(tmp_path, bin=tmp_path).run(FLAGS)
+    assert capsys.readouterr().out == "round 1 of 2 is done\nround 2 of 2 is done\n"

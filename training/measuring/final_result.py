@@ -93,11 +93,11 @@ def compare_with_simple_models(job: Job, predicted_m: np.ndarray | None) -> dict
     key = "simple_models"
     if is_weighted:
         weights_n = job.samples.task.weights(job.samples.targets_n).cpu()[ids].numpy()
-        predictions = predict_by_simple_models(data, ids, weights_n)
+        predictions = predict_by_simple_models(data, ids, weights_n, quiet=job.config.quiet)
     elif rules.has_simple_forecasts and (predictions := simple_models.predict_by_simple_forecasts(data, ids)):
         key = "simple_forecasts"
     else:
-        predictions = predict_by_simple_models(data, ids) if rules.has_simple_models else {}
+        predictions = predict_by_simple_models(data, ids, quiet=job.config.quiet) if rules.has_simple_models else {}
     if not predictions:
         return {}
 

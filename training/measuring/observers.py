@@ -75,6 +75,8 @@ class Bar(Observer):
     def begin(self, trainer: Watched) -> None:
         noun = "worker" if trainer.sees_all_workers else "owner"
         what = f"{trainer.config.protocol} {count_noun(trainer.config.num_workers, noun)}"
+        if trainer.config.num_workers == 1:
+            what = "training"
         self._metric = trainer.job.dataset.task.metric.name
         self._ticks = bar(trainer.stop_after, what, "round", initial=trainer.done)
 
@@ -83,8 +85,8 @@ class Bar(Observer):
 
     def evaluation(self, line: dict[str, Any]) -> None:
         of = "consensus_val" if "consensus_val_loss" in line else "val"
-        text = f"validation loss {line[f'{of}_loss']:.3f} and {self._metric} {line[f'{of}_{self._metric}']:.3f}"
-        if "consensus_distance" in line:  # a real owner does not know it
+        text = f"validation loss {line[f'{of}_loss']:.3f}, {self._metric} {line[f'{of}_{self._metric}']:.3f}"
+        if line.get("consensus_distance"):  # a real owner does not know it, and a single model has none
             text += f", consensus distance {line['consensus_distance']:.2g}"
         self._ticks.set_postfix_str(text)
 

@@ -21,13 +21,14 @@ from decentralized.data.tasks.classification import Classification
 from decentralized.data.tasks.multilabel import UNKNOWN, Multilabel
 from decentralized.data.tasks.regression import Regression
 from decentralized.data.tasks.task import Task
+from decentralized.utils.process.progress import say_once
 
 MOST_EXACT_WORK = 4e5  # rows x features x trees of an iteration, up to which exact boosting takes a few seconds
 MOST_TERMS = 50_000  # words, and as many runs of letters
 
 
 def predict_by_simple_models(
-    data: Dataset, train_ids: Tensor, weights_n: np.ndarray | None = None
+    data: Dataset, train_ids: Tensor, weights_n: np.ndarray | None = None, quiet: bool = True
 ) -> dict[str, np.ndarray]:
     """Fit each simple model to these samples, and return its predictions for the test samples by its name.
 
@@ -49,6 +50,8 @@ def predict_by_simple_models(
     if isinstance(data.task, Classification) and len(np.unique(targets_n)) < 2:
         return {}
 
+    if not quiet:
+        say_once(f"fitting {' and '.join(dict(models))} for comparison")
     predictions: dict[str, list[np.ndarray]] = {}
     for name, model in models:
         with warnings.catch_warnings(action="ignore"):  # it has not converged, which does not matter here

@@ -37,7 +37,25 @@ def within(label: str) -> Iterator[None]:
 
 
 class Bar(tqdm):
-    """A bar that prints no traceback when Ctrl-C interrupts its constructor."""
+    """A bar that puts its first result, such as the loss, before its times, and leaves out what does not fit. It prints
+    no traceback when Ctrl-C interrupts its constructor."""
+
+    def __str__(self) -> str:
+        state = self.format_dict
+        width = state["ncols"]
+        if not width or not state["postfix"]:
+            return super().__str__()
+
+        def fill(template: str) -> str:
+            return self.format_meter(**state | {"ncols": None, "bar_format": template})
+
+        first_result, *other_results = state["postfix"].split(", ")
+        line = fill("{percentage:3.0f}%|{bar:10}| ") + first_result
+        line = state["prefix"][: max(0, width - len(line) - 2)] + ": " + line
+        for item in (fill("{remaining} left"), *other_results, fill("{n_fmt}/{total_fmt} in {elapsed}")):
+            if len(f"{line}, {item}") <= width:
+                line += f", {item}"
+        return line[:width]
 
     def __del__(self) -> None:
         if hasattr(self, "start_t"):  # tqdm sets it last, and cannot close a bar that is half built

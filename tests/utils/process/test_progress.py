@@ -71,6 +71,17 @@ def test_a_log_gets_a_line_now_and_then(capsys, monkeypatch):
     assert told(*[8] * 9) == [f"run of 8: gossip:  {n}/8" for n in ("25% 2", "75% 6", "75% 6")]
 
 
+@pytest.mark.parametrize("label", ["stage 2", "a long name of a run " * 4])
+def test_the_bar_and_the_loss_fit_into_80_columns(terminal, label):
+    with within(label), bar(8, "gossip 8 workers", "round") as ticks:
+        ticks.ncols = 79
+        ticks.set_postfix_str("validation loss 0.123, accuracy 0.978, consensus distance 0.0012")
+        assert len(str(ticks)) <= 79
+        assert re.search(r"\|.{10}\| validation loss 0.123(, \S+ left)?$", str(ticks))
+        ticks.ncols = 250
+        assert "consensus distance 0.0012, 0/8" in str(ticks)
+
+
 def test_a_line_of_a_log_says_what_a_bar_says(capsys, monkeypatch):
     monkeypatch.setattr(progress.LogBar, "pause", 0.0)
     with bar(8, "gossip", "round", initial=1) as ticks:
@@ -214,3 +225,12 @@ def test_testing_many_workers_shows_a_bar(tmp_path, monkeypatch, capsys, termina
     words = [w for w in arguments(tmp_path) if w != "--quiet"]
     assert main.main(words) == 0
     assert "testing: 100%" in capsys.readouterr().err
+
+
+@pytest.mark.slow
+@pytest.mark.simple_models
+def test_the_fit_of_simple_models_is_announced(tmp_path, capsys):
+    (tmp_path / "rows.csv").write_text("size,label\n" + "".join(f"{k % 2 + k / 97},{k % 2}\n" for k in range(60)))
+    flags = arguments(tmp_path, "--dataset_path", tmp_path / "rows.csv", "--num_workers", "1", "--epochs", "20")
+    assert main.main([flag for flag in flags if flag != "--quiet"]) == 0
+    assert "fitting logistic regression and gradient boosting for comparison" in capsys.readouterr().err
