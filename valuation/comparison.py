@@ -33,7 +33,7 @@ def judged(values_N: np.ndarray, truth_N: np.ndarray) -> dict[str, float | None]
 
 def table(record: dict[str, Any]) -> str:
     """What is printed of one seed: a line a method."""
-    names = [f"owner {name}" if name.isdigit() else name for name in record["institutions"]]
+    names = _name_owners(record)
     width = max(9, *(len(name) + 1 for name in names))
     head = f"{'':15s}" + "".join(f"{name:>{width}s}" for name in names)
     lines = [f"{head}{'cosine':>9s}{'rel. L1':>9s}{'largest error':>15s}{'Kendall tau':>13s}{'seconds':>9s}"]
@@ -49,6 +49,29 @@ def table(record: dict[str, Any]) -> str:
         figures = f"{shown[0]:>9s}{shown[1]:>9s}{shown[2]:>15s}{shown[3]:>13s}{found['seconds']:9.1f}"
         lines.append(f"{name:15s}{row}{figures}")
     return "\n".join(lines)
+
+
+def describe_most_valuable(record: dict[str, Any]) -> str:
+    """Return whose data are worth most and least: by the Shapley values, or else by the first method."""
+    if record["truth"] is not None:
+        basis = "Shapley value" if record.get("truth_error") is None else "estimated Shapley value"
+        values_N = np.round(record["truth"], 4)
+    elif record["methods"]:
+        method = next(iter(record["methods"]))
+        basis = f"the estimate of {method}"
+        values_N = np.round(record["methods"][method]["values"], 4)
+    else:
+        return "no method could value these data"
+    if np.ptp(values_N) == 0:
+        return f"by {basis}, the data of all owners are worth the same"
+    names_N = np.array(_name_owners(record))
+    most = " and ".join(names_N[values_N == values_N.max()])
+    least = " and ".join(names_N[values_N == values_N.min()])
+    return f"by {basis}, the data of {most} are worth most, and those of {least} least"
+
+
+def _name_owners(record: dict[str, Any]) -> list[str]:
+    return [f"owner {name}" if name.isdigit() else name for name in record["institutions"]]
 
 
 def over_seeds(records: Sequence[dict[str, Any]]) -> dict[str, dict[str, list[float | None]]]:

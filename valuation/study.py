@@ -34,7 +34,7 @@ from decentralized.utils.stored.score_files import read_scores, write_scores
 from decentralized.utils.stored.sentences import describe_privacy
 from decentralized.valuation.args import MOST_EXACT, ValuationConfig
 from decentralized.valuation.coalitions import all_coalitions, train_coalitions
-from decentralized.valuation.comparison import judged, over_seeds, table, table_over_seeds
+from decentralized.valuation.comparison import describe_most_valuable, judged, over_seeds, table, table_over_seeds
 from decentralized.valuation.features import check_layer
 from decentralized.valuation.institutions import empty_utility, institution_tests, utilities, worth_metric
 from decentralized.valuation.methods import OF_SAMPLES, Study, Updates, why_not
@@ -101,6 +101,7 @@ def value_data(config: ValuationConfig, folder: Path) -> dict[str, Any]:
     write_values(study, folder / "values.zarr", list(stored))
 
     print(table(record))
+    print(describe_most_valuable(record))
     print(
         f"{record['metric']} of the model of all owners {record['utility']:.3f} ({record['rounds']} "
         f"round{'s' * (record['rounds'] != 1)}), without data {empty:.3f}; results in {folder}"

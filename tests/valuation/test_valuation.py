@@ -19,7 +19,7 @@ from decentralized.valuation import truth as valuation_truth
 from decentralized.valuation.__main__ import main
 from decentralized.valuation.args import ValuationConfig
 from decentralized.valuation.coalitions import all_coalitions
-from decentralized.valuation.comparison import judged, over_seeds, table, table_over_seeds
+from decentralized.valuation.comparison import describe_most_valuable, judged, over_seeds, table, table_over_seeds
 from decentralized.valuation.institutions import empty_utility, institution_tests, utilities, worth_metric
 from decentralized.valuation.methods import HEAD_DECAY, fitted_head, knn_game, reconstruction, why_not
 from decentralized.valuation.study import train_together
@@ -177,7 +177,7 @@ def test_the_command(tmp_path, capsys, monkeypatch):
     assert len(kept["ddval"]) == 300 and set(kept["worker"]) == {0, 1, 2}
     by_owner = np.bincount(kept["worker"], kept["ddval"])
     np.testing.assert_allclose(by_owner, record["methods"]["ddval"]["values"])
-    assert table(record) in capsys.readouterr().out
+    assert f"{table(record)}\nby Shapley value, the data of" in capsys.readouterr().out
     assert "--lr" in refused(capsys, main([*flags, "--resume", "--lr", "0.01"]))
 
 
@@ -269,3 +269,13 @@ def test_influence_is_that_of_the_federated_run():
     study = study_of()
     final_ND = RecordedRun(study.job, study.grand.rounds[0]).final()
     assert torch.equal(final_ND, study.trajectory.final())
+
+
+@pytest.mark.parametrize("truth,expected", [
+    ([0.1, 0.3, 0.2], "by Shapley value, the data of bonn are worth most, and those of owner 0 least"),
+    ([0.2, 0.2, 0.2], "by Shapley value, the data of all owners are worth the same"),
+    (None, "by the estimate of ddval, the data of owner 0 and graz are worth most, and those of bonn least"),
+])  # fmt: skip
+def test_a_sentence_says_whose_data_are_worth_most(truth, expected):
+    record = {"institutions": ["0", "bonn", "graz"], "truth": truth, "methods": {"ddval": {"values": [2, 1, 2]}}}
+    assert describe_most_valuable(record) == expected
