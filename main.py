@@ -7,6 +7,7 @@
     python main.py --mode ring all --alpha 0.1 1          several values: all combinations, compared
     torchrun --nproc-per-node 2 main.py ...               the same run in several processes
     python main.py --dataset_name cifar10 --download --model resnet18 --num_workers 16 --epochs 30
+    python -m visualization.plot_utils results/NAME       plot the saved loss curves again
 
 The run folder, results/NAME, contains an HTML report, the configuration, metrics, checkpoints and the model.
 """
@@ -88,11 +89,11 @@ def join_processes(config: Config) -> Config:
 
 
 def report(config: Config, summary: dict[str, Any], folder: Path) -> None:
-    """Print the result of a run, its length, and where its report is."""
+    """Print the result of a run, its length, and where its figure and its report are."""
     result = Result.of(summary)
     seeds = RunFolder(folder).locate_seeds(config.seed, config.seeds)
     comparison = choose_comparison([seed.stage1 for seed in seeds])
-    lines = [sentences.describe_result(result)]
+    lines = [sentences.describe_result(result, has_one_worker=config.num_workers == 1)]
     if isinstance(comparison, OwnerGains):  # its table has the baseline
         lines += [describe_alone_comparison(comparison), sentences.describe_workers(result, None)]
     else:
@@ -106,7 +107,11 @@ def report(config: Config, summary: dict[str, Any], folder: Path) -> None:
     if result.privacy:
         lines.append(sentences.describe_privacy(result.privacy))
     lines.append(f"{sentences.describe_length(result)}; {folder}")
-    lines.append(f"report: {RunFolder(folder).report_path}" if config.plots else "")
+    if config.plots:
+        figure = folder / "seeds.png" if config.seeds > 1 else seeds[0].stage1.path / "plots" / "training.png"
+        if figure.is_file():
+            lines.append(f"loss curves: {figure}")
+        lines.append(f"report: {RunFolder(folder).report_path}")
     print("\n".join(filter(None, lines)))
 
 

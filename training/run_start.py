@@ -178,7 +178,9 @@ def describe_training(job: Job, rounds: int) -> str:
     """Return the algorithm, its graph, its length and a loss that the user has chosen."""
     config = job.config
     line = "each worker alone" if config.protocol == "local" else config.protocol
-    if asks_graph(config):
+    if config.num_workers == 1 and config.protocol == "gossip":
+        line = "one model on all samples"
+    elif config.num_workers > 1 and asks_graph(config):
         line += f" (graph: {config.mode})"
     line += f", {count_noun(config.epochs, 'epoch')} in {count_noun(rounds, 'round')}"
     if config.loss:

@@ -444,7 +444,7 @@ class Run:
     def __repr__(self) -> str:
         result = "interrupted, continue it with train"
         if self._has_ended:
-            result = sentences.describe_result(Result.of(self.summary))
+            result = sentences.describe_result(Result.of(self.summary), has_one_worker=self.config["num_workers"] == 1)
         line = f"Run({str(self.folder)!r}): {result}"
         return f"{line}; {self.verdict}" if self.verdict else line
 
@@ -455,7 +455,7 @@ class Run:
         config = self.config
         graph = f" on {config['mode']}" if asks_graph(SimpleNamespace(**config)) else ""
         facts = {
-            "result": sentences.describe_result(Result.of(self.summary)),
+            "result": sentences.describe_result(Result.of(self.summary), has_one_worker=config["num_workers"] == 1),
             "comparison": self.verdict,
             "data": config["dataset_path"] or config["dataset_name"],
             "workers": f"{config['num_workers']}, {config['protocol']}{graph}",

@@ -417,3 +417,18 @@ def test_mirroring_is_announced_unless_it_was_asked_for(flag, used, is_said, cap
     with restore_settings():
         announce_mirroring(SimpleNamespace(config=Config(augment=flag), samples=SimpleNamespace(augmentation=used)))
     assert ("mirrored" in capsys.readouterr().err) == is_said
+
+
+def test_one_worker_neither_gossips_nor_averages(tmp_path, capsys):
+    assert main.main([flag for flag in arguments(tmp_path, "--num_workers", "1") if flag != "--quiet"]) == 0
+    output = "".join(capsys.readouterr())
+    assert "training  one model on all samples" in output
+    assert not re.search("graph:|gossip |averaged", output)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seeds,figure", [(1, "stage1/plots/training.png"), (2, "seeds.png")])
+def test_the_loss_figure_and_its_command_are_named(tmp_path, capsys, seeds, figure):
+    assert main.main(arguments(tmp_path, "--plots", "--seeds", seeds)) == 0
+    assert f"loss curves: {tmp_path / 'run' / figure}\n" in capsys.readouterr().out
+    assert "python -m visualization.plot_utils results/NAME" in main.__doc__

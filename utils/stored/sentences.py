@@ -46,9 +46,11 @@ def shorten_name(name: str) -> str:
     return name if len(name) <= LONGEST_NAME else f"{name[: half - 1]}...{name[2 - half :]}"
 
 
-def describe_result(result: Result) -> str:
+def describe_result(result: Result, has_one_worker: bool = False) -> str:
     """Return how good the model of a run is, or the mean over seeds."""
     whose = "averaged model" if result.has_consensus else "mean of the workers' own models"
+    if has_one_worker:
+        whose = ""
     others = [f"{spell_metric(name)} {Metric(name).format(other)}" for name, other in result.others.items()]
     seeds = f"mean and standard deviation of {result.seeds} seeds" if result.deviation is not None else ""
     constant = (
@@ -56,7 +58,8 @@ def describe_result(result: Result) -> str:
     )
     differs = "the stored model predicts differently" if result.model_difference else ""
     details = "; ".join(filter(None, (whose, ", ".join(others), seeds, constant, differs)))
-    return f"test {result.metric.words} {format_value(result.metric, result.value, result.deviation)} ({details})"
+    line = f"test {result.metric.words} {format_value(result.metric, result.value, result.deviation)}"
+    return f"{line} ({details})" if details else line
 
 
 def describe_workers(result: Result, alone: float | None = None) -> str:
