@@ -6,10 +6,6 @@ Legend: n samples of the data set, m training samples, k samples of a worker, N 
 
 from __future__ import annotations
 
-import contextlib
-from collections.abc import Callable
-from pathlib import Path
-
 import numpy as np
 import torch
 from torch import Tensor
@@ -27,6 +23,7 @@ from decentralized.training.core.new_labels import view_labels
 from decentralized.training.labels.pruning_doubts import (
     LabelDoubts as LabelDoubts,
     judge_labels as judge_labels,
+    load_choice,
     load_doubts,
     suspect_labels,
 )
@@ -38,7 +35,7 @@ from decentralized.utils.process.progress import bar, say_once, within
 from decentralized.utils.registry import WITH_LABEL_CHECK, is_own_selection
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.sentences import format_share
-from decentralized.utils.stored.tensor_files import read_tensors, write_tensors
+from decentralized.utils.stored.tensor_files import load_tensor
 from decentralized.utils.wording import count_noun
 
 TAIL = 3.0  # robust deviations from the median, from which a value is extreme
@@ -82,7 +79,7 @@ def keep_share(stage1: Stage1, scores_n: Tensor, ratio: float, selection: str, p
             rule.append("further suspects")
         digest = digest_json([scored.final_state, digest_tensors({"scores": scores_n}), ratio, *rule])
         path = RunFolder(stage1.folder).locate_choice(digest[:12])
-        return load_tensor(path, "ids", lambda: keep_influential(stage1, scored, scores_n.numpy(), ratio))
+        return load_choice(stage1, path, "ids", lambda: keep_influential(stage1, scored, scores_n.numpy(), ratio))
     counts = [round(ratio * len(shard)) for shard in stage1.job.shards]
     if selection == "ccs":
         return keep_strata(scored.job.shards, counts, scores_n.numpy(), stage1.config.seed)
@@ -131,16 +128,7 @@ def rank_samples(stage1: Stage1, scores_n: Tensor, pruned: Stage1 | None = None,
 
     rule = ["typical"] if is_typical else []
     digest = digest_json([scored.final_state, digest_tensors({"scores": scores_n}), *rule])
-    return load_tensor(RunFolder(stage1.folder).locate_cover(digest[:12]), "ranks", rank_by_cover)
-
-
-def load_tensor(path: Path, name: str, compute: Callable[[], Tensor]) -> Tensor:
-    """Return a stored tensor. Compute and store it where it is missing or damaged."""
-    with contextlib.suppress(OSError, ValueError, KeyError):
-        return read_tensors(path)[name]
-    tensor = compute()
-    write_tensors(path, {name: tensor})
-    return tensor
+    return load_choice(stage1, RunFolder(stage1.folder).locate_cover(digest[:12]), "ranks", rank_by_cover)
 
 
 def keep_influential(stage1: Stage1, scored: Stage1, scores_n: np.ndarray, ratio: float) -> Tensor:

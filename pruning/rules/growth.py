@@ -26,6 +26,7 @@ import torch
 from torch import Tensor
 
 from decentralized.pruning.rules.additions import choose_additions, measure_gains
+from decentralized.training.labels.pruning_doubts import load_doubts
 from decentralized.training.protocols import load_protocol
 from decentralized.training.scoring.stage1 import Stage1
 from decentralized.utils.digest import digest_json, digest_tensors
@@ -80,7 +81,8 @@ def grow_samples(stage1: Stage1, ranks_n: Tensor, ratio: float, describe_pool: C
     ``describe_pool`` is called only where additions remain to be made."""
     plan = plan_growth(stage1)
     path = locate_growth(stage1, ranks_n, ratio)
-    is_kept_n, done = read_growth(path)
+    is_stored = not load_doubts(stage1).failure
+    is_kept_n, done = read_growth(path) if is_stored else (None, 0)
     if is_kept_n is not None and done == plan.additions:
         return torch.from_numpy(np.flatnonzero(is_kept_n))
 
@@ -106,7 +108,8 @@ def grow_samples(stage1: Stage1, ranks_n: Tensor, ratio: float, describe_pool: C
                 is_kept_n[find_additions(stage1, rows_ND, pool, orders, is_kept_n, counts_N, ratio)] = True
             else:
                 ticks.update(plan.rounds)
-            write_growth(path, is_kept_n, addition + 1)
+            if is_stored:
+                write_growth(path, is_kept_n, addition + 1)
     return torch.from_numpy(np.flatnonzero(is_kept_n))
 
 

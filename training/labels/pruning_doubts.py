@@ -7,6 +7,8 @@ from __future__ import annotations
 
 import contextlib
 import warnings
+from collections.abc import Callable
+from pathlib import Path
 from typing import NamedTuple
 
 import numpy as np
@@ -18,7 +20,7 @@ from decentralized.training.measuring.evaluation_plan import is_large_run
 from decentralized.training.scoring.stage1 import Stage1
 from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.tensor_files import read_tensors, write_tensors
+from decentralized.utils.stored.tensor_files import load_tensor, read_tensors, write_tensors
 
 LONG_TRAINING = 25  # epochs, beside which the whole label check costs little
 MANY_WRONG = 0.2  # the estimated share of wrong labels from which further samples are suspected
@@ -29,12 +31,19 @@ class LabelDoubts(NamedTuple):
     """What the check of labels says of each sample [n]. ``suspicion_n``: see :func:`suspect_labels`.
     ``is_contradicted_n``: the model prefers another label, once what it has memorized is taken out.
     ``is_memorized_n``: such a label seems right, and the final model predicts it. ``further_n``: the suspicion
-    of the samples of :func:`list_further_suspects`."""
+    of the samples of :func:`list_further_suspects`. ``doubt_n``: the probability that the label is wrong.
+    ``margin_n``: see :class:`LabelCheck`. ``failure``: why there was no check, so that all of these are zero."""
 
     suspicion_n: np.ndarray
     is_contradicted_n: np.ndarray
     is_memorized_n: np.ndarray = np.zeros(0, bool)
     further_n: np.ndarray = np.zeros(0)
+    doubt_n: np.ndarray = np.zeros(0)
+    margin_n: np.ndarray = np.zeros(0)
+    failure: str = ""
+
+
+STORED = [name for name in LabelDoubts._fields if name != "failure"]
 
 
 def suspect_labels(stage1: Stage1) -> np.ndarray:
@@ -48,28 +57,36 @@ def load_doubts(stage1: Stage1) -> LabelDoubts:
     path = RunFolder(stage1.folder).influence_path / f"doubts-{stage1.final_state[:12]}.safetensors"
     with contextlib.suppress(OSError, ValueError, KeyError):
         stored = read_tensors(path)
-        return LabelDoubts(*(stored[name].numpy() for name in LabelDoubts._fields))
-    doubts = judge_labels(stage1)
-    write_tensors(path, {name: torch.from_numpy(array) for name, array in doubts._asdict().items()})
+        return LabelDoubts(*(stored[name].numpy() for name in STORED))
+    doubts = stage1.job.once("doubts", lambda: judge_labels(stage1))
+    if not doubts.failure:  # the next command may have more memory
+        write_tensors(path, {name: torch.from_numpy(getattr(doubts, name)) for name in STORED})
     return doubts
+
+
+def load_choice(stage1: Stage1, path: Path, name: str, compute: Callable[[], torch.Tensor]) -> torch.Tensor:
+    """Return a tensor that follows from the label check. It is stored only if that check has worked."""
+    return compute() if load_doubts(stage1).failure else load_tensor(path, name, compute)
 
 
 def judge_labels(stage1: Stage1) -> LabelDoubts:
     """Check the training and validation labels, and return the doubts about the training samples."""
     n = len(stage1.job.dataset.targets_n)
-    doubts = LabelDoubts(np.zeros(n), np.zeros(n, bool), np.zeros(n, bool), np.zeros(n))
+    doubts = LabelDoubts(np.zeros(n), np.zeros(n, bool), np.zeros(n, bool), np.zeros(n), np.zeros(n), np.zeros(n))
     run = stage1.read_finished_run()
     is_quick = is_large_run(stage1.job) and stage1.summary["epochs"] < LONG_TRAINING
     try:
         check = check_labels(run, has_test=False, is_quick=is_quick)
     except UsageError as error:
         warnings.warn(f"the samples are chosen without a check of the labels: {error}", stacklevel=2)
-        return doubts
+        return doubts._replace(failure=str(error))
+    doubts.doubt_n[check.ids_m] = check.judgement.expected_m
     wrong = [i for i in check.order_m if check.judgement.is_wrong_m[i] and check.part_m[i] == TRAIN]
     doubts.suspicion_n[check.ids_m[wrong]] = np.linspace(1, 0, len(wrong), endpoint=False)
     if check.judgement.is_contradicted_m is not None:
         doubts.is_contradicted_n[check.ids_m[check.judgement.is_contradicted_m & (check.part_m == TRAIN)]] = True
     if check.margin_m is not None:
+        doubts.margin_n[check.ids_m] = check.margin_m
         fitted = check.ids_m[(check.margin_m > 0) & ~check.judgement.is_wrong_m]
         doubts.is_memorized_n[fitted] = doubts.is_contradicted_n[fitted]
     if stage1.job.execution.rules.has_further_suspects:

@@ -3,6 +3,7 @@ saved state of a long computation, by which the same command continues it."""
 
 from __future__ import annotations
 
+import contextlib
 import os
 import re
 import time
@@ -113,3 +114,12 @@ def separate_tensors(tensors: Mapping[str, Tensor]) -> dict[str, Tensor]:
         taken.add(own.untyped_storage().data_ptr())
         found[name] = own
     return found
+
+
+def load_tensor(path: Path, name: str, compute: Callable[[], Tensor]) -> Tensor:
+    """Return a stored tensor. Compute and store it where it is missing or damaged."""
+    with contextlib.suppress(OSError, ValueError, KeyError):
+        return read_tensors(path)[name]
+    tensor = compute()
+    write_tensors(path, {name: tensor})
+    return tensor
