@@ -24,6 +24,7 @@ from __future__ import annotations
 import contextlib
 import warnings
 from collections.abc import Callable, Iterator
+from typing import NamedTuple
 
 import torch
 from torch import Tensor, nn
@@ -74,8 +75,8 @@ def score_by_last_layer(trajectory: Trajectory, options: Options, progress: Prog
     scores_n *= trajectory.sample_weights_n > 0
     if doubt := if_variants.doubt_convergence(layer, trajectory.weight_decay):
         warnings.warn(
-            f"scores of 'if' may be unreliable: {doubt}. This matters only for --selection top "
-            "and for single scores: train longer, average more often, or use 'cascade' (docs/manual/influence.md)",
+            f"scores of 'if' may be unreliable: {doubt}. To rank single samples, train longer, average more often, or "
+            "use 'cascade' (docs/manual/influence.md)",
             ConvergenceWarning,
             stacklevel=2,
         )
@@ -112,62 +113,92 @@ def score_with_ekfac(
     fit the layer, a bad setting, and features or weights that are not finite."""
     parts = (train_features_nF, train_labels_n), (val_features_vF, val_labels_v)
     if_variants.check_inputs(head, *parts, batch_size, regularization)
-    F, C = head.in_features, head.out_features
     n, v = len(train_labels_n), len(val_labels_v)
-    parameters = [head.weight] if head.bias is None else [head.weight, head.bias[:, None]]
-    layer_CA = torch.cat(parameters, 1).detach().double()
-    A = layer_CA.shape[1]
+    layer_CA = join_parameters(head)
     weights_n = torch.ones(n) if train_weights_n is None else train_weights_n
     weights_v = torch.ones(v) if val_weights_v is None else val_weights_v
-    train, val = (train_features_nF, train_labels_n, weights_n), (val_features_vF, val_labels_v, weights_v)
 
-    def read_batches(*data: Tensor, is_pseudo: bool = False) -> Iterator[tuple[Tensor, Tensor, Tensor]]:
-        """Yield a [B, A], r [B, C] (z where ``is_pseudo``) and the weights [B, 1]. (A DataLoader would draw from the
-        global generator.)"""
-        for features_BF, labels_B, weights_B in zip(*(part.split(batch_size) for part in data), strict=True):
-            a_BA = nn.functional.pad(features_BF.detach().to(layer_CA), (0, A - F), value=1.0)
-            p_BC = (a_BA @ layer_CA.T).softmax(1)
-            if is_pseudo:
-                root_BC = p_BC.sqrt()
-                r_BC = root_BC - p_BC * root_BC.sum(1, keepdim=True)
-            else:
-                classes_B1 = labels_B.to(layer_CA.device, torch.int64)[:, None]
-                r_BC = p_BC.scatter_add(1, classes_B1, -torch.ones_like(p_BC[:, :1]))
-            yield a_BA, r_BC, weights_B.to(layer_CA)[:, None]
+    # 1. The eigenvectors Q, and the damped diagonal of G in their basis.
+    Q_CC, Q_AA, damped_CA = fit_curvature(layer_CA, train_features_nF, weights_n, regularization, batch_size)
 
-    # 1. The eigenvectors Q, and the diagonal d of G in their basis.
+    def read_gradients(part: int) -> Iterator[tuple[Tensor, Tensor]]:
+        """Yield a [B, A] and the weighted r [B, C] of the training (0) or the validation samples (1)."""
+        features, labels = parts[part]
+        own = None if residuals is None else iter(residuals[part].split(batch_size))
+        batches = read_batches(layer_CA, features, (weights_n, weights_v)[part], batch_size)
+        for (a_BA, p_BC, w_B1), labels_B in zip(batches, labels.split(batch_size), strict=True):
+            classes_B1 = labels_B.to(layer_CA.device, torch.int64)[:, None]
+            r_BC = p_BC.scatter_add(1, classes_B1, -torch.ones_like(p_BC[:, :1]))
+            yield a_BA, r_BC * w_B1 if own is None else next(own).to(layer_CA)
+
+    # 2. The validation gradient, divided by d + delta, times the gradient of each training sample.
+    V_CA = sum((r_BC @ Q_CC).T @ (a_BA @ Q_AA) for a_BA, r_BC in read_gradients(1)) / v
+    factor_CA = V_CA / damped_CA
+    scores = [((r_BC @ Q_CC @ factor_CA) * (a_BA @ Q_AA)).sum(1) for a_BA, r_BC in read_gradients(0)]
+    scores_n = torch.cat(scores) / n
+    if not scores_n.isfinite().all():
+        raise UsageError(if_variants.NOT_FINITE)
+    return scores_n
+
+
+class Curvature(NamedTuple):
+    """Hold G + delta I as the eigenvectors Q_g and Q_a, and d + delta."""
+
+    Q_CC: Tensor
+    Q_AA: Tensor
+    damped_CA: Tensor
+
+    def solve(self, gradient_CA: Tensor) -> Tensor:
+        """Return (G + delta I)^-1 times a gradient."""
+        return self.Q_CC @ (self.Q_CC.T @ gradient_CA @ self.Q_AA / self.damped_CA) @ self.Q_AA.T
+
+
+def fit_curvature(
+    layer_CA: Tensor, features_nF: Tensor, weights_n: Tensor, delta: float | None = None, batch_size: int = 1024
+) -> Curvature:
+    """Return the damped curvature of the cross-entropy of these training samples."""
+    n, (C, A) = len(features_nF), layer_CA.shape
+
+    def read_factors() -> Iterator[tuple[Tensor, Tensor, Tensor]]:
+        for a_BA, p_BC, w_B1 in read_batches(layer_CA, features_nF, weights_n, batch_size):
+            root_BC = p_BC.sqrt()
+            yield a_BA, root_BC - p_BC * root_BC.sum(1, keepdim=True), w_B1
+
     factor_CC, factor_AA = layer_CA.new_zeros(C, C), layer_CA.new_zeros(A, A)
-    for a_BA, z_BC, w_B1 in read_batches(*train, is_pseudo=True):
+    for a_BA, z_BC, w_B1 in read_factors():
         factor_CC.addmm_((z_BC * w_B1).T, z_BC)
         factor_AA.addmm_((a_BA * w_B1).T, a_BA)
     if not (factor_CC.isfinite().all() and factor_AA.isfinite().all()):
         raise UsageError(if_variants.NOT_FINITE)
     Q_CC, Q_AA = (torch.linalg.eigh(factor / n)[1] for factor in (factor_CC, factor_AA))
     d_CA = torch.zeros_like(layer_CA)
-    for a_BA, z_BC, w_B1 in read_batches(*train, is_pseudo=True):
+    for a_BA, z_BC, w_B1 in read_factors():
         d_CA.addmm_(((z_BC @ Q_CC).square() * w_B1).T, (a_BA @ Q_AA).square())
     d_CA /= n
-    delta = if_variants.DAMPING * d_CA.mean().item() if regularization is None else regularization
+    if delta is None:
+        delta = if_variants.DAMPING * d_CA.mean().item()
     if delta < 1e-24:  # rounding is all that is left of G
         raise UsageError(
             "the Fisher matrix of 'if' is zero: the last layer predicts all classes equally (train the model first) or "
             "is certain of every sample. Pass a regularization to replace it."
         )
+    return Curvature(Q_CC, Q_AA, d_CA + delta)
 
-    def read_gradients(part: int) -> Iterator[tuple[Tensor, Tensor]]:
-        """Yield a [B, A] and the weighted r [B, C] of the training (0) or the validation samples (1)."""
-        own = None if residuals is None else iter(residuals[part].split(batch_size))
-        for a_BA, r_BC, w_B1 in read_batches(*(train, val)[part]):
-            yield a_BA, r_BC * w_B1 if own is None else next(own).to(layer_CA)
 
-    # 2. The validation gradient, divided by d + delta, times the gradient of each training sample.
-    V_CA = sum((r_BC @ Q_CC).T @ (a_BA @ Q_AA) for a_BA, r_BC in read_gradients(1)) / v
-    factor_CA = V_CA / (d_CA + delta)
-    scores = [((r_BC @ Q_CC @ factor_CA) * (a_BA @ Q_AA)).sum(1) for a_BA, r_BC in read_gradients(0)]
-    scores_n = torch.cat(scores) / n
-    if not scores_n.isfinite().all():
-        raise UsageError(if_variants.NOT_FINITE)
-    return scores_n
+def join_parameters(head: nn.Linear) -> Tensor:
+    """Return the weights of a layer with its bias as the last column [C, A], in float64."""
+    parameters = [head.weight] if head.bias is None else [head.weight, head.bias[:, None]]
+    return torch.cat(parameters, 1).detach().double()
+
+
+def read_batches(
+    layer_CA: Tensor, features_nF: Tensor, weights_n: Tensor, batch_size: int
+) -> Iterator[tuple[Tensor, Tensor, Tensor]]:
+    """Yield a [B, A], p [B, C] and the weights [B, 1]. (A DataLoader would draw from the global generator.)"""
+    ones = layer_CA.shape[1] - features_nF.shape[1]
+    for features_BF, weights_B in zip(features_nF.split(batch_size), weights_n.split(batch_size), strict=True):
+        a_BA = nn.functional.pad(features_BF.detach().to(layer_CA), (0, ones), value=1.0)
+        yield a_BA, (a_BA @ layer_CA.T).softmax(1), weights_B.to(layer_CA)[:, None]
 
 
 # ---- DICE: the influence that spreads to the neighbours --------------------------------------------------------------
