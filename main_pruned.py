@@ -92,19 +92,11 @@ def run(config: PruningConfig) -> dict[str, Any]:
         ratio, tried_shares = choose_ratio(stage1, method) if config.chooses else (config.train_ratio, None)
 
         # 2. Score each training sample (utils/influence.py). The scores are also stored.
-        scores_n = load_pruning_scores(stage1, method) if method != "noprune" and ratio < 1 else None
+        scores_n = load_pruning_scores(stage1, method) if method != "noprune" and ratio != 1 else None
         random_control, equal_steps = train_controls(stage1, method, ratio)  # as many samples, kept at random
 
         with within("stage 2"):
-            # 3. Each worker keeps the share `ratio` (default 0.95) of its own shard. --selection says how:
-            #    top        The highest scores.
-            #    influence  Each class keeps its share. 45 % of its places go to samples spread evenly along the order
-            #               of the absolute scores, and 25 % to the largest ones. Misclassified samples get neither.
-            #               Of the others, the next to go is the one that leaves the sum of the removed last-layer
-            #               gradients shortest. So the model changes as little as possible, for better or worse.
-            #    cover      The next sample to stay is the one that most lowers the distance of its class to the kept
-            #               samples, in the network's features. The scores only weight these distances.
-            # The default is `influence` from 60 % kept on, and `cover` below. Both first remove labels that seem wrong.
+            # 3. Remove harmful samples, then wrong labels, then redundant samples (pruning/rules/triage.py).
             kept_ids = select_kept_samples(stage1, method, ratio, scores_n)
 
             # 4. Stage 2: train anew on the kept samples, from the same initial weights and for as many steps.

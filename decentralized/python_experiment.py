@@ -41,7 +41,7 @@ def experiment(
 
     - ``data``, ``model``, ``graph``, ``workers`` and ``owners``: as for ``train``.
     - ``methods``: the scoring methods, as names or your own functions. The controls are added.
-    - ``keep``: the shares of the samples to keep.
+    - ``keep``: the shares of the samples to keep. "auto" removes just the harmful samples and the wrong labels.
     - ``flags``: any other flag of ``main_pruned.py``, such as ``seeds=3`` or ``selection="top"``.
 
     A list runs each of its values, as in ``graph=["ring", "all"]`` or ``alpha=[0.1, 1]``. Finished trainings are

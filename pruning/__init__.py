@@ -1,8 +1,9 @@
 """Train a finished run again on fewer or better samples (stage 2), and measure what that was worth.
 
     prune.py             prune by scores: one method, or a sweep of methods and shares
-    selections.py        which selection applies; rules/ has the selections
-    kept_samples.py      which samples it keeps of a run
+    selections.py        which selection applies; rules/ has the selections; legacy.py: former defaults
+    kept_samples.py      which samples it keeps of a run; evidence.py: what triage knows of them
+    cover_places.py      what the other selections know of them
     distillation.py      --distill: the probabilities of stage 1 for the kept samples
     ratio_choice.py      how many are kept, where held-out samples choose it
     cleaned_run.py       without the wrong labels, or with the suggested ones

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from decentralized.pruning.losing_groups import find_losers_over_seeds
-from decentralized.pruning.stage_comparison import write_comparison
+from decentralized.pruning.stage_comparison import locate_compared, write_comparison
 from decentralized.training.scoring.audit import Detection
 from decentralized.training.storage.sweep_files import write_sweep
 from decentralized.utils.significance import subtract_seeds
@@ -28,7 +28,7 @@ def summarize_comparisons(folder: Path, records: Sequence[dict[str, Any]]) -> st
     """Write the comparison over seeds, and return it as lines."""
     first, S, ratios = records[0], len(records), [record["ratio"] for record in records]
     method, ratio, is_mixed = first["algorithm"], first["ratio"], len(set(ratios)) > 1
-    if is_mixed:  # --choose_ratio chooses for each seed; what keeps all is its own control
+    if is_mixed:  # --choose_ratio and auto choose for each seed; what keeps all is its own control
         ratio = statistics.fmean(ratios)
         records = [
             one | {"control": one["stage1"], "runs": one["runs"] | {"control": one["runs"]["stage1"]}}
@@ -80,7 +80,7 @@ def summarize_comparisons(folder: Path, records: Sequence[dict[str, Any]]) -> st
         },
     }
     record["verdict"] = sentences.describe_verdict(record, metric)
-    name = first["runs"]["stage2"][0]
+    name = locate_compared(folder, min(records, key=sentences.is_unchanged)).name
     if is_mixed:
         name = name.replace(f"_{method}_{ratios[0]:g}", f"_{method}_chosen", 1)
     write_comparison(folder, folder / name, record)
@@ -89,8 +89,8 @@ def summarize_comparisons(folder: Path, records: Sequence[dict[str, Any]]) -> st
 
 def merge_conditions(records: Sequence[dict[str, Any]]) -> dict[str, Any]:
     """Return what the comparisons or sweeps of several seeds say of how samples were selected and trained on."""
-    of_all = ["selection", "models", "is_distilled"]
-    merged = {name: records[0][name] for name in of_all if name in records[0]}
+    of_all = ["selection", "models", "is_distilled", "is_auto", "check_failure"]
+    merged = {name: one[name] for one in reversed(records) for name in of_all if name in one}
     if costs := [one["trainings"] for one in records if "trainings" in one]:
         merged["trainings"] = max(costs)
     if epochs := [one["epochs"] for one in records if "epochs" in one]:  # early stopping makes them differ

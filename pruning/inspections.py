@@ -27,6 +27,8 @@ def check_command(config: PruningConfig) -> None:
 
 def advise_shares(config: PruningConfig, argv: Sequence[str]) -> None:
     """Say before the training that a large share shows little, and give the command for several shares."""
+    if config.train_ratio == "auto":
+        return
     is_one_share = config.only_prunes and not (config.sweep or config.chooses or config.compare_alone)
     if is_one_share and config.prunes_by not in (None, "noprune") and sentences.LARGE_SHARE <= config.train_ratio < 1:
         words, _ = take_flags(argv, ["train_ratio"])

@@ -21,6 +21,7 @@ from decentralized.pruning.ratio_choice import count_choosing_folds
 from decentralized.pruning.score_table import write_score_table
 from decentralized.pruning.selections import choose_selection
 from decentralized.pruning.stage_comparison import compare_stages, describe_training_change
+from decentralized.training.core.validation_set import advise_more_validation
 from decentralized.training.scoring.own_methods import digest_method
 from decentralized.training.scoring.stage1 import Stage1, load_pruning_scores, load_scores, select_fold
 from decentralized.training.storage.resolve import find_pruning_folder
@@ -31,6 +32,7 @@ from decentralized.utils.digest import digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.influence import select_steps
 from decentralized.utils.process.progress import bar, say, within
+from decentralized.utils.registry import AUTO, Share
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_json, read_partition, write_json
 from decentralized.utils.stored.run_result import Metric
@@ -40,11 +42,11 @@ Trained = tuple[dict[str, Any], Path]  # the summary and the folder of a trainin
 
 
 def prune(
-    stage1: Stage1, method: str, ratio: float, reuse: bool = False, shares: dict[str, Any] | None = None
+    stage1: Stage1, method: str, ratio: Share, reuse: bool = False, shares: dict[str, Any] | None = None
 ) -> dict[str, Any]:
     """Train stage 2 and its controls (``--no-control``: without), compare them, and return the comparison, which
     is also written. ``reuse``: as of :func:`run_stage2`. ``shares``: how the ratio was chosen, for the record."""
-    if method != "noprune" and ratio < 1:
+    if method != "noprune" and ratio != 1:
         load_pruning_scores(stage1, method)  # first: they are kept where training is interrupted
     random_control, equal_steps = train_controls(stage1, method, ratio)
     with within("stage 2"):
@@ -54,17 +56,18 @@ def prune(
     return compare_stages(stage1, pruning["algorithm"], ratio, stage2, random_control, shares, equal_steps)
 
 
-def train_controls(stage1: Stage1, method: str, ratio: float) -> tuple[Trained | tuple[None, None], Trained | None]:
+def train_controls(stage1: Stage1, method: str, ratio: Share) -> tuple[Trained | tuple[None, None], Trained | None]:
     """Train on a random share and, with ``--stage2_epochs``, on all samples for as many steps. These come before stage
     2, so that a control which is refused costs nothing."""
     random_control: Trained | tuple[None, None] = (None, None)
-    if stage1.config.control and method not in ("random", "noprune") and ratio < 1:
+    if stage1.config.control and method not in ("random", "noprune") and ratio != 1:
         try:
             with within("random control"):
                 random_control = run_stage2(stage1, "random", ratio, reuse=True)
         except UsageError as error:
             raise UsageError(f"{error} (This is the run with random pruning; --no-control omits it.)") from error
-    return random_control, None if method == "noprune" else stage2_run.train_for_equal_steps(stage1)
+    is_unpruned = method == "noprune" or random_control[1] == stage1.run_dir
+    return random_control, None if is_unpruned else stage2_run.train_for_equal_steps(stage1)
 
 
 def sweep(stage1: Stage1) -> dict[str, Any]:
@@ -88,12 +91,13 @@ def sweep(stage1: Stage1) -> dict[str, Any]:
     }
     for method in config.methods:
         record |= stage2_run.describe_selection(stage1, method, *config.sweep)
+        record |= stage2_run.describe_check_failure(stage1, method, min(config.sweep))
     write_sweep(stage1.folder, record)
     write_score_table(stage1)
     return record
 
 
-def run_stage2(stage1: Stage1, method: str, ratio: float, reuse: bool = False) -> tuple[dict[str, Any], Path]:
+def run_stage2(stage1: Stage1, method: str, ratio: Share, reuse: bool = False) -> tuple[dict[str, Any], Path]:
     """Train on the samples that a method keeps, for as many rounds as stage 1. Return the summary and the run's folder.
 
     Stage 2 is an ordinary run with ``--keep_samples``: its config.json replays it. ``reuse``: take a finished stage 2
@@ -105,7 +109,7 @@ def run_stage2(stage1: Stage1, method: str, ratio: float, reuse: bool = False) -
 
 
 def plan_stage2(
-    stage1: Stage1, method: str, ratio: float, ids: torch.Tensor
+    stage1: Stage1, method: str, ratio: Share, ids: torch.Tensor
 ) -> tuple[Path, dict[str, Any], dict[str, str | bytes]]:
     """Return the folder of the stage 2 that keeps these samples, its record of the pruning, and its files by flag."""
     how = stage2_run.count_steps_and_folds(stage1.config, method)
@@ -114,10 +118,13 @@ def plan_stage2(
     suffix = "" if selection.get("selection", default) == default else selection["selection"]
     code = stage1.describe_code(method)
     rule = stage1.describe_rule() if selection else {}
+    if method == "random" and ratio == AUTO:  # its counts change with the code of a user's method
+        if controlled := stage1.describe_code(stage2_run.find_controlled_method(stage1.config)):
+            suffix = f"_code{controlled['code'][:6]}"
     name, run_dir = stage2_run.locate_pruning(stage1.config, stage1.folder, method, ratio, code.get("code"), suffix)
     is_stored = RunFolder(run_dir).has_run
     stored = read_json(RunFolder(run_dir).config_path).get("pruning") if is_stored else None
-    weights = describe_weights(vars(stage1.config), method) if ratio < 1 else {}
+    weights = describe_weights(vars(stage1.config), method) if ratio != 1 else {}
     is_by_old_scores = weights and isinstance(stored, dict) and is_outdated(stored, vars(stage1.config))
     if is_by_old_scores and not stage1.config.overwrite:
         say(f"{run_dir} was pruned by scores that ignored the weights of the samples: --overwrite prunes it again")
@@ -134,7 +141,10 @@ def plan_stage2(
         "kept_digest": digest_tensors({"ids": ids}),
         "stage1": stage1.final_state,
         **weights,
+        **stage2_run.describe_check_failure(stage1, method, ratio),
     }
+    if ratio == AUTO:
+        pruning |= {"ratio": len(ids) / len(stage1.job.train_ids), "scope": "global", "is_auto": method != "noprune"}
     files: dict[str, str | bytes] = {}
     if stage2_run.is_distilled(stage1.config, method, ratio):
         pruning["is_distilled"] = True
@@ -172,13 +182,13 @@ def check_ratios(stage1: Stage1) -> None:
         select_fold(stage1.run, 0, config.val_folds)
     if config.chooses and len(stage1.job.val_ids) < 2 * (F := count_choosing_folds(config)):
         raise UsageError(
-            f"--choose_ratio needs at least {2 * F} validation samples, but there are {len(stage1.job.val_ids)}: raise "
-            "--val_fraction."
+            f"--choose_ratio needs at least {2 * F} validation samples, but there are {len(stage1.job.val_ids)}: "
+            f"{advise_more_validation(stage1.job.dataset)}."
         )
     flags = {"sweep": config.sweep}
     if config.chooses:
         flags["choose_ratio"] = config.choose_ratio
-    elif is_pruned:
+    elif is_pruned and config.train_ratio != AUTO:
         flags["train_ratio"] = (config.train_ratio,)
     for flag, ratios in flags.items():
         for ratio in ratios:

@@ -23,7 +23,8 @@ def draw(stage1: Stage1, results: dict[str, Any], method: str | None, run_dir: P
         written.append(folder.explain_path)
     update_plots(stage1.run_dir)
     if run_dir is not None:
-        update_plots(run_dir)
+        if RunFolder(run_dir).has_run:  # auto trains none where nothing goes
+            update_plots(run_dir)
         written.append(folder.path / f"{comparison_name(run_dir)}.json")
     if run_dir is not None and method is not None and method != "noprune":
         written.append(_draw_extreme_samples(stage1, method))

@@ -48,7 +48,12 @@ def choose_ratio(stage1: Stage1, method: str) -> tuple[float, dict[str, Any]]:
         others_Fn = torch.cat([scores_Fn[:f], scores_Fn[f + 1 :]])
         by_n = others_Fn.mean(0) if config.val_folds == 1 else compute_t_statistics(others_Fn)
         proposals.append(by_n)
-    kept = [keep_share(stage1, by_n, ratio, stage1.choose_selection(ratio)) for ratio in ratios for by_n in proposals]
+    kept = []
+    val_ids = stage1.job.val_ids
+    for ratio in ratios:
+        for f, by_n in enumerate(proposals):
+            with stage1.run.judged_by(val_ids[~torch.isin(val_ids, select_fold(stage1.run, f, F))]):  # the test of harm
+                kept.append(keep_share(stage1, by_n, ratio, stage1.choose_selection(ratio), method=method))
     removed = [ids[~torch.isin(ids, kept_ids)] for kept_ids in (ids, *kept)]
     losses_TF = measure_losses_by_fold(stage1, removed, F)
     with np.errstate(invalid="ignore"):

@@ -22,6 +22,7 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.folder_reader import SAMPLE_COLUMNS, RunFolder
 from decentralized.utils.stored.run_files import read_partition
 from decentralized.utils.stored.score_files import read_scores, strip_digest
+from decentralized.utils.stored.tensor_files import read_tensors
 from decentralized.visualization.reading.sample_scores import owners_of
 from decentralized.visualization.spreadsheet import write_table
 
@@ -49,6 +50,10 @@ def write_score_table(stage1: Stage1) -> Path:
                 fold = stored["settings"].get("fold")
                 name = f"{strip_digest(path.stem)}_fold{fold[0] + 1}of{fold[1]}" if fold else path.stem
                 columns[f"score_{name}"] = stored["scores"][stored["sample_id"].argsort()].tolist()
+    for method in codes:
+        with contextlib.suppress(OSError, ValueError):  # it has not pruned by triage
+            for name, marked in read_tensors(folder.locate_marks(stage1.final_state, method)).items():
+                columns[f"{name}_{method}"] = np.isin(ids, marked.numpy()).tolist()
     for stage in folder.list_stages():
         with skip_damaged():
             pruning = stage.read_setup()["pruning"] or {}

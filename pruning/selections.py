@@ -6,6 +6,8 @@ import inspect
 from collections.abc import Callable
 from typing import Any
 
+from decentralized.data.tasks.task import Task
+from decentralized.pruning.legacy import SMALLEST_BY_INFLUENCE as SMALLEST_BY_INFLUENCE, choose_former_default
 from decentralized.training.core.new_labels import KINDS
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import load_protocol
@@ -13,25 +15,41 @@ from decentralized.training.storage.run_folder import format_own_text
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say_once
-from decentralized.utils.registry import INFLUENCE, SELECTION_RULES, is_of_user, is_own_selection, load
+from decentralized.utils.registry import AUTO, INFLUENCE, SELECTION_RULES, Share, is_of_user, is_own_selection, load
+from decentralized.utils.stored.formats import Rules
 from decentralized.utils.stored.sentences import MEANINGS, UNSCORED, format_share
 from decentralized.utils.user_code import short
 
-SMALLEST_BY_INFLUENCE = 0.6  # below this share the cover is the default (docs/measurements/pruning-results.md)
 
-
-def choose_selection(config: PruningConfig, job: Job, ratio: float, asked: str | None) -> str:
+def choose_selection(config: PruningConfig, job: Job, ratio: Share, asked: str | None) -> str:
     """Return the selection that keeps this share of the samples: the ``asked`` one if it applies, or the default."""
+    if ratio == AUTO:
+        return "triage"
     if asked == "influence" and find_obstacle(job):
         return "cover"
     if asked:
         return asked
-    rules = job.execution.rules
-    if config.prune_scope == "global" or job.dataset.task.kind not in KINDS or not rules.has_cover:
+    rules, task = job.execution.rules, job.dataset.task
+    if is_top_by_default(config, rules, task):
         return "top"
-    if rules.has_influence_selection and ratio >= SMALLEST_BY_INFLUENCE and not find_obstacle(job):
-        return "influence"
-    return "cover"
+    if not task.one_class:
+        return "cover"
+    return "triage" if rules.has_triage else choose_former_default(rules, ratio, has_consensus=not find_obstacle(job))
+
+
+def is_top_by_default(config: PruningConfig, rules: Rules, task: Task) -> bool:
+    """Return whether a share of the samples is that with the highest scores, unless a flag says otherwise."""
+    if task.one_class and rules.has_triage:
+        return False
+    return config.prune_scope == "global" or task.kind not in KINDS or not rules.has_cover
+
+
+def check_triage(config: PruningConfig, task: Task) -> None:
+    """Refuse ``auto`` and ``triage`` for other tasks than single-label classification."""
+    if not task.one_class:
+        flag = "--train_ratio auto" if config.train_ratio == AUTO else "--selection triage"
+        remedy = "give a number" if config.train_ratio == AUTO else "remove the flag"
+        raise UsageError(f"{flag} needs one class per sample, but the task is {task.kind}: {remedy}.")
 
 
 def find_obstacle(job: Job) -> str | None:
@@ -47,11 +65,11 @@ def announce_selections(config: PruningConfig, job: Job) -> None:
     """Name each selection that the command will use, and say what the scores decide in it."""
     if config.selection == "influence" and (obstacle := find_obstacle(job)):
         say_once(f"--selection influence needs {obstacle}, so the cover is used instead")
-    ratios = set(config.sweep) if set(config.methods) != {"random"} else set()
+    ratios: set[Share] = set(config.sweep) if set(config.methods) != {"random"} else set()
     if config.prunes_by not in (None, *UNSCORED):
         ratios |= set(config.choose_ratio or [config.train_ratio])
     shares: dict[str, list[str]] = {}
-    for ratio in sorted(ratios - {1}, reverse=True):
+    for ratio in sorted(ratios - {1}, key=str, reverse=True):
         shares.setdefault(choose_selection(config, job, ratio, config.selection), []).append(format_share(ratio))
     methods = filter(None, [config.prunes_by, *(config.methods if config.sweep else ())])
     has_own_scores = any(is_of_user(INFLUENCE, method) for method in methods)
@@ -59,8 +77,9 @@ def announce_selections(config: PruningConfig, job: Job) -> None:
         if is_own_selection(selection):
             continue
         if not config.quiet:
-            say_once(f"selection {selection} ({', '.join(texts)} kept): {MEANINGS[selection]}")
-        if has_own_scores and selection != "top":
+            kept = "" if selection == "triage" else f" ({', '.join(texts)} kept)"
+            say_once(f"selection {selection}{kept}: {MEANINGS[selection]}")
+        if has_own_scores and selection not in ("top", "triage"):
             say_once(f"selection {selection} ignores the sign of your scores: to keep the highest, use --selection top")
 
 

@@ -20,6 +20,7 @@ from decentralized.data.corrections.sample_lists import stamp_data
 from decentralized.pruning.rules.growth import plan_growth
 from decentralized.pruning.selections import label_selection
 from decentralized.training.core.data_split import load_data
+from decentralized.training.labels.pruning_doubts import load_doubts
 from decentralized.training.runner import prepare_run
 from decentralized.training.scoring.own_methods import label_method, list_own_options, strip_code
 from decentralized.training.scoring.stage1 import FinishedRun, Stage1
@@ -30,10 +31,10 @@ from decentralized.utils.config.conditions import WITHOUT_SERVER, list_takers, s
 from decentralized.utils.config.pruning_flags import BY_SOUND_SAMPLES, PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say, within
-from decentralized.utils.registry import is_baseline
+from decentralized.utils.registry import AUTO, WITH_LABEL_CHECK, Share, is_baseline
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_json, read_result, read_sources, write_atomically, write_json
-from decentralized.utils.stored.sentences import CLEANINGS
+from decentralized.utils.stored.sentences import CLEANINGS, UNSCORED
 
 WITHOUT_SHARE = ("noprune", *CLEANINGS)  # stages 2 whose names have none
 OF_CODE = ("code", "rule")  # the digests of the user's method and selection that last chose the samples of a pruning
@@ -44,6 +45,8 @@ def train_stage2(
 ) -> tuple[dict[str, Any], Path]:
     """Train or finish the stage 2 that the record ``pruning`` describes, and return its summary and its folder.
     ``files``: the contents of the files by which it differs from stage 1, by their flags."""
+    if pruning.get("is_auto") and pruning["ratio"] == 1:  # nothing goes, so stage 1 stands for stage 2
+        return stage1.summary, stage1.run_dir
     if isinstance(stage1, Stage1):
         stage1.run.release()
     folder = RunFolder(run_dir)
@@ -53,9 +56,8 @@ def train_stage2(
     unfinished = {flag: run_dir.with_name(f"{run_dir.name}.{paths[flag].stem}.tmp") for flag in files}
     named: dict[str, Any] = {flag: str(path) for flag, path in unfinished.items()}
     config = dataclasses.replace(configure_stage2(stage1, pruning["ratio"], None), **named)
-    if pruning.get("scope") == "global" and pruning.get("selection") in BY_SOUND_SAMPLES:
-        if WITHOUT_SERVER.counts(config):  # a server weights by samples anyway
-            config = dataclasses.replace(config, worker_weights="samples")
+    if is_weighted_by_samples(stage1, pruning) and WITHOUT_SERVER.counts(config):  # a server does that anyway
+        config = dataclasses.replace(config, worker_weights="samples")
     is_same = is_same_pruning(stored, pruning)
     if is_same and stored and any(stored.get(key, pruning.get(key)) != pruning.get(key) for key in OF_CODE):
         write_json(folder.config_path, read_json(folder.config_path) | {"pruning": pruning})
@@ -88,6 +90,16 @@ def train_stage2(
         for path in unfinished.values():
             path.unlink(missing_ok=True)
     return train(job, run_dir, notes={"pruning": pruning}), run_dir
+
+
+def is_weighted_by_samples(stage1: Stage1 | FinishedRun, pruning: Mapping[str, Any]) -> bool:
+    """Return whether the workers lose different shares, and count by what they keep. So do those of the controls."""
+    if pruning.get("scope") != "global":
+        return False
+    if pruning.get("is_auto") or pruning.get("selection") in BY_SOUND_SAMPLES:
+        return True
+    has_triage = stage1.job.execution.rules.has_triage and stage1.job.dataset.task.one_class
+    return has_triage and pruning["ratio"] < 1 and stage1.config.dp_noise is None
 
 
 def stamp_list(stage1: Stage1 | FinishedRun, config: PruningConfig, stage2: RunFolder, flag: str, text: str) -> str:
@@ -152,7 +164,8 @@ def is_same_pruning(then: dict[str, Any] | None, now: dict[str, Any]) -> bool:
     is a setting of the run."""
     if then is None:
         return False
-    then, now = ({name: value for name, value in record.items() if name not in OF_CODE} for record in (then, now))
+    notes = (*OF_CODE, "check_failure")  # the digest of the kept samples shows whether these matter
+    then, now = ({name: value for name, value in record.items() if name not in notes} for record in (then, now))
     if "stage2_epochs" in then:
         now = {**now, "stage2_epochs": then["stage2_epochs"]}
         del now["stage1"]
@@ -174,22 +187,35 @@ def is_only_control(run_dir: Path) -> bool:
         return False
 
 
-def find_stage2(folder: Path, method: str, ratio: float, steps: int = 1, folds: int = 1, suffix: str = "") -> Path:
+def find_stage2(folder: Path, method: str, ratio: Share, steps: int = 1, folds: int = 1, suffix: str = "") -> Path:
     """Return the folder of a stage 2; ``steps`` and ``folds``: see :func:`count_steps_and_folds`. ``suffix``: the
     selection, where it is not the default."""
     how = (f"_steps{steps}" if steps > 1 else "") + (f"_folds{folds}" if folds > 1 else "") + (suffix and f"_{suffix}")
-    return RunFolder(folder).locate_stage2(method if method in WITHOUT_SHARE else f"{method}_{ratio:g}{how}").path
+    name = method if method in WITHOUT_SHARE else f"{method}_{label_share(ratio)}{how}"
+    return RunFolder(folder).locate_stage2(name).path
+
+
+def label_share(ratio: Share) -> str:
+    """Return a share as the names of files have it."""
+    return AUTO if ratio == AUTO else f"{ratio:g}"
+
+
+def find_controlled_method(config: PruningConfig) -> str:
+    """Return the method whose counts the random control of ``auto`` has. Without another one, that is IF."""
+    return "if" if config.prunes_by in (None, *UNSCORED) else str(config.prunes_by)
 
 
 def locate_pruning(
-    config: PruningConfig, folder: Path, method: str, ratio: float, code: str | None, suffix: str = ""
+    config: PruningConfig, folder: Path, method: str, ratio: Share, code: str | None, suffix: str = ""
 ) -> tuple[str, Path]:
     """Return the name of a pruning's method in records, and its folder. ``code``: the digest of a user's method, which
     is part of both where other code has taken the usual folder."""
     name, (steps, folds) = label_method(config, method), count_steps_and_folds(config, method).values()
+    if ratio == AUTO and method == "random" and (controlled := find_controlled_method(config)) != "if":
+        suffix = f"like_{label_method(config, controlled)}{suffix}"
     if is_distilled(config, method, ratio):
         suffix = f"{suffix}_distilled".removeprefix("_")
-    if needs_scope_in_name(config, method, find_stage2(folder, name, ratio, steps, folds, suffix)):
+    if ratio != AUTO and needs_scope_in_name(config, method, find_stage2(folder, name, ratio, steps, folds, suffix)):
         suffix = f"{suffix}_{config.prune_scope}".removeprefix("_")
     usual = RunFolder(find_stage2(folder, name, ratio, steps, folds, suffix))
     if code and usual.has_run and not config.overwrite:
@@ -198,16 +224,16 @@ def locate_pruning(
     return name, avoid_other_training(config, find_stage2(folder, name, ratio, steps, folds, suffix))
 
 
-def is_distilled(config: PruningConfig, method: str, ratio: float) -> bool:
+def is_distilled(config: PruningConfig, method: str, ratio: Share) -> bool:
     """Return whether a stage 2 learns from stage 1's model. A training on all samples never does."""
-    return config.distill and method != "noprune" and ratio < 1
+    return config.distill and method != "noprune" and ratio != 1
 
 
 def needs_scope_in_name(config: PruningConfig, method: str, usual: Path) -> bool:
     """Return whether a pruning could otherwise meet one of the other ``--prune_scope`` in its ``usual`` folder."""
-    if method != "random":
-        return config.prune_scope == "global" and config.selection in BY_SOUND_SAMPLES
     stored = {} if config.overwrite else RunFolder(usual).read_setup()["pruning"] or {}
+    if method != "random" and (config.selection in BY_SOUND_SAMPLES or stored.get("selection") != "triage"):
+        return config.prune_scope == "global" and config.selection in BY_SOUND_SAMPLES
     return stored.get("scope", config.prune_scope) != config.prune_scope
 
 
@@ -237,7 +263,7 @@ def avoid_other_training(config: PruningConfig, usual: Path) -> Path:
     return own if is_other_length or is_other_network else usual
 
 
-def describe_selection(stage1: Stage1 | FinishedRun, method: str, *ratios: float) -> dict[str, Any]:
+def describe_selection(stage1: Stage1 | FinishedRun, method: str, *ratios: Share) -> dict[str, Any]:
     """Return what records say of the selection: nothing where no scores select, or ``top`` goes without saying.
     ``grow`` also states what a share costs at most, in ``trainings`` like stage 1. The ``ratios`` of a sweep may have
     different defaults, which are all named."""
@@ -247,9 +273,17 @@ def describe_selection(stage1: Stage1 | FinishedRun, method: str, *ratios: float
         return {"selection": "grow", "trainings": plan_growth(stage1).trainings}
     if stage1.selection == stage1.default_selection == "top":
         return {}
-    pruning_ratios = [ratio for ratio in ratios if ratio < 1] or ratios or [stage1.config.train_ratio]
+    pruning_ratios = [ratio for ratio in ratios if ratio != 1] or ratios or [stage1.config.train_ratio]
     selections = {label_selection(stage1.choose_selection(ratio)) for ratio in pruning_ratios}
     return {"selection": " or ".join(sorted(selections))}
+
+
+def describe_check_failure(stage1: Stage1 | FinishedRun, method: str, ratio: Share) -> dict[str, str]:
+    """Return what records say where the samples were chosen without the label check."""
+    if method in UNSCORED or ratio == 1 or not isinstance(stage1, Stage1):
+        return {}
+    failure = stage1.choose_selection(ratio) in WITH_LABEL_CHECK and load_doubts(stage1).failure
+    return {"check_failure": failure} if failure else {}
 
 
 def count_steps_and_folds(config: PruningConfig, method: str) -> dict[str, int]:

@@ -16,16 +16,23 @@ import numpy as np
 
 from decentralized.data.tasks.task import Task
 from decentralized.pruning.losing_groups import find_losers
-from decentralized.pruning.stage2_run import comparison_name, count_steps_and_folds, describe_selection
+from decentralized.pruning.stage2_run import (
+    comparison_name,
+    count_steps_and_folds,
+    describe_check_failure,
+    describe_selection,
+    find_stage2,
+)
 from decentralized.training.measuring.final_result import measure_lead
 from decentralized.training.measuring.guessing import is_guessing
 from decentralized.training.scoring.reliability import doubt_pruning_scores
 from decentralized.training.scoring.stage1 import FinishedRun, Stage1
 from decentralized.utils.errors import UsageError
+from decentralized.utils.registry import AUTO, Share
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_partition, read_predictions, read_result, write_json
 from decentralized.utils.stored.run_result import BESIDE, Interval, Metric, Result
-from decentralized.utils.stored.sentences import UNSCORED, describe_verdict
+from decentralized.utils.stored.sentences import UNSCORED, describe_verdict, is_unchanged
 from decentralized.utils.user_code import is_own, short
 
 Predictions = tuple[np.ndarray, np.ndarray, np.ndarray]
@@ -34,7 +41,7 @@ Predictions = tuple[np.ndarray, np.ndarray, np.ndarray]
 def compare_stages(
     stage1: Stage1 | FinishedRun,
     method: str,
-    ratio: float,
+    ratio: Share,
     stage2: tuple[dict[str, Any], Path],
     random: tuple[dict[str, Any] | None, Path | None] = (None, None),
     shares: dict[str, Any] | None = None,
@@ -60,7 +67,8 @@ def compare_stages(
         "ratio": 1.0 if method == "noprune" else ratio,
         **count_steps_and_folds(stage1.config, method),
         **describe_selection(stage1, method, ratio),
-        **describe_training_change(stage1),
+        **describe_check_failure(stage1, method, ratio),
+        **({} if run_dir == stage1.run_dir else describe_training_change(stage1)),
         "seed": stage1.config.seed,
         "shares": shares,
         "runs": {
@@ -80,19 +88,29 @@ def compare_stages(
             "rounds": [before["rounds"], summary["rounds"]],
         },
     }
+    if record["ratio"] == AUTO:
+        samples, kept = record["saved"]["samples"]
+        record |= {"ratio": kept / samples, "is_auto": True}
     if record["ratio"] == 1:
         record.pop("is_distilled", None)
     if equal_steps:
         record |= {"equal_steps": equal_steps[0], "over_equal_steps": over_equal_steps}
         record["runs"]["equal_steps"] = [equal_steps[1].name]
-    if isinstance(stage1, Stage1) and method not in UNSCORED and ratio < 1:
+    if isinstance(stage1, Stage1) and method not in UNSCORED and ratio != 1:
         if doubt := doubt_pruning_scores(stage1, method):
             record["doubt"] = doubt
     if is_guessing(stage1.job.dataset, before):
         record["is_guessing"] = True
     record["verdict"] = describe_verdict(record, Metric.of(before))
-    write_comparison(stage1.folder, run_dir, record)
+    write_comparison(stage1.folder, locate_compared(stage1.folder, record), record)
     return record
+
+
+def locate_compared(folder: Path, record: dict[str, Any]) -> Path:
+    """Return the folder that a comparison is named after. It does not exist where ``auto`` has removed nothing."""
+    if is_unchanged(record):
+        return find_stage2(folder, record["algorithm"], AUTO, folds=record["folds"])
+    return folder / record["runs"]["stage2"][0]
 
 
 def _subtract_summaries(task: Task, after: dict[str, Any], before: dict[str, Any]) -> dict[str, float | None]:

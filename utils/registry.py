@@ -10,7 +10,7 @@ import importlib
 import re
 from collections import ChainMap
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, Final, Literal
 
 from decentralized.utils.errors import UsageError, choose
 from decentralized.utils.user_code import is_own, load_own
@@ -237,8 +237,10 @@ BASELINES = (*DIFFICULTIES, RANDOM_SCORES)  # they predict no retraining, so --m
 PRUNINGS = ChainMap({"noprune": None}, INFLUENCE)  # what --pruning_algorithm takes, later entries too
 
 # Those of pruning/kept_samples.py, and users' functions (samples, count) -> ids.
-SELECTION_RULES: dict[str, Any] = dict.fromkeys(("influence", "cover", "grow", "top", "ccs"))
-WITH_LABEL_CHECK = ("influence", "cover", "grow")
+SELECTION_RULES: dict[str, Any] = dict.fromkeys(("triage", "influence", "cover", "grow", "top", "ccs"))
+WITH_LABEL_CHECK = ("triage", "influence", "cover", "grow")
+AUTO: Final = "auto"  # the share that is left without the harmful samples and the wrong labels
+Share = float | Literal["auto"]
 
 DIGESTS = {"code": "decentralized.api.modules.code_digest:digest_code"}  # its package is above scoring
 

@@ -7,6 +7,7 @@ from pathlib import Path
 
 from matplotlib.figure import Figure
 
+from decentralized.utils.registry import Share
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.sentences import format_share
 from decentralized.visualization.drawing.measures import Measure, read_shown
@@ -69,7 +70,7 @@ def make_share_panel(title: str, rows: Sequence[tuple[Setting, str]], looks: dic
     for setting, selection in rows:
         for label, entry in setting.select_entries(selection).items():
             if entry.is_pruned:
-                points.setdefault(label, {})[setting.share] = entry
+                points.setdefault(label, {})[entry.share] = entry
             else:
                 levels[label] = Level(label, entry.mean, entry.deviation)
     curves = []
@@ -95,14 +96,14 @@ def name_panel(name: str, setting: Setting, selection: str) -> str:
 
 def list_notes(settings: Sequence[Setting], panels: int) -> list[str]:
     """Return the selection of each share unless the titles have it, and whether panels are left out."""
-    shares: dict[str, set[float]] = {}
+    shares: dict[str, set[Share]] = {}
     for setting in settings:
         selection, *others = setting.list_selections()
         if selection and not others:
             shares.setdefault(selection, set()).add(setting.share)
     parts = list(shares)
     if len(shares) > 1:
-        parts = [f"{name} at {', '.join(map(format_share, sorted(own)))}" for name, own in shares.items()]
+        parts = [f"{name} at {', '.join(map(format_share, sorted(own, key=str)))}" for name, own in shares.items()]
     notes = [f"selection: {'; '.join(parts)}"] if parts else []
     if panels > MOST_PANELS:
         notes.append(f"the first {MOST_PANELS} of {panels} settings")

@@ -78,8 +78,8 @@ def make_report(folder: Path) -> Report:
         parts: list[Any] = [Table(capitalize(experiment_table.describe_table(settings)), head, rows)]
         notes = experiment_table.list_table_notes(settings, experiment)
         parts += [Text(f"{capitalize(note)}.", "note") for note in notes]
-        if flipped := experiment_table.tabulate_flipped(settings):
-            parts.append(Table(capitalize(experiment_table.FLIPPED), flipped[0], flipped[1:]))
+        for caption, counts in experiment_table.tabulate_counts(settings).items():
+            parts.append(Table(capitalize(caption), counts[0], counts[1:]))
         if (picture := locate_beside(path, "accuracy.png")).is_file():
             parts.append(Picture(picture, "The test result against the kept share in each setting"))
         if (picture := locate_beside(path, "loss.png")).is_file():

@@ -9,6 +9,7 @@ Legend: S seeds.
 from __future__ import annotations
 
 import re
+import statistics
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -16,7 +17,7 @@ from typing import Any
 
 import numpy as np
 
-from decentralized.utils.registry import RANDOM_SCORES
+from decentralized.utils.registry import AUTO, RANDOM_SCORES, Share
 from decentralized.utils.significance import LEVEL, Difference, correct_by_holm, subtract_seeds
 from decentralized.utils.stored import sentences
 from decentralized.utils.stored.run_result import Metric
@@ -60,6 +61,11 @@ class Entry:
         return float(np.std(self.values_S, ddof=1)) if len(self.values_S) > 1 else None
 
     @property
+    def share(self) -> float:
+        """Return the mean share of the samples that it keeps."""
+        return statistics.mean(record["share"] or 1.0 for record in self.records_S)
+
+    @property
     def flipped(self) -> float | None:
         """Return the mean number of its labels that were flipped on purpose; None where the data have none."""
         counts = [count for record in self.records_S if (count := record.get("flipped")) is not None]
@@ -77,7 +83,7 @@ class Setting:
 
     name: str
     flags: dict[str, str]
-    share: float
+    share: Share
     metric: Metric
     entries: dict[str, Entry]
     is_guessing: bool
@@ -110,16 +116,16 @@ def name_column(pruning: Mapping[str, Any]) -> str:
 
 def read_settings(folder: Path, experiment: Experiment) -> list[Setting]:
     """Read the results of each setting at each share, and test them."""
-    groups: dict[tuple[str, float], list[ExperimentRun]] = {}
+    groups: dict[tuple[str, Share], list[ExperimentRun]] = {}
     for run in experiment["runs"]:
-        shares = [stage["share"] for stage in run["stages"] if stage["share"]]
+        shares = [share for stage in run["stages"] if (share := get_share(stage))]
         for share in dict.fromkeys(shares or [1.0]):
             groups.setdefault((str(run["settings"]), share), []).append(run)
     settings = [read_setting(folder, runs, share) for (_, share), runs in groups.items()]
     has_several_shares = len({setting.share for setting in settings}) > 1
     for setting in settings:
         if has_several_shares or not setting.name:
-            setting.name = ", ".join(filter(None, [setting.name, f"{sentences.format_share(setting.share)} kept"]))
+            setting.name = ", ".join(filter(None, [setting.name, sentences.describe_kept(setting.share)]))
     names = number_alike([setting.name for setting in settings], range(len(settings)))
     for setting, name in zip(settings, names, strict=True):
         setting.name = name
@@ -130,11 +136,16 @@ def read_settings(folder: Path, experiment: Experiment) -> list[Setting]:
     return settings
 
 
-def read_setting(folder: Path, runs: Sequence[ExperimentRun], share: float) -> Setting:
+def get_share(stage: ExperimentStage) -> Share | None:
+    """Return the share that a training was asked to keep."""
+    return AUTO if stage.get("is_auto") else stage["share"]
+
+
+def read_setting(folder: Path, runs: Sequence[ExperimentRun], share: Share) -> Setting:
     """Read the results of these seeds at one share, and compare each method with the controls."""
     entries: dict[str, Entry] = {}
     for run in runs:
-        stages = {stage["name"]: stage for stage in run["stages"] if stage["share"] in (None, share)}
+        stages = {stage["name"]: stage for stage in run["stages"] if get_share(stage) in (None, share)}
         for name, stage in stages.items():
             entry = entries.setdefault(name, Entry(*identify_stage(stage), is_pruned=stage["share"] is not None))
             entry.stages.append(folder / run["folder"] / stage["folder"])

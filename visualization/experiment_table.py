@@ -9,7 +9,7 @@ from pathlib import Path
 import numpy as np
 
 from decentralized.former_names import forward_names
-from decentralized.utils.registry import RANDOM_SCORES, WITH_LABEL_CHECK
+from decentralized.utils.registry import AUTO, RANDOM_SCORES, WITH_LABEL_CHECK
 from decentralized.utils.significance import estimate_detectable
 from decentralized.utils.stored import sentences
 from decentralized.utils.stored.run_result import Metric
@@ -20,14 +20,15 @@ from decentralized.visualization.paper_table import UNKNOWN, write_latex_table
 from decentralized.visualization.spreadsheet import write_table
 
 FLIPPED = "flipped labels that each training keeps, in the mean over the seeds"
+KEPT = "samples that each training keeps, in the mean over the seeds"
 
 
 def format_table(settings: Sequence[Setting], experiment: Experiment) -> str:
     """Return the table with its caption and its notes, as it is printed."""
     columns = sentences.align_columns(tabulate_settings(settings), is_left=True)
     lines = [describe_table(settings), columns, *list_table_notes(settings, experiment)]
-    if flipped := tabulate_flipped(settings):
-        lines += [f"{FLIPPED}:", sentences.align_columns(flipped, is_left=True)]
+    for caption, rows in tabulate_counts(settings).items():
+        lines += [f"{caption}:", sentences.align_columns(rows, is_left=True)]
     return "\n".join(lines)
 
 
@@ -41,8 +42,18 @@ def tabulate_settings(settings: Sequence[Setting]) -> list[list[str]]:
     return tabulate_entries(settings, format_entry)
 
 
+def tabulate_counts(settings: Sequence[Setting]) -> dict[str, list[list[str]]]:
+    """Return the further tables that apply, by their captions."""
+    tables = {}
+    if automatic := [setting for setting in settings if setting.share == AUTO]:
+        tables[KEPT] = tabulate_entries(automatic, lambda _, entry: f"{100 * entry.share:.1f} %")
+    if flipped := tabulate_flipped(settings):
+        tables[FLIPPED] = flipped
+    return tables
+
+
 def tabulate_flipped(settings: Sequence[Setting]) -> list[list[str]]:
-    """Return the same for the flipped labels that are kept; nothing without simulated noise."""
+    """Return a table of the flipped labels that are kept; nothing without simulated noise."""
     if not any(entry.flipped for setting in settings for entry in setting.entries.values()):
         return []
     return tabulate_entries(settings, lambda _, entry: f"{entry.flipped or 0:,.0f}")
@@ -69,7 +80,10 @@ def format_entry(setting: Setting, entry: Entry) -> str:
 def describe_table(settings: Sequence[Setting]) -> str:
     """Return the caption of the table."""
     caption = "test " + " or ".join(dict.fromkeys(setting.metric.words for setting in settings))
-    if len({setting.share for setting in settings}) == 1:
+    shares = {setting.share for setting in settings}
+    if shares == {AUTO}:
+        caption += " after removing harmful samples and wrong labels"
+    elif len(shares) == 1:
         caption += f" with {sentences.format_share(settings[0].share)} of the samples kept"
     seeds = max(setting.seeds for setting in settings)
     return f"{caption}: mean ± standard deviation of {seeds} seeds" if seeds > 1 else f"{caption}: one seed"
@@ -90,9 +104,13 @@ def list_table_notes(settings: Sequence[Setting], experiment: Experiment) -> lis
         notes.append(f"stage 2 was trained with {training}")
         if training.endswith(sentences.DISTILLATION):
             notes.append(sentences.STILL_ACTING)
-    stages = [stage for run in experiment["runs"] for stage in run["stages"] if stage.get("label_note")]
-    if stages:
-        notes.append(f"in one of the runs, {stages[0]['label_note']}")
+    stages = [stage for run in experiment["runs"] for stage in run["stages"]]
+    if label_notes := [note for stage in stages if (note := stage.get("label_note"))]:
+        notes.append(f"in one of the runs, {label_notes[0]}")
+    if failures := [failure for stage in stages if (failure := stage.get("check_failure"))]:
+        notes.append(f"in {count_noun(len(failures), 'pruning')}, {sentences.NO_CHECK}: {failures[0]}")
+    if unchanged := sum(stage["share"] == 1 for stage in stages if stage.get("is_auto")):
+        notes.append(f"in {count_noun(unchanged, 'pruning')} nothing was removed, so stage 1 stands for stage 2")
     if experiment["failed"]:
         notes.append(f"failed and left out: {', '.join(experiment['failed'])}")
     return notes
@@ -138,14 +156,17 @@ def describe_detectable(settings: Sequence[Setting], metric: Metric) -> str:
 def describe_rule_gains(settings: Sequence[Setting], metric: Metric) -> str:
     """Return by how much random scores differ from random under each selection, in the mean over its rows."""
     gains: dict[str | None, list[float]] = {}
+    unchecked = set()
     for setting in settings:
         if setting.metric == metric and RANDOM in setting.entries:
             for entry in setting.entries.values():
                 if entry.method == RANDOM_SCORES:
                     gains.setdefault(entry.selection, []).append(entry.mean - setting.entries[RANDOM].mean)
+                    if any(record.get("check_failure") for record in entry.records_S):
+                        unchecked.add(entry.selection)
     parts = []
     for selection, values in gains.items():
-        rule = f"{selection} with its label check" if selection in WITH_LABEL_CHECK else selection
+        rule = f"{selection} with its label check" if selection in set(WITH_LABEL_CHECK) - unchecked else selection
         parts.append(f"{rule} {format_gain(metric, float(np.mean(values)))}")
     return f"gain of the selection itself (random scores minus random): {', '.join(parts)}" if parts else ""
 
@@ -172,6 +193,8 @@ def write_csv(path: Path, settings: Sequence[Setting]) -> None:
             for control, difference in (("random", entry.over_random), ("random scores", entry.over_random_scores)):
                 for end, value in zip(("", " low", " high"), difference.interval if difference else (), strict=False):
                     row[f"{name} minus {control}{end}"] = value
+            if setting.share == AUTO and entry.is_pruned:
+                row[f"{name} kept"] = entry.share
             if entry.flipped is not None:
                 row[f"{name} flipped"] = entry.flipped
             if entry.p_value is not None:

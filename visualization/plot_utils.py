@@ -21,6 +21,7 @@ from matplotlib.figure import Figure
 from decentralized.former_names import forward_names
 from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.sentences import is_unchanged
 from decentralized.utils.stored.stage_folders import is_stage
 from decentralized.visualization.drawing import style
 from decentralized.visualization.drawing.curve_ends import magnify_ends
@@ -210,7 +211,7 @@ def _describe_seeds(curves: Sequence[Curve]) -> str:
 def _find_both_stages(run: Records) -> tuple[StageGroup, list[StageGroup]]:
     """Return stage 1 and the prunings that were compared with it; those of a sweep where there is no comparison."""
     if run.comparisons:
-        stages = [record["runs"]["stage2"] or [] for record in run.comparisons]
+        stages = [record["runs"]["stage2"] or [] for record in run.comparisons if not is_unchanged(record)]
         prunings = [StageGroup(seeds) for seeds in stages if seeds and all(map(is_stage, seeds))]
         return StageGroup(run.comparisons[0]["runs"]["stage1"] or [run.stage]), prunings
     prunings = [group for group in compared_stages.list_prunings(run.folder) if run.stage not in group.stages]

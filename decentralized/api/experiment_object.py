@@ -61,7 +61,7 @@ class Experiment:
             flags = {"graph" if name == "mode" else name: parse_value(text) for name, text in setting.flags.items()}
             for entry in setting.entries.values():
                 for seed, value, stage in zip(setting.seeds_S, entry.values_S, entry.stages, strict=True):
-                    rows[stage] = flags | {
+                    rows[stage, entry.method] = flags | {  # under auto, stage 1 may stand for several
                         "method": entry.method,
                         "selection": entry.selection or "",
                         "keep": setting.share if entry.is_pruned else 1.0,

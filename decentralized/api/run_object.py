@@ -53,7 +53,7 @@ from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.utils.process.command import restore_settings
 from decentralized.utils.process.progress import say
-from decentralized.utils.registry import BASELINES
+from decentralized.utils.registry import BASELINES, Share
 from decentralized.utils.stored import sentences
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_json, read_metrics, read_partition, read_result
@@ -321,16 +321,18 @@ class Run:
         owners = {"owner": table["worker"].map(dict(enumerate(record["owners"])))} if "owners" in record else {}
         return table.assign(**list_values(record), **owners)
 
-    def prune(self, method: Any = "cascade", *, keep: float = 0.85, **flags: Any) -> Run:
+    def prune(self, method: Any = "cascade", *, keep: Share = 0.85, **flags: Any) -> Run:
         """Train again on a share of the samples, and return the new run.
 
         ``method`` is the scoring method, as for :meth:`scores`, and ``keep`` is the share of the samples to keep. The
         new run's ``verdict`` compares it with this run and with random pruning.
 
-        ``selection="influence"`` removes samples of little influence, and is the default if a classifier keeps 60 % or
-        more. Otherwise the default is ``"cover"``: the kept samples represent all of each worker's data. ``"grow"``
-        adds samples that the model gets wrong, which is better for small shares. ``"top"`` keeps the highest scores,
-        and ``"ccs"`` draws evenly from their range. You can also pass your own function.
+        ``keep="auto"`` removes just the harmful samples and the wrong labels. If there are none, nothing is trained,
+        and the result is this run.
+
+        The default ``selection`` of a classifier is ``"triage"``: it removes these samples first, and keeps a cover of
+        the rest. Other tasks use ``"cover"``. You can also pass ``"influence"``, ``"grow"``, ``"top"``, ``"ccs"`` or
+        your own function.
         """
         method = name_method(method)
         with self._opened({**drop_other_jobs(flags), "pruning_algorithm": method, "train_ratio": keep}) as stage1:
@@ -338,9 +340,12 @@ class Run:
             announce_selections(stage1.config, stage1.job)
             record = prune(stage1, method, keep, reuse=True)
             if not stage1.config.quiet:
-                advice = sentences.suggest_pruning(record, keep) if keep <= sentences.SMALL_SHARE else []
-                for line in filter(None, [sentences.describe_growing_cost(record, keep), *advice]):
+                advice = sentences.suggest_pruning(record, record["ratio"])
+                for line in filter(None, [sentences.describe_growing_cost(record, record["ratio"]), *advice]):
                     say(line)
+            if sentences.is_unchanged(record):
+                say(sentences.NOTHING_REMOVED)
+                return Run(self.stage, self._data, record["verdict"])
         return Run(stage1.folder / record["runs"]["stage2"][0], self._data, record["verdict"])
 
     def audit(self, **flags: Any) -> pd.DataFrame:

@@ -13,12 +13,13 @@ from typing import Any
 import numpy as np
 
 from decentralized.attribution.if_variants import ConvergenceWarning
-from decentralized.pruning.kept_samples import describe_wrong_labels, suspect_labels
+from decentralized.pruning.kept_samples import describe_unsound, list_unsound
 from decentralized.pruning.prune import check_ratios, run_stage2
 from decentralized.pruning.score_table import write_score_table
-from decentralized.pruning.selections import label_selection
-from decentralized.pruning.stage2_run import is_distilled, train_for_equal_steps
+from decentralized.pruning.selections import is_top_by_default, label_selection
+from decentralized.pruning.stage2_run import is_distilled, label_share, train_for_equal_steps
 from decentralized.pruning.stage_comparison import compare_stages, describe_training_change, measure_difference
+from decentralized.training.core.data_split import load_data
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.measuring.guessing import is_guessing
 from decentralized.training.scoring.own_methods import (
@@ -30,21 +31,21 @@ from decentralized.training.scoring.own_methods import (
 )
 from decentralized.training.scoring.reliability import introduce_pruning, warn_of_guessing, warn_of_unreliable_scores
 from decentralized.training.scoring.scoring_needs import plan_for_methods
-from decentralized.training.scoring.stage1 import Stage1, check_scorable, open_stage1, run_stage1
+from decentralized.training.scoring.stage1 import Stage1, check_scorable, load_pruning_scores, open_stage1, run_stage1
 from decentralized.training.storage.resolve import find_pruning_folder, use_model_a
 from decentralized.training.storage.run_folder import lock_run_folder
-from decentralized.utils.config.defaults import models_language
 from decentralized.utils.config.pruning_flags import PruningConfig
+from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import within
-from decentralized.utils.registry import RANDOM_SCORES, WITH_LABEL_CHECK
+from decentralized.utils.registry import AUTO, RANDOM_SCORES, WITH_LABEL_CHECK, Share
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_partition
 from decentralized.utils.stored.run_result import Metric, Result
 from decentralized.utils.stored.sentences import (
     EQUAL_STEPS,
     UNSCORED,
+    describe_kept,
     describe_stage2_training,
-    format_share,
     get_selection,
     spell_method,
 )
@@ -66,7 +67,7 @@ class Prunings:
             pruning = dataclasses.replace(config, **change)
             if pruning.prunes_by == "noprune":
                 pruning = dataclasses.replace(pruning, train_ratio=1.0)
-            if config.control and pruning.train_ratio < 1:
+            if config.control and pruning.train_ratio != 1:
                 configs.append(dataclasses.replace(pruning, pruning_algorithm="random", selection=None))
                 if pruning.prunes_by not in UNSCORED and not keeps_top_scores(pruning):
                     configs.append(dataclasses.replace(pruning, pruning_algorithm=RANDOM_SCORES))
@@ -136,20 +137,27 @@ class Prunings:
         stages: list[dict[str, Any]] = []
         if equal_steps := train_for_equal_steps(stage1) if variants else None:
             stages.append(describe_stage(EQUAL_STEPS, *equal_steps))
-        controls: dict[float, Any] = {}
-        by_random_scores: dict[tuple[float, str], Path] = {}
+        controls: dict[Share, Any] = {}
+        by_random_scores: dict[tuple[Share, str], Path] = {}
         for variant in variants:
             method, ratio = str(variant.config.prunes_by), variant.config.train_ratio
             name = name_with_options(variant.config, method)
-            with within(f"stage 2, {spell_method(name)}, {format_share(ratio)} kept"), warnings.catch_warnings():
+            with within(f"stage 2, {spell_method(name)}, {describe_kept(ratio)}"), warnings.catch_warnings():
                 if variant.selection != "top":  # where it hardly matters, the comparison records it without a line
                     warnings.simplefilter("ignore", ConvergenceWarning)
                 stage2 = run_stage2(variant, method, ratio, reuse=True)
-            stage = describe_stage("random", *stage2, share=None if method == "noprune" else ratio)
+            kept_ids = np.concatenate(read_partition(stage2[1]))
+            if ratio == AUTO:
+                stage = describe_stage("random", *stage2, share=len(kept_ids) / len(stage1.job.train_ids))
+                stage |= {"is_auto": True, "folder": os.path.relpath(stage2[1], stage1.folder)}
+            else:
+                stage = describe_stage("random", *stage2, share=None if method == "noprune" else ratio)
             if method == "random":
                 controls[ratio] = stage2
             else:
                 control = controls.get(ratio, (None, None))
+                if ratio == AUTO and control[1] and sum(map(len, read_partition(control[1]))) != len(kept_ids):
+                    control = None, None  # it has the size of IF's choice
                 record = compare_stages(variant, variant.label(method), ratio, stage2, control, None, equal_steps)
                 stage["name"] = name_column(record | {"algorithm": name})
                 stage |= {"method": name, "selection": get_selection(record), "over_random": record["over_random"]}
@@ -157,9 +165,12 @@ class Prunings:
                     by_random_scores[ratio, variant.selection] = stage2[1]
                 elif control_dir := by_random_scores.get((ratio, variant.selection)):
                     stage["over_random_scores"] = measure_difference(stage1.job.dataset.task, stage2[1], control_dir)
-                kept_ids = np.concatenate(read_partition(stage2[1]))
-                if ratio < 1 and variant.selection in WITH_LABEL_CHECK and suspect_labels(variant)[kept_ids].any():
-                    stage["label_note"] = describe_wrong_labels(variant, kept_ids, ratio)
+                if "check_failure" in record:
+                    stage["check_failure"] = record["check_failure"]
+                if ratio != 1 and variant.selection in WITH_LABEL_CHECK:
+                    unsound = list_unsound(variant, method, variant.selection, load_pruning_scores(variant, method))
+                    if np.isin(np.concatenate(unsound), kept_ids).any():
+                        stage["label_note"] = describe_unsound(variant, *unsound, kept_ids, ratio)
             stages.append(stage)
         return stages
 
@@ -167,7 +178,10 @@ class Prunings:
 def is_stage_of(config: PruningConfig, stage: RunFolder) -> bool:
     """Return whether a stage 2 has the method, the share and the selection of these flags."""
     record = stage.read_setup()["pruning"] or {}
-    if (record.get("ratio"), record.get("scope")) != (config.train_ratio, config.prune_scope):
+    if record.get("is_auto", False) != (config.train_ratio == AUTO):
+        return False
+    is_same_share = (record.get("ratio"), record.get("scope")) == (config.train_ratio, config.prune_scope)
+    if not is_same_share and config.train_ratio != AUTO:
         return False
     if record.get("rule") != digest_selection(config.selection):
         return False
@@ -178,15 +192,19 @@ def is_stage_of(config: PruningConfig, stage: RunFolder) -> bool:
     if config.selection:
         has_selection = get_selection(record) == label_selection(config.selection)
     else:  # only another selection than the default is in the name
-        has_selection = f"_{get_selection(record)}" not in stage.path.name.partition(f"_{config.train_ratio:g}")[2]
+        suffix = stage.path.name.partition(f"_{label_share(config.train_ratio)}")[2]
+        has_selection = f"_{get_selection(record)}" not in suffix
     return has_selection and strip_code(record["algorithm"]) == label_method(config, str(config.prunes_by))
 
 
 def keeps_top_scores(config: PruningConfig) -> bool:
     """Return whether the selection will be ``top``, under which random scores are the method ``random``."""
-    if config.selection:
+    if config.selection or config.train_ratio == AUTO:
         return config.selection == "top"
-    return config.prune_scope == "global" or not config.rules_in_force.has_cover or models_language(config.model)
+    try:
+        return is_top_by_default(config, config.rules_in_force, load_data(use_model_a(config)).task)
+    except UsageError:  # the cell reports it in its turn
+        return False
 
 
 def describe_stage(name: str, summary: dict[str, Any], run_dir: Path, share: float | None = None) -> dict[str, Any]:

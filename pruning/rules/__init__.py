@@ -1,5 +1,6 @@
 """The selections, which turn scores into kept samples.
 
+    triage.py            the default for classifiers; harm.py: its test of which samples harm
     cover.py             --selection cover
     balanced_removal.py  --selection influence
     growth.py            --selection grow; additions.py: which samples a worker adds

@@ -48,6 +48,7 @@ LAYER_OF_FILE = {  # files that lie where readers look for them, and count as pa
     "main.py": "decentralized", "main_pruned.py": "decentralized", "utils/args.py": "utils/config",
     "utils/influence.py": "attribution", "visualization/plot_utils.py": "visualization/plots",
     "pruning/selections.py": "training/scoring",  # the released Stage1.selection asks it
+    "pruning/legacy.py": "training/scoring",
 }  # fmt: skip
 # Of these names the folder says which file is meant.
 MAY_REPEAT = {"__init__", "__main__", "legacy", "args", "commands", "demo", "server", "plots", "page", "influence"}

@@ -47,7 +47,7 @@ from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.digest import digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import Progress, bar, ignored
-from decentralized.utils.registry import BASELINES
+from decentralized.utils.registry import AUTO, BASELINES
 from decentralized.utils.statistics import mean_interval
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_json, write_json
@@ -120,7 +120,7 @@ def warn_of_flags(config: PruningConfig, job: Job, pruning: set[str], doubt: Cal
             doubts.setdefault(reason, []).append(spell_method(method))
     lines = [f"scores of {', '.join(names)} are unlikely to predict retraining: {why}" for why, names in doubts.items()]
     ratios = [*config.sweep, *([config.train_ratio] if config.prunes_by in pruning and not config.chooses else [])]
-    removed = 1 - min(ratios, default=1) ** (1 / config.prune_steps)
+    removed = 1 - min((ratio for ratio in ratios if ratio != AUTO), default=1) ** (1 / config.prune_steps)
     if pruning and removed >= MOST_REMOVED:
         lines.append(
             f"removing {100 * removed:.0f} % of the samples at once is beyond what scores can predict: add "

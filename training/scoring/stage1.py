@@ -27,7 +27,7 @@ from decentralized.attribution.method import Options, load_method, score_samples
 from decentralized.data.dataset_loader import Dataset
 from decentralized.data.display import as_plotted, describe_inputs
 from decentralized.former_names import forward_names
-from decentralized.pruning.selections import choose_selection, load_rule
+from decentralized.pruning.selections import check_triage, choose_selection, load_rule
 from decentralized.training.core.data_split import load_data
 from decentralized.training.core.new_labels import KINDS
 from decentralized.training.core.prepared_job import Job
@@ -56,9 +56,11 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import bar, say, within
 from decentralized.utils.random import permutations, uniform
 from decentralized.utils.registry import (
+    AUTO,
     DIFFICULTIES,
     INFLUENCE,
     WITH_LABEL_CHECK,
+    Share,
     is_baseline,
     is_of_user,
     is_own_selection,
@@ -116,7 +118,7 @@ class Stage1:
         """Return how scores select ``--train_ratio`` of the samples."""
         return self.choose_selection(self.config.train_ratio)
 
-    def choose_selection(self, ratio: float) -> str:
+    def choose_selection(self, ratio: Share) -> str:
         """Return how scores select this share of the samples."""
         return choose_selection(self.config, self.job, ratio, self.config.selection)
 
@@ -304,6 +306,8 @@ def check_scorable(config: PruningConfig) -> None:
         check_classes(config, method)
     if config.distill and not (task := load_data(config).task).one_class:
         raise UsageError(f"--distill needs one class per sample, but the task is {task.kind}: remove the flag.")
+    if config.train_ratio == AUTO or config.selection == "triage":
+        check_triage(config, load_data(config).task)
     if is_own_selection(config.selection):
         load_rule(str(config.selection))
     if config.selection in WITH_LABEL_CHECK and (kind := load_data(config).task.kind) not in KINDS:

@@ -112,7 +112,7 @@ def recorded_fields(source: str, record: dict[str, dict[str, Any]], config_class
 
 def _typed(source: str, name: str, value: Any, hint: Any) -> Any:
     """A value from JSON as the type of its field; :class:`UsageError` where it is another."""
-    kinds = typing.get_args(hint) if isinstance(hint, types.UnionType) else (hint,)
+    kinds = typing.get_args(hint) if typing.get_origin(hint) in (types.UnionType, typing.Union) else (hint,)
     for kind in kinds:
         if typing.get_origin(kind) is tuple:
             inner = typing.get_args(kind)[0]
@@ -120,7 +120,7 @@ def _typed(source: str, name: str, value: Any, hint: Any) -> Any:
                 return tuple(_typed(source, name, v, inner) for v in value)
         elif kind is float and isinstance(value, int | float) and not isinstance(value, bool):
             return value  # 10 stays 10 and 10.0 stays 10.0: digests of runs tell them apart
-        elif type(value) is kind:
+        elif type(value) is kind or value in typing.get_args(kind):  # the second: a Literal
             return value
     raise UsageError(f"{source}: {name} is {reprlib.repr(value)}, which is not a valid value of {name_flag(name)}.")
 

@@ -198,18 +198,19 @@ def add_flag(group: Any, f: dataclasses.Field, hint: Any, is_short: bool = False
         group.add_argument(*names, action=_Boolean, nargs="?", **common)
     else:
         metavar = f.metadata["metavar"] or METAVARS[kinds[0]]
-        group.add_argument(f"--{f.name}", type=_number(kinds[0]), metavar=metavar, **common)
+        words = [word for literal in kinds[1:] for word in typing.get_args(literal)]
+        group.add_argument(f"--{f.name}", type=_number(kinds[0], words), metavar=metavar, **common)
         if f.metadata["choices"] and f.default is None:
             off = {"action": "store_const", "const": None, "help": argparse.SUPPRESS}
             group.add_argument(f"--no-{f.name}", **common | off)
 
 
-def _number(kind: type) -> Callable[[str], Any]:
+def _number(kind: type, words: Sequence[str] = ()) -> Callable[[str], Any]:
     if kind is str:
         return str
 
     def convert(text: str) -> Any:
-        return kind(text)
+        return text if text in words else kind(text)
 
     convert.__name__ = {int: "whole number", float: "number"}.get(kind, kind.__name__)
     return convert

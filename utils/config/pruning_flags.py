@@ -28,7 +28,16 @@ from decentralized.utils.config.fields import (
 )
 from decentralized.utils.config.from_record import recorded_fields
 from decentralized.utils.errors import UsageError, unknown_name
-from decentralized.utils.registry import BASELINES, INFLUENCE, NETWORKS, PRUNINGS, SELECTION_RULES, get_reader_name
+from decentralized.utils.registry import (
+    AUTO,
+    BASELINES,
+    INFLUENCE,
+    NETWORKS,
+    PRUNINGS,
+    SELECTION_RULES,
+    Share,
+    get_reader_name,
+)
 from decentralized.utils.stored.formats import FORMAT, Rules
 from decentralized.utils.user_code import format_options, is_own, parse_options, short
 
@@ -53,6 +62,7 @@ SCORING_FLAGS = {  # which also count where --stage 1 only computes scores
 METHODS = (*INFLUENCE, "noprune")
 COMPARED = tuple(name for name in INFLUENCE if name not in BASELINES)
 BY_SOUND_SAMPLES = ("influence", "cover")  # under --prune_scope global, a worker counts by what these keep of it
+SHARE_OR_AUTO: Check = (lambda v: v == AUTO if isinstance(v, str) else SHARE[0](v), f"{SHARE[1]}, or auto")
 STAGE: Check = (lambda v: v in (1, 2), "must be 1 (train) or 2 (score, prune, retrain)")
 RANKED: Check = (lambda v: v >= 3, "must be 3 or greater: a rank correlation needs points")
 
@@ -91,7 +101,7 @@ SCOPED = When(lambda c: _prunes(c) or bool(c.sweep), "nothing is pruned here (ad
 CONTROLLED = When(
     lambda c: getattr(c, "wrong_labels", None) == "drop"
     or (c.stage2_epochs is not None and _retrains(c))
-    or (_prunes(c) and c.prunes_by != "random" and (c.train_ratio < 1 or c.chooses)),
+    or (_prunes(c) and c.prunes_by != "random" and (c.train_ratio != 1 or c.chooses)),
     "random pruning is only trained for comparison with another --pruning_algorithm and a --train_ratio below 1",
 )
 RETRAINS = When(_retrains, "there is no stage 2 here (add --pruning_algorithm METHOD or --sweep)")
@@ -136,7 +146,10 @@ class SelectionFlags:
         "keeps random samples, and 'noprune' retrains on all samples (default: cascade; nothing is pruned if you only "
         "ask for --wrong_labels, --audit, --smoothness, --sweep, --edges or --explain)", choices=PRUNINGS,
     )
-    train_ratio: float = flag(0.95, help="share of the training samples to keep", check=SHARE, when=(PRUNES, FIXED))
+    train_ratio: Share = flag(
+        0.95, help="share of the training samples to keep, or 'auto' to remove just the harmful samples and the wrong "
+        "labels", check=SHARE_OR_AUTO, when=(PRUNES, FIXED),
+    )
     choose_ratio: tuple[float, ...] = flag(
         (), help="instead of --train_ratio, choose the share to keep from this list by cross-validation, as in 0.95 "
         "0.9 0.85 0.75 0.6. All samples are kept unless a share is significantly better", check=FRACTION, when=CHOOSES,
@@ -155,8 +168,8 @@ class SelectionFlags:
     )
     prune_scope: str = flag(
         "worker", help="where samples are removed. 'worker' removes the same share from each worker. 'global' removes "
-        "the samples with the lowest scores, whichever worker has them. With --selection influence or cover, it "
-        "divides the kept samples among the workers by their labels that seem right",
+        "harmful samples and wrong labels (under --selection top, the lowest scores), whichever worker has them. "
+        "--train_ratio auto is always global",
         choices=("worker", "global"), when=SCOPED,
     )
     model_B: str | None = flag(
@@ -275,12 +288,14 @@ class CoverFlags:
     """Say how scores select the samples to keep."""
 
     selection: str | None = flag(
-        None, help="how the kept samples are chosen. 'influence' removes samples with small absolute scores from each "
+        None, help="how the kept samples are chosen. 'triage' removes the harmful samples, then the wrong labels, "
+        "and keeps a cover of the rest. "
+        "'influence' removes samples with small absolute scores from each "
         "class, so that their influences cancel. 'cover' keeps samples that represent all of each worker's data, "
         "weighted by the size of their scores. 'grow' starts from a cover, and adds samples that a model of the kept "
         "samples gets wrong; it is better for small shares, and costs up to four trainings. 'top' keeps the samples "
         "with the highest scores. 'ccs' draws evenly from the range of the scores "
-        "(default: influence if a classifier keeps 60 %% or more, otherwise cover; top for "
+        "(default: triage for single-label classification; otherwise cover, or top for "
         "--prune_scope global and language models; older runs keep their default)",
         choices=SELECTION_RULES, when=PRUNES_BY_SCORES,
     )
@@ -402,7 +417,15 @@ class PruningConfig(
 
     def _check_selection(self) -> None:
         """Refuse the flags that a selection cannot follow."""
-        if self.selection not in (None, "top", *BY_SOUND_SAMPLES) and self.prune_scope == "global":
+        if self.train_ratio == AUTO:
+            obstacles = {
+                "--dp_noise, under which workers cannot count by their samples": self.dp_noise is not None,
+                f"--selection {self.selection}, which needs a share": self.selection not in (None, "triage"),
+                "--prune_steps, since it tests the samples once": self.prune_steps > 1,
+            }
+            for obstacle in filter(obstacles.get, obstacles):
+                raise UsageError(f"--train_ratio auto cannot be combined with {obstacle}: give a number.")
+        if self.selection not in (None, "triage", "top", *BY_SOUND_SAMPLES) and self.prune_scope == "global":
             raise UsageError(
                 f"--selection {self.selection}, by which each worker chooses among its own samples, contradicts "
                 "--prune_scope global: remove one of them."

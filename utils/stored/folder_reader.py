@@ -106,6 +106,10 @@ class RunFolder:
         """Return the path of the samples that ``--selection influence`` keeps, by the digest of what chose them."""
         return self.influence_path / f"choice-{digest}.safetensors"
 
+    def locate_marks(self, final_state: str, method: str) -> Path:
+        """Return the path of the samples that count as harmful or wrong in a pruning by this method."""
+        return self.influence_path / f"marks-{final_state[:12]}-{method}.safetensors"
+
     def locate_score_table(self) -> Path:
         """Return the path of scores.csv, or a longer name where a team or the user has written that file."""
         path = self.path / "scores.csv"

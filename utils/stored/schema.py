@@ -131,6 +131,8 @@ class Comparison(TypedDict):
     epochs: list[float] | None
     models: list[str] | None
     is_distilled: bool | None
+    is_auto: bool | None
+    check_failure: str | None
     saved: dict[str, list[Count]] | None
     doubt: str | None
     is_guessing: bool | None
@@ -153,6 +155,8 @@ class ExperimentStage(TypedDict):
     over_random_scores: Estimate | None
     flipped: Count | None  # labels that were flipped on purpose, among its samples
     label_note: str | None  # why labels that seem wrong have stayed
+    check_failure: str | None  # why the labels were not checked
+    is_auto: bool | None  # its share is what --train_ratio auto has left
 
 
 class ExperimentRun(TypedDict):

@@ -12,7 +12,7 @@ from typing import Any
 import numpy as np
 
 from decentralized.utils.process.progress import say
-from decentralized.utils.registry import WITH_LABEL_CHECK
+from decentralized.utils.registry import AUTO, WITH_LABEL_CHECK, Share
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_result import Interval, Metric, Result, spell_metric
 from decentralized.utils.stored.schema import Loser
@@ -199,6 +199,7 @@ SELECTIONS = {"influence": "influence selection", "cover": "cover", "grow": "gro
 UNSCORED = ("random", "noprune", *CLEANINGS)  # prunings in which no score has a say
 SUBJECTS = {"random": "random pruning", "noprune": "retraining without pruning", **CLEANINGS}  # of their verdicts
 MEANINGS = {  # what the scores decide in each selection
+    "triage": "harmful samples go first, then wrong labels, then redundant samples",
     "influence": "the absolute scores decide which samples of each class must stay; the removed ones are chosen so "
     "that together they change the model little",
     "cover": "each worker keeps samples that represent all its data; the scores only weight them",
@@ -212,6 +213,8 @@ DISTILLATION = "distillation"
 STILL_ACTING = "the removed samples still act through stage 1's probabilities, so distillation deletes no data"
 TOO_FEW_SEEDS = "two seeds are too few to tell"
 NO_VERDICT = "no verdict, because the model of stage 1 is no better than guessing"
+NOTHING_REMOVED = "no sample is measurably harmful or called wrong, so nothing was removed or trained again"
+NO_CHECK = "the samples were chosen without the label check"
 LARGE_SHARE = 0.9  # from here on, a pruning seldom changes the result
 SMALL_SHARE = 1 / 3  # up to here, grown samples are worth their cost
 
@@ -246,9 +249,19 @@ def name_pruning(pruning: Mapping[str, Any]) -> str:
     return name
 
 
-def format_share(share: float) -> str:
+def format_share(share: Share) -> str:
     """Return a share of the samples as a percentage."""
-    return f"{100 * share:.4g} %"
+    return AUTO if share == AUTO else f"{100 * share:.4g} %"
+
+
+def describe_kept(share: Share) -> str:
+    """Return a share as part of a name, such as "20 % kept"."""
+    return AUTO if share == AUTO else f"{format_share(share)} kept"
+
+
+def is_unchanged(record: Mapping[str, Any]) -> bool:
+    """Return whether ``auto`` has removed nothing in a comparison, so that stage 1 stands for stage 2."""
+    return bool(record.get("is_auto")) and record["ratio"] == 1
 
 
 def describe_stage2_training(record: Mapping[str, Any]) -> str:
@@ -284,6 +297,8 @@ def describe_verdict(record: Mapping[str, Any], metric: Metric, subject: str = "
     ``subject`` replaces the usual beginning, "pruning by IF (cover)". Return None where nothing could be compared.
     """
     subject = subject or SUBJECTS.get(record["algorithm"]) or f"pruning by {name_pruning(record)}"
+    if is_unchanged(record):
+        return "\n  ".join([f"{subject}: {NOTHING_REMOVED}", *_describe_failed_check(record)])
     if record.get("is_guessing"):
         return f"{subject}: {NO_VERDICT}"
     if training := describe_stage2_training(record):
@@ -305,9 +320,14 @@ def describe_verdict(record: Mapping[str, Any], metric: Metric, subject: str = "
     return "\n  ".join([text, *_list_caveats(record)])
 
 
+def _describe_failed_check(record: Mapping[str, Any]) -> list[str]:
+    return [f"{NO_CHECK}: {record['check_failure']}"] if record.get("check_failure") else []
+
+
 def _list_caveats(record: Mapping[str, Any]) -> list[str]:
     """Return what else than the pruning may explain its result: a shorter training, and unreliable scores."""
     caveats = [STILL_ACTING] if record.get("is_distilled") else []
+    caveats += _describe_failed_check(record)
     before, after, _ = _get_lengths(record)
     if after < before and record["algorithm"] != "noprune":
         caveat = "stage 2 was shorter, and that alone may explain a worse result than with all samples"
@@ -502,7 +522,7 @@ def describe_sweep(record: Mapping[str, Any], has_advice: bool = True) -> str:
 def list_sweep_notes(record: Mapping[str, Any], has_advice: bool = True) -> list[str]:
     """Return the lines under the table of a sweep: how its stages 2 were trained, what they cost, and advice."""
     smallest = min(record["ratios"], default=1)
-    lines = []
+    lines = _describe_failed_check(record)
     if training := describe_stage2_training(record):
         lines.append(f"the pruned runs were trained with {training}")
     if has_too_few_seeds(record):

@@ -102,7 +102,8 @@ def limit_prunings(groups: Sequence[StageGroup], latest: str = "") -> list[Stage
 
 def read_pruning(group: StageGroup) -> dict[str, Any]:
     """Read how a stage was pruned; empty for a stage 1."""
-    return dict(RunFolder(group.stages[0]).read_setup()["pruning"] or {})
+    prunings = (RunFolder(stage).read_setup()["pruning"] for stage in group.stages)
+    return dict(next(filter(None, prunings), {}))  # under auto, stage 1 stands in for the seeds that lose nothing
 
 
 def name_stages(groups: Sequence[StageGroup]) -> list[str]:
@@ -122,8 +123,8 @@ def describe_pruning(group: StageGroup, stage1: StageGroup) -> str:
     """Return method and share of a pruning, and how its training differs from stage 1; empty where none is recorded."""
     prunings = [RunFolder(stage).read_setup()["pruning"] or {} for stage in group.averaged]
     try:
-        share = statistics.mean(pruning["ratio"] for pruning in prunings)
-        parts = [name_pruning(prunings[0]), f"{format_share(share)} kept"]
+        share = statistics.mean(pruning["ratio"] if pruning else 1 for pruning in prunings)
+        parts = [name_pruning(read_pruning(group)), f"{format_share(share)} kept"]
     except (KeyError, TypeError):
         return ""
     changes: dict[str, Any] = {"is_distilled": prunings[0].get("is_distilled")}
