@@ -19,7 +19,6 @@ from decentralized.pruning.rules.cover import BLOCK, REACH, measure_distances, o
 # A sample's place lies in [0, 1) in the cover, or in the unit interval that begins here:
 RESERVED, WRONG, HARMFUL = -1, 1, 2
 LEAST_WEIGHT = 0.02
-FIRST_DELAY = 0.25  # of a sample that the model barely misclassifies
 FEWEST_OF_WORKER = 2  # BatchNorm needs two samples
 GOLDEN = (5**0.5 - 1) / 2  # its multiples fill the unit interval evenly
 
@@ -87,6 +86,5 @@ def cover_classes(samples: Evidence, features_kF: np.ndarray) -> np.ndarray:
 
 def delay_doubted(samples: Evidence) -> np.ndarray:
     """Return the share [k] of its class that is chosen before a sample joins the cover."""
-    by_check_k = np.minimum(2 * samples.doubt_m, 1)
-    by_model_k = np.where(samples.margin_m < 0, FIRST_DELAY - (1 - FIRST_DELAY) * samples.margin_m, 0)
-    return np.where(samples.is_helpful_m, 0, np.maximum(by_check_k, by_model_k))
+    delays_k = np.maximum(2 * samples.doubt_m, -samples.margin_m).clip(0, 1)
+    return np.where(samples.is_helpful_m, 0, delays_k)
