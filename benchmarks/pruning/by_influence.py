@@ -1,76 +1,143 @@
-"""Prune with --selection influence, and compare with all samples, random pruning, random scores and the cover.
+"""Compare the default pruning with all samples, its controls, the former default, and what a user would do instead.
 
-    python -m benchmarks.pruning.by_influence --model mlp                          the digits
-    python -m benchmarks.pruning.by_influence --dataset_path DATA --model mlp      any flags of main_pruned.py
+    python -m benchmarks.pruning.by_influence --model mlp --flip_labels 0.2 --flip_kind pairs
+    python -m benchmarks.pruning.by_influence --dataset_path DATA --rivals fine_tuned    any flags of main_pruned.py
 
-Differences are paired by seed, with 95 % t intervals. They take the mean of IF, DICE and Delete.
+Workers count by their samples throughout. Differences are paired by seed, with 95 % t intervals. The same command
+continues after an interruption. The rival cleanlab needs pip install cleanlab.
 """
 
 from __future__ import annotations
 
 import dataclasses
 from collections import defaultdict
+from collections.abc import Callable, Iterator
+from functools import partial
 
 import numpy as np
 import torch
+from torch import Tensor
 
 from decentralized.benchmarks.common import cell
-from decentralized.benchmarks.harness import POSITIVE, FurtherOptions, Report, benchmark, option
-from decentralized.benchmarks.pruning.against_chance import SHARE, retrain
-from decentralized.benchmarks.scores.stages import open_stages, parse_temporary
+from decentralized.benchmarks.harness import POSITIVE, FurtherOptions, Report, benchmark, loop_seeds, option
+from decentralized.benchmarks.pruning.against_chance import SHARE, retrain, train_and_test
+from decentralized.benchmarks.pruning.cleanlab_filter import filter_samples
 from decentralized.benchmarks.tables import Table
 from decentralized.pruning.kept_samples import select_kept_samples
-from decentralized.training.scoring.stage1 import Stage1
-from decentralized.utils.errors import UsageError
-from decentralized.utils.registry import RANDOM_SCORES
-from decentralized.utils.stored.sentences import format_share
+from decentralized.pruning.legacy import choose_former_default
+from decentralized.training.core.data_split import split_data
+from decentralized.training.scoring.stage1 import Stage1, open_stage1
+from decentralized.training.setup.build import build_on_split
+from decentralized.utils.config.pruning_flags import PruningConfig
+from decentralized.utils.digest import digest_tensors
+from decentralized.utils.registry import AUTO, INFLUENCE, RANDOM_SCORES
+from decentralized.utils.stored.formats import Rules
+from decentralized.utils.stored.run_files import read_json, write_json
+from decentralized.utils.stored.tensor_files import load_tensor
 
 METHODS = ("if", "dice", "delete")
-RIVALS = ("all", "random", "cover", RANDOM_SCORES)
-COMMON = "common to if and delete"
+RIVALS = ("fine_tuned", "checked_alone", "cleanlab", "same_classes")
+DEFAULTS = "--worker_weights samples --pruning_algorithm if --train_ratio auto --resume --quiet --no-plots".split()
+TUNING_EPOCHS, TUNING_RATE = 10, 0.2  # the rate is a share of stage 1's
+EPOCHS_ALONE = 100
 
 
 class Options(FurtherOptions):
-    shares: tuple[float, ...] = option((0.6,), "shares of the samples to keep", SHARE)
+    shares: tuple[float, ...] = option((0.6,), "shares of the samples to keep, beside auto", SHARE, nargs="*")
+    scores: tuple[str, ...] = option((*METHODS, RANDOM_SCORES, "random"), "methods that prune", names=INFLUENCE)
+    rivals: tuple[str, ...] = option((), "what a user would do instead", names=RIVALS)
     runs: int = option(5, "seeds", POSITIVE)
     out: str = option("results/benchmarks/by_influence.json", "JSON file to write")
 
 
 @benchmark(Options, __doc__)
 def main(options: Options) -> Report:
-    """Retrain on each choice of each seed, and tabulate the accuracies."""
-    config = parse_temporary(options)
-    results: dict[float, dict[str, list[float]]] = {share: defaultdict(list) for share in options.shares}
-    for stage1 in open_stages(config, options.runs, config.seed):
-        if not stage1.job.dataset.task.one_class:
-            raise UsageError("--selection influence needs one class per sample: use other data.")
-        for share in options.shares:
-            for name, value in measure_choices(stage1, share).items():
-                results[share][name].append(value)
-        yield {"settings": config.changing_results(), "results": {str(share): results[share] for share in results}}
+    """Train on each choice of each seed, and tabulate the accuracies."""
+    config = options.parse_further(PruningConfig, *DEFAULTS, "--results_dir", "results/benchmarks/by_influence")
+    results: dict[str, dict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
+    for seed in loop_seeds(options.runs, config.seed):
+        stage1 = open_stage1(dataclasses.replace(config, seed=seed, run_name=None))
+        for share, name, value in measure_choices(stage1, options):
+            results[share][name].append(value)
+            yield {"settings": config.changing_results(), "results": results}
 
-    columns = (*RIVALS, *METHODS, COMMON)
-    yield Table(["kept", *columns, *(f"minus {rival}" for rival in RIVALS)])
+    controls = ("all", RANDOM_SCORES, "former")
+    yield Table(["kept", "choice", "mean in %", *(f"minus {control}" for control in controls)])
     for share, values in results.items():
-        by_scores = np.mean([values[method] for method in METHODS], axis=0)
-        means = [f"{100 * np.mean(values[name]):.2f}" for name in columns]
-        differences = [cell((by_scores - values[rival]).tolist(), 100, 1) for rival in RIVALS]
-        yield [format_share(share), *means, *differences]
+        for name, values_S in values.items():
+            row = [share, name, f"{100 * np.mean(values_S):.1f}"]
+            for control in controls:
+                is_compared = control in values and name not in (control, "all", "share of if")
+                row.append(cell(np.subtract(values_S, values[control]).tolist(), 100, 1) if is_compared else "")
+            yield row
 
 
-def measure_choices(stage1: Stage1, share: float) -> dict[str, float]:
-    """Return the test accuracy of each choice, and the share of their kept samples that IF and Delete both keep."""
-    kept = {"cover": select_kept_samples(select_by(stage1, "cover"), "if", share)}
-    for method in ("random", RANDOM_SCORES, *METHODS):
-        kept[method] = select_kept_samples(select_by(stage1, "influence"), method, share)
-    accuracies = {name: retrain(stage1, ids) for name, ids in kept.items()}
-    common = torch.isin(kept["if"], kept["delete"]).float().mean().item()
-    return {"all": stage1.summary["test_accuracy"], **accuracies, COMMON: common}
+def measure_choices(stage1: Stage1, options: Options) -> Iterator[tuple[str, str, float]]:
+    """Yield the share, the name and the test accuracy of each choice."""
+    for share in (AUTO, *options.shares):
+        yield str(share), "all", stage1.summary["test_accuracy"]
+        for method in options.scores:
+            yield str(share), method, measure_kept(stage1, select_kept_samples(stage1, method, share))
+    for share in options.shares:
+        former = select_by(stage1, choose_former_default(Rules.before("has_triage"), share, has_consensus=True))
+        yield str(share), "former", measure_kept(stage1, select_kept_samples(former, "if", share))
+    sound_ids = select_kept_samples(stage1, "if", AUTO)
+    yield AUTO, "share of if", len(sound_ids) / len(stage1.job.train_ids)
+    for rival in options.rivals:
+        yield AUTO, rival, measure_rival(stage1, rival, sound_ids)
+
+
+def measure_rival(stage1: Stage1, rival: str, sound_ids: Tensor) -> float:
+    """Return the test accuracy of one of RIVALS."""
+    if rival == "same_classes":
+        return measure_kept(stage1, draw_same_classes(stage1, sound_ids))
+    if rival == "cleanlab":
+        path = stage1.folder / "influence" / "cleanlab.safetensors"
+        return measure_kept(stage1, load_tensor(path, "ids", partial(filter_samples, stage1)))
+    return load_accuracy(stage1, rival, partial(train_on_checked, stage1, is_fine_tuning=rival == "fine_tuned"))
+
+
+def measure_kept(stage1: Stage1, ids: Tensor) -> float:
+    """Return the test accuracy after a training on these samples."""
+    if len(ids) == len(stage1.job.train_ids):
+        return stage1.summary["test_accuracy"]
+    return load_accuracy(stage1, digest_tensors({"ids": ids}), partial(retrain, stage1, ids))
+
+
+def load_accuracy(stage1: Stage1, name: str, train: Callable[[], float]) -> float:
+    """Return a stored accuracy, or train and store it."""
+    path = stage1.folder / "accuracies.json"
+    accuracies = read_json(path) if path.is_file() else {}
+    if name not in accuracies:
+        accuracies[name] = train()
+        write_json(path, accuracies)
+    return accuracies[name]
+
+
+def draw_same_classes(stage1: Stage1, ids: Tensor) -> Tensor:
+    """Return random training samples, as many of each label as these have."""
+    labels_n, train_ids = stage1.job.dataset.targets_n, stage1.job.train_ids
+    shuffled = train_ids[stage1.scores("random")[0][train_ids].argsort(stable=True)]
+    drawn = [shuffled[labels_n[shuffled] == label][:count] for label, count in enumerate(labels_n[ids].bincount())]
+    return torch.cat(drawn).sort().values
+
+
+def train_on_checked(stage1: Stage1, is_fine_tuning: bool) -> float:
+    """Return the test accuracy of one worker on the validation samples, from stage 1's model or from its start."""
+    config = dataclasses.replace(stage1.config, num_workers=1, epochs=EPOCHS_ALONE, warmup_step=0)
+    if is_fine_tuning:
+        config = dataclasses.replace(config, epochs=TUNING_EPOCHS, lr=TUNING_RATE * config.lr)
+    split = dataclasses.replace(split_data(stage1.config), shards=[stage1.job.val_ids])
+    job = build_on_split(config, split, stage1.job.execution)
+    job = dataclasses.replace(job, samples=stage1.job.samples, test_samples=stage1.job.test_samples)  # scaled alike
+    if is_fine_tuning:
+        job = dataclasses.replace(job, initial_ND=stage1.run.final().mean(0, keepdim=True))
+    return train_and_test(job)
 
 
 def select_by(stage1: Stage1, selection: str) -> Stage1:
     """Return the same run with another ``--selection``."""
-    return dataclasses.replace(stage1, config=dataclasses.replace(stage1.config, selection=selection))
+    return dataclasses.replace(stage1, config=dataclasses.replace(stage1.config, selection=selection, train_ratio=1))
 
 
 if __name__ == "__main__":

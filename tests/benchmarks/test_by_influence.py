@@ -8,9 +8,16 @@ from tests.command import SMALL, load
 pytestmark = pytest.mark.slow
 
 
-def test_the_methods_keep_different_samples(tmp_path):
-    assert by_influence.main([*SMALL, "--runs", "1", "--out", tmp_path / "out.json"]) == 0
-    assert 0.6 < load(tmp_path / "out.json")["results"]["0.6"][by_influence.COMMON][0] < 0.9
+def test_confused_labels_are_measured_beside_the_rivals_and_only_once(tmp_path, monkeypatch):
+    flags = "--flip_labels 0.2 --flip_kind pairs --max_train 900 --epochs 10 --runs 1 --scores if --rivals".split()
+    words = [*SMALL, *flags, "fine_tuned", "checked_alone", "same_classes"]
+    words += ["--results_dir", tmp_path, "--out", tmp_path / "out.json"]
+    assert by_influence.main(words) == 0
+    results = load(tmp_path / "out.json")["results"]
+    assert all(results["auto"][name] > results["auto"]["all"] for name in ("if", "fine_tuned", "checked_alone"))
+    assert results["0.6"]["if"] > results["0.6"]["former"]
+    monkeypatch.setattr(by_influence, "retrain", lambda *_: 0.0)
+    assert by_influence.main(words) == 0 and load(tmp_path / "out.json")["results"] == results
 
 
 def test_the_full_experiment_continues_with_its_results_and_times(tmp_path):
