@@ -23,6 +23,7 @@ from decentralized.pruning.selections import choose_selection
 from decentralized.pruning.stage_comparison import compare_stages, describe_training_change
 from decentralized.training.core.validation_set import advise_more_validation
 from decentralized.training.scoring.own_methods import digest_method
+from decentralized.training.scoring.reliability import doubt_scores
 from decentralized.training.scoring.stage1 import Stage1, load_pruning_scores, load_scores, select_fold
 from decentralized.training.storage.resolve import find_pruning_folder
 from decentralized.training.storage.stored_run import is_continued
@@ -212,6 +213,7 @@ def write_node_view(stage1: Stage1, method: str) -> Path:
     record = {
         "algorithm": stage1.label(method),
         "worker_influence": sums_N.tolist(),
+        "doubt": doubt_scores(stage1, method),
         "table": table,
         "hops": None if table is None else config.dice_hops,
         "bad_workers": stage1.job.corruption.get("bad_workers", []),

@@ -43,7 +43,8 @@ def _draw_extreme_samples(stage1: Stage1, method: str) -> Path:
     if not is_up_to_date(picture, [path]):
         samples = sheet_of(job, scores_n[job.train_ids].numpy())
         flipped = set(job.corruption.get("flipped", [])) or None
-        plot_contact_sheet(*samples, picture, flipped, path.stem, job.dataset.sources)
+        doubt = RunFolder(stage1.folder).read_score_doubt(stage1.label(method))
+        plot_contact_sheet(*samples, picture, flipped, path.stem, job.dataset.sources, doubt)
     return path
 
 
@@ -61,6 +62,8 @@ def print_figures(folder: Path, results: dict[str, Any], method: str | None = No
 def describe_loss_curves(folder: Path, has_plots: bool) -> str:
     """Return a line that says where the loss curves of both stages are, or how to draw them."""
     picture = folder / "loss.png"
+    if has_plots and not picture.is_file() and not RunFolder(folder).has_stage2:  # auto has removed nothing
+        picture = RunFolder(folder).stage1.path / "plots" / "training.png"
     if has_plots and picture.is_file():
-        return f"loss curves of both stages: {picture}"
-    return f"loss curves of both stages: python -m visualization.plot_utils {shlex.quote(str(folder))} --loss"
+        return f"loss curves: {picture}"
+    return f"loss curves: python -m visualization.plot_utils {shlex.quote(str(folder))} --loss"

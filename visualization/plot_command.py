@@ -229,7 +229,7 @@ def _draw_losses(args: argparse.Namespace, write: Callable[[Figure, Path], Path]
     kinds = list(dict.fromkeys(args.curves or []))
     if len(args.runs) == 1:
         folder = Path(args.runs[0])
-        figure = draw_stage_losses(folder, args.names, kinds)
+        figure = draw_stage_losses(folder, args.names, kinds, has_both=not (kinds or args.out or args.width))
     else:
         figure = draw_losses(several_runs.find_compared_stages(args.runs, args.names), kinds)
     if args.out:

@@ -51,8 +51,15 @@ def draw_run_losses(run: Records) -> Figure | None:
     notes = [f"{len(groups) - 1} of {len(prunings)} prunings"] if len(groups) <= len(prunings) else []
     groups = compared_stages.add_random_controls(groups)
     names = compared_stages.name_stages(groups)
-    figure = draw_losses(dict(zip(names, groups, strict=True)), is_one_run=True, notes=notes)
-    figure.set_size_inches(6.8, 3.8 + 0.2 * len(groups))
+    return draw_both_losses(dict(zip(names, groups, strict=True)), notes)
+
+
+def draw_both_losses(groups: dict[str, StageGroup], notes: Sequence[str] = ()) -> Figure:
+    """Draw loss.png: the test loss of the stages of one run, and their training loss beside it."""
+    held_out = choose_loss_kind([lines for group in groups.values() for lines in group.read_curves()])
+    figure = draw_losses(groups, [held_out, "training"], is_one_run=True, notes=notes)
+    figure.suptitle("Loss before and after pruning" if len(groups) > 1 else "Loss over the epochs")
+    figure.set_size_inches(10, 4.2 + 0.2 * len(groups))
     return figure
 
 
@@ -165,9 +172,10 @@ def draw_setting_panels(panels: Sequence[Panel], width: float, notes: Sequence[s
 
 
 def draw_stage_losses(
-    folder: Path, names: Sequence[str] | None = None, kinds: Sequence[str] = ()
+    folder: Path, names: Sequence[str] | None = None, kinds: Sequence[str] = (), has_both: bool = False
 ) -> Figure:
-    """Draw these ``kinds`` of loss of the stages that :func:`choose_stages` finds, under these ``names``."""
+    """Draw these ``kinds`` of loss of the stages that :func:`choose_stages` finds, under these ``names``.
+    ``has_both``: draw them as loss.png does instead."""
     groups = compared_stages.choose_stages(folder)
     if names is None or len(names) != len(groups):  # names for these alone leave the controls out
         groups = compared_stages.add_random_controls(groups)
@@ -175,7 +183,8 @@ def draw_stage_losses(
     names = own_names if names is None else names
     if len(names) != len(groups) or len(set(names)) < len(names):
         raise UsageError(f"--names takes a different name for each of the {len(groups)} curves: {'; '.join(own_names)}")
-    return draw_losses(dict(zip(names, groups, strict=True)), kinds, is_one_run=True)
+    named = dict(zip(names, groups, strict=True))
+    return draw_both_losses(named) if has_both else draw_losses(named, kinds, is_one_run=True)
 
 
 @dataclass(frozen=True)

@@ -141,11 +141,16 @@ def doubt_pruning_scores(stage1: Stage1, method: str) -> str | None:
 
     It is found anew, since stored scores are used again without their warning.
     """
+    return doubt_scores(stage1, method, has_ranks=stage1.selection == "top")
+
+
+def doubt_scores(stage1: Stage1, method: str, has_ranks: bool = True) -> str | None:
+    """Return all reasons to doubt the scores of a method. ``has_ranks``: single scores are compared, as in a figure."""
     doubts = []
     if method == "if":
         layer = read_last_layer(stage1.run, stage1.config.target)
         doubts.append(doubt_convergence(layer, stage1.run.weight_decay))
-    if stage1.selection == "top" and method not in BASELINES:
+    if has_ranks and method not in ("random", *BASELINES):
         doubts.append(find_doubt(stage1, method))
     return "; ".join(filter(None, doubts)) or None
 

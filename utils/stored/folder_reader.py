@@ -339,6 +339,11 @@ class RunFolder:
         """Read one of `list_node_views`."""
         return schema.convert_node_view(_open(path))
 
+    def read_score_doubt(self, method: str) -> str | None:
+        """Read why the scores that have pruned this run may be unreliable."""
+        path = self.locate_node_view(method)
+        return self.read_node_view(path)["doubt"] if path.is_file() else None
+
     @staticmethod
     def read_comparison(path: Path) -> schema.Comparison:
         """Read one of `list_comparisons`."""

@@ -83,6 +83,7 @@ class NodeView(TypedDict):
     algorithm: str
     bad_workers: Annotated[Ids, Key(default=[])]
     hops: One
+    doubt: str | None  # why the scores may be unreliable
     table: Array | None
 
 

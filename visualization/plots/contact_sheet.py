@@ -16,6 +16,7 @@ from matplotlib.patches import Rectangle
 
 from decentralized.utils.stored.run_files import PathLike
 from decentralized.utils.stored.sentences import spell_method
+from decentralized.visualization.drawing.caveat import add_caveat
 from decentralized.visualization.drawing.redrawing import pause_garbage_collection
 from decentralized.visualization.drawing.style import BLUE, LONGEST_LABEL, RED, plain, save, styled
 
@@ -36,11 +37,12 @@ def plot_contact_sheet(
     flipped: Collection[int] | None = None,
     method: str = "",
     sources: Sequence[str] | None = None,
+    doubt: str | None = None,
 ) -> Path:
     """Draw the lowest-scored and the highest-scored samples and write the sheet to ``out``."""
     args = inputs_n, labels_n, scores_m, sample_ids_m, class_names, flipped, method, sources
     with pause_garbage_collection():
-        return save(draw_contact_sheet(*args), out)
+        return save(add_caveat(draw_contact_sheet(*args), doubt), out)
 
 
 @styled

@@ -13,6 +13,7 @@ from matplotlib.figure import Figure
 from matplotlib.lines import Line2D
 
 from decentralized.utils.stored.run_files import PathLike
+from decentralized.visualization.drawing.caveat import add_caveat
 from decentralized.visualization.drawing.style import BLACK, BLUE, GREY, RED, plain, save, styled
 from decentralized.visualization.plots.contact_sheet import painter
 
@@ -21,9 +22,11 @@ EACH = 4  # training samples of a kind beside each
 LETTERS = 125  # of a line of values
 
 
-def plot_explanations(record: dict[str, Any], inputs_Q: np.ndarray, inputs_n: np.ndarray, out: PathLike) -> object:
+def plot_explanations(
+    record: dict[str, Any], inputs_Q: np.ndarray, inputs_n: np.ndarray, out: PathLike, doubt: str | None = None
+) -> object:
     """Draw the queries of explain.json and write the plot to ``out``."""
-    return save(draw_explanations(record, inputs_Q, inputs_n), out)
+    return save(add_caveat(draw_explanations(record, inputs_Q, inputs_n), doubt), out)
 
 
 @styled

@@ -22,6 +22,7 @@ from decentralized.utils.stored.schema import Graph, NodeView
 from decentralized.utils.stored.score_files import EDGES, read_scores
 from decentralized.utils.stored.sentences import spell_method
 from decentralized.visualization.drawing import style
+from decentralized.visualization.drawing.caveat import add_caveat
 from decentralized.visualization.drawing.style import styled
 
 if TYPE_CHECKING:
@@ -45,7 +46,7 @@ def draw_run_node_view(run: Records, path: Path) -> Figure:
     scored, there = len(view["worker_influence"]), topology["num_workers"]
     if scored != there:
         raise UsageError(f"{path} is of {scored} workers, {run.stage} of {there}; score this run again")
-    return draw_node_view(view, topology, run.names)
+    return add_caveat(draw_node_view(view, topology, run.names), view["doubt"])
 
 
 @styled

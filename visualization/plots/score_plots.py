@@ -18,8 +18,9 @@ from matplotlib.figure import Figure
 from matplotlib.ticker import MaxNLocator, PercentFormatter
 
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.score_files import read_scores
+from decentralized.utils.stored.score_files import read_scores, strip_digest
 from decentralized.utils.stored.sentences import spell_method
+from decentralized.visualization.drawing.caveat import add_caveat
 from decentralized.visualization.drawing.style import (
     BLACK,
     LONGEST_LABEL,
@@ -54,11 +55,12 @@ def draw_run_scores(run: Records, path: Path) -> Figure | None:
     bad_n, kind = np.isin(ids_n, run.bad["flipped"]), "with a flipped label"
     if not bad_n.any():
         bad_n, kind = np.isin(record["worker"], run.bad["bad_workers"]), "of workers with bad data"
-    return draw_scores(
+    figure = draw_scores(
         record["scores"], labels_n[ids_n], record["worker"], class_names,
         method=path.stem, bad_n=bad_n, kind=kind, bad_workers=run.bad["bad_workers"], group=run.shown.group,
         owners=run.names,
     )  # fmt: skip
+    return add_caveat(figure, run.run_folder.read_score_doubt(strip_digest(path.stem)))
 
 
 @styled
