@@ -3,10 +3,11 @@
 2) and compare. A positive score means that the sample lowers the expected error on the validation samples, or their
 loss for data without classes.
 
-    python main_pruned.py --pruning_algorithm if --train_ratio 0.6   one method
+    python main_pruned.py --pruning_algorithm if --train_ratio auto  remove what harms
     python main_pruned.py --pruning_algorithm if dice delete         compare methods
     python main_pruned.py --wrong_labels drop                        drop wrong labels
     python main_pruned.py --audit                                    test the scores
+    python -m visualization.plot_utils results/NAME                  plot the saved loss curves
 
 For images the defaults are --model cnn_smooth_stem --batch_size 8 --lr 0.004 --wd 0.02 --epochs 20, which make scores
 reliable. None of them applies if you set the network, the length or a setting of the optimizer, or if you prune a
@@ -28,14 +29,15 @@ from pathlib import Path
 from typing import Any
 
 from decentralized.check_labels import clean_labels, publish_report
-from decentralized.pruning.across_seeds import SUMMARIES
-from decentralized.pruning.inspections import advise_shares, check_command, has_advice, inspect_stage1
+from decentralized.pruning.across_seeds import SUMMARIES, summarize_comparisons
+from decentralized.pruning.inspections import check_command, has_advice, inspect_stage1
 from decentralized.pruning.kept_samples import select_kept_samples
 from decentralized.pruning.prune import plan_stage2, train_controls, write_node_view
 from decentralized.pruning.pruning_figures import describe_loss_curves, draw, print_figures
 from decentralized.pruning.ratio_choice import choose_ratio
 from decentralized.pruning.score_table import write_score_table
 from decentralized.pruning.scoring_only import configure_command, join_scores, print_stage1, score_seed
+from decentralized.pruning.small_share import needs_small_share, prune_to_small_share
 from decentralized.pruning.stage2_run import train_stage2
 from decentralized.pruning.stage_comparison import compare_stages
 from decentralized.training.grid import has_several_values
@@ -64,10 +66,9 @@ def main(argv: list[str]) -> int:
     requested, methods = configure_command(user_flags)
     config = resolve_command(requested, user_flags)
     folder = find_pruning_folder(config)
-    if not config.quiet:
-        advise_shares(config, argv)
+    prune_seed = partial(run, has_small_share=needs_small_share(config, user_flags))
     with lock_run_folder(folder), explain_interrupt(lambda: describe_progress(folder)):
-        results = run_each(partial(score_seed, methods=methods) if methods else run, each_seed(config))
+        results = run_each(partial(score_seed, methods=methods) if methods else prune_seed, each_seed(config))
         if len(results) > 1:
             if methods or (config.stage == 2 and (config.prunes_by or config.sweep)):
                 join_scores(folder, config)
@@ -75,7 +76,7 @@ def main(argv: list[str]) -> int:
     return 0
 
 
-def run(config: PruningConfig) -> dict[str, Any]:
+def run(config: PruningConfig, has_small_share: bool = False) -> dict[str, Any]:
     """Run the experiment with one seed. Return the records of its comparison, audit and sweep, by name."""
     if config.stage == 1:
         print_stage1(config, run_stage1(config))
@@ -103,21 +104,25 @@ def run(config: PruningConfig) -> dict[str, Any]:
             run_dir, pruning, files = plan_stage2(stage1, method, ratio, kept_ids)
             stage2 = train_stage2(stage1, run_dir, pruning, files, reuse=bool(results or tried_shares))
         write_score_table(stage1)
+        if has_small_share:
+            results |= prune_to_small_share(stage1, method)
 
         # 5. Compare stage 2 with stage 1 and with the controls, on the test samples.
         name = pruning["algorithm"]
         results["comparison"] = compare_stages(stage1, name, ratio, stage2, random_control, tried_shares, equal_steps)
         if method != "noprune":
             write_node_view(stage1, method)
-        print(describe_comparison(results["comparison"], has_advice(stage1)))
     results |= print_flipped_labels(stage1)
 
-    # 6. Draw the losses of both stages (visualization/plot_utils.py), and the other figures.
+    # 6. Print the result. Draw the losses of both stages (visualization/plot_utils.py), and the other figures.
     if config.plots:
         announce_drawing(config.quiet)
+    if "comparison" in results:
+        print(describe_comparison(results["comparison"], has_advice(stage1), results.get("small_share")))
+    if config.plots:
         draw(stage1, results, method, run_dir)
         if has_advice(stage1):
-            print_figures(stage1.folder, results, method and stage1.label(method))
+            print_figures(stage1.folder, results)
     publish_results(stage1)
     return results
 
@@ -136,8 +141,11 @@ def publish_results(stage1: Stage1) -> None:
 
 def summarize(folder: Path, results: list[dict[str, Any]], plots: bool) -> None:
     """Write and print the summaries of several seeds, in the folder above them."""
-    for name in [name for name in SUMMARIES if all(name in one for one in results)]:
+    for name in [name for name in SUMMARIES if name != "comparison" and all(name in one for one in results)]:
         print(SUMMARIES[name](folder, [one[name] for one in results]))
+    if all("comparison" in one for one in results):
+        smaller = [one["small_share"] for one in results if "small_share" in one]
+        print(summarize_comparisons(folder, [one["comparison"] for one in results], smaller))
     if plots:
         from decentralized.visualization.plots.figures import plot_folder
 

@@ -24,8 +24,17 @@ from decentralized.utils.stored.run_result import BESIDE, Metric
 STAGES = ("stage2", "control", "stage1")
 
 
-def summarize_comparisons(folder: Path, records: Sequence[dict[str, Any]]) -> str:
-    """Write the comparison over seeds, and return it as lines."""
+def summarize_comparisons(
+    folder: Path, records: Sequence[dict[str, Any]], smaller: Sequence[dict[str, Any]] = ()
+) -> str:
+    """Write the comparison over seeds, and return it as lines. ``smaller``: the comparisons of a further share."""
+    of_smaller = merge_comparisons(folder, smaller) if len(smaller) == len(records) else None
+    table = sentences.describe_comparison(merge_comparisons(folder, records), smaller=of_smaller)
+    return f"mean and standard deviation of {len(records)} seeds:\n{table}"
+
+
+def merge_comparisons(folder: Path, records: Sequence[dict[str, Any]]) -> dict[str, Any]:
+    """Write the comparison over seeds, and return it."""
     first, S, ratios = records[0], len(records), [record["ratio"] for record in records]
     method, ratio, is_mixed = first["algorithm"], first["ratio"], len(set(ratios)) > 1
     if is_mixed:  # --choose_ratio and auto choose for each seed; what keeps all is its own control
@@ -53,7 +62,7 @@ def summarize_comparisons(folder: Path, records: Sequence[dict[str, Any]]) -> st
     others = {
         f"{stage}_{other}": compute_spread([one[other] for one in summaries[stage]])
         for stage in known
-        for other in (f"test_{name}" for name in BESIDE)
+        for other in (f"test_{name}" for name in (*BESIDE, "loss"))
         if all(one.get(other) is not None for one in summaries[stage])
     }
     over_equal, losers = compare_with("equal_steps"), find_losers_over_seeds(records)
@@ -84,7 +93,7 @@ def summarize_comparisons(folder: Path, records: Sequence[dict[str, Any]]) -> st
     if is_mixed:
         name = name.replace(f"_{method}_{ratios[0]:g}", f"_{method}_chosen", 1)
     write_comparison(folder, folder / name, record)
-    return f"mean and standard deviation of {S} seeds:\n{sentences.describe_comparison(record)}"
+    return record
 
 
 def merge_conditions(records: Sequence[dict[str, Any]]) -> dict[str, Any]:

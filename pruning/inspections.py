@@ -2,17 +2,13 @@
 
 from __future__ import annotations
 
-import shlex
-from collections.abc import Sequence
 from typing import Any
 
 from decentralized.pruning import prune
-from decentralized.training.grid import take_flags
 from decentralized.training.scoring import audit, edges, explain, reliability
 from decentralized.training.scoring.stage1 import Stage1
 from decentralized.training.train_alone import train_baselines
 from decentralized.utils.config.pruning_flags import PruningConfig
-from decentralized.utils.process.progress import say
 from decentralized.utils.stored import sentences
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_result import Result
@@ -23,18 +19,6 @@ def check_command(config: PruningConfig) -> None:
     """Refuse what would otherwise fail only after stage 1."""
     prune.check_stage2(config)
     explain.check_queries(config.explain)
-
-
-def advise_shares(config: PruningConfig, argv: Sequence[str]) -> None:
-    """Say before the training that a large share shows little, and give the command for several shares."""
-    if config.train_ratio == "auto":
-        return
-    is_one_share = config.only_prunes and not (config.sweep or config.chooses or config.compare_alone)
-    if is_one_share and config.prunes_by not in (None, "noprune") and sentences.LARGE_SHARE <= config.train_ratio < 1:
-        words, _ = take_flags(argv, ["train_ratio"])
-        words = [word for word in words if word != "--overwrite"]
-        command = shlex.join(["python", "main_pruned.py", *words, "--train_ratio", "0.2", "0.6", "0.9"])
-        say(f"keeping {sentences.format_share(config.train_ratio)} removes little; to compare shares, run: {command}")
 
 
 def inspect_stage1(stage1: Stage1) -> dict[str, Any]:
@@ -68,7 +52,8 @@ def inspect_stage1(stage1: Stage1) -> dict[str, Any]:
         if config.plots:
             from decentralized.visualization.plots.explanations import plot_explanations
 
-            plot_explanations(record, *queries.prepare_plot(stage1.job), stage1.folder / "explain.png")
+            doubt = reliability.find_doubt(stage1, "cascade")
+            plot_explanations(record, *queries.prepare_plot(stage1.job), stage1.folder / "explain.png", doubt)
     return results
 
 

@@ -194,11 +194,6 @@ def list_unsound(stage1: Stage1, method: str, selection: str, scores_n: Tensor) 
     return np.zeros(0, int), np.flatnonzero(suspect_labels(stage1))
 
 
-def describe_wrong_labels(stage1: Stage1, kept_ids: np.ndarray, ratio: float) -> str:
-    """Return :func:`describe_unsound` for a selection without the test of harm. Released programs call this."""
-    return describe_unsound(stage1, np.zeros(0, int), np.flatnonzero(suspect_labels(stage1)), kept_ids, ratio)
-
-
 def describe_unsound(stage1: Stage1, harmful: np.ndarray, wrong: np.ndarray, kept_ids: np.ndarray, ratio: Share) -> str:
     """Return how many samples harm or seem wrong, how many of them stay and why, and the flags that remove them."""
     parts = []

@@ -44,7 +44,7 @@ def score_seed(config: PruningConfig, methods: list[str]) -> dict[str, Any]:
 
 def print_stage1(config: PruningConfig, summary: dict[str, Any]) -> None:
     """Print the result of a stage 1."""
-    print(f"stage 1: {describe_result(Result.of(summary))}")
+    print(f"stage 1: {describe_result(Result.of(summary), has_one_worker=config.num_workers == 1)}")
     if summary.get("is_guessing"):
         print(describe_guessing(summary, config.to_json()))
 

@@ -74,12 +74,11 @@ def announce_selections(config: PruningConfig, job: Job) -> None:
     methods = filter(None, [config.prunes_by, *(config.methods if config.sweep else ())])
     has_own_scores = any(is_of_user(INFLUENCE, method) for method in methods)
     for selection, texts in shares.items():
-        if is_own_selection(selection):
+        if is_own_selection(selection) or selection == "triage":  # which says what it finds
             continue
         if not config.quiet:
-            kept = "" if selection == "triage" else f" ({', '.join(texts)} kept)"
-            say_once(f"selection {selection}{kept}: {MEANINGS[selection]}")
-        if has_own_scores and selection not in ("top", "triage"):
+            say_once(f"selection {selection} ({', '.join(texts)} kept): {MEANINGS[selection]}")
+        if has_own_scores and selection != "top":
             say_once(f"selection {selection} ignores the sign of your scores: to keep the highest, use --selection top")
 
 

@@ -37,6 +37,7 @@ from decentralized.utils.stored.run_files import read_json, read_result, read_so
 from decentralized.utils.stored.sentences import CLEANINGS, UNSCORED
 
 WITHOUT_SHARE = ("noprune", *CLEANINGS)  # stages 2 whose names have none
+SMALL_SHARE = 0.2  # of small_share.py
 OF_CODE = ("code", "rule")  # the digests of the user's method and selection that last chose the samples of a pruning
 
 
@@ -73,7 +74,8 @@ def train_stage2(
             write_atomically(unfinished[flag], operator.methodcaller("write", content))
         if is_same and not (config.resume or config.overwrite) and is_only_control(run_dir):
             if not stored_run.list_other_settings(config, read_json(folder.config_path)):
-                say(f"reusing {run_dir} as the run with random pruning")
+                role = "the run with random pruning" if pruning["algorithm"] == "random" else "stage 2"
+                say(f"reusing {run_dir} as {role}")
                 return read_result(run_dir), run_dir
         if stored_run.is_continued(config, run_dir):
             record = stored_run.read_run_record(run_dir)
@@ -173,16 +175,18 @@ def is_same_pruning(then: dict[str, Any] | None, now: dict[str, Any]) -> bool:
 
 
 def is_only_control(run_dir: Path) -> bool:
-    """Return whether a finished run was trained only as the random control of other prunings. A requested one has
-    ``random`` as its method or among those of its sweep, or has a comparison of its own."""
-    is_finished = all((run_dir / f"{name}.json").exists() for name in ("config", "summary"))
-    if not is_finished or run_dir.with_name(f"{comparison_name(run_dir)}.json").exists():
+    """Return whether a finished run was trained unasked: as a random control, or as the further small share. A
+    requested random pruning has ``random`` as its method or among those of its sweep, or a comparison of its own."""
+    if not all((run_dir / f"{name}.json").exists() for name in ("config", "summary")):
         return False
     record = read_json(RunFolder(run_dir).config_path)
     try:
         config, pruning = record["config"], record["pruning"]
+        if pruning["algorithm"] != "random":
+            return pruning["ratio"] == SMALL_SHARE and config["train_ratio"] != SMALL_SHARE and not config["sweep"]
         is_swept = pruning["ratio"] in config["sweep"] and "random" in config["methods"]
-        return pruning["algorithm"] == "random" != config["pruning_algorithm"] and not is_swept
+        is_compared = run_dir.with_name(f"{comparison_name(run_dir)}.json").exists()
+        return config["pruning_algorithm"] != "random" and not is_swept and not is_compared
     except (KeyError, TypeError):  # no pruning, or one of before there were controls
         return False
 

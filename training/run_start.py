@@ -68,7 +68,9 @@ def update_execution(job: Job, run_dir: Path) -> None:
 def introduce_run(job: Job, rounds: int, run_dir: Path) -> None:
     """Print the job and the notes on its data. Of several trainings in one command, print only what differs."""
     if not job.config.quiet:
-        if not RunFolder(run_dir).is_alone:
+        # The result of a pruning has a table of its trainings.
+        is_like_stage1 = RunFolder(run_dir).is_stage2 and not getattr(job.config, "model_B", None)
+        if not RunFolder(run_dir).is_alone and not is_like_stage1:
             say_changes(describe_job(job, rounds))
         if optimizer_line := describe_chosen_optimizer(vars(job.config)):
             say_once(optimizer_line)

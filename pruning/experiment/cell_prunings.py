@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import dataclasses
 import os
-import warnings
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -12,7 +11,6 @@ from typing import Any
 
 import numpy as np
 
-from decentralized.attribution.if_variants import ConvergenceWarning
 from decentralized.pruning.kept_samples import describe_unsound, list_unsound
 from decentralized.pruning.prune import check_ratios, run_stage2
 from decentralized.pruning.score_table import write_score_table
@@ -142,9 +140,7 @@ class Prunings:
         for variant in variants:
             method, ratio = str(variant.config.prunes_by), variant.config.train_ratio
             name = name_with_options(variant.config, method)
-            with within(f"stage 2, {spell_method(name)}, {describe_kept(ratio)}"), warnings.catch_warnings():
-                if variant.selection != "top":  # where it hardly matters, the comparison records it without a line
-                    warnings.simplefilter("ignore", ConvergenceWarning)
+            with within(f"stage 2, {spell_method(name)}, {describe_kept(ratio)}"):
                 stage2 = run_stage2(variant, method, ratio, reuse=True)
             kept_ids = np.concatenate(read_partition(stage2[1]))
             if ratio == AUTO:

@@ -109,7 +109,8 @@ def test_a_module_gives_the_names_that_left_it():
         "utils.config": "Config differences may_weigh_owners", "utils.influence": "score Method Options",
         "visualization.plot_utils": "main draw plot_compare plot_folder plot_run plot_seeds",
         "visualization.plots.pruning_plots": "draw_losses",
-        "decentralized.pruning.kept_samples": "describe_samples find_tails",
+        "decentralized.pruning.kept_samples": "describe_samples find_tails describe_wrong_labels",
+        "decentralized.inspections": "advise_shares",
         "decentralized.pruning_grid": "Prunings describe_stage",
         "visualization.experiment_table": "Entry Setting read_settings",
     }  # fmt: skip

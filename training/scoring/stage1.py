@@ -22,7 +22,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from decentralized.attribution.if_variants import load_ekfac
+from decentralized.attribution.if_variants import ConvergenceWarning, load_ekfac
 from decentralized.attribution.method import Options, load_method, score_samples
 from decentralized.data.dataset_loader import Dataset
 from decentralized.data.display import as_plotted, describe_inputs
@@ -432,9 +432,12 @@ def load_pruning_scores(stage1: Stage1, method: str) -> Tensor:
     if method == "forgetting" and is_baseline(method):  # most counts are tied, and ids may be sorted by class
         counts_n = load_scores(stage1, method)[0]
         return counts_n + 1e-6 * uniform(stage1.config.seed, "ties", torch.arange(len(counts_n))).double()
-    if F == 1 or method == "random" or is_baseline(method):
-        return load_scores(stage1, method)[0]
-    scores_Fn = load_scores_by_fold(stage1, method, F)
+    with warnings.catch_warnings():
+        if stage1.selection != "top":  # the others need no exact ranks; the comparison records the doubt
+            warnings.simplefilter("ignore", ConvergenceWarning)
+        if F == 1 or method == "random" or is_baseline(method):
+            return load_scores(stage1, method)[0]
+        scores_Fn = load_scores_by_fold(stage1, method, F)
     if is_of_user(INFLUENCE, method) and bool((scores_Fn == scores_Fn[0]).all()):
         raise UsageError(f"{stage1.label(method)} does not depend on the validation samples: remove --val_folds.")
     return compute_t_statistics(scores_Fn)

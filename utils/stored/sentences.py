@@ -214,8 +214,8 @@ STILL_ACTING = "the removed samples still act through stage 1's probabilities, s
 TOO_FEW_SEEDS = "two seeds are too few to tell"
 NO_VERDICT = "no verdict, because the model of stage 1 is no better than guessing"
 NOTHING_REMOVED = "no sample is measurably harmful or called wrong, so nothing was removed or trained again"
+LOSS = Metric("loss", higher_is_better=False)
 NO_CHECK = "the samples were chosen without the label check"
-LARGE_SHARE = 0.9  # from here on, a pruning seldom changes the result
 SMALL_SHARE = 1 / 3  # up to here, grown samples are worth their cost
 
 
@@ -334,9 +334,7 @@ def _list_caveats(record: Mapping[str, Any]) -> list[str]:
         if record.get("over_equal_steps") is None and not record.get("models"):  # which may have its own length
             caveat += "; remove --no-control to measure this effect too"
         caveats.append(caveat)
-    if record.get("over_random") is not None and (causes := describe_causes(get_selection(record))):
-        caveats.append(causes)
-    if doubt := record.get("doubt"):
+    if (doubt := record.get("doubt")) and get_selection(record) != "triage":  # which needs no exact ranks
         caveats.append(f"the scores may be unreliable: {doubt}")
         if get_selection(record) in ("cover", "grow"):
             caveats[-1] += "; this does no harm to a cover"
@@ -422,18 +420,21 @@ def title_comparison(record: Mapping[str, Any]) -> str:
 
 
 def explain_selections(selections: Sequence[str | None]) -> list[str]:
-    """Return what these selections do, and that the papers use ``top``, unless that is among them."""
+    """Return what these selections do."""
     names = [name for name in MEANINGS if name in selections and name != "top"]
-    lines = [f"{spell_selection(name)}: {MEANINGS[name]}" for name in names]
-    if lines and "top" not in selections:
-        lines.append("to remove the samples with the lowest scores, as in the papers, add --selection top")
-    return lines
+    return [f"{spell_selection(name)}: {MEANINGS[name]}" for name in names]
 
 
 def suggest_pruning(record: Mapping[str, Any], share: float) -> list[str]:
-    """Return what to try after a comparison or a sweep whose smallest ``share`` of samples is small."""
+    """Return what to try after a comparison or sweep whose smallest ``share`` is small, unless nothing was lost."""
     if record.get("algorithm") in ("noprune", *CLEANINGS) or record.get("is_guessing"):
         return []
+    if (change := record.get("over_stage1")) is not None:
+        metric = record.get("metric")
+        if not isinstance(metric, Metric):
+            metric = Metric.of(record if metric else record.get("stage1", {}))
+        if describe_relation(change, metric) != WORSE:
+            return []
     selection = record.get("selection")  # none is recorded where only the highest scores can be kept
     if share <= SMALL_SHARE and selection not in (None, "grow"):
         return [
@@ -472,32 +473,47 @@ def describe_relation(change: Interval, metric: Metric) -> str:
     return BETTER if (low > 0) == metric.higher_is_better else WORSE
 
 
-def describe_comparison(record: Mapping[str, Any], has_advice: bool = True) -> str:
-    """Return a comparison of trainings on all samples, on those that a method keeps and on random ones, of one run or
-    over seeds. ``has_advice``: also suggest what to try next."""
-    share = format_share(record["ratio"])
-    others = {
-        "drop": f"without wrong labels ({share} kept)",
-        "relabel": "with suggested labels",
-        "noprune": "retrained",
-    }
-    kept = others.get(record["algorithm"], f"{share} kept by {name_pruning(record)}")
+def describe_comparison(
+    record: Mapping[str, Any], has_advice: bool = True, smaller: Mapping[str, Any] | None = None
+) -> str:
+    """Return a table of the trainings of a comparison, of one run or over seeds, and its verdict. ``has_advice``: also
+    suggest what to try next. ``smaller``: the comparison of a further share, which then gives the verdict."""
     metric = Metric.of(record if "metric" in record else record["stage1"])
-    key, values = f"test_{metric.name}", []
-    names = {"stage1": "all samples", "stage2": kept, "control": "as many random samples", "equal_steps": EQUAL_STEPS}
-    for stage, name in names.items():
-        if spread := record.get(f"{stage}_{key}"):
-            values.append(f"{name} {format_value(metric, spread['mean'], spread['std'])}")
-        elif record.get(stage):
-            values.append(f"{name} {metric.format(record[stage][key])}")
-    lines = [f"test {metric.words}: {', '.join(values)}", record["verdict"]]
-    if "saved" in record and record["algorithm"] not in CLEANINGS:
-        lines.append(describe_savings(record["saved"]))
+    rows = [["training", "samples", f"test {metric.words}", "test loss"], *_tabulate_stages(record, metric)]
+    verdict = record["verdict"]
+    if smaller:
+        rows += [row for row in _tabulate_stages(smaller, metric) if row not in rows]
+        verdict = describe_verdict(smaller, metric, f"keeping {_name_share(smaller)} by {name_pruning(smaller)}")
+    lines = [align_columns(rows), verdict]
+    if (saved := record.get("saved")) and saved["rounds"][1] < saved["rounds"][0]:
+        lines.append(describe_savings(saved))
     lines.append(describe_growing_cost(record, record["ratio"]))
     if has_advice:
-        lines += explain_selections([get_selection(record)])[1:]  # its meaning was said at the start
         lines += suggest_pruning(record, record["ratio"])
     return "\n".join(filter(None, lines))
+
+
+def _tabulate_stages(record: Mapping[str, Any], metric: Metric) -> list[list[str]]:
+    """Return the name, the samples, the test result and the test loss of each training of a comparison."""
+    samples, kept = (f"{count:,}" for count in record["saved"]["samples"]) if "saved" in record else ("", "")
+    stages = {
+        "stage1": ("all samples", samples),
+        "equal_steps": (EQUAL_STEPS, samples),
+        "stage2": (f"{name_pruning(record)}, {_name_share(record)}", kept),
+        "control": (f"random, {_name_share(record)}", kept),
+    }
+
+    def format_cell(stage: str, shown: Metric) -> str:
+        if spread := record.get(f"{stage}_test_{shown.name}"):
+            return format_value(shown, spread["mean"], spread["std"])
+        return shown.format(record[stage].get(f"test_{shown.name}")) if record.get(stage) else ""
+
+    rows = [[*head, format_cell(stage, metric), format_cell(stage, LOSS)] for stage, head in stages.items()]
+    return [row for row in rows if row[2]]
+
+
+def _name_share(record: Mapping[str, Any]) -> str:
+    return AUTO if record.get("is_auto") else format_share(record["ratio"])
 
 
 def describe_sweep(record: Mapping[str, Any], has_advice: bool = True) -> str:
