@@ -1,0 +1,176 @@
+"""Triage and ``--train_ratio auto``, from the command line and from Python."""
+
+import dataclasses
+
+import numpy as np
+import pandas as pd
+import pytest
+from sklearn.datasets import load_digits
+from torch import nn
+
+import decentralized as dl
+from decentralized import main, main_pruned
+from decentralized.pruning.evidence import gather_evidence
+from decentralized.pruning.kept_samples import select_kept_samples
+from decentralized.training.scoring.stage1 import open_stage1
+from decentralized.utils.config.parser import parse
+from decentralized.utils.config.pruning_flags import PruningConfig
+from decentralized.utils.errors import UsageError
+from decentralized.utils.stored.run_files import read_partition
+from tests.command import arguments, load, prune, refused, summary
+
+LEARNED = "--max_train 700 --epochs 12 --eval_every 1000".split()
+PAIRS = [*LEARNED, "--flip_labels", "0.2", "--flip_kind", "pairs"]
+AUTO = "--train_ratio auto --pruning_algorithm if".split()
+
+pytestmark = pytest.mark.filterwarnings("ignore:scores of 'if'")
+
+
+@pytest.fixture(scope="module")
+def confused(tmp_path_factory):
+    folder = prune(tmp_path_factory.mktemp("confused"), *PAIRS, *AUTO)
+    return open_stage1(parse(PruningConfig, arguments(folder.parent, *PAIRS), ""))
+
+
+def count_kept(stage):
+    return [len(ids) for ids in read_partition(stage)]
+
+
+def test_auto_removes_confused_labels_and_marks_them(confused):
+    record = load(confused.folder / "comparison_if_auto.json")
+    assert record["over_stage1"][1] > 0.05 and record["over_random"][1] > 0.05
+    table = pd.read_csv(confused.folder / "scores.csv")
+    assert (table["kept_if_auto"] != (table["is_harmful_if"] | table["is_wrong_if"])).all()
+    assert table.query("is_harmful_if")["is_flipped"].mean() > 0.7
+    assert record["ratio"] == table["kept_if_auto"].mean()
+
+
+def test_workers_count_by_what_they_keep_in_the_control_too(confused):
+    stages = [confused.folder / f"stage2_{name}_auto" for name in ("if", "random")]
+    assert count_kept(stages[0]) == count_kept(stages[1])
+    assert np.ptp(np.divide(count_kept(stages[0]), count_kept(confused.run_dir))) > 0.05
+    assert {load(stage / "config.json")["config"]["worker_weights"] for stage in stages} == {"samples"}
+
+
+@pytest.mark.parametrize("scope", ["worker", "global"])
+def test_every_share_is_a_prefix(confused, scope):
+    stage1 = dataclasses.replace(confused, config=dataclasses.replace(confused.config, prune_scope=scope))
+    shares = [0.1, 0.49, 0.5, 0.59, 0.6, "auto" if scope == "global" else 0.8, 0.95]
+    kept = [set(select_kept_samples(stage1, "if", share).tolist()) for share in shares]
+    assert all(small < large for small, large in zip(kept, kept[1:], strict=False))
+
+
+def test_other_methods_get_the_counts_and_difficulties_get_none(confused):
+    by_if, by_chance, by_el2n = (
+        gather_evidence(confused, confused, name, confused.scores(name)[0]) for name in ("if", "random_scores", "el2n")
+    )
+    assert by_chance.is_harmful_m.sum() == by_if.is_harmful_m.sum()
+    assert by_chance.is_helpful_m.sum() == by_if.is_helpful_m.sum() > 0
+    assert by_chance.scores_m[by_chance.is_harmful_m].max() <= by_chance.scores_m[~by_chance.is_harmful_m].min()
+    assert not by_el2n.is_harmful_m.any() and not by_el2n.is_helpful_m.any()
+
+
+@pytest.mark.parametrize("method", ["if", "random_scores"])
+def test_a_class_without_validation_samples_does_not_harm(confused, method):
+    val_ids = confused.job.val_ids
+    with confused.run.judged_by(val_ids[confused.job.dataset.targets_n[val_ids] != 0]):
+        evidence = gather_evidence(confused, confused, method, confused.scores(method)[0])
+    assert evidence.is_harmful_m.any() and not evidence.is_harmful_m[evidence.labels_m == 0].any()
+
+
+@pytest.mark.slow
+def test_an_experiment_has_both_controls_and_a_stage_is_replayed(confused, copy_run, capsys):
+    results = copy_run(confused.folder).parent
+    folder = prune(results, *PAIRS, *AUTO, "delete", "--train_ratio", "auto", "0.5", "--plots")
+    assert "samples that each training keeps" in capsys.readouterr().out
+    row = pd.read_csv(folder / "experiment/table.csv").set_index("kept").loc["auto"]
+    assert row["IF (triage) mean"] > 0.05 + max(row["random mean"], row["random scores (triage) mean"])
+    assert row["IF (triage) kept"] == row["random kept"] < 0.9
+    stage = folder / "stage2_if_auto"
+    assert main.main(["--config", stage / "config.json", "--results_dir", results, "--run_name", "again"]) == 0
+    assert summary(results / "again/stage1")["test_loss"] == summary(stage)["test_loss"]
+    prune(results, *PAIRS, *AUTO[:3], "dice")
+    assert count_kept(folder / "stage2_random_auto_like_dice") == count_kept(folder / "stage2_dice_auto")
+
+
+@pytest.mark.slow
+def test_both_scopes_lie_side_by_side_and_global_controls_are_weighted(confused, copy_run):
+    results = copy_run(confused.folder).parent
+    for scope in ("worker", "global"):
+        folder = prune(results, *PAIRS, *AUTO, "--train_ratio", "0.7", "--prune_scope", scope)
+    for name in ("if", "random"):
+        assert load(folder / f"stage2_{name}_0.7_global/config.json")["config"]["worker_weights"] == "samples"
+
+
+@pytest.mark.slow
+def test_if_nothing_goes_stage_1_stands_for_stage_2(tmp_path, capsys):
+    labels = np.arange(300) % 3
+    data = np.random.default_rng(0).normal(size=(300, 3)) + 12 * np.eye(3)[labels], labels
+    flags = {"workers": 2, "epochs": 10, "val_fraction": 0.2, "results_dir": tmp_path, "quiet": True}
+    run = dl.train(data, "mlp", **flags)
+    pruned = run.prune("if", keep="auto")
+    assert pruned.stage == run.stage and "nothing was removed" in pruned.verdict
+    assert main_pruned.main(["--stage1_dir", str(run.folder), *AUTO, "--stage2_epochs", "2", "--no-control"]) == 0
+    assert "nothing was removed" in capsys.readouterr().out
+    experiment = dl.experiment(data, "mlp", methods="if", keep="auto", plots=True, **flags)
+    assert experiment.table["test_accuracy"].tolist() == [run.summary["test_accuracy"]] * 4
+    assert "stage 1 stands for stage 2" in str(experiment) and not list(tmp_path.rglob("stage2*"))
+
+
+@pytest.mark.slow
+def test_seeds_of_which_only_some_lose_samples_have_one_comparison(tmp_path, monkeypatch):
+    def keep_sound(stage1, *_):
+        return stage1.job.train_ids[20 * stage1.config.seed :]
+
+    monkeypatch.setattr("decentralized.pruning.kept_samples.keep_sound", keep_sound)
+    folder = prune(tmp_path, *AUTO, "--seeds", "2", "--plots")
+    assert load(folder / "comparison_if_auto.json")["runs"]["stage2"] == ["seed-0/stage1", "seed-1/stage2_if_auto"]
+    assert (folder / "loss.png").is_file()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", ["one logit", "no linear layer"])
+def test_a_single_logit_is_tested_and_a_network_without_if_is_not(tmp_path, capsys, kind):
+    X, y = load_digits(return_X_y=True)
+    X, true = X.reshape(-1, 1, 8, 8), (y > 4) * 1
+    cheap = np.where(np.isin(y, [6, 7]) & (np.arange(len(y)) % 4 > 0), 0, true)
+    data = {"train": (X[:900], cheap[:900]), "val": (X[900:1200], true[900:1200]), "test": (X[1200:], true[1200:])}
+
+    def build(outputs, shape):
+        if kind == "one logit":
+            return nn.Sequential(nn.Flatten(), nn.Linear(64, 32), nn.Tanh(), nn.Linear(32, 1))
+        return nn.Sequential(nn.Conv2d(1, 2, 8), nn.Flatten())
+
+    run = dl.train(data, build, workers=2, epochs=10, results_dir=tmp_path, quiet=True)
+    pruned = run.prune("if" if kind == "one logit" else "delete", keep="auto")
+    if kind == "one logit":
+        assert pruned.summary["test_accuracy"] > run.summary["test_accuracy"] + 0.03
+    else:
+        assert "no sample counts as harmful" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("flags", ["--dp_noise 1", "--selection top", "--prune_steps 2"])
+def test_auto_is_refused_before_any_training(tmp_path, capsys, flags):
+    line = refused(capsys, main_pruned.main(arguments(tmp_path, *AUTO, *flags.split())))
+    assert f"auto cannot be combined with {flags.split()[0]}" in line and not (tmp_path / "run").exists()
+
+
+def test_regression_refuses_auto(tmp_path):
+    X = np.random.default_rng(0).normal(size=(100, 2))
+    run = dl.train((X, X[:, 0]), "linear", workers=2, epochs=1, results_dir=tmp_path, quiet=True)
+    with pytest.raises(UsageError, match="needs one class per sample, but the task is regression"):
+        run.prune("if", keep="auto")
+
+
+@pytest.mark.slow
+def test_a_failed_label_check_is_told_and_not_stored(tmp_path, monkeypatch, capsys):
+    flags = *LEARNED, "--flip_labels", "0.3", "--pruning_algorithm", "el2n", "--train_ratio", "0.6", "--no-control"
+    with monkeypatch.context() as patch:
+        patch.setattr("decentralized.training.labels.model_outputs.memory", lambda: 1)
+        folder = prune(tmp_path, *flags, "--selection", "triage", "influence", "cover", "grow")
+    assert "in 4 prunings, the samples were chosen without the label check" in capsys.readouterr().out
+    assert "memory" in load(folder / "stage2_el2n_0.6/config.json")["pruning"]["check_failure"]
+    assert {path.name.split("-")[0] for path in folder.glob("influence/*.safetensors")} == {"marks"}
+    prune(tmp_path, *flags, "--overwrite")
+    assert "check_failure" not in load(folder / "comparison.json")
+    assert pd.read_csv(folder / "scores.csv")["is_wrong_el2n"].sum() > 100

@@ -1,0 +1,78 @@
+"""The test of which samples harm."""
+
+import tracemalloc
+
+import numpy as np
+import pytest
+import scipy.stats
+import torch
+
+from decentralized.pruning.evidence import measure_influences
+from decentralized.pruning.rules.harm import Harm, compute_t, find_harm, mark_by_scores
+from decentralized.training.scoring.stage1 import open_stage1
+from decentralized.utils.config.parser import parse
+from decentralized.utils.config.pruning_flags import PruningConfig
+from tests.command import arguments
+
+
+def draw_noise(seed, folds=100):
+    """Draw influences of 300 samples that share three directions, as real ones do."""
+    generator = np.random.default_rng(seed)
+    return generator.normal(size=(300, 3)) @ generator.normal(size=(3, folds))
+
+
+def test_t_is_students():
+    influences = draw_noise(0)
+    expected = scipy.stats.ttest_1samp(influences, 0, axis=1).statistic
+    assert compute_t(influences, np.ones((100, 1)))[:, 0] == pytest.approx(expected)
+
+
+def test_a_share_that_chance_explains_counts_as_none():
+    noises = [draw_noise(seed) for seed in range(60)]
+    assert sum((compute_t(noise, np.ones((100, 1))) < -2).mean() > 0.05 for noise in noises) > 5
+    assert sum(np.any(find_harm(noise, 100)) for noise in noises) <= 2
+
+
+@pytest.mark.parametrize("folds", [10, 200])
+def test_harm_and_help_are_found_unless_they_are_negligible(folds):
+    influences = np.random.default_rng(0).normal(size=(300, folds))
+    influences[:100] -= 5
+    influences[80:100] *= 1e-3
+    influences[100:150] += 5
+    influences[-1] = 0
+    harmful, helpful = find_harm(influences, 200)
+    assert harmful[:80].all() and not harmful[80:].any()
+    assert helpful[100:150].all() and helpful.sum() < 60 and not helpful[-1]
+
+
+def test_a_huge_validation_set_does_not_make_a_slight_effect_count():
+    influences = np.random.default_rng(0).normal(-0.1, size=(300, 200))
+    assert find_harm(influences, 200).is_harmful_m.any() and not find_harm(influences, 5000).is_harmful_m.any()
+
+
+def test_other_scores_take_only_the_counts():
+    harm = Harm(np.array([1, 1, 0, 0, 0], bool), np.array([0, 0, 1, 0, 0], bool))
+    harmful, helpful = mark_by_scores(harm, np.array([5, 4, 3, 2, 1]), is_tested_m=np.arange(5) < 4)
+    assert np.flatnonzero(harmful).tolist() == [2, 3] and np.flatnonzero(helpful).tolist() == [0]
+
+
+def test_the_draws_of_signs_are_not_all_held():
+    influences = np.random.default_rng(0).normal(size=(20_000, 10))
+    tracemalloc.start()
+    find_harm(influences, 100)
+    peak = tracemalloc.get_traced_memory()[1]
+    tracemalloc.stop()
+    assert peak < 20_000 * 1000 * 8
+
+
+@pytest.mark.filterwarnings("ignore:scores of 'if'")
+@pytest.mark.parametrize("flags, folds", [("", 143), ("--val_fraction 0.5 --class_weights balanced", 200)])
+def test_the_folds_add_up_to_if_on_the_loss_whatever_the_objective(tmp_path, flags, folds):
+    by_error, by_loss = (
+        open_stage1(parse(PruningConfig, arguments(tmp_path, *flags.split(), "--objective", name), ""))
+        for name in ("error", "loss")
+    )
+    influences = torch.from_numpy(measure_influences(by_error))
+    assert influences.shape == (300, folds)
+    expected = by_loss.scores("if")[0][by_loss.job.train_ids]
+    torch.testing.assert_close(influences.sum(1) / 300 / len(by_loss.job.val_ids), expected, rtol=1e-3, atol=1e-5)
