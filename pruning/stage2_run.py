@@ -235,9 +235,11 @@ def is_distilled(config: PruningConfig, method: str, ratio: Share) -> bool:
 
 def needs_scope_in_name(config: PruningConfig, method: str, usual: Path) -> bool:
     """Return whether a pruning could otherwise meet one of the other ``--prune_scope`` in its ``usual`` folder."""
+    if method != "random" and config.selection in BY_SOUND_SAMPLES:
+        return config.prune_scope == "global"
+    if RunFolder(usual.with_name(f"{usual.name}_{config.prune_scope}")).has_run:
+        return True
     stored = {} if config.overwrite else RunFolder(usual).read_setup()["pruning"] or {}
-    if method != "random" and (config.selection in BY_SOUND_SAMPLES or stored.get("selection") != "triage"):
-        return config.prune_scope == "global" and config.selection in BY_SOUND_SAMPLES
     return stored.get("scope", config.prune_scope) != config.prune_scope
 
 

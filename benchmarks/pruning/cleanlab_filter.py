@@ -18,7 +18,7 @@ from torch import Tensor
 from decentralized.benchmarks.harness import FurtherOptions, Report, benchmark
 from decentralized.benchmarks.pruning.people_labels import has_wrong_label
 from decentralized.benchmarks.tables import Table
-from decentralized.pruning.kept_samples import load_tensor, select_kept_samples
+from decentralized.pruning.kept_samples import select_kept_samples
 from decentralized.pruning.prune import plan_stage2, run_stage2
 from decentralized.pruning.stage2_run import train_stage2
 from decentralized.training.scoring.stage1 import Stage1, open_stage1
@@ -26,6 +26,7 @@ from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import RANDOM_SCORES
 from decentralized.utils.stored.run_files import read_sources
+from decentralized.utils.stored.tensor_files import load_tensor
 from decentralized.workers.evaluation import compute_outputs
 
 FOLDS = 3

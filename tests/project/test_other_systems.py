@@ -55,7 +55,7 @@ max((folder / "run" / "stage1" / "checkpoints").iterdir()).unlink()
 assert main.main([*words, "--resume"]) == 0
 assert main.main([*words, "--overwrite"]) == 0
 """, tmp_path)  # fmt: skip
-    assert "test accuracy" in output and "80 % kept by cascade" in output
+    assert "test accuracy" in output and "cascade (triage), 80 %" in output
     assert not (tmp_path / "run" / ".lock").exists()
     names = [path.name for path in tmp_path.rglob("*")]
     assert len(names) > 40 and not [name for name in names if re.search(r'[<>:"\\|?*\x00-\x1f]|[. ]$', name)]

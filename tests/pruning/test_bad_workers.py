@@ -25,8 +25,8 @@ def test_the_output_counts_the_labels_that_stay_and_its_advice_removes_them(tmp_
     folder = prune(tmp_path, *flags, *advice.split())
     kept = pd.read_csv(folder / "scores.csv").query("is_flipped").filter(like="kept_if").sum()
     assert int(staying) == pytest.approx(kept["kept_if_0.7"], rel=0.25)
-    assert kept["kept_if_0.7_influence_global"] < kept["kept_if_0.7"] / 4
-    assert pd.read_csv(folder / "experiment/table.csv")["IF (influence) flipped"][0] == kept["kept_if_0.7"]
+    assert kept["kept_if_auto"] < kept["kept_if_0.7"] / 4
+    assert pd.read_csv(folder / "experiment/table.csv")["IF (triage) flipped"][0] == kept["kept_if_0.7"]
 
 
 @pytest.mark.slow

@@ -88,14 +88,17 @@ def test_the_size_of_the_scores_decides_and_not_their_sign(noisy):
 
 
 def test_the_default_follows_the_share_and_the_format(noisy):
-    assert [noisy.choose_selection(share) for share in (0.95, 0.6, 0.5)] == ["influence", "influence", "cover"]
+    assert {noisy.choose_selection(share) for share in (0.95, 0.6, 0.5)} == {"triage"}
+    job = dataclasses.replace(noisy.job, execution=dataclasses.replace(noisy.job.execution, rules=11))
+    former = dataclasses.replace(noisy, job=job)
+    assert [former.choose_selection(share) for share in (0.95, 0.6, 0.5)] == ["influence", "influence", "cover"]
     older = dataclasses.replace(noisy.job, execution=dataclasses.replace(noisy.job.execution, rules=9))
     assert dataclasses.replace(noisy, job=older).choose_selection(0.6) == "cover"
 
 
 @pytest.mark.slow
 def test_a_sweep_names_the_selection_of_each_share_before_it_trains(tmp_path, capsys):
-    folder = prune(tmp_path, "--sweep", "0.7", "0.3", "--methods", "if", "--prune_steps", "2", "--no-quiet")
+    folder = prune(tmp_path, *"--sweep 0.7 0.3 --methods if --prune_steps 2 --no-quiet --rules 11".split())
     start = capsys.readouterr().err.partition("data      ")[0]
     assert "selection influence (70 % kept): the absolute" in start and "selection cover (30 % kept)" in start
     assert load(folder / "stage2_if_0.7_steps2/config.json")["pruning"]["selection"] == "influence"

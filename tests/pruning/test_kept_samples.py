@@ -5,8 +5,9 @@ from types import SimpleNamespace
 import numpy as np
 import pytest
 
+from decentralized.pruning import kept_samples
 from decentralized.pruning.kept_samples import describe_pool, keep_share, place_in_covers, suspect_labels
-from decentralized.pruning.rules import growth, kept_samples
+from decentralized.pruning.rules import growth
 from decentralized.training.labels.label_check import LabelCheck, measure_margins
 from decentralized.training.labels.pruning_doubts import list_further_suspects
 from decentralized.training.scoring.stage1 import load_pruning_scores, open_stage1

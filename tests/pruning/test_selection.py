@@ -57,9 +57,9 @@ def test_the_default_follows_the_format_and_the_other_selection_gets_a_suffix(tm
 
 def test_global_pruning_keeps_the_highest_scores_and_random_pruning_is_uniform(copy_run, pruned_run, capsys):
     results = copy_run(pruned_run).parent
-    folder = prune(results, *HALF, "--prune_scope", "global")
+    folder = prune(results, *HALF, "--prune_scope", "global", "--selection", "top")
     record = read_scores(folder / "influence/if.zarr")
-    assert read_kept(folder / "stage2_if_0.5") == set(record["sample_id"][np.argsort(-record["scores"])[:150]])
+    assert read_kept(folder / "stage2_if_0.5_top") == set(record["sample_id"][np.argsort(-record["scores"])[:150]])
     prune(results, "--pruning_algorithm", "random", "--selection", "top", "--resume")
     assert "--selection" in capsys.readouterr().err and not list(folder.glob("influence/cover*"))
     words = arguments(results, *HALF, "--prune_scope", "global", "--selection", "grow")
@@ -80,10 +80,10 @@ def test_language_models_keep_the_highest_scores(tmp_path, capsys):
 def test_a_cover_is_stored_and_smaller_shares_are_parts_of_larger_ones(tmp_path, monkeypatch, capsys):
     folder = prune(tmp_path, *HALF)
     with monkeypatch.context() as patch:
-        patch.setattr("decentralized.pruning.kept_samples.place_in_covers", None)
+        patch.setattr("decentralized.pruning.rules.triage.place_samples", None)
         prune(tmp_path, "--sweep", "0.55", "0.5", "0.2", "--methods", "if")
     small, half, large = (read_kept(folder / f"stage2_if_{share}") for share in (0.2, 0.5, 0.55))
-    assert small < half < large and "IF (cover)" in capsys.readouterr().out
+    assert small < half < large and "IF (triage)" in capsys.readouterr().out
     (stored,) = folder.glob("influence/cover-*")
     stored.write_bytes(b"damaged")
     prune(tmp_path, *HALF, "--overwrite")
@@ -92,12 +92,12 @@ def test_a_cover_is_stored_and_smaller_shares_are_parts_of_larger_ones(tmp_path,
 
 @pytest.mark.slow
 def test_steps_and_the_choice_of_a_share_use_the_cover(tmp_path):
-    folder = prune(tmp_path, *HALF[:2], "--train_ratio", "0.7", "--selection", "cover", "--no-control")
+    folder = prune(tmp_path, *HALF[:2], "--train_ratio", "0.7", "--no-control")
     prune(tmp_path, *HALF[:2], "--train_ratio", "0.49", "--prune_steps", "2", "--no-control")
-    assert read_kept(folder / "stage2_if_0.49_steps2") < read_kept(folder / "stage2_if_0.7_cover")
+    assert read_kept(folder / "stage2_if_0.49_steps2") < read_kept(folder / "stage2_if_0.7")
     assert len(list(folder.glob("influence/cover-*"))) == 2
     changes = []
-    for selection in ("cover", "top"):
+    for selection in ("triage", "top"):
         prune(tmp_path, *HALF[:2], "--choose_ratio", "0.5", "--selection", selection, "--no-control")
         changes.append(load(folder / "comparison.json")["shares"]["shares"][0]["changes"])
     assert changes[0] != changes[1] and len(list(folder.glob("influence/cover-*"))) == 2 + 5
@@ -105,9 +105,9 @@ def test_steps_and_the_choice_of_a_share_use_the_cover(tmp_path):
 
 @pytest.mark.slow
 def test_wrong_labels_go_first_and_test_labels_have_no_say(tmp_path):
-    folder = prune(tmp_path, *NOISY, *HALF[:2], "--train_ratio", "0.75", "--no-control")
+    folder = prune(tmp_path, *NOISY, *HALF[:2], "--train_ratio", "0.75", "--no-control", "--selection", "influence")
     flipped = set(load(folder / "stage1/corruption.json")["flipped"])
-    kept = read_kept(folder / "stage2_if_0.75")
+    kept = read_kept(folder / "stage2_if_0.75_influence")
     assert len(flipped & kept) < 0.3 * len(flipped)
     stage1 = open_stage1(parse(PruningConfig, arguments(tmp_path, *NOISY), "", varied=True))
     suspicion = suspect_labels(stage1)
@@ -187,7 +187,7 @@ def test_other_algorithms_and_a_network_without_a_linear_layer(tmp_path, flags):
         flags = {"model": nn.Sequential(nn.Conv2d(1, 10, 8), nn.Flatten())}
     run = train("digits", tmp_path, **{"model": "mlp", "epochs": 2, "max_train": 300} | flags)
     pruned = run.prune("cascade", keep=0.5, control=False)
-    assert load(pruned.stage / "config.json")["pruning"]["selection"] == "cover"
+    assert load(pruned.stage / "config.json")["pruning"]["selection"] == "triage"
     assert sum(len(worker.samples) for worker in pruned.workers) == pytest.approx(150, abs=2)
 
 
@@ -221,10 +221,10 @@ def test_all_samples_are_those_of_stage_1_on_the_network_of_stage_2(tmp_path):
     assert read_kept(half / "stage2_noprune_epochs1") == read_kept(half)
 
 
-def test_as_many_steps_save_no_time(copy_run, pruned_run, capsys):
+def test_the_table_counts_the_samples_and_claims_no_saved_time(copy_run, pruned_run, capsys):
     folder = prune(copy_run(pruned_run).parent, "--pruning_algorithm", "random", "--resume")
-    removed = 300 - len(read_kept(folder / "stage2_random_0.95"))
-    assert f"removed {removed} of 300 samples, but saved no time" in capsys.readouterr().out
+    said = " ".join(capsys.readouterr().out.split())
+    assert f"random, 95 % {len(read_kept(folder / 'stage2_random_0.95'))} " in said and "saved" not in said
 
 
 # ---- main.py, then main_pruned.py -----------------------------------------------------------------------------------

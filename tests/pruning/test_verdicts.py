@@ -44,6 +44,10 @@ def test_the_share_decides_what_is_suggested(share, flags):
     assert all(flag in line for flag, line in zip(flags, lines, strict=True))
 
 
+def test_nothing_is_suggested_where_nothing_was_lost():
+    assert not suggest_pruning(LOSS | {"over_stage1": (-0.01, -0.03, 0.01)}, 0.2)
+
+
 def test_a_default_optimizer_is_named_with_its_settings():
     def describe(words: str) -> str | None:
         return describe_chosen_optimizer(vars(parse(Config, words.split(), "", varied=True)))
@@ -56,11 +60,11 @@ def test_a_default_optimizer_is_named_with_its_settings():
 @pytest.mark.slow
 def test_a_shorter_stage_2_and_unreliable_scores_are_in_terminal_title_and_report(tmp_path, capsys):
     words = f"--results_dir {tmp_path} --run_name run --model mlp --max_train 400 --alpha 0.1 --epochs 5 --no-plots"
-    pruning = "--pruning_algorithm if --train_ratio 0.5 --stage2_epochs 2 --no-control"
+    pruning = "--pruning_algorithm if --train_ratio 0.5 --stage2_epochs 2 --no-control --selection cover"
     assert main_pruned.main(f"{words} {pruning}".split()) == 0
     shown = capsys.readouterr().out
     page = write_report(tmp_path / "run").read_text().split('id="summary"')[1].split("</section>")[0]
-    for text in ("IF (cover) with 2 epochs instead of 5", "has not converged", "in the papers, add --selection top"):
+    for text in ("IF (cover) with 2 epochs instead of 5", "has not converged"):
         assert text in shown and text in page
     assert f"--stage1_dir {tmp_path / 'run' / 'stage1'} --audit" in page
     record = RunFolder.read_comparison(tmp_path / "run" / "comparison.json")

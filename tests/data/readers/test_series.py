@@ -397,4 +397,4 @@ def test_an_audit_of_sites_over_seeds(flags, tmp_path, capsys):
     audit += " --audit_queries 2"
     assert main_pruned.main([*flags, "--run_name", "audit", "--max_rounds", "6", *audit.split()]) == 0
     output = capsys.readouterr().out
-    assert "mean ± deviation of 2 seeds" in output and "80 % kept by cascade" in output and "RMSE" in output
+    assert "mean ± deviation of 2 seeds" in output and "cascade (cover), 80 %" in output and "RMSE" in output

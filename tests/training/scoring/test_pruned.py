@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import shutil
 
 import numpy as np
@@ -40,7 +41,7 @@ def stamps(path) -> dict:
 def test_the_command_alone_runs_both_stages_and_says_so(tmp_path, capsys, method):
     folder = prune(tmp_path, "--pruning_algorithm", method, "--stage", "2", "--train_ratio", "0.6")
     shown = capsys.readouterr()
-    assert "training the model to be scored" in shown.err and f"60 % kept by {method}" in shown.out.lower()
+    assert "training the model to be scored" in shown.err and re.search(rf"{method}.*, 60 %", shown.out.lower())
     stage1, stage2, control = (folder / name for name in ("stage1", f"stage2_{method}_0.6", "stage2_random_0.6"))
     for shard, kept, drawn in zip(*map(read_partition, (stage1, stage2, control)), strict=True):
         assert set(kept) < set(shard) and set(kept) != set(drawn)
