@@ -24,6 +24,7 @@ from __future__ import annotations
 import contextlib
 import warnings
 from collections.abc import Callable, Iterator
+from functools import partial
 from typing import NamedTuple
 
 import torch
@@ -157,24 +158,42 @@ def fit_curvature(
     layer_CA: Tensor, features_nF: Tensor, weights_n: Tensor, delta: float | None = None, batch_size: int = 1024
 ) -> Curvature:
     """Return the damped curvature of the cross-entropy of these training samples."""
-    n, (C, A) = len(features_nF), layer_CA.shape
+    n = len(features_nF)
+    batches = partial(read_batches, layer_CA, features_nF, weights_n, batch_size)
+    Q_CC, Q_AA = (torch.linalg.eigh(factor / n)[1] for factor in sum_factors(layer_CA, batches()))
+    d_CA = sum_diagonal(Q_CC, Q_AA, batches()) / n
+    return damp_curvature(Q_CC, Q_AA, d_CA, delta)
 
-    def read_factors() -> Iterator[tuple[Tensor, Tensor, Tensor]]:
-        for a_BA, p_BC, w_B1 in read_batches(layer_CA, features_nF, weights_n, batch_size):
-            root_BC = p_BC.sqrt()
-            yield a_BA, root_BC - p_BC * root_BC.sum(1, keepdim=True), w_B1
 
+def sum_factors(layer_CA: Tensor, batches: Iterator[tuple[Tensor, Tensor, Tensor]]) -> tuple[Tensor, Tensor]:
+    """Return the sums of z z' [C, C] and of a a' [A, A]. Real owners add theirs up, and likewise the diagonal."""
+    C, A = layer_CA.shape
     factor_CC, factor_AA = layer_CA.new_zeros(C, C), layer_CA.new_zeros(A, A)
-    for a_BA, z_BC, w_B1 in read_factors():
+    for a_BA, p_BC, w_B1 in batches:
+        z_BC = compute_z(p_BC)
         factor_CC.addmm_((z_BC * w_B1).T, z_BC)
         factor_AA.addmm_((a_BA * w_B1).T, a_BA)
     if not (factor_CC.isfinite().all() and factor_AA.isfinite().all()):
         raise UsageError(if_variants.NOT_FINITE)
-    Q_CC, Q_AA = (torch.linalg.eigh(factor / n)[1] for factor in (factor_CC, factor_AA))
-    d_CA = torch.zeros_like(layer_CA)
-    for a_BA, z_BC, w_B1 in read_factors():
-        d_CA.addmm_(((z_BC @ Q_CC).square() * w_B1).T, (a_BA @ Q_AA).square())
-    d_CA /= n
+    return factor_CC, factor_AA
+
+
+def sum_diagonal(Q_CC: Tensor, Q_AA: Tensor, batches: Iterator[tuple[Tensor, Tensor, Tensor]]) -> Tensor:
+    """Return n times d [C, A]."""
+    total_CA = Q_CC.new_zeros(len(Q_CC), len(Q_AA))
+    for a_BA, p_BC, w_B1 in batches:
+        total_CA.addmm_(((compute_z(p_BC) @ Q_CC).square() * w_B1).T, (a_BA @ Q_AA).square())
+    return total_CA
+
+
+def compute_z(p_BC: Tensor) -> Tensor:
+    """Return sum_c sqrt(p_c) (e_c - p) of each sample [B, C]."""
+    root_BC = p_BC.sqrt()
+    return root_BC - p_BC * root_BC.sum(1, keepdim=True)
+
+
+def damp_curvature(Q_CC: Tensor, Q_AA: Tensor, d_CA: Tensor, delta: float | None = None) -> Curvature:
+    """Return G + delta I. The default delta is a share of the mean of d."""
     if delta is None:
         delta = if_variants.DAMPING * d_CA.mean().item()
     if delta < 1e-24:  # rounding is all that is left of G
