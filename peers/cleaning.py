@@ -7,6 +7,7 @@ import shutil
 from dataclasses import dataclass
 from pathlib import Path
 
+from decentralized.peers.exchange.journal import Journal
 from decentralized.peers.links.mailboxes import Mailboxes
 from decentralized.peers.owner_folder import JOURNAL, MAILBOXES, lock_owner_folder, make_private
 from decentralized.peers.owner_state import OwnerState, read_state
@@ -47,6 +48,8 @@ def check_run_is_over(team: Team, state: OwnerState, run: RunFolder) -> None:
             f"the training in {run} has not ended, and cannot continue without its journal: finish it with 'train', "
             "or give the run up with --force."
         )
+    if state.is_pruning(Journal(run.path / JOURNAL)):
+        raise UsageError(f"a pruning in {run} has not ended: finish it with 'prune', or give it up with --force.")
     if waiting_owners := ", ".join(list_waiting_owners(team, state, run.path)):
         last_command = "train" if state.scored_without is None else "score"
         raise UsageError(
@@ -98,7 +101,7 @@ def describe_effects(team: Team, state: OwnerState, run: RunFolder) -> list[str]
             "no longer possible: finishing this run; the others wait for you unless they go on with --without",
             "kept: your checkpoints, and the names and texts of your samples; delete the folder to remove them",
         ]
-    lost = "no longer possible: 'train' and 'score' for this run, also for an owner that has to repeat them"
+    lost = "no longer possible: 'train', 'score' and 'prune' for this run, also for an owner that has to repeat them"
     if state.scored_without is None:
         return [
             f"{lost}; so your samples get no scores, and those of the others no exact ones",

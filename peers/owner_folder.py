@@ -37,8 +37,8 @@ def open_owner_folder(folder: Path, team: str, owner: str) -> Iterator[OwnerStat
             state = read_state(folder, team, owner)
             if state.is_cleaned:
                 raise UsageError(
-                    f"the journal in {folder} was deleted by 'clean', so this run cannot be trained or scored any "
-                    "more: its results are in that folder, and a new run needs a new team file."
+                    f"the journal in {folder} was deleted by 'clean', so this run cannot be trained, scored or pruned "
+                    "any more: its results are in that folder, and a new run needs a new team file."
                 )
             make_private(folder)
             yield state

@@ -23,8 +23,8 @@ from decentralized.peers.exchange.greeting import compare_run_names, greet_owner
 from decentralized.peers.exchange.journal import Journal
 from decentralized.peers.exchange.masked_rounds import MaskedPeerFleet
 from decentralized.peers.exchange.peer_fleet import PeerFleet
-from decentralized.peers.exchange.pools import LARGEST_RECORD, Disagreement, LinkedPool
-from decentralized.peers.exchange.post import AGREE, FINISH, Post
+from decentralized.peers.exchange.pools import LARGEST_RECORD, Disagreement, LinkedPool, TeamRefusal
+from decentralized.peers.exchange.post import AGREE, FINISH, SCORE, Post
 from decentralized.peers.learning import own_results
 from decentralized.peers.learning.old_model import compare_with_old_model
 from decentralized.peers.learning.own_rounds import Owner
@@ -154,6 +154,9 @@ def connect_owner(
     try:
         yield links
         is_served = True
+    except TeamRefusal:  # the others still need the messages that tell them the same
+        is_served = True
+        raise
     except UsageError as error:  # while owners agree, the others may be about to find the same
         is_served = journal.position.phase == AGREE and journal.position.index > 1
         if isinstance(error, Disagreement):
@@ -356,6 +359,17 @@ class OwnerRun:
             "received_bytes": self.state.received_bytes + self.links.received_bytes,
         }
 
+    def restore_stage1(self) -> Trainer:
+        """Bring the fleet to the end of the finished training, and return its trainer."""
+        trainer = self._make_trainer()
+        with trainer.open():  # at the last checkpoint; rounds are repeated only where that is lost
+            trainer.run()
+        return trainer
+
+    def is_at_scores(self) -> bool:
+        """Return whether the last exchange in the journal is one of the command 'score'."""
+        return self.post.journal.position.phase == self.post.locate_phase(SCORE)
+
     def score(self) -> None:
         """Compute the scores of the own samples with the others, unless they are there. An owner that has some from
         more owners keeps these, and only does its part for the others."""
@@ -363,9 +377,9 @@ class OwnerRun:
         path, journal = self.run.locate_scores("cascade"), self.post.journal
         unfinished = Unfinished(path.with_name(f"cascade-{len(self.state.without)}.unfinished"))
         if self.state.scored_without != self.state.without:
-            trainer = self._make_trainer()
-            with trainer.open():  # at the last checkpoint; rounds are repeated only where that is lost
-                trainer.run()
+            if self.state.is_pruning(journal):
+                raise UsageError("the owners have begun a pruning: finish it with 'prune', and score afterwards.")
+            self.restore_stage1()
             scores_n = score_own_samples(self.job, self.fleet, self.pool, self.run.stage1.path, unfinished)
             if self.state.scored_without is None:
                 own_results.write_own_scores(self.job, self.run, scores_n, self._name_absent_owners())
@@ -373,5 +387,6 @@ class OwnerRun:
             self.state.save(self.run.path)
         elif not path.is_dir():
             raise UsageError(f"{path} was deleted, and the others have ended their part of the scores: restore it.")
-        journal.delete_before(journal.position)
+        if self.is_at_scores():
+            journal.delete_before(journal.position)
         unfinished.remove()

@@ -6,12 +6,14 @@ import dataclasses
 import secrets
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Annotated
 
-from decentralized.peers.exchange.journal import NEW_RUN
+from decentralized.peers.exchange.journal import NEW_RUN, Journal
+from decentralized.peers.exchange.post import count_turns
 from decentralized.peers.links.messages import Place
 from decentralized.utils.errors import UsageError
 from decentralized.utils.files import flush_folder
-from decentralized.utils.stored.checked_json import Count, Ids, Record, read_json
+from decentralized.utils.stored.checked_json import Count, Ids, Key, Record, read_json
 from decentralized.utils.stored.formats import FORMAT
 from decentralized.utils.stored.run_files import write_json
 
@@ -23,7 +25,8 @@ class OwnerState:
     """Hold the digest of the ``team`` and the name of the ``owner``; the ``attempt`` to agree, with its ``nonce`` and,
     once all have greeted, the digest of the own ``data``; the owners that the run goes on ``without``, the position
     ``since`` which it does, and those ``before`` it; the bytes of earlier commands; and without whom it has
-    scored, once it has. ``is_cleaned``: its journal is deleted."""
+    scored, once it has. ``is_cleaned``: its journal is deleted. ``prunings``: the name of each request to prune that
+    has ended, or '' where it was refused."""
 
     team: str
     owner: str
@@ -38,6 +41,11 @@ class OwnerState:
     received_bytes: Count
     scored_without: Ids | None = None
     is_cleaned: bool = False
+    prunings: Annotated[list[str], Key(default=[])] = dataclasses.field(default_factory=list)
+
+    def is_pruning(self, journal: Journal) -> bool:
+        """Return whether a pruning has begun, and can still be finished."""
+        return count_turns(journal) > len(self.prunings) and not self.without
 
     def save(self, folder: Path) -> None:
         """Write the file, so that it survives a power failure: the others may already know the nonce."""

@@ -74,6 +74,12 @@ class Journal:
             if earlier < place and follow(earlier) < self.position:
                 self._locate(earlier).unlink()
 
+    def delete_phase(self, phase: int) -> None:
+        """Delete the entries of a phase that a later one has followed."""
+        if phase < self.position.phase:
+            for place in self.list_places(phase):
+                self._locate(place).unlink()
+
     def _locate(self, place: Place) -> Path:
         return self.folder / str(place.phase) / f"{place.step:08d}-{place.index}"
 

@@ -34,6 +34,10 @@ class Disagreement(UsageError):
     """Say that the owners' data or versions do not fit. All of them find it at the same exchange."""
 
 
+class TeamRefusal(UsageError):
+    """Say that a pruning cannot be made. All owners find it at the same exchange, and their run stays as agreed."""
+
+
 class Pool(ABC):
     """Bring together what the owners have. ``names``: of all; ``present``: those that take part; ``run``: names
     the run, and so its masks, once the owners have greeted each other; ``rules``: of the team file's format."""
@@ -146,6 +150,38 @@ class LinkedPool(Pool):
 
         entry = post.exchange(lambda: dict.fromkeys(post.others, own), post.others, LARGEST_RECORD, combine)
         return {int(k): read_record(int(k), text.encode()) for k, text in json.loads(entry.result).items()}
+
+    def share_first(self, record: R) -> dict[int, R]:
+        """Share the record that this owner first had at this place. After a restart, that may lie in a mailbox."""
+        journal, place = self.post.journal, self.post.place
+        if place >= journal.position:
+            text = json.dumps(vars(record))
+            stored = journal.fix_contribution(place, text.encode)
+            try:
+                record = Record(journal.folder, parse_json(stored)).convert(type(record))
+            except ValueError as error:
+                raise UsageError(f"your stored message in {journal.folder} is damaged: {NEW_RUN}.") from error
+        return self.share([record])
+
+    def broadcast(self, compute: Callable[[], np.ndarray], size: int) -> np.ndarray:
+        """Return the vector of this size that the first owner computes, in float64. It is sent without a mask."""
+        post = self.post
+        sender = self.present[0]
+        message_bytes = 8 * size
+
+        def fix_message() -> bytes:
+            return post.journal.fix_contribution(post.place, lambda: compute().astype("<f8").tobytes())
+
+        def check_message(received: dict[int, bytes]) -> bytes:
+            if len(received[sender]) != message_bytes:
+                raise post.refuse_message(sender, f"has {len(received[sender]):,} bytes instead of {message_bytes:,}")
+            return received[sender]
+
+        if post.me == sender:
+            entry = post.exchange(lambda: dict.fromkeys(post.others, fix_message()), [], 0, lambda _: fix_message())
+        else:
+            entry = post.exchange(dict, [sender], message_bytes, check_message)
+        return np.frombuffer(entry.result, "<f8").copy()
 
     def add(self, parts: Sequence[np.ndarray], form: FixedPoint | None = None) -> np.ndarray:
         """Send the own vector to all, under one mask."""

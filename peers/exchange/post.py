@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+import contextlib
+from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from decentralized.peers.exchange.journal import Entry, Journal, follow
 from decentralized.peers.links.messages import Links, Place
 from decentralized.utils.errors import UsageError
 
 AGREE, TRAIN, FINISH, SCORE = range(4)  # phases
+# The t-th request to prune has the phases from t * TURN on. A place names its masks, so no pruning repeats one.
+TURN = 1000
+PRUNING_PHASES = 10
 
 
 class Post:
@@ -24,12 +28,31 @@ class Post:
         self.without = without
         self.others = [k for k in range(len(names)) if k != me and k not in without]
         self.place = Place(AGREE, 0, 0)
+        self._moved_phases: Mapping[int, int] = {}
 
     def enter(self, phase: int, step: int = 0) -> None:
-        """Name the next exchanges. With fewer owners the end of a run is made anew, so it has later places."""
-        if phase >= FINISH:
+        """Name the next exchanges."""
+        self.place = Place(self.locate_phase(phase), step, 0)
+
+    def locate_phase(self, phase: int) -> int:
+        """Return the number that a phase has in the journal, where places only ascend."""
+        if phase in self._moved_phases:
+            return self._moved_phases[phase]
+        turns = count_turns(self.journal)
+        if phase == SCORE and turns:  # the owners have pruned before they score
+            phase += turns * TURN + PRUNING_PHASES
+        if phase >= FINISH:  # with fewer owners the end of a run is made anew
             phase += 2 * len(self.without)
-        self.place = Place(phase, step, 0)
+        return phase
+
+    @contextlib.contextmanager
+    def move_phases(self, numbers: Mapping[int, int]) -> Iterator[None]:
+        """Give some phases other numbers meanwhile, so that a pruning can train or score again."""
+        self._moved_phases = numbers
+        try:
+            yield
+        finally:
+            self._moved_phases = {}
 
     def exchange(
         self,
@@ -55,3 +78,8 @@ class Post:
     def refuse_message(self, sender: int, what: str) -> UsageError:
         """Return the error for a message that cannot be used."""
         return UsageError(f"{self.names[sender]} has sent a message that {what}: compare your versions of the project.")
+
+
+def count_turns(journal: Journal) -> int:
+    """Return how many requests to prune the owners have exchanged."""
+    return journal.position.phase // TURN

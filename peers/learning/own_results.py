@@ -67,13 +67,21 @@ def check_own_labels(trainer: Trainer, model_1D: Tensor, pool: Pool) -> None:
     by the sums of all owners. Say why where that is not possible."""
     job = trainer.job
     assert isinstance(job, TeamJob)
-    kept_models = [read_model(job, trainer.run_dir, done) for done in choose_rounds(trainer.done)[:-1]]
-    models = [kept_1D for kept_1D in kept_models if kept_1D is not None] + [model_1D]
     others = None
     if job.dataset.task.one_class and job.execution.rules.has_small_owners:
         others = count_recognized_elsewhere(job, model_1D, pool)
     other_sums_S = None if trainer.protocol.has_steps else add_sums(job, pool) - sum_shard(job, job.train_ids)
-    run = CheckedRun(
+    write_label_check(prepare_own_check(trainer, model_1D, pool, others, other_sums_S), has_review=True)
+
+
+def prepare_own_check(
+    trainer: Trainer, model_1D: Tensor, pool: Pool, others: OtherOwners | None, other_sums_S: Tensor | None = None
+) -> CheckedRun:
+    """Return what the check of labels needs of an owner's finished training."""
+    job = trainer.job
+    kept_models = [read_model(job, trainer.run_dir, done) for done in choose_rounds(trainer.done)[:-1]]
+    models = [kept_1D for kept_1D in kept_models if kept_1D is not None] + [model_1D]
+    return CheckedRun(
         job=job,
         folder=trainer.run_dir.parent,
         shards=trainer.participants.list_shards(job),
@@ -83,7 +91,6 @@ def check_own_labels(trainer: Trainer, model_1D: Tensor, pool: Pool) -> None:
         owner=pool.name_owners(pool.here),
         others=others,
     )
-    write_label_check(run, has_review=True)
 
 
 def write_label_check(run: CheckedRun, has_review: bool) -> None:
@@ -103,8 +110,13 @@ def count_recognized_elsewhere(job: TeamJob, model_1D: Tensor, pool: Pool) -> Ot
     parts = (job.samples, job.val_ids), (job.test_samples, test_ids)
     predicted_k = torch.cat([predictions(job.engine, model_1D, samples, ids)[0].cpu() for samples, ids in parts])
     labels_k = torch.cat([data.targets_n[job.val_ids], data.test_targets_m])
+    return pool_recognized(labels_k, predicted_k, data.task.num_outputs, pool)
+
+
+def pool_recognized(labels_k: Tensor, predicted_k: Tensor, classes: int, pool: Pool) -> OtherOwners:
+    """Add the counts of these labels and of their right predictions to a masked sum, and return the others' part."""
     counted = labels_k, labels_k[predicted_k == labels_k]
-    own_2C = torch.stack([labels.bincount(minlength=data.task.num_outputs) for labels in counted]).numpy()
+    own_2C = torch.stack([labels.bincount(minlength=classes) for labels in counted]).numpy()
     others_2C = pool.count([own_2C.ravel()]).reshape(own_2C.shape) - own_2C
     return OtherOwners(samples_C=others_2C[0], recognized_C=others_2C[1])
 

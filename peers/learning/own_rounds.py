@@ -103,4 +103,5 @@ class Owner(Participants):
         """Delete the journal before the older of the two checkpoints, unless scoring needs it."""
         paths = checkpoint.stored(RunFolder(run_dir).checkpoints_path)
         if not self.is_scored and len(paths) > 1:
-            self.fleet.post.journal.delete_before(Place(TRAIN, 2 * checkpoint.round_of(paths[0]), 0))
+            post = self.fleet.post
+            post.journal.delete_before(Place(post.locate_phase(TRAIN), 2 * checkpoint.round_of(paths[0]), 0))

@@ -12,7 +12,7 @@ from __future__ import annotations
 import dataclasses
 import math
 from bisect import bisect_right
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from functools import partial
 from pathlib import Path
 from typing import Any, cast
@@ -113,14 +113,20 @@ class OwnTrajectory:
 
 
 def score_own_samples(
-    job: TeamJob, fleet: Fleet, pool: Pool, stage: Path | None = None, unfinished: Unfinished | None = None
+    job: TeamJob,
+    fleet: Fleet,
+    pool: Pool,
+    stage: Path | None = None,
+    unfinished: Unfinished | None = None,
+    judges: Collection[int] = (),
 ) -> Tensor:
     """Return the scores [n], float64 and zero outside training. ``fleet``: at the end of the run; ``stage``: the folder
-    with states to replay from; ``unfinished``: where the recursion keeps how far it is."""
+    with states to replay from; ``unfinished``: where the recursion keeps how far it is; ``judges``: the owners whose
+    validation samples count (default: all)."""
     has_steps = load_protocol(job.config).has_steps
     total_S = None if has_steps else add_sums(job, pool)
     pool.enter(SCORE)
-    value, gradient_HD, norm_exponent = differentiate_objective(job, fleet, pool)
+    value, gradient_HD, norm_exponent = differentiate_objective(job, fleet, pool, judges)
     if total_S is not None:  # all models are one, and each owner has the gradient of its part of F
         slopes_n = differentiate_together(job, total_S, gradient_HD[0].double() * len(pool.present))
         pool.enter(SCORE, 1)
@@ -139,19 +145,23 @@ def score_own_samples(
     return scores_n
 
 
-def differentiate_objective(job: TeamJob, fleet: Fleet, pool: Pool) -> tuple[float, Tensor, int]:
+def differentiate_objective(
+    job: TeamJob, fleet: Fleet, pool: Pool, judges: Collection[int] = ()
+) -> tuple[float, Tensor, int]:
     """Return F, its gradient [H, D] with respect to the final rows of the owners here, and about the binary logarithm
     of the norm of all owners' gradient."""
     rows_ND = fleet.all_rows()
     derivatives = Derivatives(fleet)
     present = list(pool.present)
+    judges = judges or present
     values = []
     gradients = []
     for share in job.shares:
         value_N, gradient_ND = derivatives.validation_gradient(rows_ND, job.judges, share.val_ids)
-        values.append(np.array([len(share.val_ids) * value_N[present].double().sum().item()]))
-        gradients.append(len(share.val_ids) * gradient_ND.double().cpu().numpy())
-    terms = len(present) * sum(job.outlines[k].val for k in present)
+        count = len(share.val_ids) if share.owner in judges else 0
+        values.append(np.array([count * value_N[present].double().sum().item()]))
+        gradients.append(count * gradient_ND.double().cpu().numpy())
+    terms = len(present) * sum(job.outlines[k].val for k in judges)
     scale = choose_scale(gradients, pool) if pool.rules.has_fine_sums else 1.0
     total_HD = pool.add_for_each([scale * gradient for gradient in gradients], TENSORS) / scale
     norm_exponent = WHOLE_BITS - math.frexp(scale * terms)[1]

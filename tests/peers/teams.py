@@ -11,6 +11,7 @@ import numpy as np
 import pandas as pd
 from PIL import Image
 
+from decentralized.peers.exchange.pools import Disagreement, TeamRefusal
 from decentralized.peers.links.owner_keys import make_key
 from decentralized.peers.owner_run import Choices, join_team
 from decentralized.peers.simulation import simulate_team
@@ -23,6 +24,7 @@ from decentralized.utils.stored.score_files import read_scores
 from tests.peers.memory_links import Aborted, make_memory_links
 
 NAMES = ("bonn", "graz", "lyon", "oslo", "riga")
+FOUND_BY_ALL = (Disagreement, TeamRefusal)
 QUIET = {"quiet": True, "plots": False, "compare_alone": False, "threads": 1}
 
 
@@ -107,8 +109,8 @@ class SmallTeam:
         return path
 
     def run(self, *commands, watch=None, owners=None, **choices):
-        """Run methods of OwnerRun at each owner, which starts again when it is killed. Return each one's OwnerRun, or
-        its error. ``watch(k, moment, place, messages, senders)`` may change messages, or raise Killed."""
+        """Run methods of OwnerRun, or functions of it, at each owner, which starts again when it is killed. Return each
+        OwnerRun, or its error. ``watch(k, moment, place, messages, senders)`` may change messages, or raise Killed."""
         lock = threading.Lock()
         chosen = Choices(**{**choices, "flags": QUIET | choices.get("flags", {})})
 
@@ -124,17 +126,17 @@ class SmallTeam:
                     try:
                         with join_team(self.team, self.keys[k], self.runs[k].path, own, open_links) as owner:
                             for command in commands:
-                                getattr(owner, command)()
+                                command(owner) if callable(command) else getattr(owner, command)()
                         return owner
                     except Exception as error:
-                        if type(error).__name__ != "Disagreement":
+                        if not isinstance(error, FOUND_BY_ALL):
                             self.links[k].abort()
                         return error
 
         owners = range(len(self.names)) if owners is None else owners
         with restore_settings(), ThreadPoolExecutor(len(owners)) as threads:
             found = list(threads.map(run_owner, owners))
-        if any(isinstance(one, Exception) and type(one).__name__ != "Disagreement" for one in found):
+        if any(isinstance(one, Exception) and not isinstance(one, FOUND_BY_ALL) for one in found):
             self.links = make_memory_links(len(self.names))
         return found
 

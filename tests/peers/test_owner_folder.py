@@ -95,6 +95,6 @@ def test_clean_waits_until_nobody_needs_the_journal_or_the_mailboxes(tmp_path, c
 
     names = {path.name for path in folder.iterdir()}
     assert main("clean team.json --run_name bonn") == 0
-    assert "no longer possible: 'train' and 'score'" in capsys.readouterr().out
+    assert "no longer possible: 'train', 'score' and 'prune'" in capsys.readouterr().out
     assert {path.name for path in folder.iterdir()} == names - {"journal", "mailboxes"}
     assert "deleted by 'clean'" in str(team.run("train", owners=[0])[0])
