@@ -6,6 +6,7 @@
     python -m peers check team.json --dataset_path DATA         optional: what is read, agreed and sent
     python -m peers train team.json --dataset_path DATA         each owner, in any order; again after a crash
     python -m peers score team.json                             each owner: the scores of its own samples
+    python -m peers prune team.json                             each owner: remove harmful samples, and train again
     python -m peers clean team.json                             each owner, at the end: delete what the others sent
     python -m peers next team.json oslo.card                    one owner: the next run, with more data or owners
     python -m peers simulate team.json bonn=A graz=B            the same run in one process, if you have all data
@@ -34,6 +35,7 @@ OF_SIMULATION = (*OF_FOLDER, "device", "threads", "deterministic", "quiet")
 OF_OWNER = (
     "dataset_path", "corrections", *OF_SIMULATION, "checkpoint_every", "plots", "compare_alone", "log", "personal",
 )
+OF_PRUNING = ("dataset_path", *OF_SIMULATION, "checkpoint_every", "plots")  # those that --help shows
 OF_TEAM = (  # those that --help shows
     "model pretrained weights trainable protocol mode local_steps epochs batch_size lr optimizer class_weights seed "
     "val_fraction image_size label_column label_kind ignore_columns category_columns missing_values text_column "
@@ -93,6 +95,7 @@ def make_parser() -> argparse.ArgumentParser:
         ("check", "say what is read and what will be sent, and agree with the others; train nothing"),
         ("train", "train with the others; the same command continues after any interruption"),
         ("score", "compute with the others what each of your samples did to the models"),
+        ("prune", "remove harmful samples with the others, train again, and compare with a random choice"),
         ("simulate", "train and score the same run in one process, with the data of all owners"),
     ):
         one = add_command(name, what)
@@ -107,10 +110,12 @@ def make_parser() -> argparse.ArgumentParser:
         if name == "check":
             one.add_argument("--offline", action="store_true", help="only read the data, without a connection; "
                              "with --epsilon, also write a page for a data-protection officer")  # fmt: skip
+        elif name == "prune":
+            add_pruning_flags(one)
         else:
             one.add_argument("--without", nargs="+", default=[], metavar="OWNER", help="finish without owners that "
                              "will not return; all others must add this flag too")  # fmt: skip
-        add_main_flags(one, OF_OWNER, OF_OWNER)
+        add_main_flags(one, OF_OWNER, OF_PRUNING if name == "prune" else OF_OWNER)
 
     clean = add_command("clean", "delete your journal and mailboxes once the run is over; the results stay")
     clean.add_argument("team", type=Path, metavar="TEAM", help="the team file")
@@ -125,6 +130,17 @@ def make_parser() -> argparse.ArgumentParser:
     add_codebook_flags(add_command("codebook", "draft the public codebook that team --epsilon needs for a table"))
     add_budget_flags(add_command("budget", "show what your private runs have spent, and set your limit"))
     return parser
+
+
+def add_pruning_flags(parser: argparse.ArgumentParser) -> None:
+    """Add the flags that all owners of a pruning must give alike."""
+    parser.add_argument("--pruning_algorithm", default="if", metavar="METHOD", help="the scores: if or cascade [if]")
+    parser.add_argument(
+        "--train_ratio",
+        default="auto",
+        metavar="SHARE",
+        help="the share that each owner keeps; auto removes just the harmful samples and the wrong labels [auto]",
+    )
 
 
 def add_codebook_flags(parser: argparse.ArgumentParser) -> None:

@@ -260,9 +260,8 @@ def train_owner(asked: Namespace) -> None:
         print("\n".join([*lines, publish_report(owner.run, owner.job.config), *absences]), flush=True)
 
 
-def score_owner(asked: Namespace) -> None:
-    """Score the own samples with the others, and print the lowest."""
-    team, choices = open_team(asked)
+def find_run_to_score(team: Team, asked: Namespace) -> tuple[Key, RunFolder]:
+    """Return an owner's key and its run. Raise UsageError unless that is finished, and its team allows scores."""
     if team.terms.privacy is not None:
         raise UsageError("a team with --epsilon has no scores: their messages would have no noise.")
     key = find_key(team, asked.key, asked.listen)
@@ -271,6 +270,14 @@ def score_owner(asked: Namespace) -> None:
         raise UsageError(f"{team.path} was made with --no_scores, so the owners have not kept what scores need.")
     if not run.stage1.is_finished:
         raise UsageError(f"there is no finished run in {run}: first run {spell_command('train', asked)}.")
+    return key, run
+
+
+def score_owner(asked: Namespace) -> None:
+    """Score the own samples with the others, and print the lowest."""
+    team, choices = open_team(asked)
+    key, run = find_run_to_score(team, asked)
+    from decentralized.peers.owner_pruning import find_pruning_obstacle
     from decentralized.peers.page import describe_result, describe_scores
     from decentralized.visualization import samples
 
@@ -279,7 +286,23 @@ def score_owner(asked: Namespace) -> None:
         lowest = samples.choose(samples.load_rows(run.path, "cascade"), SHOWN, None)
         lines = [describe_scores(run), samples.table(shorten_texts(lowest, run))]
         lines.append(f"all scores: python -m decentralized samples {shlex.quote(str(run))} --all --csv scores.csv")
+        if find_pruning_obstacle(owner) is None:
+            lines.append(f"to remove harmful samples, all owners run: {spell_command('prune', asked)}")
         print("\n".join([*lines, publish_report(run, owner.job.config), *describe_result(run)[1]]), flush=True)
+
+
+def prune_owner(asked: Namespace) -> None:
+    """Prune with the others, and print the team's verdict."""
+    from decentralized.peers.pruning.pruning_request import read_pruning
+
+    pruning = read_pruning(asked.pruning_algorithm, asked.train_ratio)
+    key, run = find_run_to_score(read_team(asked.team), asked)
+    team, choices = open_team(asked)
+    from decentralized.peers.owner_pruning import prune_together, publish_pruning
+
+    with join_privately(team, key, run.path, choices) as owner:
+        prune_together(owner, pruning)
+        print("\n".join(publish_pruning(owner, pruning)), flush=True)
 
 
 def clean_owner(asked: Namespace) -> None:
@@ -466,5 +489,5 @@ def publish_report(run: RunFolder, config: Config) -> str:
 COMMANDS = {
     "key": write_key, "team": write_team, "check": check_owner, "train": train_owner, "score": score_owner,
     "clean": clean_owner, "next": write_next_team, "simulate": simulate_owners, "demo": show_demo,
-    "codebook": write_codebook, "budget": manage_budget,
+    "codebook": write_codebook, "budget": manage_budget, "prune": prune_owner,
 }  # fmt: skip

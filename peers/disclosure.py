@@ -32,6 +32,25 @@ from decentralized.utils.wording import format_bytes
 from decentralized.workers.engines.row_layout import constants_of
 
 NOT_PRIVATE = "privacy   this is not private: messages can reveal your samples ('check --offline' lists them)"
+OPEN_IN_PRUNING = (
+    "your flags",
+    "whether you gave validation samples, and whether you have scores",
+    "how many samples you keep, which under 'auto' tells how many seem harmful or wrong",
+    "from the first owner, the eigenvectors of a total that all know",
+)
+MASKED_IN_PRUNING = (
+    "the two factors and the diagonal of the last layer's curvature, on your training samples",
+    "that layer's gradient on your validation samples, and on each of five to ten folds of them",
+    "the norms of these sums",
+    "how many validation samples of each class you have, and how many of them the model recognizes",
+    "how many of your samples seem harmful, also under random signs, and the total size of their influences",
+    "hits and losses of three models on your test samples, with their paired differences",
+)
+RISK_OF_PRUNING = (
+    "a gradient can reveal the classes and the last layer's inputs of its validation samples, and a fold may hold only "
+    "five of other owners; if only some owners gave validation samples, the difference from the sums of 'train' and "
+    "'score' shows the part of the rest; comparing the trainings can reveal which samples you removed"
+)
 PLANNED = 200  # rounds that are counted; the others are taken to be like them
 SHOWN = 100  # names of classes or columns
 DOMINANT_SHARE = 0.8  # of the samples in a masked sum
@@ -69,10 +88,22 @@ def describe_leaving(config: Config, own: OwnSamples, team: Team) -> list[str]:
         derivatives = ", and with 'score' their derivatives" if team.terms.has_scores else ""
         receivers = "all owners, masked in the same way" if team.terms.secure_aggregation else "your neighbours"
         lines.append(f"  to {receivers}: your parameters in every round{derivatives}")
+        if team.terms.has_scores and own.arrays.task.one_class:
+            lines += describe_pruning_messages()
     if len(team.cards) == 2:
         lines.append("  with only two owners, masks hide nothing: each can subtract its own part from the total")
     lines.append("  messages depend on your samples and can reveal them: this is not private (docs/manual/peers.md)")
     return lines
+
+
+def describe_pruning_messages() -> list[str]:
+    """Return what the command 'prune' sends, and what that can reveal."""
+    return [
+        "  with 'prune', the messages of two more trainings, with 'cascade' those of 'score', and:",
+        f"    to all owners: {'; '.join(OPEN_IN_PRUNING)}",
+        f"    masked: {'; '.join(MASKED_IN_PRUNING)}",
+        f"    {RISK_OF_PRUNING}",
+    ]
 
 
 def list_open_items(own: OwnSamples, team: Team) -> list[str]:

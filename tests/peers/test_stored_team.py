@@ -11,6 +11,8 @@ import torch
 
 import decentralized as dl
 from decentralized.peers.__main__ import main
+from decentralized.peers.owner_pruning import prune_together
+from decentralized.peers.pruning.pruning_request import Pruning
 from decentralized.peers.team_file import read_team
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.visualization.report import write_report
@@ -39,7 +41,7 @@ def test_the_team_file_gives_the_stored_model(folder):
 
 
 @pytest.mark.slow
-def test_owners_score_from_their_stored_journals(folder):
+def test_owners_score_and_prune_from_their_stored_journals(folder):
     """Private keys are not stored, so the owners get a secret for their masks."""
     team = SmallTeam.__new__(SmallTeam)
     team.team, team.links = read_team(folder / "team.json"), make_memory_links(2)
@@ -51,3 +53,5 @@ def test_owners_score_from_their_stored_journals(folder):
     np.testing.assert_allclose(team.read_scores(), then, rtol=0, atol=1e-3 * then.abs().max())
     assert "The samples that harmed most" in write_report(folder / "south").read_text()
     assert set(dl.open(folder / "south").predict(folder / "north.csv")) <= {"ill", "well"}
+    team.finish(lambda owner: prune_together(owner, Pruning("if", "0.6")))
+    assert len({(run.path / "pruning_if_0.6" / "model.safetensors").read_bytes() for run in team.runs}) == 1

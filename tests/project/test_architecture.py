@@ -30,7 +30,7 @@ FOLDERS = """
     training/labels pruning/rules pruning pruning/experiment
     valuation homogeneous/report homogeneous ledger/signing ledger/checking ledger/payment ledger
     federated federated/app
-    peers/links peers/exchange peers/agreement peers/learning peers/private peers
+    peers/links peers/exchange peers/agreement peers/learning peers/private peers/pruning peers
     decentralized/api/inputs decentralized/api/modules decentralized/api
     decentralized
     benchmarks benchmarks/learning benchmarks/scores benchmarks/speed benchmarks/device benchmarks/simulators

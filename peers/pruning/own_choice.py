@@ -1,0 +1,136 @@
+"""Select among an owner's own samples, by the order of pruning/rules/triage.py. No test sample is read here.
+
+Legend: m training samples and v judging samples of this owner, C classes, D floats of a row, F features.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from dataclasses import dataclass
+from pathlib import Path
+
+import numpy as np
+import torch
+from torch import Tensor
+
+from decentralized.data.core.file_search import listed
+from decentralized.peers.learning.own_results import pool_recognized, prepare_own_check
+from decentralized.peers.pruning.pruning_request import Pruning
+from decentralized.peers.pruning.team_influence import TeamInfluence
+from decentralized.pruning.kept_samples import select_best
+from decentralized.pruning.rules import harm, triage
+from decentralized.training.core.prepared_job import Job
+from decentralized.training.labels.checked_run import CheckedRun
+from decentralized.training.labels.label_check import TRAIN, judge_labels
+from decentralized.training.scoring.recorded_run import RecordedRun
+from decentralized.training.trainer import Trainer
+from decentralized.utils.errors import UsageError, show_text
+from decentralized.utils.random import uniform
+from decentralized.utils.registry import AUTO
+from decentralized.utils.stored.checked_json import Count
+from decentralized.visualization.spreadsheet import write_table
+from decentralized.workers.evaluation import predictions
+
+
+@dataclass(frozen=True)
+class Removal:
+    """Name a sample that goes, with its score and the reason."""
+
+    id: Count
+    score: float
+    reason: str
+
+
+@dataclass(frozen=True)
+class Selection:
+    """List the samples that an owner removes, the first to go first. ``notes``: what the choice had to do without."""
+
+    removed: list[Removal]
+    notes: list[str]
+
+
+def select_own_samples(
+    pruning: Pruning, stage1: Trainer, model_1D: Tensor, scores_m: np.ndarray, influence: TeamInfluence
+) -> Selection:
+    """Test for harm with the others, check the own labels, and return what goes."""
+    job, pool = stage1.job, influence.pool
+    task = job.dataset.task
+    labels_m = job.dataset.targets_n[job.train_ids].numpy()
+    notes = []
+
+    # 1. A class that the judging samples lack can only harm them, so it is not tested.
+    labels_v = job.dataset.targets_n[job.val_ids][: influence.v]
+    predicted_v = predictions(job.engine, model_1D, job.samples, job.val_ids)[0].cpu()[: influence.v]
+    others = pool_recognized(labels_v, predicted_v, task.num_outputs, pool)
+    counts_C = others.samples_C + labels_v.bincount(minlength=task.num_outputs).numpy()
+    is_tested_m = counts_C[labels_m] > 0
+    if untested := [show_text(task.names[c]) for c in np.unique(labels_m[~is_tested_m])]:
+        notes.append(f"these classes have no validation sample, and never count as harmful: {listed(untested, most=5)}")
+
+    # 2. The test says how many of this owner's samples harm and help. The method's scores say which.
+    marks = influence.find_harm(is_tested_m)
+    if pruning.method != "if":
+        marks = harm.mark_by_scores(marks, scores_m, is_tested_m)
+
+    # 3. The label check adds its doubts.
+    m = len(labels_m)
+    try:
+        doubts = doubt_labels(prepare_own_check(stage1, model_1D, pool, others))
+    except UsageError as error:
+        notes.append(f"your samples were chosen without the label check: {error}")
+        doubts = np.zeros(m, bool), np.zeros(m), np.zeros(m)
+
+    evidence = triage.Evidence(np.full(m, pool.post.me), labels_m, scores_m, *marks, *doubts)
+    places_m = triage.place_samples(evidence, embed_own_samples(job, stage1.fleet.rows_RD))
+    reasons_m = np.select([evidence.is_harmful_m, ~evidence.is_sound_m], ["harmful", "wrong label"], "beyond the share")
+    rows = list_removed_rows(places_m, pruning.share).tolist()
+    return Selection([Removal(int(job.train_ids[i]), float(scores_m[i]), str(reasons_m[i])) for i in rows], notes)
+
+
+def doubt_labels(run: CheckedRun) -> tuple[np.ndarray, np.ndarray, np.ndarray]:
+    """Return which training labels [m] the check calls wrong, the probability that they are, and their margins."""
+    check = judge_labels(run, has_test=False)
+    assert check.margin_m is not None  # the labels are classes
+    rows_m = np.flatnonzero(check.part_m == TRAIN)
+    return check.judgement.is_wrong_m[rows_m], check.judgement.expected_m[rows_m], check.margin_m[rows_m]
+
+
+def embed_own_samples(job: Job, row_1D: Tensor) -> np.ndarray:
+    """Return the inputs [m, F] of the last layer of the owner's own model."""
+    run = RecordedRun(dataclasses.replace(job, shards=[job.train_ids]), rounds=0)
+    [(features_mF, _)] = run.embed_shards(row_1D)
+    return features_mF.numpy()
+
+
+def list_removed_rows(places_m: np.ndarray, share: str) -> np.ndarray:
+    """Return the rows that a share leaves out, from the end of the order."""
+    m = len(places_m)
+    if share == AUTO:
+        kept = np.flatnonzero(places_m < triage.WRONG)
+    else:
+        ratio = max(float(share), triage.FEWEST_OF_WORKER / m)
+        kept = select_best(torch.from_numpy(-places_m), torch.zeros(m, dtype=torch.int64), ratio).numpy()
+    order_m = np.argsort(-places_m, kind="stable")
+    return order_m[~np.isin(order_m, kept)]
+
+
+def list_kept_ids(job: Job, selection: Selection) -> Tensor:
+    """Return the training samples that stay."""
+    removed_ids = torch.tensor([removal.id for removal in selection.removed], dtype=torch.int64)
+    return job.train_ids[~torch.isin(job.train_ids, removed_ids)]
+
+
+def draw_control_ids(job: Job, owner: int, count: int) -> Tensor:
+    """Return so many training samples, drawn by the team's seed."""
+    order_m = uniform(job.config.seed, "random control", owner, job.train_ids).argsort(stable=True)
+    return job.train_ids[order_m[:count]].sort().values
+
+
+def write_removed_rows(job: Job, selection: Selection, path: Path) -> None:
+    """Write the removed samples as a CSV file."""
+    data = job.dataset
+    rows: list[tuple[object, ...]] = [("id", "source", "label", "score", "reason")]
+    for removal in selection.removed:
+        label = data.task.names[int(data.targets_n[removal.id])]
+        rows.append((removal.id, data.sources[removal.id], label, removal.score, removal.reason))
+    write_table(path, rows)

@@ -1,0 +1,32 @@
+"""Draw an owner's losses in the three trainings. The team's model exists only at their end, so it has no curve."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+
+from decentralized.peers.pruning.pruning_request import Pruning
+from decentralized.peers.pruning.team_verdict import Verdict, name_models
+from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.visualization.drawing import style
+from decentralized.visualization.drawing.method_looks import style_stages
+from decentralized.visualization.plot_utils import Curve, draw_loss_curves
+from decentralized.visualization.plots.several_runs import common_measures
+
+TITLES = {"training": "Your model on the samples it trains on", "workers": "Your model on your validation samples"}
+
+
+def plot_own_losses(stages: Sequence[Path], pruning: Pruning, verdict: Verdict, path: Path) -> Path:
+    """Write the figure of stage 1, stage 2 and the control, and return its path."""
+    looks = style_stages([None, pruning.method, "random"], runs=[0, 0, 0])
+    curves = []
+    for stage, name, loss, look in zip(stages, name_models(pruning), verdict.team.losses, looks, strict=True):
+        curves.append(Curve(f"{name}: {loss:.3f}", [RunFolder(stage).read_evaluations()], look))
+    figure = draw_loss_curves(curves, common_measures(stages[:1]).loss, list(TITLES))
+    with style.style():
+        for axes, title in zip(figure.axes, TITLES.values(), strict=True):
+            axes.set_title(title)
+        figure.suptitle("Loss before and after the team's pruning")
+        figure.legends[0].set_title("final loss of the team's model on all owners' test samples")
+    figure.set_figheight(4.4)
+    return style.save(figure, path)

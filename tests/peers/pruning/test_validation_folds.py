@@ -1,0 +1,28 @@
+"""No fold shows an owner fewer than five samples of the others."""
+
+import itertools
+import re
+
+import numpy as np
+import pytest
+
+from decentralized.peers.pruning.validation_folds import Judges, deal_samples, describe_shortage
+
+
+@pytest.mark.parametrize(
+    "sizes, folds", [((60, 60, 60), 10), ((25, 900), 5), ((24, 900), 0), ((35, 0, 35), 7), ((500, 0, 0), 0)]
+)
+def test_there_are_as_many_folds_as_the_samples_allow(sizes, folds):
+    assert Judges(sizes, is_checked=True).folds == folds
+
+
+def test_each_fold_hides_five_samples_or_the_advice_says_what_is_missing():
+    for sizes in itertools.product((0, 3, 12, 13, 26, 70), repeat=3):
+        judges = Judges(sizes, is_checked=True)
+        if judges.folds:
+            for others in itertools.combinations(deal_samples(sizes, judges.folds), 2):
+                assert np.bincount(np.concatenate(others), minlength=judges.folds).min() >= 5
+        else:
+            missing = dict(re.findall(r"([ABC]) (\d+)", describe_shortage(judges, "ABC")))
+            enough = [size + int(missing.get(name, 0)) for name, size in zip("ABC", sizes, strict=True)]
+            assert Judges(enough, is_checked=True).folds
