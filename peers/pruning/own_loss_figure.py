@@ -13,7 +13,10 @@ from decentralized.visualization.drawing.method_looks import style_stages
 from decentralized.visualization.plot_utils import Curve, draw_loss_curves
 from decentralized.visualization.plots.several_runs import common_measures
 
-TITLES = {"training": "Your model on the samples it trains on", "workers": "Your model on your validation samples"}
+TITLES = {
+    "training": "Your model on the samples it trains on",
+    "workers": "Your model on your validation samples,\nwhich may have guided the pruning",
+}
 
 
 def plot_own_losses(stages: Sequence[Path], pruning: Pruning, verdict: Verdict, path: Path) -> Path:

@@ -8,17 +8,26 @@ import shlex
 import shutil
 import stat
 
+import pandas as pd
 import pytest
 
+from decentralized.training import predict
 from tests import ROOT
 from tests.forked_python import ForkedPython
 from tests.peers.teams import NAMES
+from tests.peers.test_peer_commands import wait_for
 from tests.released.interrupted_team import find_free_address
 
 OWNERS = NAMES[:3]
 COMMAND = re.compile(r"^python -m peers (.*?)(?: +#.*)?$", re.MULTILINE)
 MANUAL = "docs/manual/peers.md"
 PRIVATE_MANUAL = "docs/manual/peers-private.md"
+WITHOUT_BASELINES = """
+import runpy
+from decentralized.training.measuring import final_result
+final_result.compare_with_simple_models = lambda *_: {}
+runpy.run_module("decentralized.peers", run_name="__main__", alter_sys=True)
+"""
 
 
 def read_section(page, heading):
@@ -30,9 +39,9 @@ def read_commands(page, heading):
     return COMMAND.findall(read_section(page, heading))
 
 
-def write_example_tables(folder, page=MANUAL):
+def write_example_tables(folder, page=MANUAL, heading="Try it on one machine"):
     """Run the program of the manual that writes a table for each owner."""
-    [program] = re.findall(r"```python\n(.*?)```", read_section(page, "Try it on one machine"), re.DOTALL)
+    [program] = re.findall(r"```python\n(.*?)```", read_section(page, heading), re.DOTALL)
     with contextlib.chdir(folder):
         exec(program, {})
 
@@ -104,3 +113,37 @@ def test_the_commands_work_as_typed(tmp_path):
     for run in runs:
         assert (run / "report.html").is_file() and not (run / "journal").exists()
         assert {stat.S_IMODE(path.stat().st_mode) & 0o077 for path in (run, run / "report.html")} == {0}
+
+
+@pytest.mark.slow
+@pytest.mark.skipif("forkserver" not in multiprocessing.get_all_start_methods(), reason="processes are forked")
+def test_the_example_of_a_pruning_ends_in_a_verdict(tmp_path):
+    """To save time, stage 1 omits its baselines, and only Bonn draws. Bonn, which relays, is killed on the way."""
+    write_example_tables(tmp_path, heading="Prune together")
+    keys = [line for line in read_commands(MANUAL, "Try it on one machine") if line.startswith("key ")]
+    team, *lines = read_commands(MANUAL, "Prune together")
+    for line in (*keys, team):
+        run_side_by_side([tmp_path], shlex.split(line.replace("127.0.0.1:7400", find_free_address())))
+    bonn, graz, lyon = lines[3:]
+    with contextlib.ExitStack() as running:
+
+        def start(line):
+            return running.enter_context(ForkedPython(["-c", WITHOUT_BASELINES, *line.split()], cwd=tmp_path))
+
+        for process in [start(f"{line} --no-compare_alone --no-personal --no-plots") for line in lines[:3]]:
+            assert process.wait() == 0
+        processes = [start(bonn), start(f"{graz} --no-plots"), start(f"{lyon} --no-plots")]
+        wait_for(lambda: any(tmp_path.glob("results/*-bonn/pruning_if_auto/selection.json")), processes)
+        processes[0].kill()
+        processes[0].wait()
+        processes[0] = start(bonn)
+        assert [process.wait() for process in processes] == [0, 0, 0]
+        for output in (process.read_output() for process in processes):
+            assert "scored only against the 180 validation samples that owners gave" in output
+            assert len(re.findall(r"^  better than ", output, re.MULTILINE)) == 2
+
+    folders = sorted(tmp_path.glob("results/*/pruning_if_auto"))
+    assert len({(folder / "model.safetensors").read_bytes() for folder in folders}) == 1
+    assert (folders[0] / "loss.png").is_file()
+    assert pd.read_csv(folders[0] / "removed.csv").label.isin([8, 9, 1]).mean() > 0.9
+    assert predict.main([folders[0] / "model.safetensors", tmp_path / "lyon-digits.csv"]) == 0

@@ -307,6 +307,17 @@ def test_the_verdict_is_that_of_the_model_files_on_the_pooled_test_samples(prune
 
 
 @pytest.mark.slow
+def test_a_frozen_network_and_a_tiny_share_give_a_model_that_opens(tmp_path):
+    team = train_team(tmp_path, [make_animals(k) for k in range(2)], f"{FLAGS} --trainable head")
+    pruning = Pruning("if", "0.001")
+    prune(team, pruning)
+    folder = team.runs[0].path / pruning.name
+    assert load(folder / "verdict.json")["own"]["training_samples"] == [100, 2, 2]
+    model = open_model(folder)
+    assert model.outputs(model.decode([str(team.paths[0])])).isfinite().all()
+
+
+@pytest.mark.slow
 def test_test_labels_decide_nothing(pruned, tmp_path):
     tables = [make_animals(k) for k in range(3)]
     for table in tables:
