@@ -37,7 +37,7 @@ HEADINGS = [
     "processor s, IF / stage 1", "MB, IF / stage 1",
 ]  # fmt: skip
 # Their fit ends every training on a table, and would take most of the time.
-without_simple_models = mock.patch(
+without_simple_models: Any = mock.patch(
     "decentralized.training.measuring.final_result.compare_with_simple_models", lambda *_: {}
 )
 
