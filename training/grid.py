@@ -38,6 +38,7 @@ from decentralized.utils.config.conditions import (
     list_training_takers,
     name_option,
     select_taken,
+    without_effect,
 )
 from decentralized.utils.config.defaults import ProvisionalName
 from decentralized.utils.config.fields import flag, marked, read_type_hints, where
@@ -119,6 +120,7 @@ def list_cells(argv: Sequence[str], kind: type[Config]) -> tuple[dict[str, list[
         raise UsageError(f"this grid has {count:,} runs, but at most {MOST_RUNS:,} are allowed: give fewer values")
     cells: dict[str, Cell] = {}
     seen, named, unused = set(), list[str](), set(options)
+    idle: dict[str, Any] | None = None  # the flags that count in no cell
     for values in itertools.product(*axes.values()):
         settings = dict(zip(axes, values, strict=True))
         words = [*fixed, *(word for name in flags for word in (f"--{name}", settings[name]))]
@@ -132,7 +134,10 @@ def list_cells(argv: Sequence[str], kind: type[Config]) -> tuple[dict[str, list[
             config = parse(kind, [*words, *named], __doc__, varied=True)
             # Flags of scoring methods count for some of a cell's prunings, which are not known here.
             given = read_flags(kind, words, __doc__).items()
-            check_given(config, {name: value for name, value in given if value is not None and hasattr(Config, name)})
+            if idle is None:
+                idle = {name: value for name, value in given if value is not None and hasattr(Config, name)}
+            idle = {name: idle[name] for name, _ in without_effect(config, idle)}
+            check_given(config, {name: value for name, value in given if name in flags and hasattr(Config, name)})
         except UsageError as error:
             if not axes:
                 raise
@@ -148,6 +153,7 @@ def list_cells(argv: Sequence[str], kind: type[Config]) -> tuple[dict[str, list[
         while name in cells:
             name += "+"
         cells[name] = Cell(name, settings, words, config)
+    check_given(config, idle or {})
     check_options(config, [f"{key}=" for key in sorted(unused)])
     return axes, list(cells.values())
 
