@@ -29,7 +29,7 @@ from decentralized.training.scoring.stage1 import Stage1
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.stored.run_result import Metric
 
-DEFAULT_SHARE = PruningConfig.train_ratio
+DEFAULT_SHARE = float(PruningConfig.train_ratio)
 SHARE = (lambda share: 0 < share < 1, "between 0 and 1")
 
 

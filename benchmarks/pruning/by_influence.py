@@ -30,7 +30,7 @@ from decentralized.training.scoring.stage1 import Stage1, open_stage1
 from decentralized.training.setup.build import build_on_split
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.digest import digest_tensors
-from decentralized.utils.registry import AUTO, INFLUENCE, RANDOM_SCORES
+from decentralized.utils.registry import AUTO, INFLUENCE, RANDOM_SCORES, Share
 from decentralized.utils.stored.formats import Rules
 from decentralized.utils.stored.run_files import read_json, write_json
 from decentralized.utils.stored.tensor_files import load_tensor
@@ -74,7 +74,8 @@ def main(options: Options) -> Report:
 
 def measure_choices(stage1: Stage1, options: Options) -> Iterator[tuple[str, str, float]]:
     """Yield the share, the name and the test accuracy of each choice."""
-    for share in (AUTO, *options.shares):
+    shares: list[Share] = [AUTO, *options.shares]
+    for share in shares:
         yield str(share), "all", stage1.summary["test_accuracy"]
         for method in options.scores:
             yield str(share), method, measure_kept(stage1, select_kept_samples(stage1, method, share))

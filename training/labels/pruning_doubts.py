@@ -9,7 +9,7 @@ import contextlib
 import warnings
 from collections.abc import Callable
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import numpy as np
 import pandas as pd
@@ -57,7 +57,8 @@ def load_doubts(stage1: Stage1) -> LabelDoubts:
     path = RunFolder(stage1.folder).influence_path / f"doubts-{stage1.final_state[:12]}.safetensors"
     with contextlib.suppress(OSError, ValueError, KeyError):
         stored = read_tensors(path)
-        return LabelDoubts(*(stored[name].numpy() for name in STORED))
+        arrays: dict[str, Any] = {name: stored[name].numpy() for name in STORED}
+        return LabelDoubts(**arrays)
     doubts = stage1.job.once("doubts", lambda: judge_labels(stage1))
     if not doubts.failure:  # the next command may have more memory
         write_tensors(path, {name: torch.from_numpy(getattr(doubts, name)) for name in STORED})
