@@ -1,6 +1,6 @@
 """Draw the results of benchmarks.pruning.against_cover as a sweep: random, cover and grown in one picture.
 
-    python -m benchmarks.pruning.sweep_picture --picture docs/images/sweep.png
+    python -m benchmarks.pruning.sweep_picture --picture sweep.png
 """
 
 from __future__ import annotations

@@ -31,7 +31,7 @@ def test_drop_removes_the_suspects_and_compares_with_as_many_random_samples(tmp_
     record = load(folder / "comparison_drop.json")
     assert record["stage2"]["test_loss"] < 0.7 * record["control"]["test_loss"]
     assert record["stage2"]["rounds"] == record["stage1"]["rounds"]
-    assert "without wrong labels (" in capsys.readouterr().out and not (folder / "stage1" / "trajectory").exists()
+    assert "wrong labels dropped, " in capsys.readouterr().out and not (folder / "stage1" / "trajectory").exists()
     before = (folder / "stage2_drop" / "summary.json").read_bytes()
     prune(tmp_path, *NOISY, "--wrong_labels", "drop")
     assert (folder / "stage2_drop" / "summary.json").read_bytes() == before
