@@ -98,7 +98,7 @@ def merge_comparisons(folder: Path, records: Sequence[dict[str, Any]]) -> dict[s
 
 def merge_conditions(records: Sequence[dict[str, Any]]) -> dict[str, Any]:
     """Return what the comparisons or sweeps of several seeds say of how samples were selected and trained on."""
-    of_all = ["selection", "models", "is_distilled", "is_auto", "check_failure"]
+    of_all = ["selection", "models", "is_distilled", "is_auto", "is_reweighted", "check_failure"]
     merged = {name: one[name] for one in reversed(records) for name in of_all if name in one}
     if costs := [one["trainings"] for one in records if "trainings" in one]:
         merged["trainings"] = max(costs)

@@ -76,6 +76,7 @@ def keep_as_many(stage1: Stage1, random_n: Tensor) -> Tensor:
     has_harm = load_harm(stage1).is_harmful_m.any()  # without it no score matters, and the run may have no IF
     scores_n = load_pruning_scores(stage1, method) if has_harm else random_n
     sound_ids = keep_sound(stage1, method, scores_n)
+    random_n = random_n.where(stage1.job.sample_weights_n > 0, torch.inf)  # both keep the samples without weight
     kept = []
     for shard in stage1.job.shards:
         count = int(torch.isin(shard, sound_ids).sum())
@@ -204,7 +205,8 @@ def describe_unsound(stage1: Stage1, harmful: np.ndarray, wrong: np.ndarray, kep
     line = ", ".join(parts)
     staying = int(np.isin(np.concatenate([harmful, wrong]), kept_ids).sum())
     if not staying:
-        return f"{line}, and the pruning removes all of these samples"
+        pruning = "the pruning" if ratio == AUTO else f"the pruning to {format_share(ratio)}"
+        return f"{line}, and {pruning} removes all of these samples"
     line += f", and the pruning keeps {staying:,} of them, because"
     if ratio == AUTO:
         return f"{line} no class or worker may be emptied"

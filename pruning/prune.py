@@ -67,8 +67,7 @@ def train_controls(stage1: Stage1, method: str, ratio: Share) -> tuple[Trained |
                 random_control = run_stage2(stage1, "random", ratio, reuse=True)
         except UsageError as error:
             raise UsageError(f"{error} (This is the run with random pruning; --no-control omits it.)") from error
-    is_unpruned = method == "noprune" or random_control[1] == stage1.run_dir
-    return random_control, None if is_unpruned else stage2_run.train_for_equal_steps(stage1)
+    return random_control, None if method == "noprune" else stage2_run.train_for_equal_steps(stage1)
 
 
 def sweep(stage1: Stage1) -> dict[str, Any]:
@@ -158,7 +157,7 @@ def plan_stage2(
             say(f"{suffix} has changed since it pruned this run: the new pruning is {run_dir.name}")
         elif name != stage1.label(method) and not is_stored:
             say(f"{stage1.label(method)} has changed since it pruned this run: the new pruning is {run_dir.name}")
-    if method != "noprune":
+    if method != "noprune" or stage1.config.keep_samples:
         files["keep_samples"] = stage2_run.list_kept_samples(ids, pruning["algorithm"])
     return run_dir, pruning, files
 

@@ -46,8 +46,8 @@ def train_stage2(
 ) -> tuple[dict[str, Any], Path]:
     """Train or finish the stage 2 that the record ``pruning`` describes, and return its summary and its folder.
     ``files``: the contents of the files by which it differs from stage 1, by their flags."""
-    if pruning.get("is_auto") and pruning["ratio"] == 1:  # nothing goes, so stage 1 stands for stage 2
-        return stage1.summary, stage1.run_dir
+    if pruning.get("is_auto") and pruning["ratio"] == 1 and is_trained_alike(stage1):
+        return stage1.summary, stage1.run_dir  # nothing goes, so stage 1 stands for stage 2
     if isinstance(stage1, Stage1):
         stage1.run.release()
     folder = RunFolder(run_dir)
@@ -92,6 +92,12 @@ def train_stage2(
         for path in unfinished.values():
             path.unlink(missing_ok=True)
     return train(job, run_dir, notes={"pruning": pruning}), run_dir
+
+
+def is_trained_alike(stage1: Stage1 | FinishedRun) -> bool:
+    """Return whether stage 2 has the network and the length of stage 1."""
+    config = stage1.config
+    return config.model_B in (None, config.model) and config.stage2_epochs in (None, stage1.summary["epochs"])
 
 
 def is_weighted_by_samples(stage1: Stage1 | FinishedRun, pruning: Mapping[str, Any]) -> bool:
@@ -217,6 +223,7 @@ def locate_pruning(
     name, (steps, folds) = label_method(config, method), count_steps_and_folds(config, method).values()
     if ratio == AUTO and method == "random" and (controlled := find_controlled_method(config)) != "if":
         suffix = f"like_{label_method(config, controlled)}{suffix}"
+        folds = count_steps_and_folds(config, controlled)["folds"]
     if is_distilled(config, method, ratio):
         suffix = f"{suffix}_distilled".removeprefix("_")
     if ratio != AUTO and needs_scope_in_name(config, method, find_stage2(folder, name, ratio, steps, folds, suffix)):

@@ -93,6 +93,9 @@ def compare_stages(
         record |= {"ratio": kept / samples, "is_auto": True}
     if record["ratio"] == 1:
         record.pop("is_distilled", None)
+    worker_weights = stage1.config.worker_weights, RunFolder(run_dir).read_setup()["config"].get("worker_weights")
+    if worker_weights == ("equal", "samples") and stage1.config.num_workers > 1:
+        record["is_reweighted"] = True
     if equal_steps:
         record |= {"equal_steps": equal_steps[0], "over_equal_steps": over_equal_steps}
         record["runs"]["equal_steps"] = [equal_steps[1].name]

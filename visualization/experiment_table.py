@@ -109,7 +109,8 @@ def list_table_notes(settings: Sequence[Setting], experiment: Experiment) -> lis
         notes.append(f"in one of the runs, {label_notes[0]}")
     if failures := [failure for stage in stages if (failure := stage.get("check_failure"))]:
         notes.append(f"in {count_noun(len(failures), 'pruning')}, {sentences.NO_CHECK}: {failures[0]}")
-    if unchanged := sum(stage["share"] == 1 for stage in stages if stage.get("is_auto")):
+    folders = [[stage["folder"] for stage in run["stages"]] for run in experiment["runs"]]
+    if unchanged := sum(others.count(first) for first, *others in folders):
         notes.append(f"in {count_noun(unchanged, 'pruning')} nothing was removed, so stage 1 stands for stage 2")
     if experiment["failed"]:
         notes.append(f"failed and left out: {', '.join(experiment['failed'])}")

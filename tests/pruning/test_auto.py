@@ -39,6 +39,7 @@ def count_kept(stage):
 def test_auto_removes_confused_labels_and_marks_them(confused):
     record = load(confused.folder / "comparison_if_auto.json")
     assert record["over_stage1"][1] > 0.05 and record["over_random"][1] > 0.05
+    assert "--worker_weights samples makes both alike" in record["verdict"]
     table = pd.read_csv(confused.folder / "scores.csv")
     assert (table["kept_if_auto"] != (table["is_harmful_if"] | table["is_wrong_if"])).all()
     assert table.query("is_harmful_if")["is_flipped"].mean() > 0.7
@@ -91,6 +92,8 @@ def test_an_experiment_has_both_controls_and_a_stage_is_replayed(confused, copy_
     assert summary(results / "again/stage1")["test_loss"] == summary(stage)["test_loss"]
     prune(results, *PAIRS, *AUTO[:3], "dice")
     assert count_kept(folder / "stage2_random_auto_like_dice") == count_kept(folder / "stage2_dice_auto")
+    assert main_pruned.main(["--stage1_dir", stage, "--pruning_algorithm", "noprune", "--no-plots"]) == 0
+    assert count_kept(stage / "stage2_noprune") == count_kept(stage)
 
 
 @pytest.mark.slow
@@ -110,11 +113,12 @@ def test_if_nothing_goes_stage_1_stands_for_stage_2(tmp_path, capsys):
     run = dl.train(data, "mlp", **flags)
     pruned = run.prune("if", keep="auto")
     assert pruned.stage == run.stage and "nothing was removed" in pruned.verdict
-    assert main_pruned.main(["--stage1_dir", str(run.folder), *AUTO, "--stage2_epochs", "2", "--no-control"]) == 0
+    assert main_pruned.main(["--stage1_dir", str(run.folder), *AUTO]) == 0
     assert "nothing was removed" in capsys.readouterr().out
     experiment = dl.experiment(data, "mlp", methods="if", keep="auto", plots=True, **flags)
     assert experiment.table["test_accuracy"].tolist() == [run.summary["test_accuracy"]] * 4
     assert "stage 1 stands for stage 2" in str(experiment) and not list(tmp_path.rglob("stage2*"))
+    assert run.prune("if", keep="auto", model_B="linear", control=False).config["model"] == "linear"
 
 
 @pytest.mark.slow

@@ -247,11 +247,9 @@ def test_scores_and_kept_samples_of_an_edited_method_belong_together(tmp_path, m
         assert table.sort_values("score_my.loss")["kept_my.loss_0.6_top"].is_monotonic_increasing
 
 
-def test_a_single_pruning_says_what_it_cannot_show(finished_run, copy_run, tmp_path, capsys):
+def test_a_selection_that_ignores_the_sign_of_own_scores_says_so(finished_run, copy_run, tmp_path, capsys):
     copy_run(finished_run)
     (tmp_path / "my.py").write_text("def loss(run):\n    return run.sample_losses(run.final())\n")
-    folder = prune(tmp_path, "--pruning_algorithm", f"{tmp_path}/my.py:loss", "--no-quiet")
-    output = capsys.readouterr()
-    before_training = output.err.partition("data      ")[0]
-    assert "--train_ratio 0.2 0.6 0.9" in before_training and "ignores the sign" in before_training
-    assert "scores, selection and label check together" in output.out and len(list(folder.glob("stage2*"))) == 2
+    for selection in ("triage", "cover"):
+        prune(tmp_path, "--pruning_algorithm", f"{tmp_path}/my.py:loss", "--selection", selection, "--no-control")
+        assert ("ignores the sign" in capsys.readouterr().err) == (selection == "cover")

@@ -56,17 +56,15 @@ def test_a_language_model_is_refused_before_it_is_trained(tmp_path, capsys):
 def test_each_worker_grows_from_its_cover_to_its_share_and_the_result_states_the_cost(
     tmp_path, capsys, short_trainings
 ):
-    folder = prune(tmp_path, *COVER)
-    assert capsys.readouterr().out.count("--selection grow") == 1
-    prune(tmp_path, *COVER, "--train_ratio", "0.4")
-    assert "--selection grow" not in capsys.readouterr().out
+    folder = prune(tmp_path, *COVER, "--selection", "cover")
+    capsys.readouterr()
     prune(tmp_path, *GROW, "--no-quiet")
     printed = capsys.readouterr()
     assert "up to 4 trainings" in printed.out and "--selection grow" not in printed.out
     assert "growing the kept samples" in printed.err
     assert load(folder / "comparison.json")["trainings"] == 4
 
-    cover = folder / "stage2_if_0.3"
+    cover = folder / "stage2_if_0.3_cover"
     stages = [*short_trainings, read_kept(folder / GROWN)]
     assert len(stages) == 7 and all(before < after for before, after in zip(stages, stages[1:], strict=False))
     assert stages[0] < read_kept(cover) != stages[-1]

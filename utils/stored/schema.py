@@ -133,6 +133,7 @@ class Comparison(TypedDict):
     models: list[str] | None
     is_distilled: bool | None
     is_auto: bool | None
+    is_reweighted: bool | None
     check_failure: str | None
     saved: dict[str, list[Count]] | None
     doubt: str | None

@@ -261,7 +261,7 @@ def describe_kept(share: Share) -> str:
 
 def is_unchanged(record: Mapping[str, Any]) -> bool:
     """Return whether ``auto`` has removed nothing in a comparison, so that stage 1 stands for stage 2."""
-    return bool(record.get("is_auto")) and record["ratio"] == 1
+    return bool(record.get("is_auto")) and record["runs"]["stage2"] == record["runs"]["stage1"]
 
 
 def describe_stage2_training(record: Mapping[str, Any]) -> str:
@@ -328,6 +328,8 @@ def _list_caveats(record: Mapping[str, Any]) -> list[str]:
     """Return what else than the pruning may explain its result: a shorter training, and unreliable scores."""
     caveats = [STILL_ACTING] if record.get("is_distilled") else []
     caveats += _describe_failed_check(record)
+    if record.get("is_reweighted"):
+        caveats.append("unlike in stage 1, workers count by their samples: --worker_weights samples makes both alike")
     before, after, _ = _get_lengths(record)
     if after < before and record["algorithm"] != "noprune":
         caveat = "stage 2 was shorter, and that alone may explain a worse result than with all samples"
