@@ -14,8 +14,9 @@ from decentralized.workers.worker_vision import Fleet
 from tests.command import Killed, arguments, load, prune, refused
 from tests.pruning.test_selection import NOISY, read_kept, train
 
-COVER = ("--pruning_algorithm", "if", "--train_ratio", "0.3", "--no-control")
-GROW = (*COVER, "--selection", "grow")
+BY_IF = ("--pruning_algorithm", "if", "--train_ratio", "0.3", "--no-control")
+COVER = (*BY_IF, "--selection", "cover")
+GROW = (*BY_IF, "--selection", "grow")
 GROWN = "stage2_if_0.3_grow"
 
 
@@ -56,7 +57,7 @@ def test_a_language_model_is_refused_before_it_is_trained(tmp_path, capsys):
 def test_each_worker_grows_from_its_cover_to_its_share_and_the_result_states_the_cost(
     tmp_path, capsys, short_trainings
 ):
-    folder = prune(tmp_path, *COVER, "--selection", "cover")
+    folder = prune(tmp_path, *COVER)
     capsys.readouterr()
     prune(tmp_path, *GROW, "--no-quiet")
     printed = capsys.readouterr()
@@ -155,7 +156,7 @@ def test_wrong_labels_stay_out_as_from_a_cover(tmp_path, share):
     prune(tmp_path, *NOISY, *COVER, "--train_ratio", share)
     folder = prune(tmp_path, *NOISY, *GROW, "--train_ratio", share)
     flipped = set(load(folder / "stage1/corruption.json")["flipped"])
-    covered, grown = (len(flipped & read_kept(folder / f"stage2_if_{share}{end}")) for end in ("", "_grow"))
+    covered, grown = (len(flipped & read_kept(folder / f"stage2_if_{share}{end}")) for end in ("_cover", "_grow"))
     assert grown <= covered < 0.5 * share * len(flipped)
 
 
@@ -206,8 +207,8 @@ def test_ridge_a_frozen_network_and_workers_that_train_alone(tmp_path, short_tra
 
 @pytest.mark.slow
 def test_a_program_hears_of_growing_and_of_its_cost(tmp_path, capsys):
-    run = train("digits", tmp_path, model="mlp", epochs=2, max_train=300)
-    run.prune("cascade", keep=0.3, control=False, quiet=False)
+    run = train("digits", tmp_path, model="mlp", epochs=10, max_train=300)
+    run.prune("cascade", keep=0.05, control=False, quiet=False)
     assert capsys.readouterr().err.count("often keeps better samples") == 1
     run.prune("cascade", keep=0.3, selection="grow", control=False, quiet=False)
     assert "cost: up to 4 trainings" in capsys.readouterr().err
@@ -218,4 +219,4 @@ def test_the_cover_chooses_where_a_short_training_diverges(tmp_path, monkeypatch
     monkeypatch.setattr(growth, "train_briefly", lambda stage1, *_: torch.full_like(stage1.run.final(), torch.nan))
     folder = prune(tmp_path, *GROW)
     assert capsys.readouterr().err.count("a short training diverged") == 1
-    assert read_kept(folder / GROWN) == read_kept(prune(tmp_path, *COVER) / "stage2_if_0.3")
+    assert read_kept(folder / GROWN) == read_kept(prune(tmp_path, *COVER) / "stage2_if_0.3_cover")

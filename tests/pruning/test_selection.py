@@ -144,7 +144,9 @@ def test_a_rare_class_survives_a_cover_and_is_named_where_it_does_not(tmp_path):
         return y[np.concatenate([worker.samples for worker in one.workers])].sum()
 
     for keep in (0.85, 0.2):
-        assert count_ill(run.prune("cascade", keep=keep, control=False)) >= 0.95 * keep * count_ill(run)
+        covered = run.prune("cascade", keep=keep, selection="cover", control=False)
+        assert count_ill(covered) >= 0.95 * keep * count_ill(run)
+        assert count_ill(run.prune("cascade", keep=keep, control=False)) >= keep * count_ill(run) - 2  # workers round
     assert "class '1' (recall from" in run.prune("cascade", keep=0.85, selection="top").verdict
 
 

@@ -161,9 +161,9 @@ def test_model_a_scores_and_model_b_is_stage_2(tmp_path):
 @pytest.mark.slow
 def test_global_scope_keeps_the_best_of_all(tmp_path, copy_run, pruned_run):
     copy_run(pruned_run)
-    prune(tmp_path, "--prune_scope", "global", "--train_ratio", "0.3", "--pruning_algorithm", "dice")
+    prune(tmp_path, *"--prune_scope global --train_ratio 0.3 --pruning_algorithm dice --selection top".split())
     scores = read_scores(tmp_path / "run" / "influence" / "dice.zarr")
-    kept = np.concatenate(read_partition(tmp_path / "run" / "stage2_dice_0.3"))
+    kept = np.concatenate(read_partition(tmp_path / "run" / "stage2_dice_0.3_top"))
     best = scores["sample_id"][np.argsort(-scores["scores"], kind="stable")][: len(kept)]
     assert len(set(kept.tolist()) ^ set(best.tolist())) <= 2 * 3 and len(kept) == round(0.3 * len(scores["scores"]))
 
@@ -244,7 +244,7 @@ def test_damaged_scores_of_other_settings_are_replaced_too(copy):
 
 def test_stage_2_under_other_settings_is_refused(copy, capsys):
     flags = "--pruning_algorithm", "if", "--no-control", "--resume"
-    prune(copy, *flags, "--prune_scope", "global")
+    prune(copy, *flags, "--objective", "loss")
     line = refused(capsys, main_pruned.main(arguments(copy, *flags)))
     assert "stage2_if_0.95" in line and "--overwrite" in line
 
