@@ -96,6 +96,7 @@ EXAMPLES: dict[str, list[tuple[str, str]]] = {
         ("--alpha 0.3 --nonIID --rules 10", "--alpha 0.3 --nonIID"),
         ("--alpha 0.3 --no-dirichlet", "--alpha 0.3 --dirichlet"),
     ],
+    "flip_kind": [("--flip_kind pairs", "--flip_kind pairs --flip_labels 0.2")],
     "min_shard": [("--min_shard 3 --partition iid", "--min_shard 3")],
     "self_balancing": [("--self_balancing --partition shards", "--self_balancing --partition dirichlet")],
     "shards_per_worker": [("--shards_per_worker 3", "--shards_per_worker 3 --partition shards")],

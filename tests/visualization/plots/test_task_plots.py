@@ -328,7 +328,7 @@ def test_a_pruning_of_every_task_leaves_its_pictures(tmp_path, monkeypatch, caps
              "--epochs", "1", "--min_shard", "2", "--pruning_algorithm", "random", "--train_ratio", "0.8",
              "--no-control", "--quiet", "--results_dir", str(tmp_path), "--run_name", "run"]  # fmt: skip
     assert main_pruned.main(flags) == 0
-    assert {"timeseries": "test RMSE: ", "imagefolder": "test macro AUROC: "}[name] in capsys.readouterr().out
+    assert {"timeseries": "test RMSE  ", "imagefolder": "test macro AUROC  "}[name] in capsys.readouterr().out
     folder = tmp_path / "run"
     names = {"comparison", "comparison_random_0.8", "extremes_random", "node_view_random", "scores_random", "loss"}
     assert {path.stem for path in folder.glob("*.png")} == names
