@@ -81,7 +81,7 @@ def find_pruning_obstacle(owner: OwnerRun) -> str | None:
     if not owner.has_steps:
         return "under --protocol ridge, a second sum would show the removed samples: train with another algorithm."
     if not load_protocol(job.config).has_consensus(job):
-        return "these owners have no common model that a pruning could score: train with an algorithm that averages."
+        return "these owners have no averaged model that a pruning could score: train with an algorithm that averages."
     if owner.state.without:
         return "a pruning needs all owners of stage 1: make a team file with 'next --without', and train with it."
     if owner.is_at_scores() and owner.state.scored_without is None:

@@ -190,7 +190,7 @@ def test_bad_requests_are_one_line(tmp_path, monkeypatch, capsys, flags, terms, 
 @pytest.mark.parametrize("flags, reason", [
     ("--label_column pulse --epochs 1", "single-label"),
     ("--protocol ridge", "ridge"),
-    ("--protocol local --epochs 1", "no common model"),
+    ("--protocol local --epochs 1", "no averaged model"),
 ])  # fmt: skip
 def test_unsuitable_runs_are_refused_without_the_others(tmp_path, flags, reason):
     team = train_team(tmp_path, [make_patients(k) for k in range(2)], f"--model mlp {flags}")
