@@ -17,7 +17,10 @@ from scipy.stats import rankdata
 from decentralized.pruning.rules.cover import BLOCK, REACH, measure_distances, order_by_gain
 
 # A sample's place lies in [0, 1) in the cover, or in the unit interval that begins here:
-RESERVED, WRONG, HARMFUL = -1, 1, 2
+RESERVED = -1
+WRONG = 1
+HARMFUL = 2
+
 LEAST_WEIGHT = 0.02
 FEWEST_OF_WORKER = 2  # BatchNorm needs two samples
 GOLDEN = (5**0.5 - 1) / 2  # its multiples fill the unit interval evenly

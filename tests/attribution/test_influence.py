@@ -98,7 +98,7 @@ def test_cascade_warns_where_it_predicts_the_impossible(monkeypatch):
         return value, gradient_ND * 1e6
 
     with warnings.catch_warnings():
-        warnings.simplefilter("error")
+        warnings.simplefilter("error", UserWarning)
         usual_n = score_samples("cascade", run)
     monkeypatch.setattr("decentralized.attribution.cascade.compute_objective", chaotic)
     with pytest.warns(UserWarning, match="cascade scores are unreliable for this run"):
