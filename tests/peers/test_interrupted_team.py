@@ -4,6 +4,7 @@ import contextlib
 import platform
 import shutil
 import sys
+from pathlib import Path
 
 import pandas as pd
 import pytest
@@ -52,7 +53,9 @@ def has_same_kernels(run):
     """Return whether this machine rounds as the one did that stored the run."""
     record = load(run.stage1.path / "config.json")
     stored_kernels = "linux", record["machine"], record["versions"]["torch"]
-    return stored_kernels == (sys.platform, platform.machine(), torch.__version__)
+    if stored_kernels != (sys.platform, platform.machine(), torch.__version__):
+        return False
+    return "GenuineIntel" not in Path("/proc/cpuinfo").read_text()  # there the released code differs in a last bit too
 
 
 def test_a_team_is_stored_in_the_middle_of_its_rounds():
