@@ -7,14 +7,13 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
-from torch import nn
 
 from decentralized import api
 from decentralized.api import user_network
+from decentralized.api.call_scope import enter_call
 from decentralized.api.changed_code import REGISTRIES, check_same_code, has_own_code
 from decentralized.api.experiment_object import Experiment
-from decentralized.api.inputs.leases import hold_leases
-from decentralized.api.keywords import make_arguments, name_keywords
+from decentralized.api.keywords import make_arguments
 from decentralized.api.module_inputs import fit_inputs
 from decentralized.api.own_ideas import name_method, name_protocol
 from decentralized.api.user_graph import match_owners, register_graph
@@ -25,9 +24,8 @@ from decentralized.utils.args import Config
 from decentralized.utils.config.parser import OPTIONS
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
-from decentralized.utils.process.command import restore_settings
 from decentralized.utils.process.progress import say
-from decentralized.utils.registry import INFLUENCE, SELECTION_RULES
+from decentralized.utils.registry import INFLUENCE, NETWORKS, SELECTION_RULES
 from decentralized.utils.stored.folder_reader import RunFolder
 
 RENAMED = {"mode": "graph", "pruning_algorithm": "methods", "train_ratio": "keep", "sweep": "keep"}
@@ -53,7 +51,7 @@ def experiment(
             raise UsageError(f"an experiment takes {keyword}= instead of {flag}=.")
     if workers is not None and "num_workers" in flags:
         raise UsageError("workers= and num_workers= mean the same: remove one of them.")
-    with restore_settings(), name_keywords(data, model, graph, *flags.values()), hold_leases():
+    with enter_call(data, model, graph, *flags.values()):
         settings = name_settings(data, model, graph, owners, {"plots": False, "num_workers": workers, **flags})
         names: list[str] = []
         for method in list_values("methods", methods):
@@ -62,8 +60,9 @@ def experiment(
         plan = plan_experiment(spell_keywords(settings))
         check_objects(plan)
         record_path, _ = run_plan(plan, command="", is_in_process=True)
-        for cell in plan.cells if isinstance(model, nn.Module) else ():
-            user_network.write_start(cell.config.model, find_pruning_folder(cell.config))  # for dl.open
+        for cell in plan.cells:
+            for network in filter(None, [cell.config.model, settings.get("model_B")]):
+                user_network.write_start(network, find_pruning_folder(cell.config))  # for dl.open
         if not flags.get("quiet"):
             say(f"results: {plan.folder}")
         return Experiment(record_path)
@@ -141,7 +140,7 @@ def spell_keywords(settings: dict[str, Any]) -> list[str]:
 
 def check_objects(plan: Plan) -> None:
     """Refuse objects for other processes, and stored runs that the program's code would now train differently."""
-    registries = REGISTRIES | {"pruning_algorithm": INFLUENCE, "selection": SELECTION_RULES}
+    registries = REGISTRIES | {"pruning_algorithm": INFLUENCE, "selection": SELECTION_RULES, "model_B": NETWORKS}
     for cell in plan.cells:
         for config in [cell.config, *plan.prunings.configure(cell.config)] if cell.config.cluster else ():
             entries = [registry.get(getattr(config, name)) for name, registry in registries.items()]

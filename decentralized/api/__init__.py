@@ -4,7 +4,6 @@ objects into flags and data, or a run into an object, belongs here."""
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import os
 from collections.abc import Mapping
 from pathlib import Path
@@ -15,6 +14,7 @@ from torch import nn
 
 from decentralized.api import user_network
 from decentralized.api.behaviour import record_behaviour
+from decentralized.api.call_scope import enter_call
 from decentralized.api.changed_code import check_same_code, choose_run, has_own_code, is_own_code
 from decentralized.api.correction_table import save_corrections
 from decentralized.api.experiment_object import Experiment, find_experiment
@@ -23,14 +23,15 @@ from decentralized.api.inputs.containers import gather_data
 from decentralized.api.inputs.data_choice import hold_data, unpack_column
 from decentralized.api.inputs.given_parts import Gathered, fill_owners
 from decentralized.api.inputs.held_data import HeldData
-from decentralized.api.inputs.leases import hold_leases, register_entry
+from decentralized.api.inputs.leases import register_entry
+from decentralized.api.inputs.loaders import weigh_classes
 from decentralized.api.inputs.user_data import GivenData, check_shape, register_data
 from decentralized.api.inputs.user_frames import Frames
-from decentralized.api.keywords import make_arguments, name_keywords
+from decentralized.api.keywords import make_arguments
 from decentralized.api.module_inputs import find_start_reading, fit_inputs
 from decentralized.api.own_ideas import register_ideas, reopen_ideas
 from decentralized.api.run_object import Run
-from decentralized.api.stored_answers import check_answers, find_first_stage, read_answers, write_answers
+from decentralized.api.stored_answers import check_answers, find_answering_stage, read_answers, write_answers
 from decentralized.api.user_graph import match_owners, register_graph, reopen_graph
 from decentralized.communication.graph_objects import count_dimensions
 from decentralized.data.core.arrays import Arrays, ReadOptions
@@ -49,7 +50,6 @@ from decentralized.utils.config.fields import read_type_hints
 from decentralized.utils.config.legacy import rules_begun
 from decentralized.utils.config.parser import make_config, read_flags
 from decentralized.utils.errors import UsageError, unknown_name
-from decentralized.utils.process.command import restore_settings
 from decentralized.utils.process.progress import say
 from decentralized.utils.registry import DATASETS, NETWORKS, get_reader_name, knows, spell_dataset
 from decentralized.utils.stored.folder_reader import RunFolder
@@ -89,7 +89,7 @@ def train(
     if "results_dir" in settings:
         settings["results_dir"] = Path(settings["results_dir"]).expanduser()
     settings.setdefault("resume", not settings.get("overwrite"))
-    with restore_settings(), name_keywords(data, model, graph, *settings.values()), hold_leases():
+    with enter_call(data, model, graph, *settings.values()):
         settings = name_objects(model, graph, workers, settings)
         given, settings = take_data(data, owners, settings)
         settings = fit_inputs(model, settings)
@@ -162,11 +162,12 @@ def take_data(data: Any, owners: Any, settings: dict[str, Any]) -> tuple[GivenDa
         if owners is not None:
             raise UsageError("owners= belongs to objects such as (X, y): for files, set owner_column=.")
     else:
-        data = unpack_column(gather_data(data, owners, settings), settings)
-        if settings.get("run_name") and not settings.get("overwrite"):  # a stored run reads its labels as it did
+        rules = settings.get("rules")
+        if settings.get("run_name") and not settings.get("overwrite"):  # a stored run reads its data as it did
             folder = Path(settings.get("results_dir") or Config.results_dir, str(settings["run_name"]))
-            data = dataclasses.replace(data, rules=rules_begun(folder, Config()) or data.rules)
-        settings = settle_columns(data, settings)
+            rules = rules_begun(folder, Config()) or rules
+        data = unpack_column(gather_data(data, owners, settings | {"rules": rules}), settings)
+        settings = settle_columns(data, settings) | weigh_classes(data, settings)
         held = hold_data(data, settings, (find_start_reading(settings) or {}).get("given"))
     if held is not None and not (isinstance(held, Frames) and takes_as_array(data, held, settings)):
         return held, settings | {"dataset_name": held.register()} | held.flags
@@ -284,7 +285,7 @@ def open_run(
     - ``code``: one or several ``FILE.py:FUNCTION`` that the run refers to. Your files run only if you name them.
     - ``ideas``: your own algorithm or loss, as ``protocol=`` or ``loss=``.
     """
-    with restore_settings(), name_keywords(folder, data), hold_leases():
+    with enter_call(folder, data):
         folder = Path(folder).expanduser()
         keywords = data, model, label_column, owners, owner_column, ignore_columns, code or None, ideas or None
         has_keywords = any(value is not None for value in keywords)
@@ -341,7 +342,7 @@ def reopen_same_network(run: Run, model: Any) -> None:
     user_network.reopen_network(name, model, run.folder, run.record.get("versions", {}))
     stage = (run.seeds or [run])[0].stage
     try:
-        check_same_code(stage) if read_answers(find_first_stage(stage)) is None else check_answers(stage)
+        check_same_code(stage) if read_answers(find_answering_stage(stage)) is None else check_answers(stage)
     except UsageError:
         del NETWORKS[name]
         if before is not None:

@@ -56,6 +56,11 @@ def make_arguments(settings: Mapping[str, Any], config_class: type[Config]) -> l
             if any(is_of_user(known, str(settings.get(flag))) for flag, known in TAKE_OPTIONS.items()):
                 hint += f" Options of your own code go into option={{'{name}': ...}}."
             raise UnknownKeyword(f"unknown keyword {name}. {hint.strip()}".strip())
+        if name == "class_weights" and has_numbers(value):
+            raise UsageError(
+                "class_weights takes only 'balanced': for weights of your own, pass "
+                "loss=nn.CrossEntropyLoss(weight=torch.tensor([...]))."
+            )
         if name in OPTIONS and value is not None:
             words += [f"--{name}={word}" for word in format_options(value)]
         elif isinstance(value, tuple | list):
@@ -66,6 +71,13 @@ def make_arguments(settings: Mapping[str, Any], config_class: type[Config]) -> l
         elif value is not None:
             words.append(f"--{name}={value}")
     return words
+
+
+def has_numbers(value: Any) -> bool:
+    """Return whether a value is a number, an array, a dictionary, or a list of these."""
+    if isinstance(value, tuple | list):
+        return any(map(has_numbers, value))
+    return not isinstance(value, str | bool | None)
 
 
 @contextlib.contextmanager

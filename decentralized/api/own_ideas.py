@@ -10,6 +10,7 @@ from decentralized.api.inputs.leases import register_entry
 from decentralized.api.keywords import UnknownKeyword
 from decentralized.api.modules.code_digest import digest_code
 from decentralized.api.modules.user_loss import register_loss, reopen_loss
+from decentralized.api.user_network import register_network
 from decentralized.attribution.method import Method
 from decentralized.training.protocols import Protocol
 from decentralized.utils.errors import UsageError
@@ -26,6 +27,8 @@ def register_ideas(settings: dict[str, Any]) -> dict[str, Any]:
         settings["protocol"] = name_protocol(settings["protocol"])
     if "loss" in settings:
         settings["loss"] = register_loss(settings["loss"])
+    if not isinstance(settings.get("model_B"), str | list | tuple | None):
+        settings["model_B"] = register_network(settings["model_B"], "model_B")
     if "selection" in settings:
         settings["selection"] = name_selection(settings["selection"])
     names: list[str] = []

@@ -19,16 +19,17 @@ import pandas as pd
 import torch
 from torch import Tensor
 
+from decentralized.api.call_scope import enable_gradients, enter_call
 from decentralized.api.changed_code import REGISTRIES, check_same_code, has_own_code
 from decentralized.api.correction_table import EARLIER
-from decentralized.api.inputs.leases import Lease, find_lease, hold_leases
+from decentralized.api.inputs.leases import Lease, find_lease
 from decentralized.api.inputs.new_inputs import find_files, find_texts, make_inputs, unpack_inputs
 from decentralized.api.inputs.user_data import GivenData, read_names
 from decentralized.api.inputs.user_series import forecast_series
 from decentralized.api.keywords import drop_other_jobs, make_arguments, name_keywords
 from decentralized.api.own_ideas import ask_for_method, name_method, register_ideas
-from decentralized.api.stored_answers import check_answers
-from decentralized.api.user_network import find_kept_network, restore_network
+from decentralized.api.stored_answers import check_answers, read_answers, write_answers
+from decentralized.api.user_network import find_kept_network, restore_network, write_start
 from decentralized.networks import find_head
 from decentralized.pruning.cleaned_run import retrain_cleaned
 from decentralized.pruning.prune import check_ratios, prune
@@ -51,7 +52,6 @@ from decentralized.utils.config.conditions import asks_graph
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError, unknown_name
-from decentralized.utils.process.command import restore_settings
 from decentralized.utils.process.progress import say
 from decentralized.utils.registry import BASELINES, Share
 from decentralized.utils.stored import sentences
@@ -173,6 +173,7 @@ class Run:
     # ---- models -----------------------------------------------------------------------------------
 
     @cached_property
+    @enable_gradients()
     def _trained(self) -> TrainedModel:
         restore_network(self.config["model"], self.stage)
         trained = open_model(RunFolder(self.stage).model_path)
@@ -180,6 +181,7 @@ class Run:
         return trained
 
     @cached_property
+    @enable_gradients()
     def model(self) -> Model:
         """Return the averaged model as an ``nn.Module``. It takes raw inputs, and scales them itself."""
         return Model(copy.deepcopy(self._trained))
@@ -229,7 +231,7 @@ class Run:
         - ``adapter``: write only the LoRA matrices, as an adapter for the peft library.
         - ``owner``: export this owner's personal model instead of the averaged model.
         """
-        with restore_settings(), name_keywords():
+        with enter_call():
             return export_model(copy.deepcopy(self._choose_model(owner)), path, adapter)
 
     def _choose_model(self, owner: str | int | None) -> TrainedModel:
@@ -283,7 +285,7 @@ class Run:
         with self._configured({**flags, "wrong_labels": str(action)}) as config:
             stage1 = open_finished_run(config)
             record = retrain_cleaned(stage1, check_labels(stage1), action)
-        return Run(stage1.folder / record["runs"]["stage2"][0], self._data, record["verdict"])
+            return self._open_stage2(stage1.folder, record)
 
     # ---- scores -----------------------------------------------------------------------------------
 
@@ -333,6 +335,8 @@ class Run:
         The default ``selection`` of a classifier is ``"triage"``: it removes these samples first, and keeps a cover of
         the rest. Other tasks use ``"cover"``. You can also pass ``"influence"``, ``"grow"``, ``"top"``, ``"ccs"`` or
         your own function.
+
+        ``model_B`` trains another network on the kept samples. It takes all that ``model`` takes in ``train``.
         """
         method = name_method(method)
         with self._opened({**drop_other_jobs(flags), "pruning_algorithm": method, "train_ratio": keep}) as stage1:
@@ -346,7 +350,18 @@ class Run:
             if sentences.is_unchanged(record):
                 say(sentences.NOTHING_REMOVED)
                 return Run(self.stage, self._data, record["verdict"])
-        return Run(stage1.folder / record["runs"]["stage2"][0], self._data, record["verdict"])
+            return self._open_stage2(stage1.folder, record)
+
+    def _open_stage2(self, folder: Path, record: dict[str, Any]) -> Run:
+        """Return the new run of a comparison. If the program has passed its network, store what ``dl.open`` needs."""
+        run = Run(folder / record["runs"]["stage2"][0], self._data, record["verdict"])
+        network = run.config["model"]
+        if network != self.config["model"] and OF_OBJECT.search(network):
+            write_start(network, folder)
+            if read_answers(run.stage) is None:
+                write_answers(run.stage)
+            check_answers(run.stage)  # a stored stage 2 may have been reused
+        return run
 
     def audit(self, **flags: Any) -> pd.DataFrame:
         """Return a table of how well each scoring method predicts retraining without random groups of samples.
@@ -368,7 +383,7 @@ class Run:
     @contextlib.contextmanager
     def _configured(self, flags: dict[str, Any]) -> Iterator[PruningConfig]:
         """Lock the run, and yield its configuration with these flags."""
-        with restore_settings(), name_keywords(), hold_leases():
+        with enter_call():
             words = make_arguments(register_ideas({"stage1_dir": self.stage, **flags}), PruningConfig)
             self._check_objects()
             config = parse(PruningConfig, words, "")
@@ -491,6 +506,7 @@ class Worker:
         return owners[self.index] if owners else None
 
     @cached_property
+    @enable_gradients()
     def model(self) -> Model:
         """Return the worker's own model at the end of the run. It takes raw inputs, and scales them itself."""
         trained = copy.deepcopy(self.run._trained)

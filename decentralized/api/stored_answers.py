@@ -73,14 +73,22 @@ def has_other_answers(stage: Path, trained: TrainedModel | None = None) -> bool:
 
 
 def check_answers(stage: Path, trained: TrainedModel | None = None) -> None:
-    """Raise UsageError where the model of a stage answers otherwise than it did. Of a pruned run the first one is
-    asked, which has the same code."""
-    first = find_first_stage(stage)
+    """Raise UsageError where the model of a stage answers otherwise than it did."""
+    first = find_answering_stage(stage)
     if has_other_answers(first, trained if first == stage else None):
         raise UsageError(
             f"the network of {stage} has changed since the run was trained (its weights give other predictions): "
             "restore its code and settings and open the run with dl.open(folder, model=...), or train again."
         )
+
+
+def find_answering_stage(stage: Path) -> Path:
+    """Return the stage that holds the answers of a stage's network: the first one, unless ``model_B`` was another."""
+    first = find_first_stage(stage)
+    if first == stage:
+        return stage
+    networks = {RunFolder(path).read_setup()["config"].get("model") for path in (first, stage)}
+    return first if len(networks) == 1 else stage
 
 
 def find_first_stage(stage: Path) -> Path:

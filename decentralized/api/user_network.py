@@ -60,10 +60,10 @@ class WithoutPadding(nn.Module):
         return inputs.squeeze(-2) if inputs.shape[-2] == 1 else inputs
 
 
-def register_network(network: Any) -> str:
+def register_network(network: Any, keyword: str = "model") -> str:
     """Register a module, or a function that makes one, and return its name. Raises UsageError for anything else."""
     if not callable(network):
-        raise UsageError(f"model is {network!r}: pass a name, an nn.Module or a function that returns one.")
+        raise UsageError(f"{keyword} is {network!r}: pass a name, an nn.Module or a function that returns one.")
     word = getattr(network, "__name__", type(network).__name__).strip("<>")
     if isinstance(network, nn.Module):
         check_one_input(word, network)
@@ -174,7 +174,7 @@ def find_kept_network(name: str, stage: Path) -> Lease | None:
 
 def write_start(name: str, folder: Path) -> None:
     """Write the weights that a module had when it was passed into the folder of its run: scores replay the run."""
-    start, path = getattr(NETWORKS[name], "start", None), _start_file(name, folder)
+    start, path = getattr(NETWORKS.get(name), "start", None), _start_file(name, folder)
     if start is None or path.is_file():
         return
     write_tensor_file(path, start.state_dict())

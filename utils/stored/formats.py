@@ -245,6 +245,10 @@ class Rules(int):
 
     # a frozen network gets texts without padding; before, all had the length of the longest, which rounds differently
     has_unpadded_texts = Since(12)
+    # the classes of Datasets are matched by name, and a sampler can name rows or balance classes
+    has_followed_datasets = Since(12)
+    # --selection ccs first removes a classifier's lowest margins; before, the largest absolute scores
+    has_margins_in_ccs = Since(12)
     # all readers of a column split refuse a mistyped cell, train on an empty one, and validate on the rows marked val
     has_checked_parts = Since(12)
     # classifiers are pruned by --selection triage; before, by influence, cover or top

@@ -12,7 +12,9 @@ from typing import Any
 
 import numpy as np
 import pandas as pd
+from torch.utils.data import DataLoader
 
+from decentralized.api.inputs.class_numbers import find_numberings, match_classes
 from decentralized.api.inputs.given_parts import (
     FORMS,
     LABELS,
@@ -28,6 +30,7 @@ from decentralized.api.inputs.given_parts import (
     make_part,
     make_plain,
 )
+from decentralized.api.inputs.loaders import follow_loader
 from decentralized.api.inputs.sample_records import choose_fields, is_dataset, is_hub_data, name_owners, read_fields
 from decentralized.data.columns.row_sources import match_sources, read_sources
 from decentralized.data.core.file_search import listed
@@ -52,7 +55,11 @@ def gather_data(data: Any, owners: Any = None, flags: Flags | None = None) -> Ga
     if isinstance(data, Gathered):
         return data
     notes: list[str] = []
-    splits = _read_splits(data, flags or {}, notes)
+    flags = flags or {}
+    rules = Rules(flags.get("rules") or FORMAT)
+    splits = match_classes(_read_splits(data, flags, notes), rules, notes)
+    if any(part.balanced_count for split, part in splits.items() if split != "train"):
+        notes.append("the sampler of validation or test data is not used: each of their samples counts once")
     if owners is not None:
         splits = _add_owners(splits, owners)
     if "val" in splits and "test" not in splits:
@@ -61,9 +68,9 @@ def gather_data(data: Any, owners: Any = None, flags: Flags | None = None) -> Ga
     train = splits["train"]
     if val := splits.get("val"):
         train = join_parts({"train": train, "validation": replace(val, names=_mark_validation(val.names))})
-        train = replace(train, val_count=len(val.names))
+        train = replace(train, val_count=len(val.names), balanced_count=splits["train"].balanced_count)
     parts = [train, splits["test"]] if "test" in splits else [train]
-    return Gathered(parts, list(dict.fromkeys(notes)), (flags or {}).get("rules") or FORMAT)
+    return Gathered(parts, list(dict.fromkeys(notes)), rules)
 
 
 def _mark_validation(names: pd.Index) -> pd.Index:
@@ -91,12 +98,20 @@ def _read_splits(data: Any, flags: Flags, notes: list[str]) -> Splits:
     if are_words(items):
         return {"train": make_part(data)}
     if _is_list_of_samples(data, items) or is_dataset(data) or isinstance(data, Iterator) or _is_like_dataset(data):
-        return {"train": choose_fields(read_fields(data, notes), flags, notes)}
+        return {"train": _read_samples(data, flags, notes)}
     if items and all(map(is_dataset, items)):
         raise UsageError(
             f"the data are {describe_object(data)}: name them in a dictionary, by owner or as train, val and test."
         )
     raise UsageError(f"cannot read data that are {describe_object(data)}: {FORMS}.")
+
+
+def _read_samples(data: Any, flags: Flags, notes: list[str]) -> Part:
+    """Return the samples of a Dataset, a DataLoader or a list, with what the object says about them."""
+    part = choose_fields(read_fields(data, notes), flags, notes)
+    if isinstance(data, DataLoader):
+        part = follow_loader(data, part, Rules(flags.get("rules") or FORMAT), notes)
+    return replace(part, numberings=find_numberings(data, part))
 
 
 def _convert_table(data: Any) -> Any:

@@ -29,11 +29,22 @@ JOIN = (
     "a sample is one array, so join them, as with np.concatenate([a.reshape(len(a), -1), b.reshape(len(b), -1)], 1), "
     "and split them in the module's forward"
 )
+MOST_WHOLE = 20  # distinct whole numbers, stored as floats, that are classes and not values
 COPIES = 8  # of the inputs in float32 that reading and training may hold at once
 
 
 class UnfitInputs(UsageError):
     """Say what new inputs are; whoever knows the model adds what it takes."""
+
+
+@dataclass(frozen=True, eq=False)
+class Numbering:
+    """Hold the ``numbers`` that one Dataset gives its class names, and the places of its samples in a part.
+    ``is_followed``: the labels of these samples are those numbers."""
+
+    numbers: dict[str, int]
+    places_k: np.ndarray
+    is_followed: bool
 
 
 @dataclass(frozen=True, eq=False)
@@ -43,7 +54,8 @@ class Part:
     the name of each one's owner; ``val_count``: how many of the last ones are for validation; ``file``: the table whose
     cells the DataFrame has; ``input_field``: which of several named items the inputs are; ``owner_order``: the owners
     as workers, where the program has implied an order; ``drawn_from``: all files of the folders from which these test
-    samples were drawn by their place."""
+    samples were drawn by their place; ``label_column``: where a Dataset's labels are in the DataFrame;
+    ``balanced_count``: how many samples come from a sampler that balances the classes."""
 
     inputs: Any
     labels: Any
@@ -54,6 +66,9 @@ class Part:
     input_field: str | None = None
     owner_order: tuple[str, ...] = ()
     drawn_from: frozenset[str] = frozenset()
+    label_column: str | None = None
+    numberings: tuple[Numbering, ...] = ()
+    balanced_count: int = 0
 
     def list_splits(self, name: str) -> list[str]:
         """Return what each sample is for, in a part of this name."""
@@ -100,6 +115,16 @@ class Gathered:
 def fill_owners(part: Part) -> np.ndarray:
     """Return the owner of each sample; '' where it is unknown."""
     return np.full(len(part.names), "", object) if part.owners is None else part.owners
+
+
+def read_single_labels(part: Part) -> np.ndarray | None:
+    """Return the label of each sample; None unless that is one number or name."""
+    labels = part.labels if part.label_column is None else part.inputs[part.label_column]
+    try:
+        labels_n = convert_array(labels)
+    except UsageError:  # the reader of these data says what is wrong
+        return None
+    return labels_n.ravel() if labels_n.ndim and labels_n.size == len(part.names) else None
 
 
 def describe_object(value: Any) -> str:
@@ -232,11 +257,18 @@ def join_parts(parts: dict[str, Part]) -> Part:
         raise UsageError(f"the data of {listed(list(parts), 4)} differ in their form: pass all in the same form.")
     labels = None if first.labels is None else _join_values({name: part.labels for name, part in parts.items()}, "y")
     has_owners = any(part.owners is not None for part in all_parts)
+    starts = np.cumsum([0, *(len(part.names) for part in all_parts)])
+    numberings = tuple(
+        replace(numbering, places_k=start + numbering.places_k)
+        for part, start in zip(all_parts, starts, strict=False)
+        for numbering in part.numberings
+    )
     return replace(
         first, inputs=_join_values({name: part.inputs for name, part in parts.items()}, "X"), labels=labels,
         names=first.names.append([part.names for part in others]),
         owners=np.concatenate([fill_owners(part) for part in all_parts]) if has_owners else None,
         drawn_from=first.drawn_from.union(*(part.drawn_from for part in others)),
+        numberings=numberings, balanced_count=sum(part.balanced_count for part in all_parts),
     )  # fmt: skip
 
 

@@ -4,6 +4,7 @@ lists of pairs or of dictionaries. All become named fields, of which one is the 
 from __future__ import annotations
 
 import contextlib
+import os
 import random
 import sys
 import warnings
@@ -16,7 +17,7 @@ import pandas as pd
 import torch
 from PIL import Image
 from torch import Tensor
-from torch.utils.data import DataLoader, Dataset, Subset, default_collate
+from torch.utils.data import DataLoader, Dataset
 
 from decentralized.api.inputs.given_parts import (
     COPIES,
@@ -29,6 +30,7 @@ from decentralized.api.inputs.given_parts import (
     make_part,
     measure_shapes,
 )
+from decentralized.api.inputs.loaders import open_loader
 from decentralized.data.core.file_search import listed
 from decentralized.data.core.held_files import HeldFile
 from decentralized.data.labelling.sample_list import OUTCOMES
@@ -54,7 +56,7 @@ def is_dataset(data: Any) -> bool:
 def read_fields(data: Any, notes: list[str]) -> Fields:
     """Return the fields of all samples; those of tuples are called 0, 1 and so on."""
     if isinstance(data, DataLoader):
-        data = _open_loader(data, notes)
+        data = open_loader(data)
     if is_hub_data(data):
         return _read_hub_data(data)
     has_items = getattr(type(data), "__getitem__", Dataset.__getitem__) is not Dataset.__getitem__
@@ -66,16 +68,42 @@ def read_fields(data: Any, notes: list[str]) -> Fields:
         samples = _read_stream(data)
     else:
         raise UsageError(f"the Dataset {type(data).__name__} needs __len__ and __getitem__, or __iter__.")
+    return _remove_outer_index(_split_samples(samples), notes)
+
+
+def _remove_outer_index(fields: Fields, notes: list[str]) -> Fields:
+    """Return the fields of the samples in pairs (index, sample) or (sample, index), and other fields as they are."""
+    if list(fields) != ["0", "1"]:
+        return fields
+    first, second = fields.values()
+    if _is_integer(first[0]) and _is_whole_sample(second[0]):
+        samples = second
+    elif _is_whole_sample(first[0]) and _is_index(second):  # repeated numbers are the labels of several inputs
+        samples = first
+    else:
+        return fields
+    notes.append("each sample comes with an index, which is left out")
     return _split_samples(samples)
 
 
-def _open_loader(loader: DataLoader[Any], notes: list[str]) -> Any:
-    """Return the samples that a DataLoader draws from."""
-    unused = "batch size, order and collate_fn" if loader.collate_fn is not default_collate else "batch size and order"
-    notes.append(f"the Dataset of the DataLoader is read, and its {unused} are not used: set batch_size=")
-    sampler = getattr(loader.batch_sampler, "sampler", loader.sampler)
-    chosen = sampler if isinstance(sampler, Sequence | np.ndarray) else getattr(sampler, "indices", None)
-    return loader.dataset if chosen is None else Subset(loader.dataset, [int(i) for i in chosen])
+def _is_whole_sample(value: Any) -> bool:
+    """Return whether a value holds an input and a label, and is not itself a row or a matrix of numbers."""
+    if isinstance(value, tuple | list) and len(value) > 1:
+        return not _is_number(value[0]) and (is_scalar(value[1]) or len(measure_shapes(value)) > 1)
+    return isinstance(value, Mapping)
+
+
+def _is_number(value: Any) -> bool:
+    return is_scalar(value) and not isinstance(value, str | os.PathLike)
+
+
+def _is_integer(value: Any) -> bool:
+    return is_scalar(value) and convert_array(value).dtype.kind in "iu"
+
+
+def _is_index(values: Sequence[Any]) -> bool:
+    """Return whether each sample has an integer of its own."""
+    return all(map(_is_integer, values)) and len(set(map(int, values))) == len(values)
 
 
 def _read_stream(stream: Iterable[Any]) -> list[Any]:
@@ -194,12 +222,19 @@ def choose_fields(
     large = large or [name for name, values in fields.items() if not _is_cell(next(iter(values)))]
     is_tuple = _are_positions(fields)
     if not is_tuple and (not large or flags.get("text_column")):
-        return _tabulate_cells(fields, large, notes)
+        label = flags.get("label_column") or _guess_label(fields, list(fields), is_tuple)
+        is_column = isinstance(label, str) and label in fields and label not in large
+        return replace(_tabulate_cells(fields, large, notes), label_column=label if is_column else None)
 
     owner = _find_field(fields, flags.get("owner_column"), "owner_column")
     ignored = _list_ignored(flags)
     names = [name for name in fields if name not in ignored and name != owner]
-    label = _find_field(fields, flags.get("label_column"), "label_column") or _guess_label(fields, names, is_tuple)
+    label = _find_field(fields, flags.get("label_column"), "label_column")
+    has_index = is_tuple and label != "0" and _has_leading_index(fields, names, has_labels)
+    if has_index:
+        notes.append("item 0 of a sample is its index, and is left out")
+        names = names[1:]
+    label = label or _guess_label(fields, names, is_tuple)
     if label is None and has_labels and not (is_tuple and len(names) == 1):
         raise UsageError(f"the samples are dictionaries of {listed(names, 8)}: name the label with label_column=.")
     candidates = [name for name in names if name != label]
@@ -214,7 +249,15 @@ def choose_fields(
     labels = _read_cells(fields[label]) if has_labels and label is not None else None
     part = make_part(inputs, labels)
     owners = None if owner is None else name_owners(_read_cells(fields[owner]))
-    return replace(part, owners=owners, input_field=input_field)
+    is_found_anew = has_index and not ignored  # new inputs may come without an index
+    return replace(part, owners=owners, input_field=None if is_found_anew else input_field)
+
+
+def _has_leading_index(fields: Fields, names: list[str], has_labels: bool) -> bool:
+    """Return whether the items ``names`` of tuples are an index, an input, and a label if one is needed."""
+    if len(names) < (3 if has_labels else 2) or names[0] != "0":
+        return False
+    return _is_index(fields["0"]) and not _is_number(fields[names[1]][0])
 
 
 def _check_lengths(fields: Fields) -> None:

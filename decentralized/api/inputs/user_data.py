@@ -22,6 +22,7 @@ from decentralized.api.inputs.given_parts import (
     COPIES,
     FORMS,
     LABELS,
+    MOST_WHOLE,
     Gathered,
     Part,
     UnfitInputs,
@@ -59,7 +60,6 @@ from decentralized.utils.stored.formats import FORMAT, Rules
 
 TEST_SHARE = 0.2  # of the samples, where no test samples are given
 RAW_SAMPLES = 8  # test samples that are also kept as they were given
-MOST_WHOLE = 20  # distinct whole numbers, stored as floats, that are classes and not values
 NUMBERS = "pass numbers, a DataFrame, a list of texts, or a list of images"
 
 
