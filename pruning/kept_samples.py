@@ -22,9 +22,11 @@ from decentralized.pruning.rules import balanced_removal, cover
 from decentralized.pruning.rules.balanced_removal import Influences
 from decentralized.pruning.rules.growth import grow_samples
 from decentralized.pruning.rules.own_selection import keep_by_rule
-from decentralized.pruning.rules.score_strata import keep_strata
+from decentralized.pruning.rules.score_strata import choose_cutoff, keep_strata
+from decentralized.pruning.rules.ties import describe_ties
 from decentralized.pruning.rules.triage import WRONG
 from decentralized.pruning.stage2_run import count_steps_and_folds, find_controlled_method
+from decentralized.training.labels.margins import load_margins
 from decentralized.training.labels.pruning_doubts import (
     LabelDoubts as LabelDoubts,
     judge_labels as judge_labels,
@@ -93,7 +95,10 @@ def prune_in_steps(stage1: Stage1, method: str, ratio: float, selection: str, sc
             kept_ids = keep_share(stage1, scores_n, ratio ** (step / steps), selection, pruned, method)
             pruned = stage1.retrain_on(kept_ids)
             scores_n = load_pruning_scores(pruned, method)
-    return keep_share(stage1, scores_n, ratio, selection, pruned, method)
+    kept_ids = keep_share(stage1, scores_n, ratio, selection, pruned, method)
+    if tie_note := describe_ties(pruned or stage1, method, selection, scores_n, kept_ids):
+        say_once(tie_note)
+    return kept_ids
 
 
 def keep_share(
@@ -114,7 +119,9 @@ def keep_share(
         return load_choice(stage1, path, "ids", lambda: keep_influential(stage1, scored, scores_n.numpy(), ratio))
     counts = [round(ratio * len(shard)) for shard in stage1.job.shards]
     if selection == "ccs":
-        return keep_strata(scored.job.shards, counts, scores_n.numpy(), stage1.config.seed)
+        has_margins = stage1.job.dataset.task.one_class and stage1.job.execution.rules.has_margins_in_ccs
+        margins_n = load_margins(stage1) if has_margins and choose_cutoff(ratio) > 0 else None
+        return keep_strata(scored.job.shards, counts, scores_n.numpy(), stage1.config.seed, margins_n)
     if is_own_selection(selection):  # stored, since it may draw at random
         digest = digest_json([scored.final_state, digest_tensors({"scores": scores_n}), ratio, stage1.describe_rule()])
         path = RunFolder(stage1.folder).locate_choice(digest[:12])

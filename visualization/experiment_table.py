@@ -107,6 +107,8 @@ def list_table_notes(settings: Sequence[Setting], experiment: Experiment) -> lis
     stages = [stage for run in experiment["runs"] for stage in run["stages"]]
     if label_notes := [note for stage in stages if (note := stage.get("label_note"))]:
         notes.append(f"in one of the runs, {label_notes[0]}")
+    tie_notes = {stage.get("method"): note for stage in stages if (note := stage.get("tie_note"))}
+    notes += [f"in one of the runs, {note}" for note in tie_notes.values()]
     if failures := [failure for stage in stages if (failure := stage.get("check_failure"))]:
         notes.append(f"in {count_noun(len(failures), 'pruning')}, {sentences.NO_CHECK}: {failures[0]}")
     folders = [[stage["folder"] for stage in run["stages"]] for run in experiment["runs"]]

@@ -10,9 +10,11 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
+import torch
 
 from decentralized.pruning.kept_samples import describe_unsound, list_unsound
 from decentralized.pruning.prune import check_ratios, run_stage2
+from decentralized.pruning.rules.ties import describe_ties
 from decentralized.pruning.score_table import write_score_table
 from decentralized.pruning.selections import is_top_by_default, label_selection
 from decentralized.pruning.stage2_run import is_distilled, label_share, train_for_equal_steps
@@ -163,12 +165,25 @@ class Prunings:
                     stage["over_random_scores"] = measure_difference(stage1.job.dataset.task, stage2[1], control_dir)
                 if "check_failure" in record:
                     stage["check_failure"] = record["check_failure"]
-                if ratio != 1 and variant.selection in WITH_LABEL_CHECK:
-                    unsound = list_unsound(variant, method, variant.selection, load_pruning_scores(variant, method))
-                    if np.isin(np.concatenate(unsound), kept_ids).any():
-                        stage["label_note"] = describe_unsound(variant, *unsound, kept_ids, ratio)
+                if ratio != 1:
+                    stage |= describe_choice(variant, method, kept_ids)
             stages.append(stage)
         return stages
+
+
+def describe_choice(stage1: Stage1, method: str, kept_ids: np.ndarray) -> dict[str, str]:
+    """Return the notes of the table on a pruning: why wrong labels have stayed, and what ties have decided."""
+    ratio = stage1.config.train_ratio
+    scores_n = load_pruning_scores(stage1, method)
+    notes = {}
+    if stage1.selection in WITH_LABEL_CHECK:
+        unsound = list_unsound(stage1, method, stage1.selection, scores_n)
+        if np.isin(np.concatenate(unsound), kept_ids).any():
+            notes["label_note"] = describe_unsound(stage1, *unsound, kept_ids, ratio)
+    tie_note = describe_ties(stage1, method, stage1.selection, scores_n, torch.from_numpy(kept_ids))
+    if tie_note and ratio != AUTO:
+        notes["tie_note"] = tie_note
+    return notes
 
 
 def is_stage_of(config: PruningConfig, stage: RunFolder) -> bool:

@@ -6,4 +6,5 @@
     growth.py            --selection grow; additions.py: which samples a worker adds
     score_strata.py      --selection ccs
     own_selection.py     a user's function
+    ties.py              how much of a selection equal scores leave open
 """

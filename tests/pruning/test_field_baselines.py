@@ -45,10 +45,11 @@ def test_ccs_drops_the_hardest_and_spreads_over_the_other_scores():
 
 
 @pytest.mark.slow
-def test_top_keeps_the_hardest_and_neither_it_nor_ccs_checks_labels(tmp_path, monkeypatch):
+def test_top_keeps_the_hardest_and_neither_it_nor_ccs_checks_labels(tmp_path, monkeypatch, capsys):
     monkeypatch.setattr("decentralized.training.labels.pruning_doubts.check_labels", None)
     flags = "--pruning_algorithm el2n forgetting --selection top ccs --train_ratio 0.5".split()
     table = pd.read_csv(prune(tmp_path, *flags) / "scores.csv")
+    assert capsys.readouterr().out.count("in one of the runs, ties decide") == 1
     assert [name for name in table if name.startswith("kept_random_scores")] == ["kept_random_scores_0.5_ccs"]
     for method in ("el2n", "forgetting"):
         for _, rows in table.groupby("worker"):

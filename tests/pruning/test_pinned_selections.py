@@ -1,14 +1,17 @@
-"""The released selections keep the samples that they kept at commit 38034c6f."""
+"""The released selections keep the samples that they kept at commit 38034c6f. Only CCS has changed since."""
 
 import dataclasses
 from pathlib import Path
 
 import pytest
+import torch
 
+from decentralized.benchmarks.pruning.ccs import measure_margins
 from decentralized.pruning.kept_samples import select_kept_samples
 from decentralized.training.scoring.stage1 import open_stage1
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
+from decentralized.utils.stored.formats import FORMAT, Rules
 from tests.command import arguments, load
 
 PINNED = load(Path(__file__).with_name("pinned_selections.json"))
@@ -23,9 +26,33 @@ def noisy(tmp_path_factory):
 
 
 @pytest.mark.parametrize("case", PINNED)
-def test_the_kept_samples_are_the_released_ones(noisy, case):
+def test_the_kept_samples_are_the_released_ones(noisy, case, monkeypatch):
+    monkeypatch.setattr(vars(Rules)["has_margins_in_ccs"], "first_format", FORMAT + 1)
     selection, scope, share = case.split()
     config = dataclasses.replace(noisy.config, selection=selection, prune_scope=scope)
     kept = select_kept_samples(dataclasses.replace(noisy, config=config), "if", float(share))
     # Another processor may round a near tie the other way.
     assert len(kept) == len(PINNED[case]) and len(set(kept.tolist()) - set(PINNED[case])) <= 2
+
+
+@pytest.mark.parametrize("sign", [1, -1])
+def test_ccs_cuts_the_lowest_margins_whatever_the_direction_of_the_scores(noisy, sign):
+    margins_n = torch.from_numpy(measure_margins(noisy))
+    by_ccs = dataclasses.replace(noisy, config=dataclasses.replace(noisy.config, selection="ccs"))
+    kept = select_kept_samples(by_ccs, "if", 0.1, scores_n=1 + sign * margins_n)
+    for shard in noisy.job.shards:
+        assert margins_n[shard[torch.isin(shard, kept)]].min() > margins_n[shard].quantile(0.25)
+
+
+@pytest.mark.parametrize(("method", "ending"), [("forgetting", "at random"), ("if", "by their order in the data")])
+def test_ties_that_decide_are_told(noisy, method, ending, capsys):
+    top = dataclasses.replace(noisy, config=dataclasses.replace(noisy.config, selection="top", prune_scope="global"))
+    distinct_n = torch.arange(len(noisy.job.dataset.targets_n)).double()
+    select_kept_samples(top, method, 0.5, distinct_n)
+    assert "ties" not in capsys.readouterr().err
+    ids = noisy.job.train_ids
+    tied_n = 1e-12 * distinct_n if method == "forgetting" else 0 * distinct_n
+    tied_n[ids[::10]] = 1
+    select_kept_samples(top, method, 0.5, tied_n)
+    line = capsys.readouterr().err.strip()
+    assert line.startswith("ties decide 80 % of") and line.endswith(ending)

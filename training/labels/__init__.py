@@ -13,6 +13,7 @@
     earlier_corrections.py  the corrections that a second review must keep
     label_results.py        the files that hold the ranking
     pruning_doubts.py       what a pruning takes from the ranking
+    margins.py              the mean margin of each sample, for --selection ccs
 
 Only model_outputs.py reads inputs, and an owner needs its own samples and the models for it. The
 others fit a few numbers by sums over samples. docs/manual/wrong-labels.md describes the method.

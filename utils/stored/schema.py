@@ -157,6 +157,7 @@ class ExperimentStage(TypedDict):
     over_random_scores: Estimate | None
     flipped: Count | None  # labels that were flipped on purpose, among its samples
     label_note: str | None  # why labels that seem wrong have stayed
+    tie_note: str | None  # how many of the kept samples ties have decided
     check_failure: str | None  # why the labels were not checked
     is_auto: bool | None  # its share is what --train_ratio auto has left
 
