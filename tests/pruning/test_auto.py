@@ -17,6 +17,7 @@ from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.run_files import read_partition
+from decentralized.visualization.runs import find_runs
 from tests.command import arguments, load, prune, refused, summary
 
 LEARNED = "--max_train 700 --epochs 12 --eval_every 1000".split()
@@ -129,6 +130,10 @@ def test_seeds_of_which_only_some_lose_samples_have_one_comparison(tmp_path, mon
     monkeypatch.setattr("decentralized.pruning.kept_samples.keep_sound", keep_sound)
     folder = prune(tmp_path, *AUTO, "--seeds", "2", "--plots")
     assert load(folder / "comparison_if_auto.json")["runs"]["stage2"] == ["seed-0/stage1", "seed-1/stage2_if_auto"]
+    unpruned, pruned, control = find_runs(folder)
+    assert pruned.values[1] == control.values[1] == unpruned.values[0]
+    share = load(folder / "seed-1/stage2_if_auto/config.json")["pruning"]["ratio"]
+    assert pruned.config["kept"] == pytest.approx((1 + share) / 2, abs=1e-3)
     assert (folder / "loss.png").is_file()
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import glob
 import math
 import os
 import re
@@ -19,7 +20,7 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import PathLike, read_json
 from decentralized.utils.stored.run_result import Metric
-from decentralized.utils.stored.sentences import get_selection
+from decentralized.utils.stored.sentences import get_selection, is_unchanged
 from decentralized.utils.stored.stage_folders import seeds_of, stages_of
 from decentralized.utils.user_code import parse_options
 from decentralized.visualization.drawing.measures import setting_text
@@ -133,12 +134,31 @@ def rows_of(folder: Path, root: Path) -> list[Row]:
     for name, group in group_stages(folder).items():
         stages = list(map(RunFolder, group.stages))
         label = folder.resolve().name if folder in (root, root.parent) else os.path.relpath(folder, root)
+        is_auto = (stages[0].read_setup()["pruning"] or {}).get("is_auto")
+        if is_auto:
+            stages += list_unpruned_seeds(folder, name)
         row = read_row(label if stages[0].is_stage1 else f"{label} {name}", folder, stages)
+        if is_auto:
+            shares = [read_settings(stage)[0]["kept"] or 1.0 for stage in stages]
+            row.config["kept"] = round(statistics.mean(shares), 3)
         row.lds = lds if stages[0].is_stage1 else {}
         if group.unfinished:
             row.unfinished, row.progress = len(group.unfinished), group.describe_progress()
         rows.append(row)
     return rows
+
+
+def list_unpruned_seeds(folder: Path, stage_name: str) -> list[RunFolder]:
+    """Return stage 1 of the seeds in which ``auto`` has removed nothing, so that it stands for this stage 2."""
+    pruning = glob.escape(stage_name.removeprefix("stage2_"))
+    if pruning.startswith("random_auto"):  # a control has no comparison of its own
+        pruning = "*_auto*"
+    stages = []
+    for seed in seeds_of(folder):
+        comparisons = map(read_json, seed.glob(f"comparison_{pruning}.json"))
+        if not (seed / stage_name).exists() and any(map(is_unchanged, comparisons)):
+            stages.append(RunFolder(seed).stage1)
+    return stages
 
 
 def read_row(label: str, folder: Path, stages: Sequence[RunFolder]) -> Row:
