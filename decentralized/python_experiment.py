@@ -16,6 +16,7 @@ from decentralized.api.experiment_object import Experiment
 from decentralized.api.keywords import make_arguments
 from decentralized.api.module_inputs import fit_inputs
 from decentralized.api.own_ideas import name_method, name_protocol
+from decentralized.api.own_student import check_student_inputs, record_student
 from decentralized.api.user_graph import match_owners, register_graph
 from decentralized.communication.graph_objects import count_dimensions
 from decentralized.pruning.experiment.pruning_grid import Plan, plan_experiment, run_plan
@@ -59,10 +60,14 @@ def experiment(
         settings |= {"pruning_algorithm": names, "train_ratio": list_values("keep", keep)}
         plan = plan_experiment(spell_keywords(settings))
         check_objects(plan)
+        check_student_inputs(flags.get("model_B"), plan.cells[0].config)
         record_path, _ = run_plan(plan, command="", is_in_process=True)
         for cell in plan.cells:
-            for network in filter(None, [cell.config.model, settings.get("model_B")]):
-                user_network.write_start(network, find_pruning_folder(cell.config))  # for dl.open
+            folder = find_pruning_folder(cell.config)
+            user_network.write_start(cell.config.model, folder)  # for dl.open
+            if callable(flags.get("model_B")):
+                for stage in RunFolder(folder).list_stages():
+                    record_student(settings["model_B"], stage.path)
         if not flags.get("quiet"):
             say(f"results: {plan.folder}")
         return Experiment(record_path)

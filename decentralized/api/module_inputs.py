@@ -53,14 +53,22 @@ def fit_inputs(model: Any, settings: dict[str, Any]) -> dict[str, Any]:
         return settings
     if (reading := find_start_reading(settings)) is not None:
         return settings | {"scale": False} if reading.get("is_unscaled") else settings
+    if form := find_unscaled_form(model, settings):
+        say(f"the module fails on standardized inputs, so it gets them unchanged (scale=False): samples of {form}")
+        return settings | {"scale": False}
+    return settings
+
+
+def find_unscaled_form(model: Any, settings: dict[str, Any]) -> str | None:
+    """Return the type and shape of the given samples if a module takes only those. Warn if it garbles scaled ids."""
     arrays = find_arrays(settings)
     if arrays is None or not _allows_unscaled_inputs(settings):
-        return settings
+        return None
     assert arrays.given_inputs is not None
     inputs_n = arrays.given_inputs[0]
     has_ids = has_whole_numbers(inputs_n)
     if _are_usual_inputs(inputs_n, arrays, has_ids) and not isinstance(model, nn.Module):
-        return settings  # a function is not called once more without a reason
+        return None  # a function is not called once more without a reason
 
     options = parse_options(format_options(settings.get("option") or ()))
     build = partial(load_model, settings["model"], arrays.task.num_outputs, seed=0, options=options)
@@ -68,16 +76,14 @@ def fit_inputs(model: Any, settings: dict[str, Any]) -> dict[str, Any]:
         takes_scaled, has_cut = try_scaled(build, arrays)
         needs_unchanged = not takes_scaled and try_unchanged(build, arrays)
     if needs_unchanged:
-        form = f"{str(inputs_n.dtype).removeprefix('torch.')} {list(inputs_n.shape[1:])}"
-        say(f"the module fails on standardized inputs, so it gets them unchanged (scale=False): samples of {form}")
-        return settings | {"scale": False}
+        return f"{str(inputs_n.dtype).removeprefix('torch.')} {list(inputs_n.shape[1:])}"
     if has_cut and has_ids:
         warnings.warn(
             "the module cuts standardized inputs to whole numbers, as by .long(), which garbles ids: pass scale=False "
             "to give it the inputs unchanged, or scale=True if this is intended",
             stacklevel=2,
         )
-    return settings
+    return None
 
 
 def _allows_unscaled_inputs(settings: dict[str, Any]) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import reprlib
 from typing import Any
@@ -27,8 +28,12 @@ def register_ideas(settings: dict[str, Any]) -> dict[str, Any]:
         settings["protocol"] = name_protocol(settings["protocol"])
     if "loss" in settings:
         settings["loss"] = register_loss(settings["loss"])
-    if not isinstance(settings.get("model_B"), str | list | tuple | None):
-        settings["model_B"] = register_network(settings["model_B"], "model_B")
+    student = settings.get("model_B")
+    if isinstance(student, list | tuple):
+        if any(map(callable, student)):
+            raise UsageError("model_B takes one network: pass each in a call of its own.")
+    elif not isinstance(student, str | os.PathLike | None):
+        settings["model_B"] = register_network(student, "model_B")
     if "selection" in settings:
         settings["selection"] = name_selection(settings["selection"])
     names: list[str] = []

@@ -28,8 +28,9 @@ from decentralized.api.inputs.user_data import GivenData, read_names
 from decentralized.api.inputs.user_series import forecast_series
 from decentralized.api.keywords import drop_other_jobs, make_arguments, name_keywords
 from decentralized.api.own_ideas import ask_for_method, name_method, register_ideas
-from decentralized.api.stored_answers import check_answers, read_answers, write_answers
-from decentralized.api.user_network import find_kept_network, restore_network, write_start
+from decentralized.api.own_student import check_student_inputs, record_student
+from decentralized.api.stored_answers import check_answers
+from decentralized.api.user_network import find_kept_network, restore_network
 from decentralized.networks import find_head
 from decentralized.pruning.cleaned_run import retrain_cleaned
 from decentralized.pruning.prune import check_ratios, prune
@@ -357,10 +358,7 @@ class Run:
         run = Run(folder / record["runs"]["stage2"][0], self._data, record["verdict"])
         network = run.config["model"]
         if network != self.config["model"] and OF_OBJECT.search(network):
-            write_start(network, folder)
-            if read_answers(run.stage) is None:
-                write_answers(run.stage)
-            check_answers(run.stage)  # a stored stage 2 may have been reused
+            record_student(network, run.stage)
         return run
 
     def audit(self, **flags: Any) -> pd.DataFrame:
@@ -387,6 +385,7 @@ class Run:
             words = make_arguments(register_ideas({"stage1_dir": self.stage, **flags}), PruningConfig)
             self._check_objects()
             config = parse(PruningConfig, words, "")
+            check_student_inputs(flags.get("model_B"), config)
             with lock_run_folder(find_pruning_folder(config)):
                 if has_own_code(config):
                     restore_network(self.config["model"], self.stage)

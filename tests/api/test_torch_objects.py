@@ -15,12 +15,13 @@ from decentralized.api.inputs.containers import gather_data
 from decentralized.api.inputs.given_parts import read_single_labels
 from decentralized.utils.errors import UsageError
 from tests.api.small_data import QUICK, make_blobs
+from tests.peers.teams import write_images
 
 X, y = make_blobs()
 ANIMALS = ["ant", "bee", "cat", "dog"]
 SMALL = {**QUICK, "workers": 2}
 
-pytestmark = pytest.mark.filterwarnings("ignore:.*validation samples")
+pytestmark = pytest.mark.filterwarnings("ignore:.*validation samples", "ignore:.*are matched by name")
 
 
 class Folder(torch_data.Dataset):
@@ -59,7 +60,7 @@ JOINS = {
     "three parts": {"train": ALL, "val": SOME, "test": Folder("bee")},
     "owners": {"bonn": SOME, "graz": (Folder("bee cat"), Folder("cat"))},
     "owners without a common class": {"bonn": Folder("bee"), "graz": SOME},
-    "subsets": (Subset(ALL, range(9)), Subset(Subset(SOME, torch.tensor([5, 2, 1])), [2, 1])),
+    "subsets": (Subset(ALL, range(9)), Subset(Subset(SOME, torch.tensor([[5], [2], [1]])), [2, 1])),
     "concatenation": Subset(SOME + ALL, [-1, 1, 25, 0, 26]),
     "loader": (ALL, DataLoader(SOME, sampler=[3, 0])),
     "wrapper": (ALL, Wrapper(Subset(SOME, [3, 0]), lambda k, row, label: (k, (2 * row, torch.tensor(label))))),
@@ -68,13 +69,24 @@ JOINS = {
 
 @pytest.mark.parametrize("name", JOINS)
 def test_classes_are_matched_by_name(name):
-    assert list_meanings(JOINS[name]) == [("ant", 0), ("bee", 1), ("cat", 2)]
-    assert any("0 = ant, 1 = bee, 2 = cat" in note for note in gather_data(JOINS[name]).notes)
+    with pytest.warns(UserWarning, match="0 = ant, 1 = bee, 2 = cat"):
+        assert list_meanings(JOINS[name]) == [("ant", 0), ("bee", 1), ("cat", 2)]
 
 
 def test_the_training_data_keep_their_numbers():
     assert list_meanings((Folder("cat ant"), ALL)) == [("ant", 1), ("bee", 2), ("cat", 0)]
-    assert not gather_data((ALL, Folder("ant bee"))).notes
+
+
+@pytest.mark.slow
+def test_image_folders_are_matched_unless_the_program_has_regrouped_them(tmp_path):
+    from decentralized.utils.torchvision_shim import torchvision
+
+    train, test = (torchvision.datasets.ImageFolder(write_images(tmp_path / names, names)) for names in ("abc", "ac"))
+    test.samples = test.samples[::12]
+    assert gather_data((train, test)).parts[1].labels == [0, 2]
+    train.samples = [(path, label // 2) for path, label in train.samples]
+    with pytest.warns(UserWarning, match="not matched"):
+        assert gather_data((train, test)).parts[1].labels == [0, 1]
 
 
 def test_numbers_become_names_beside_labels_that_are_names():
@@ -89,7 +101,8 @@ def test_the_classes_of_texts_in_dictionaries_are_matched():
 
 @pytest.mark.parametrize(("test", "flags", "reason"), [
     (Wrapper(SOME, lambda k, row, label: (row, 2 * label)), {}, "may not be the numbers"),
-    (Folder("Ant Bee Cat"), {}, "none of the names"),
+    (Folder("Ant bee cat"), {}, "may be one class"),
+    (Folder("dog"), {}, "none of the names"),
     (SOME, {"rules": 11}, "the run began without"),
 ])  # fmt: skip
 def test_labels_that_cannot_be_matched_stay_with_a_warning(test, flags, reason):
@@ -123,17 +136,18 @@ def test_a_sampler_that_is_not_used_is_named(data, flags):
         assert "class_weights" not in take_data(data, None, flags)[1]
 
 
-def test_scores_are_indexed_by_the_rows_that_a_sampler_names(tmp_path):
+def test_a_note_says_how_scores_get_the_rows_of_a_sampler(tmp_path):
     rows = list(range(59, 9, -1))
     loader = DataLoader(SKEWED, sampler=torch_data.SubsetRandomSampler(rows))
     scores = dl.train(loader, "linear", results_dir=tmp_path, **SMALL).scores(lambda run: run.targets_n)
-    assert scores.index.tolist() == rows
+    assert "scores.set_axis(sampler.indices)" in gather_data(loader).notes[1]
+    scores = scores.set_axis(loader.sampler.indices)
     assert scores.dropna().tolist() == RARE[scores.dropna().index].tolist()
 
 
 @pytest.mark.parametrize("arrange", [
     lambda k, row, label: (k % 7, (row, label)),
-    lambda k, row, label: (torch.tensor(99 - k), row, label),
+    lambda k, row, label: (torch.tensor(k % 40), row, label),
     lambda k, row, label: ((row, label), k),
     lambda k, row, label: (k, {"x": row, "label": label}),
 ])  # fmt: skip
@@ -193,3 +207,13 @@ def test_an_experiment_takes_an_own_student(tmp_path):
     small = dl.open(table["folder"][table["keep"] < 1].iloc[0], model=make_network())
     assert len(next(small.model.parameters())) == 3
     assert dl.open(small.folder.parent, data=(X, y)).scores("random").notna().any()
+
+
+@pytest.mark.slow
+def test_a_student_that_takes_ids_needs_an_unscaled_first_stage(tmp_path):
+    ids = (X > 0) * 3 + y[:, None]
+    flags = {"keep": 0.5, "model_B": nn.Sequential(nn.Embedding(5, 2), nn.Flatten(), nn.Linear(8, 2)), "distill": True}
+    with pytest.raises(UsageError, match="train stage 1 with scale=False"):
+        dl.train((ids, y), results_dir=tmp_path, **SMALL).prune("random", **flags)
+    small = dl.train((ids, y), scale=False, results_dir=tmp_path, **SMALL).prune("random", **flags)
+    assert small.predict(ids).shape == y.shape

@@ -245,7 +245,7 @@ class Rules(int):
 
     # a frozen network gets texts without padding; before, all had the length of the longest, which rounds differently
     has_unpadded_texts = Since(12)
-    # the classes of Datasets are matched by name, and a sampler can name rows or balance classes
+    # the classes of Datasets are matched by name, and a sampler can balance them
     has_followed_datasets = Since(12)
     # --selection ccs first removes a classifier's lowest margins; before, the largest absolute scores
     has_margins_in_ccs = Since(12)

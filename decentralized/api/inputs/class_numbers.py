@@ -11,83 +11,16 @@ from __future__ import annotations
 import warnings
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from typing import Any
 
 import numpy as np
-from torch.utils.data import ConcatDataset, DataLoader, Dataset, Subset
 
-from decentralized.api.inputs.given_parts import Numbering, Part, read_single_labels
-from decentralized.api.inputs.loaders import open_loader
+from decentralized.api.inputs.given_parts import Numbering, Numbers, Part, read_single_labels
 from decentralized.data.core.file_search import listed
 from decentralized.utils.stored.formats import Rules
 
-Numbers = dict[str, int]  # of classes, by their names
 
-
-def find_numberings(data: Any, part: Part) -> tuple[Numbering, ...]:
-    """Return how the Datasets inside a container number the classes of its samples."""
-    labels_n = read_single_labels(part)
-    if labels_n is not None and labels_n.dtype.kind not in "biuf":  # the labels are names already
-        return ()
-
-    def trace(dataset: Any, places_k: np.ndarray, rows_k: np.ndarray, is_wrapped: bool) -> list[Numbering]:
-        """Follow the samples at these places of the part, which are these rows of a Dataset, to their source."""
-        if isinstance(dataset, Subset):
-            rows_k = np.asarray(dataset.indices, int)[rows_k]
-            return trace(dataset.dataset, places_k, rows_k, is_wrapped)
-        if isinstance(dataset, ConcatDataset):
-            rows_k = rows_k % len(dataset)
-            ends = dataset.cumulative_sizes
-            numberings = []
-            for inner, start, end in zip(dataset.datasets, [0, *ends], ends, strict=False):
-                is_inside_k = (start <= rows_k) & (rows_k < end)
-                if is_inside_k.any():
-                    numberings += trace(inner, places_k[is_inside_k], rows_k[is_inside_k] - start, is_wrapped)
-            return numberings
-        if numbers := read_numbers(dataset):
-            is_followed = labels_n is not None and has_own_labels(dataset, rows_k, labels_n[places_k], is_wrapped)
-            return [Numbering(numbers, places_k, is_followed)]
-        wrapped = find_wrapped(dataset)
-        return [] if wrapped is None else trace(wrapped, places_k, rows_k % len(wrapped), is_wrapped=True)
-
-    places_n = np.arange(len(part.names))
-    dataset = open_loader(data) if isinstance(data, DataLoader) else data
-    return tuple(trace(dataset, places_n, places_n, is_wrapped=False))
-
-
-def read_numbers(dataset: Any) -> Numbers:
-    """Return the classes that a Dataset of torchvision or Hugging Face names, or one that is written like them."""
-    numbers = getattr(dataset, "class_to_idx", None)
-    if isinstance(numbers, Mapping) and all(isinstance(number, int | np.integer) for number in numbers.values()):
-        return {str(name): int(number) for name, number in numbers.items()}
-    names = getattr(dataset, "classes", None)
-    if isinstance(features := getattr(dataset, "features", None), Mapping):
-        columns = [feature.names for feature in features.values() if type(feature).__name__ == "ClassLabel"]
-        names = columns[0] if len(columns) == 1 else names
-    if isinstance(names, list | tuple | np.ndarray) and all(isinstance(name, str) for name in names):
-        return {str(name): number for number, name in enumerate(names)}
-    return {}
-
-
-def find_wrapped(dataset: Any) -> Any:
-    """Return the one Dataset that a class of the program holds, as those do that add a transform. Else return None."""
-    attributes = getattr(dataset, "__dict__", {}).values()
-    inner = [value for value in attributes if isinstance(value, Dataset) and value is not dataset]
-    return inner[0] if len(inner) == 1 and hasattr(inner[0], "__len__") and len(inner[0]) else None
-
-
-def has_own_labels(dataset: Any, rows_k: np.ndarray, labels_k: np.ndarray, is_wrapped: bool) -> bool:
-    """Return whether labels still are the numbers of a Dataset. A wrapper or a target_transform may change them."""
-    if not np.isin(labels_k, list(read_numbers(dataset).values())).all():
-        return False
-    targets = getattr(dataset, "targets", None)
-    if targets is None or len(targets) <= rows_k.max() or isinstance(next(iter(targets)), str):
-        return not is_wrapped and getattr(dataset, "target_transform", None) is None
-    return np.array_equal(np.asarray(targets, object)[rows_k], labels_k)
-
-
-def match_classes(splits: dict[str, Part], rules: Rules, notes: list[str]) -> dict[str, Part]:
-    """Return the parts with one label for each class name. Warn where their classes differ and cannot be matched."""
+def match_classes(splits: dict[str, Part], rules: Rules) -> dict[str, Part]:
+    """Return the parts with one label for each class name. Warn where their classes differ."""
     numberings = [numbering for part in splits.values() for numbering in part.numberings]
     pairs = {pair for numbering in numberings for pair in numbering.numbers.items()}
     names = {name for name, _ in pairs}
@@ -105,13 +38,18 @@ def match_classes(splits: dict[str, Part], rules: Rules, notes: list[str]) -> di
             stacklevel=2,
         )
         return splits
+    new_labels: Mapping[str, int | str]
     if has_named_labels:
-        notes.append("some labels are class names, so the Datasets' class numbers are replaced by their names")
-        return {split: relabel_part(part, {name: name for name in names}) for split, part in splits.items()}
-    numbers = choose_numbers(training, names)
-    legend = listed([f"{number} = {name}" for name, number in numbers.items()], 20)
-    notes.append(f"the classes of the Datasets differ, and are matched by name: {legend}")
-    return {split: relabel_part(part, numbers) for split, part in splits.items()}
+        new_labels = {name: name for name in names}
+        legend = "all labels become names"
+    else:
+        new_labels = choose_numbers(training, names)
+        legend = listed([f"{number} = {name}" for name, number in new_labels.items()], 20)
+    warnings.warn(
+        f"the classes of the Datasets differ, and are matched by name ({legend}): to keep the labels, pass arrays",
+        stacklevel=2,
+    )
+    return {split: relabel_part(part, new_labels) for split, part in splits.items()}
 
 
 def has_names_as_labels(part: Part, names: set[str]) -> bool:
@@ -129,6 +67,12 @@ def find_obstacle(numberings: Sequence[Numbering], training: Sequence[Numbers], 
         return "the run began without that"
     if not all(numbering.is_followed for numbering in numberings):
         return "the labels may not be the numbers in class_to_idx"
+    names = set().union(*(numbering.numbers for numbering in numberings))
+    by_stem: dict[str, str] = {}
+    for name in sorted(names):
+        twin = by_stem.setdefault(name.casefold().removesuffix("s"), name)
+        if twin != name and not any({name, twin} <= numbering.numbers.keys() for numbering in numberings):
+            return f"{twin!r} and {name!r} may be one class"
     trained_names = set().union(*training)
     if training and any(trained_names.isdisjoint(numbering.numbers) for numbering in numberings):
         return "one has none of the names of the training data"

@@ -14,7 +14,8 @@ import numpy as np
 import pandas as pd
 from torch.utils.data import DataLoader
 
-from decentralized.api.inputs.class_numbers import find_numberings, match_classes
+from decentralized.api.inputs.class_numbers import match_classes
+from decentralized.api.inputs.dataset_classes import find_numberings
 from decentralized.api.inputs.given_parts import (
     FORMS,
     LABELS,
@@ -31,7 +32,14 @@ from decentralized.api.inputs.given_parts import (
     make_plain,
 )
 from decentralized.api.inputs.loaders import follow_loader
-from decentralized.api.inputs.sample_records import choose_fields, is_dataset, is_hub_data, name_owners, read_fields
+from decentralized.api.inputs.sample_records import (
+    choose_fields,
+    is_dataset,
+    is_hub_data,
+    is_like_dataset,
+    name_owners,
+    read_fields,
+)
 from decentralized.data.columns.row_sources import match_sources, read_sources
 from decentralized.data.core.file_search import listed
 from decentralized.data.labelling.folder_layouts import labelled_files
@@ -57,7 +65,7 @@ def gather_data(data: Any, owners: Any = None, flags: Flags | None = None) -> Ga
     notes: list[str] = []
     flags = flags or {}
     rules = Rules(flags.get("rules") or FORMAT)
-    splits = match_classes(_read_splits(data, flags, notes), rules, notes)
+    splits = match_classes(_read_splits(data, flags, notes), rules)
     if any(part.balanced_count for split, part in splits.items() if split != "train"):
         notes.append("the sampler of validation or test data is not used: each of their samples counts once")
     if owners is not None:
@@ -97,7 +105,7 @@ def _read_splits(data: Any, flags: Flags, notes: list[str]) -> Splits:
     items = list_objects(data)
     if are_words(items):
         return {"train": make_part(data)}
-    if _is_list_of_samples(data, items) or is_dataset(data) or isinstance(data, Iterator) or _is_like_dataset(data):
+    if _is_list_of_samples(data, items) or is_dataset(data) or isinstance(data, Iterator) or is_like_dataset(data):
         return {"train": _read_samples(data, flags, notes)}
     if items and all(map(is_dataset, items)):
         raise UsageError(
@@ -110,7 +118,7 @@ def _read_samples(data: Any, flags: Flags, notes: list[str]) -> Part:
     """Return the samples of a Dataset, a DataLoader or a list, with what the object says about them."""
     part = choose_fields(read_fields(data, notes), flags, notes)
     if isinstance(data, DataLoader):
-        part = follow_loader(data, part, Rules(flags.get("rules") or FORMAT), notes)
+        part = follow_loader(data, part, notes)
     return replace(part, numberings=find_numberings(data, part))
 
 
@@ -140,12 +148,6 @@ def _is_list_of_samples(data: Any, items: list[Any] | None) -> bool:
     first = data[0]
     is_row_of_numbers = isinstance(first, list) and all(map(is_scalar, first)) and not are_words(first[:1])
     return not is_row_of_numbers
-
-
-def _is_like_dataset(data: Any) -> bool:
-    """Return whether this is a class of the program's that has the methods of a Dataset."""
-    is_known = hasattr(data, "shape") or type(data).__module__ == "builtins"
-    return not is_known and hasattr(data, "__getitem__") and hasattr(data, "__len__")
 
 
 def _are_train_and_test(data: Any, flags: Flags) -> bool:

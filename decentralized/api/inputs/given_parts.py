@@ -31,6 +31,7 @@ JOIN = (
 )
 MOST_WHOLE = 20  # distinct whole numbers, stored as floats, that are classes and not values
 COPIES = 8  # of the inputs in float32 that reading and training may hold at once
+Numbers = dict[str, int]  # of classes, by their names
 
 
 class UnfitInputs(UsageError):
@@ -42,7 +43,7 @@ class Numbering:
     """Hold the ``numbers`` that one Dataset gives its class names, and the places of its samples in a part.
     ``is_followed``: the labels of these samples are those numbers."""
 
-    numbers: dict[str, int]
+    numbers: Numbers
     places_k: np.ndarray
     is_followed: bool
 

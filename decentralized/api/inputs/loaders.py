@@ -9,6 +9,7 @@ from typing import Any
 
 import numpy as np
 import pandas as pd
+from torch import Tensor
 from torch.utils.data import (
     BatchSampler,
     DataLoader,
@@ -21,6 +22,7 @@ from torch.utils.data import (
 )
 
 from decentralized.api.inputs.given_parts import MOST_WHOLE, Gathered, Part, convert_array, read_single_labels
+from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.formats import Rules
 
 NEARLY_EQUAL = 1.25  # the ratio of two classes' total weights; programs often count the classes before they split
@@ -34,7 +36,7 @@ def find_sampler(loader: DataLoader[Any]) -> Any:
 def list_drawn_rows(loader: DataLoader[Any]) -> list[int] | None:
     """Return the rows of its Dataset to which a DataLoader is limited, or None."""
     sampler = find_sampler(loader)
-    rows = sampler if isinstance(sampler, Sequence | np.ndarray) else getattr(sampler, "indices", None)
+    rows = sampler if isinstance(sampler, Sequence | np.ndarray | Tensor) else getattr(sampler, "indices", None)
     return None if rows is None else [int(row) for row in rows]
 
 
@@ -44,16 +46,17 @@ def open_loader(loader: DataLoader[Any]) -> Any:
     return loader.dataset if rows is None else Subset(loader.dataset, rows)
 
 
-def follow_loader(loader: DataLoader[Any], part: Part, rules: Rules, notes: list[str]) -> Part:
-    """Return the samples of a DataLoader with what its sampler says: their rows, and whether classes are balanced."""
+def follow_loader(loader: DataLoader[Any], part: Part, notes: list[str]) -> Part:
+    """Return the samples of a DataLoader, marked if its sampler balances the classes. Say what is not used."""
     unused = "batch size, order and collate_fn" if loader.collate_fn is not default_collate else "batch size and order"
     notes.append(f"the Dataset of the DataLoader is read, and its {unused} are not used: set batch_size=")
     if isinstance(loader.dataset, IterableDataset):  # it has no sampler
         return part
-    rows = list_drawn_rows(loader)
-    if rows is not None and rules.has_followed_datasets:
-        notes.append("only the sampler's rows are read, and the index of the scores gives these rows of the Dataset")
-        part = replace(part, names=pd.Index(rows))
+    if list_drawn_rows(loader) is not None:
+        notes.append(
+            "only the sampler's rows are read, and the index of the scores counts them from 0: "
+            "scores.set_axis(sampler.indices) gives the rows of the Dataset"
+        )
 
     sampler = find_sampler(loader)
     if loader.batch_sampler is not None and type(loader.batch_sampler) is not BatchSampler:
@@ -74,14 +77,17 @@ def is_mere_order(sampler: Any, n: int) -> bool:
     """Return whether a sampler draws all of the n samples that were read equally often."""
     if type(sampler) in (SequentialSampler, RandomSampler):
         return len(sampler) == len(sampler.data_source) == n
-    if isinstance(sampler, Sequence | np.ndarray):  # of rows, or of batches
+    if isinstance(sampler, Sequence | np.ndarray | Tensor):  # of rows, or of batches
         return len(sampler) == n
     return type(sampler) is SubsetRandomSampler
 
 
 def is_balancing(sampler: Any, labels_n: np.ndarray | None) -> bool:
     """Return whether the weights of a sampler give each class the same chance, and each sample within its class."""
-    weights_n = convert_array(getattr(sampler, "weights", ()), "the sampler's weights")
+    try:
+        weights_n = convert_array(getattr(sampler, "weights", ()))
+    except UsageError:  # no weights of samples
+        return False
     if labels_n is None or weights_n.shape != labels_n.shape or not getattr(sampler, "replacement", True):
         return False
     by_class = pd.Series(weights_n).groupby(labels_n)
@@ -98,8 +104,8 @@ def weigh_classes(gathered: Gathered, settings: Mapping[str, Any]) -> dict[str, 
         return {}
     if train.balanced_count < len(train.names) - train.val_count:
         obstacle = "only some owners have one"
-    elif settings.get("dp_noise") or settings.get("loss"):
-        obstacle = "loss= is set" if settings.get("loss") else "dp_noise= is set"
+    elif rivals := [name for name in ("loss", "dp_noise", "label_kind") if settings.get(name)]:
+        obstacle = f"{rivals[0]}= is set"
     elif not Rules(gathered.rules).has_followed_datasets:
         obstacle = "the run began without it"
     else:

@@ -8,7 +8,7 @@ import os
 import random
 import sys
 import warnings
-from collections.abc import Iterable, Iterator, Mapping, Sequence, Sized
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
@@ -53,6 +53,12 @@ def is_dataset(data: Any) -> bool:
     return isinstance(data, Dataset | DataLoader) or is_hub_data(data)
 
 
+def is_like_dataset(data: Any) -> bool:
+    """Return whether this is a class of the program's that has the methods of a Dataset."""
+    is_known = hasattr(data, "shape") or type(data).__module__ == "builtins"
+    return not is_known and hasattr(data, "__getitem__") and hasattr(data, "__len__")
+
+
 def read_fields(data: Any, notes: list[str]) -> Fields:
     """Return the fields of all samples; those of tuples are called 0, 1 and so on."""
     if isinstance(data, DataLoader):
@@ -78,8 +84,8 @@ def _remove_outer_index(fields: Fields, notes: list[str]) -> Fields:
     first, second = fields.values()
     if _is_integer(first[0]) and _is_whole_sample(second[0]):
         samples = second
-    elif _is_whole_sample(first[0]) and _is_index(second):  # repeated numbers are the labels of several inputs
-        samples = first
+    elif _is_whole_sample(first[0]) and _is_index(second) and len(set(map(int, second))) == len(second):
+        samples = first  # repeated numbers would be the labels of several inputs
     else:
         return fields
     notes.append("each sample comes with an index, which is left out")
@@ -102,8 +108,8 @@ def _is_integer(value: Any) -> bool:
 
 
 def _is_index(values: Sequence[Any]) -> bool:
-    """Return whether each sample has an integer of its own."""
-    return all(map(_is_integer, values)) and len(set(map(int, values))) == len(values)
+    """Return whether these are integers, with too many values for classes. Joined Datasets repeat their indices."""
+    return all(map(_is_integer, values)) and 2 * len(set(map(int, values))) >= len(values)
 
 
 def _read_stream(stream: Iterable[Any]) -> list[Any]:
@@ -113,13 +119,21 @@ def _read_stream(stream: Iterable[Any]) -> list[Any]:
         samples.append(sample)
         if len(samples) == 1:
             size = sum(4 * np.prod(shape or 1) for shape in measure_shapes(list(_name_items(sample).values())))
-            most = min(len(stream) if isinstance(stream, Sized) else most, int(memory() / COPIES / max(size, 1)))
+            most = min(_measure_stream(stream), int(memory() / COPIES / max(size, 1)))
         if len(samples) > most:
             raise UsageError(
                 f"the stream has more than {most:,} samples, and all are held in memory: pass a part of it, as with "
                 "itertools.islice(stream, 10_000)."
             )
     return samples
+
+
+def _measure_stream(stream: Any) -> int:
+    """Return the length that a stream states, or the limit for one that states none."""
+    try:
+        return len(stream)
+    except (TypeError, NotImplementedError):
+        return LONGEST_STREAM
 
 
 def _name_items(sample: Any) -> dict[str, Any]:
@@ -299,7 +313,9 @@ def _choose_input(
     else:
         inputs = [name for name in candidates if name in large]
     if len(inputs) > 1:
-        advice = "leave some out with ignore_columns=" if has_labels else "pass only the one that the model takes"
+        advice = "leave some out, such as an index, with ignore_columns="
+        if not has_labels:
+            advice = "pass only the one that the model takes"
         raise UsageError(f"each sample has several inputs (the items {listed(inputs, 5)}): {JOIN}; or {advice}.")
     if not inputs:
         raise UsageError(f"the samples have the items {listed(list(fields), 8)}, and none is left as their input.")
