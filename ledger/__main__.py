@@ -28,12 +28,23 @@ def main(argv: list[str]) -> int:
     """Parse the command line and run the command that it names. Return the exit code."""
     from decentralized.utils.errors import LEDGER, check_installed
 
-    arguments = _parser().parse_args(argv)
+    arguments = _parse_flags(argv)
     check_installed(LEDGER, "ledger", "the ledger")
     from decentralized.ledger.commands import COMMANDS
 
     with explain_interrupt("what was recorded is kept"):
         return COMMANDS[arguments.command](arguments)
+
+
+def _parse_flags(argv: list[str]) -> argparse.Namespace:
+    from decentralized.ledger.payment.node_url import hide_urls
+    from decentralized.utils.errors import UsageError
+
+    try:
+        return _parser().parse_args(argv)
+    except UsageError as error:
+        message = hide_urls(str(error), argv)
+    raise UsageError(message)  # outside the handler, so that the first error is not its context
 
 
 def _parser() -> argparse.ArgumentParser:

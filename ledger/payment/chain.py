@@ -11,55 +11,46 @@ import contextlib
 import logging
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from decentralized.ledger.payment.compiler import CONTRACTS, INSTALL, compiled, same_recursion_limit
+from decentralized.ledger.payment.events import EventReader
+from decentralized.ledger.payment.failures import NodeFailure, Refused, outlast_failures, translate_errors
+from decentralized.ledger.payment.transactions import AGAIN, POLL, Transaction, estimate_fees, find_pending
 from decentralized.utils.errors import UsageError
 
 if TYPE_CHECKING:
-    from hexbytes import HexBytes
     from web3 import Web3
     from web3.contract import Contract
 
+T = TypeVar("T")
 EMBEDDED_GAS = 15_000_000  # the limit of each transaction on the embedded chain: nobody pays for it
 MNEMONIC = "test test test test test test test test test test test junk"  # of the accounts of test chains, anvil's too
-POLL = 2.0  # seconds between two looks at a real chain
-PAUSE = 30.0  # seconds between two looks at a dispute on it
-LOG_BLOCKS = 500  # whose events are asked for at once: public nodes limit that
-AGAIN = "If this command is interrupted, run it again: it continues, and nothing is paid twice."
-
-
-class Refused(UsageError):
-    """A transaction or call that the contract refused; ``reason`` is the contract's word for it."""
-
-    def __init__(self, action: str, reason: str) -> None:
-        super().__init__(f"the contract refused {action}: {reason}")
-        self.reason = reason
-
-
-class NodeFailure(Refused):
-    """A request that the node refused, as under a rate limit. It may succeed later."""
+PAUSE = 30.0  # seconds between two looks at a dispute on a real chain
+SPARE_GAS = 100_000  # beyond the estimate, because the state may change before a transaction gets into a block
 
 
 class Chain:
     """One chain, and the accounts that transactions can be sent from here.
 
     accounts: addresses; those of ``keys`` come first, then those that the node signs for.
+    pending_file: where the hashes of a pending transaction are kept, so that a restarted command can raise its fee.
     """
 
     def __init__(self, web3: Web3, keys: Sequence[str] = (), gas: int | None = None) -> None:
         self.web3, self.gas = web3, gas
-        self.accounts = list(web3.eth.accounts)
-        if keys:
-            from web3.middleware import SignAndSendRawMiddlewareBuilder
-
-            own = [_account(web3, number, key) for number, key in enumerate(keys, start=1)]
-            web3.middleware_onion.inject(SignAndSendRawMiddlewareBuilder.build(own), layer=0)
-            self.accounts = [account.address for account in own] + self.accounts
         self.chain_id = web3.eth.chain_id
+        signers = [_account(web3, number, key) for number, key in enumerate(keys, start=1)]
+        self._signers = {signer.address: signer for signer in signers}
+        self.accounts = [signer.address for signer in signers]
+        with contextlib.suppress(NodeFailure), translate_errors("eth_accounts"):  # hosted nodes may disable it
+            self.accounts += web3.eth.accounts
+        self._tester = getattr(web3.provider, "ethereum_tester", None)
+        self.events = EventReader(web3)
+        self.pending_file: Path | None = None
         self.is_time_real = False  # known after the first wait
 
     @classmethod
@@ -84,15 +75,19 @@ class Chain:
         Raises UsageError where a package is missing or nothing answers.
         """
         try:
-            from web3 import HTTPProvider, Web3
+            from web3 import Web3
+            from web3.middleware import ExtraDataToPOAMiddleware
+
+            from decentralized.ledger.payment.node import Node
         except ImportError as error:
             raise UsageError(f"a chain needs the missing package '{error.name}': {INSTALL}.") from None
-        if not url.startswith(("http://", "https://")):
-            raise UsageError(f"--rpc {url}: the URL of a node must begin with http:// or https://.")
-        web3 = Web3(HTTPProvider(url))
-        if not web3.is_connected():
-            raise UsageError(f"--rpc {url}: no Ethereum node answers at this URL.")
-        return cls(web3, keys)
+        node = Node(url)
+        web3 = Web3(node)
+        web3.middleware_onion.inject(ExtraDataToPOAMiddleware, layer=0)  # Polygon and BNB Chain have long extraData
+        try:
+            return cls(web3, keys)
+        except NodeFailure as failure:
+            raise UsageError(f"--rpc: no Ethereum node answers at {node.url.host} ({failure.reason}).") from None
 
     def deploy(self, name: str, *arguments: Any, sender: str, folder: Path = CONTRACTS) -> tuple[Contract, int]:
         """A new contract of ``folder/NAME.vy``, and the gas that it used."""
@@ -114,7 +109,7 @@ class Chain:
 
     def call(self, contract: Contract, function: str, *arguments: Any) -> Any:
         """What a function returns, as of the last block. Raises Refused where it reverts."""
-        with _refusals(function):
+        with translate_errors(function):
             return contract.functions[function](*self._arguments(arguments)).call()
 
     def address(self, text: str) -> str:
@@ -140,38 +135,53 @@ class Chain:
 
     def _transact(self, action: str, call: Any, sender: str) -> tuple[str, int]:
         options = {"from": sender} | ({"gas": self.gas} if self.gas else {})
-        with _refusals(action):  # without a limit of gas the node tries it first, and refuses what reverts
-            receipt = self._receipt(action, call.transact(options))
+        with translate_errors(action):
+            receipt = self._send_transaction(call, options).await_receipt(action)
             if not receipt["status"]:
                 getattr(call, "call", call.estimate_gas)(options)  # to hear why; a constructor has no call
                 raise Refused(action, "")
         return receipt["contractAddress"], receipt["gasUsed"]
 
-    def _receipt(self, action: str, sent: HexBytes) -> Any:
-        """What became of a transaction, however long it takes to get into a block."""
-        from web3.exceptions import TimeExhausted
-
-        told = False
-        while True:
-            try:
-                return self.web3.eth.wait_for_transaction_receipt(sent)
-            except TimeExhausted:  # after two minutes
-                if not told:
-                    print(f"{action}: transaction {sent.to_0x_hex()} is still pending; waiting for it. "
-                          f"{AGAIN}", file=sys.stderr)  # fmt: skip
-                told = True
+    def _send_transaction(self, call: Any, options: dict[str, Any]) -> Transaction:
+        sender = options["from"]
+        signer = self._signers.get(sender)
+        if self._tester and not signer:  # it mines at once, so save the requests for fees and the nonce
+            return Transaction(self.web3, options, signer=None, file=None, hashes=[call.transact(options).to_0x_hex()])
+        gas = self.gas or call.estimate_gas(options) + SPARE_GAS  # the node tries it, and refuses what reverts
+        nonce = self.web3.eth.get_transaction_count(sender, "pending")
+        fields = {"from": sender, "gas": gas, "nonce": nonce, "chainId": self.chain_id}
+        fields = call.build_transaction(fields | estimate_fees(self.web3))
+        if not fields["to"]:  # a new contract
+            del fields["to"]
+        transaction = Transaction(self.web3, fields, signer, self.pending_file)
+        transaction.send_offer()
+        return transaction
 
     def settle(self) -> None:
         """Returns when no transaction from our accounts waits for a block, such as one of a command that was stopped:
         what is on the chain then says what is left to do."""
         for account in self.accounts:
-            told, sent = False, partial(self.web3.eth.get_transaction_count, account)
-            while sent("pending") > sent("latest"):
-                if not told:
-                    print(f"an earlier transaction of {account} is still pending; waiting for it. {AGAIN}",
-                          file=sys.stderr)  # fmt: skip
-                told = True
-                time.sleep(POLL)
+            self._settle_account(account)
+
+    def _settle_account(self, account: str) -> None:
+        count = partial(self.web3.eth.get_transaction_count, account)
+
+        def has_pending() -> bool:
+            return count("pending") > count("latest")
+
+        if not has_pending():
+            return
+        print(f"an earlier transaction of {account} is still pending; waiting for it. {AGAIN}", file=sys.stderr)
+        if self.pending_file:
+            transaction = find_pending(self.web3, self.pending_file, account, self._signers.get(account))
+            if transaction:
+                transaction.await_receipt("resuming")
+        while outlast_failures(has_pending):
+            time.sleep(POLL)
+
+    def finish_step(self, step: Callable[[], T]) -> T:
+        """Repeat a step until the node lets it finish. The step must read from the chain what is left to send."""
+        return outlast_failures(step, recover=partial(outlast_failures, self.settle))
 
     @property
     def now(self) -> int:
@@ -180,43 +190,40 @@ class Chain:
 
     def wait_until(self, moment: int) -> None:
         """Returns when a block's time is ``moment`` or later: at once on a chain for tests, whose time is moved."""
-        if self.now >= moment:
+        seconds = self._count_seconds_until(moment)
+        if seconds <= 0:
             return
-        if self._test_call("evm_increaseTime", moment - self.now) or self._travel(moment):
+        if self._test_call("evm_increaseTime", seconds) or self._travel(moment):
             self._test_call("evm_mine")
-        if self.now < moment:
+        seconds = self._count_seconds_until(moment)
+        if seconds > 0:
             self.is_time_real = True
-            print(f"waiting {moment - self.now:,} s for the time of the chain", file=sys.stderr)
-        while self.now < moment:
+            print(f"waiting {seconds:,} s for the time of the chain", file=sys.stderr)
+        while self._count_seconds_until(moment) > 0:
             time.sleep(POLL)
+
+    def _count_seconds_until(self, moment: int) -> int:
+        return moment - outlast_failures(lambda: self.now)
 
     def pause(self, moment: int) -> None:
         """Wait until a moment, but only briefly where time passes by itself."""
         if self.is_time_real:
-            time.sleep(min(PAUSE, max(POLL, moment - self.now)))
+            time.sleep(min(PAUSE, max(POLL, self._count_seconds_until(moment))))
         else:
             self.wait_until(moment)
 
     def read_events(self, contract: Contract, name: str, since: int) -> list[dict[str, Any]]:
         """Return the arguments of a contract's events of this name: at least all from a moment on."""
-        last = self.web3.eth.block_number
-        span = 1
-        while span < last and self.web3.eth.get_block(last - span)["timestamp"] >= since:  # nodes forget old blocks
-            span *= 2
-        events = []
-        for first in range(max(0, last - span), last + 1, LOG_BLOCKS):
-            events += contract.events[name]().get_logs(from_block=first, to_block=min(last, first + LOG_BLOCKS - 1))
-        return [dict(event["args"]) for event in events]
+        return self.events.read_events(contract, name, since)
 
     def _travel(self, moment: int) -> bool:
-        tester = getattr(self.web3.provider, "ethereum_tester", None)
-        if tester is not None:
-            tester.time_travel(moment)
-        return tester is not None
+        if self._tester is not None:
+            self._tester.time_travel(moment)
+        return self._tester is not None
 
     def _test_call(self, method: str, *arguments: Any) -> Any:
-        """What a chain for tests answers; None where the chain knows no such method."""
-        with contextlib.suppress(NotImplementedError):
+        """What a chain for tests answers; None after any failure, because real nodes refuse in many ways."""
+        with contextlib.suppress(NotImplementedError, NodeFailure):
             return self.web3.provider.make_request(method, list(arguments)).get("result")
         return None
 
@@ -229,24 +236,3 @@ def _account(web3: Web3, number: int, key: str) -> Any:
         raise UsageError(
             f"LEDGER_ACCOUNTS: entry {number} is not a private key (64 hexadecimal digits; separate keys by spaces)."
         ) from error
-
-
-@contextlib.contextmanager
-def _refusals(action: str):
-    """Turns the errors by which libraries and nodes say 'reverted' into Refused."""
-    from web3.exceptions import ContractLogicError, Web3RPCError
-
-    try:
-        yield
-    except (ContractLogicError, Web3RPCError) as error:
-        is_reverted = isinstance(error, ContractLogicError) or "revert" in str(error)
-        raise (Refused if is_reverted else NodeFailure)(action, _reason(error)) from None
-    except Exception as error:
-        if type(error).__name__ != "TransactionFailed":  # eth-tester's, which need not be installed
-            raise
-        raise Refused(action, _reason(error)) from None
-
-
-def _reason(error: Exception) -> str:
-    text = str(getattr(error, "message", None) or error).removeprefix("execution reverted").strip(": ")
-    return text if text and text != "b''" else "no reason given"

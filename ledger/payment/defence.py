@@ -5,14 +5,14 @@ Each move follows from what is on the chain, so an interrupted defence continues
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from decentralized.ledger.payment import watch
-from decentralized.ledger.payment.chain import PAUSE, Chain, NodeFailure, Refused
-from decentralized.ledger.payment.payout_list import STAKE, Payout, Periods, Posting
+from decentralized.ledger.payment.chain import Chain
+from decentralized.ledger.payment.failures import NodeFailure, Refused, outlast_failures
+from decentralized.ledger.payment.payout_list import STAKE, ZERO, Payout, Periods, Posting
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say
 
@@ -58,26 +58,16 @@ class Defence:
 
     def finish_dispute(self) -> None:
         """Return when the right list is final, and the stakes are released."""
-        from web3.exceptions import Web3RPCError
-
-        has_lost_node = False
         while True:
             try:
-                if has_lost_node:
-                    self.chain.settle()
-                if self.make_move():
+                if self.chain.finish_step(self.make_move):
                     return
-                has_lost_node = False
-            except (OSError, Web3RPCError, NodeFailure) as error:
-                if not has_lost_node:
-                    reason = getattr(error, "reason", type(error).__name__)  # its text may hold a URL with a key
-                    say(f"the node fails ({reason}), so the payment is undefended: trying again")
-                has_lost_node = True
-                time.sleep(PAUSE)
             except Refused as refusal:
                 if refusal.reason not in OVERTAKEN:
                     raise
-                self.chain.pause(self.chain.now + 2)
+                if refusal.reason == "challenged":  # the node may have omitted the answer to that challenge
+                    self.chain.events.forget_events()
+                self.chain.pause(outlast_failures(lambda: self.chain.now) + 2)
 
     def make_move(self) -> bool:
         """Do what the current round needs, or wait a while. Return whether the dispute is over."""
@@ -86,7 +76,7 @@ class Defence:
         if not any(posted.root):
             self.stake(STAKE, "post", *self.payout.posting(), self.cid)
             return False
-        challenges = self.list_open_challenges(posted)
+        challenges = self.list_open_challenges(posted, now)
         own = [index for index, challenge in challenges.items() if challenge.challenger == self.account]
         if posted.void:
             for index in own:
@@ -115,7 +105,7 @@ class Defence:
 
     def challenge_list(self, posted: Posting, challenges: dict[int, Challenge], now: int) -> bool:
         """Challenge the next leaf of a wrong list. Return False if an open challenge has to be awaited instead."""
-        proofs = {event["index"]: event["proof"] for event in self.read_events("Answered", posted)}
+        proofs = {event["index"]: event["proof"] for event in self.read_events("Answered", posted.at)}
         index = watch.wrong_leaf(self.payout, posted)
         while index is not None and index in proofs:
             index = watch.next_leaf(self.payout, posted, index, proofs.pop(index))
@@ -134,15 +124,36 @@ class Defence:
             )
         return False
 
-    def list_open_challenges(self, posted: Posting) -> dict[int, Challenge]:
+    def list_open_challenges(self, posted: Posting, now: int) -> dict[int, Challenge]:
         """Return the unsettled challenges of the current round by their leaves, oldest first."""
-        indices = [event["index"] for event in self.read_events("Challenged", posted)] if posted.open else []
-        challenges = {index: Challenge(*self.read("challenges", self.round, index)) for index in indices}
-        return {index: challenge for index, challenge in challenges.items() if not challenge.is_settled}
+        if not posted.open:
+            return {}
+        if posted.void:  # the contract no longer counts them
+            return self.read_challenges(posted.at)
+        # Reading days of blocks can take hours, so begin with the challenges that can still be answered. If the
+        # contract counts more, the node has omitted an event, or a challenge is older.
+        recent = max(posted.at, now - self.periods.response)
+        for since in (recent, recent, posted.at):
+            challenges = self.read_challenges(since)
+            if len(challenges) >= posted.open or len(challenges) >= Posting(*self.read("postings", self.round)).open:
+                return challenges
+            self.chain.events.forget_events()
+        if not challenges:
+            raise NodeFailure("eth_getLogs", "it omits an open challenge")
+        return challenges
 
-    def read_events(self, name: str, posted: Posting) -> list[dict[str, Any]]:
-        """Return the events of the current round."""
-        events = self.chain.read_events(self.rewards, name, posted.at)
+    def read_challenges(self, since: int) -> dict[int, Challenge]:
+        """Return at least the unsettled challenges from a moment on."""
+        challenges = {}
+        for event in self.read_events("Challenged", since):
+            challenge = Challenge(*self.read("challenges", self.round, event["index"]))
+            if challenge.challenger != ZERO and not challenge.is_settled:
+                challenges[event["index"]] = challenge
+        return challenges
+
+    def read_events(self, name: str, since: int) -> list[dict[str, Any]]:
+        """Return at least the events of the current round from a moment on."""
+        events = outlast_failures(lambda: self.chain.read_events(self.rewards, name, since))
         return [event for event in events if (event["run"], event["round"]) == (self.payout.run.id, self.round)]
 
     def read(self, function: str, *arguments: Any) -> Any:

@@ -29,10 +29,11 @@ if TYPE_CHECKING:
 
 ACCOUNTS = "LEDGER_ACCOUNTS"
 PAYOUT = "payout.json"
+PENDING = ".payout-pending"
 EVALUATORS = 3  # of the chain in this process, who all compute the same: scores are pure functions of the run
 
 
-def chain_at(rpc: str | None, accounts: int) -> Chain:
+def chain_at(rpc: str | None, accounts: int, pending_file: Path | None = None) -> Chain:
     """The chain of a node, or one in this process with so many accounts."""
     from decentralized.ledger.payment.chain import Chain
 
@@ -40,17 +41,23 @@ def chain_at(rpc: str | None, accounts: int) -> Chain:
         return Chain.embedded(accounts)
     keys = [word for word in re.split(r"[\s,]+", os.environ.get(ACCOUNTS, "")) if word]
     chain = Chain.connect(rpc, keys)
+    chain.pending_file = pending_file
     chain.settle()
     return chain
+
+
+def check_accounts(chain: Chain) -> None:
+    """Raise UsageError if no account can send a transaction."""
+    if not chain.accounts:
+        raise UsageError(f"this node has no accounts that can sign: put private keys into {ACCOUNTS}.")
 
 
 def contracts(chain: Chain, rewards: str | None) -> tuple[Contract, Contract, dict[str, int]]:
     """Token and rewards, with the gas of what was deployed: new ones, or those at an address."""
     from decentralized.ledger.payment.payout import deploy
 
+    check_accounts(chain)
     if rewards is None:
-        if not chain.accounts:
-            raise UsageError(f"this node has no accounts that can sign: put private keys into {ACCOUNTS}.")
         return deploy(chain, chain.accounts[0])
     found = chain.at("Rewards", rewards)
     return chain.at("VNX", chain.call(found, "TOKEN")), found, {}
@@ -71,7 +78,7 @@ def pay(
         raise UsageError(
             f"{folder / PAYOUT} records a real payment, and claims need it: a simulation does not replace it."
         )
-    chain = chain_at(rpc, 1 + EVALUATORS + N)
+    chain = chain_at(rpc, 1 + EVALUATORS + N, folder / PENDING)
     where = list(accounts or found.addresses)
     if rpc is None:
         where = [address or chain.accounts[1 + EVALUATORS + k] for k, address in enumerate(where)]
@@ -144,13 +151,14 @@ def claim(folder: Path, worker: int, rpc: str) -> int:
     record = read_record(folder / PAYOUT, "list", "simulated")
     if record["simulated"]:
         raise UsageError(f"{folder / PAYOUT} records a simulated payment, which cannot be claimed: pay with --rpc URL.")
-    chain = chain_at(rpc, 0)
+    chain = chain_at(rpc, 0, folder / f"{PENDING}-{worker}")
     owed = Payout.from_json(record["list"])
     if not 0 <= worker < len(owed.accounts):
         raise UsageError(f"--worker {worker}: the payment has workers 0 to {len(owed.accounts) - 1}.")
     rewards = chain.at("Rewards", owed.run.contract)
     if chain.call(rewards, "is_claimed", owed.run.id, worker):
         return 0
+    check_accounts(chain)
     return claimed(chain, rewards, owed, worker)
 
 

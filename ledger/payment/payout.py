@@ -12,12 +12,13 @@ import json
 import secrets
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from decentralized.ledger.payment.amounts import FRACTION_BITS, MAX_WORKERS, fixed_point, lower_median
-from decentralized.ledger.payment.chain import Refused
 from decentralized.ledger.payment.contract_trees import hashed
 from decentralized.ledger.payment.defence import Defence, describe_stakes
+from decentralized.ledger.payment.failures import NodeFailure, Refused, outlast_failures
 from decentralized.ledger.payment.payout_list import (
     DAY as DAY,
     HOUR as HOUR,
@@ -146,17 +147,25 @@ def pay(
         raise UsageError(f"the deposit of this run was returned: {ANOTHER}.")
     say(describe_stakes(payout, bond))
     if there == ZERO:
+        check_events(chain, rewards)
         for account in panel:
             if not chain.call(rewards, "is_evaluator", account):
                 send(rewards, "set_evaluator", account, True)
         send(token, "approve", rewards.address, budget + (STAKE + len(panel)) * bond)
         commit_by = chain.now + periods.reveal  # as long as revealing takes
         deposit = (nonce, config, payout.roster.root, len(accounts), panel, len(panel) // 2 + 1, commit_by, budget)
-        send(rewards, "deposit", *deposit)
-    *_, commit_by, _, check_by = chain.call(rewards, "panel", run.id)
+        try:
+            send(rewards, "deposit", *deposit)
+        except NodeFailure as failure:  # perhaps only the answer was lost
+            outlast_failures(chain.settle)
+            if outlast_failures(lambda: chain.call(rewards, "runs", run.id))[0] == ZERO:
+                raise UsageError(f"{failure}. The deposit may still arrive, so repeat the command soon.") from None
 
+    # From here on, giving up would cost bonds or the budget, so every step outlasts the node's failures.
+    *_, commit_by, _, check_by = outlast_failures(lambda: chain.call(rewards, "panel", run.id))
     salts = [hashed(secret, run.id, seat) for seat in range(len(panel))]
-    for seat, account in enumerate(panel):
+
+    def commit_values(seat: int, account: str) -> None:
         if not any(chain.call(rewards, "values", run.id, seat)[0]):
             if account != requester and chain.call(token, "balanceOf", account) < bond:
                 send(token, "transfer", account, bond)
@@ -164,24 +173,46 @@ def pay(
                 send(token, "approve", rewards.address, bond, sender=account)
             sealed = commitment(run, account, payout.lists[seat].root, salts[seat])
             send(rewards, "commit", run.id, seat, sealed, sender=account)
-    chain.wait_until(commit_by)
-    for seat, account in enumerate(panel):
+
+    def reveal_values(seat: int, account: str) -> None:
         revealed = chain.call(rewards, "values", run.id, seat)[1]
         if any(revealed) and revealed != payout.lists[seat].root:  # else the right list would be challenged
             raise UsageError(f"a different list of values was already posted for this run: {ANOTHER}.")
         if not any(revealed):
             cid = put(json.dumps([str(value) for value in values_EN[seat]]).encode())
             send(rewards, "reveal", run.id, seat, payout.lists[seat].root, salts[seat], cid, sender=account)
-    chain.wait_until(check_by)
-    for seat in range(len(panel)):
+
+    def release_bond(seat: int) -> None:
         if not chain.call(rewards, "values", run.id, seat)[3]:
             send(rewards, "release_evaluator", run.id, seat)
 
+    def refund_unused_budget() -> None:
+        if payout.split.total == 0 and not chain.call(rewards, "runs", run.id)[8]:
+            send(rewards, "refund", run.id)
+
+    for seat, account in enumerate(panel):
+        chain.finish_step(partial(commit_values, seat, account))
+    chain.wait_until(commit_by)
+    for seat, account in enumerate(panel):
+        chain.finish_step(partial(reveal_values, seat, account))
+    chain.wait_until(check_by)
+    for seat in range(len(panel)):
+        chain.finish_step(partial(release_bond, seat))
+
     cid = put(json.dumps(payout.to_json()).encode())
     Defence(chain, rewards, token, payout, cid, requester, send, periods, bond).finish_dispute()
-    if payout.split.total == 0 and not chain.call(rewards, "runs", run.id)[8]:
-        send(rewards, "refund", run.id)
+    chain.finish_step(refund_unused_budget)
     return Paid(payout, gas, [None] * len(accounts))
+
+
+def check_events(chain: Chain, rewards: Contract) -> None:
+    """Raise UsageError if the node gives no events. Otherwise only a dispute would show that, when it is too late."""
+    try:
+        chain.read_events(rewards, "Challenged", chain.now)
+    except NodeFailure as failure:
+        raise UsageError(
+            f"{failure}. A payment cannot be defended without events, so nothing was deposited: use another --rpc."
+        ) from None
 
 
 def checked(
@@ -216,11 +247,13 @@ def claim(chain: Chain, rewards: Contract, payout: Payout, worker: int, sender: 
 
 def claim_all(chain: Chain, rewards: Contract, paid: Paid) -> Paid:
     """``paid`` with the claims of all workers that are owed something and have not got it."""
-    run, amounts = paid.payout.run, enumerate(paid.payout.split.amounts)
-    gas = [
-        claim(chain, rewards, paid.payout, worker)
-        if amount and not chain.call(rewards, "is_claimed", run.id, worker) else None
-        for worker, amount in amounts
-    ]  # fmt: skip
+
+    def claim_amount(worker: int, amount: int) -> int | None:
+        if not amount or chain.call(rewards, "is_claimed", paid.payout.run.id, worker):
+            return None
+        return claim(chain, rewards, paid.payout, worker)
+
+    amounts = enumerate(paid.payout.split.amounts)
+    gas = [chain.finish_step(partial(claim_amount, worker, amount)) for worker, amount in amounts]
     used = {"claim": max(found)} if (found := [cost for cost in gas if cost is not None]) else {}
     return Paid(paid.payout, paid.gas | used, gas)

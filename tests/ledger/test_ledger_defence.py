@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from decentralized.ledger.payment.amounts import fixed_point
-from decentralized.ledger.payment.chain import Refused
+from decentralized.ledger.payment.chain import NodeFailure, Refused
 from decentralized.ledger.payment.payout import claim_all, pay
 from decentralized.utils.errors import UsageError
 from tests.ledger.ledger_game import BOND, BUDGET, CONFIG, PERIODS, WORKERS
@@ -108,18 +108,20 @@ def test_a_lost_budget_is_said_without_advice_to_pay_again(payment):
 
 
 @pytest.mark.slow
-def test_a_failing_node_is_asked_again(payment, monkeypatch):
-    from web3.exceptions import Web3RPCError
+def test_a_node_that_fails_or_omits_events_is_asked_again(payment, monkeypatch):
+    eth = payment.game.chain.web3.eth
+    get_logs = eth.get_logs
+    faults = ["fail"] * 8 + ["omit"] * 4
 
-    chain = payment.game.chain
-    errors, read_events = [Web3RPCError("rate limit"), ConnectionError()], chain.read_events
+    def get_faulty_logs(request):
+        logs = get_logs(request)
+        if not logs or not faults:
+            return logs
+        if faults.pop() == "fail":
+            raise NodeFailure("eth_getLogs", "rate limit")
+        return []
 
-    def fail_twice(*arguments):
-        if errors:
-            raise errors.pop()
-        return read_events(*arguments)
-
-    monkeypatch.setattr(chain, "read_events", fail_twice)
-    monkeypatch.setattr("decentralized.ledger.payment.defence.PAUSE", 0)
+    monkeypatch.setitem(vars(eth), "get_logs", get_faulty_logs)
+    monkeypatch.setattr("time.sleep", lambda seconds: None)
     payment.moves.append(("challenge", payment.id, 0, 1))
-    assert payment.finish() == 0.5 and not errors
+    assert payment.finish() == 0.5 and not faults

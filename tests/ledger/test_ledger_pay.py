@@ -17,10 +17,12 @@ if not all(map(find_spec, ("securesystemslib", "multiformats", "web3", "vyper", 
 
 from decentralized.ledger.__main__ import main as ledger_main  # noqa: E402
 from decentralized.ledger.payment.audited_values import NotAudited, audited  # noqa: E402
+from decentralized.ledger.payment.transactions import Transaction  # noqa: E402
 from decentralized.utils.errors import UsageError  # noqa: E402
 from decentralized.utils.stored.run_files import write_json  # noqa: E402
 from decentralized.utils.stored.score_files import read_scores, write_scores  # noqa: E402
 from tests.command import prune, refused  # noqa: E402
+from tests.ledger.mock_node import KEY, REFUSALS, serve_node  # noqa: E402
 
 
 @pytest.fixture(scope="module")
@@ -208,7 +210,6 @@ def test_ddval_of_another_run_is_never_paid(run):
         (["--budget", "10", "--method", "dice"], "no scores in"),
         (["--budget", "10", "--min_lds", "1.1"], "no payment"),
         (["--budget", "10", "--addresses", *["0x12"] * 4], "is not a valid address"),
-        (["--budget", "10", "--rpc", "http://127.0.0.1:9"], "no Ethereum node answers"),
         (["--budget", "10", "--rpc", "file:///etc/passwd"], "must begin with http"),
     ],
 )
@@ -247,37 +248,66 @@ def held(node, run: Path) -> dict[str, int]:
     return {account: node.call(token, "balanceOf", account) for account in (*WORKERS, contract)}
 
 
-def test_a_transaction_that_takes_long_is_named_and_waited_for(run, node, monkeypatch, capsys):
-    from web3.exceptions import TimeExhausted
+@pytest.mark.slow
+def test_a_disputed_payment_on_a_hosted_node(run, monkeypatch, capsys, caplog):
+    caplog.set_level("DEBUG")
+    for name in ("POLL", "PAUSE"):  # to tell the waits for the chain from those after a failure
+        monkeypatch.setattr(f"decentralized.ledger.payment.chain.{name}", 99)
+    with serve_node(monkeypatch) as node:
+        chain = node.chain
+        stranger = chain.accounts[2]
+        challenged = []
 
-    late, wait = [], node.web3.eth.wait_for_transaction_receipt
+        def pass_time(seconds):
+            """Let each wait end with an outage. Challenge the list, and let the answer get stuck."""
+            if seconds != 99:
+                return
+            rewards = chain.at("Rewards", json.loads((run / ".payout-contract-0.json").read_text())["rewards"])
+            posted = chain.read_events(rewards, "Posted", 0)
+            if posted and not challenged:
+                token = chain.at("VNX", chain.call(rewards, "TOKEN"))
+                chain.send(token, "transfer", stranger, 10**18, sender=chain.accounts[0])
+                chain.send(token, "approve", rewards.address, 10**18, sender=stranger)
+                chain.send(rewards, "challenge", posted[0]["run"], 0, 1, sender=stranger)
+                challenged.append(rewards)
+                node.tester.mine_blocks(12)
+                node.held_offers = 1
+                node.faults = {"eth_getLogs": list(REFUSALS) * 2}
+            else:
+                chain.wait_until(chain.now + (80 if challenged else 6) * 3600)
+                node.faults = {method: list(REFUSALS) for method in ("eth_getBlockByNumber", "eth_call")}
 
-    def waited(sent):
-        if sent not in late:
-            late.append(sent)
-            raise TimeExhausted
-        return wait(sent)
-
-    monkeypatch.setattr(node.web3.eth, "wait_for_transaction_receipt", waited)
-    assert ledger_main(["pay", str(run), *PAY]) == 0
-    lines = [line for line in capsys.readouterr().err.splitlines() if "is still pending" in line]
-    assert len(late) > 10 and all(sent.to_0x_hex() in line for sent, line in zip(late, lines, strict=True))
-    assert "it continues, and nothing is paid twice" in lines[0]
-    amounts = [row["amount"] for row in json.loads((run / "payout.json").read_text())["workers"]]
-    assert list(held(node, run).values()) == [*amounts, 0]
+        words = ["pay", str(run), *PAY, "--rpc", node.url]
+        assert "LEDGER_ACCOUNTS" in refused(capsys, ledger_main([*words, "--rewards", WORKERS[0]]))
+        monkeypatch.setenv("LEDGER_ACCOUNTS", node.keys[0])
+        node.most_blocks = 0
+        assert ledger_main(words) == 2 and "nothing was deposited" in capsys.readouterr().err
+        assert chain.web3.eth.block_number == 2  # the two contracts
+        node.most_blocks = 10
+        node.on_sleep = pass_time
+        # The deposit is the third transaction. It arrives, but the node does not say so.
+        node.faults = {"eth_sendRawTransaction": [None, None, "lose"], "eth_getTransactionByHash": [503] * 5}
+        assert ledger_main(words) == 0
+        assert ledger_main(["claim", str(run), "--worker", "0", "--rpc", node.url]) == 0
+    output = "".join(capsys.readouterr())
+    assert "answered a challenge" in output and "answer: transaction" in output and "trying again" in output
+    assert len(chain.read_events(challenged[0], "Posted", 0)) == 1
+    assert sum(held(chain, run)[worker] for worker in WORKERS) == 1000003
+    assert KEY not in output + caplog.text
+    assert not any(KEY.encode() in path.read_bytes() for path in run.rglob("*") if path.is_file())
 
 
 def test_a_payment_that_is_stopped_anywhere_goes_on_and_pays_nothing_twice(run, node, monkeypatch, capsys):
     """The n-th start is stopped while it waits for its n-th transaction, which gets into a block all the same."""
-    sent, starts, receipt = [], 0, type(node)._receipt
+    sent, starts, receipt = [], 0, Transaction.await_receipt
 
-    def stopped(chain, action, transaction):
+    def stopped(transaction, action):
         sent.append(action)
         if len(sent) - before == starts:
             raise KeyboardInterrupt
-        return receipt(chain, action, transaction)
+        return receipt(transaction, action)
 
-    monkeypatch.setattr(type(node), "_receipt", stopped)
+    monkeypatch.setattr(Transaction, "await_receipt", stopped)
     code = None
     while code != 0:
         before, starts = len(sent), starts + 1
@@ -290,7 +320,7 @@ def test_a_payment_that_is_stopped_anywhere_goes_on_and_pays_nothing_twice(run, 
     assert once == {**dict.fromkeys(once, 1), "claim": len(owed)}
     assert list(held(node, run).values()) == [*(row["amount"] for row in record["workers"]), 0]
 
-    monkeypatch.setattr(type(node), "_receipt", receipt)
+    monkeypatch.setattr(Transaction, "await_receipt", receipt)
     block = node.web3.eth.block_number
     assert ledger_main(["pay", str(run), *PAY]) == 0  # all is done: nothing is sent
     assert json.loads((run / "payout.json").read_text()) == record
@@ -303,15 +333,15 @@ def test_a_payment_that_is_stopped_anywhere_goes_on_and_pays_nothing_twice(run, 
 
 
 def test_a_payment_that_was_stopped_for_too_long_gives_the_deposit_back(run, node, monkeypatch, capsys):
-    receipt = type(node)._receipt
+    receipt = Transaction.await_receipt
 
-    def stopped(chain, action, transaction):
+    def stopped(transaction, action):
         if action == "commit":
             raise KeyboardInterrupt
-        return receipt(chain, action, transaction)
+        return receipt(transaction, action)
 
     with monkeypatch.context() as patched:
-        patched.setattr(type(node), "_receipt", stopped)
+        patched.setattr(Transaction, "await_receipt", stopped)
         assert ledger_main(["pay", str(run), *PAY]) == 130
     node.wait_until(node.now + 7 * 86400)
     assert "its deposit was returned" in refused(capsys, ledger_main(["pay", str(run), *PAY]))
