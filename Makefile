@@ -91,7 +91,7 @@ TESTS := tests  # 'make test-all TESTS=tests/data' runs a part
 # 'make test-all SKIP=fast' leaves out what 'make test' runs.
 SKIP :=
 
-test-all: $(VENV)/dev $(VENV)/homogeneous $(VENV)/ledger $(VENV)/privacy  ## the slow tests too, and those of applications with packages of their own
+test-all: $(VENV)/dev $(VENV)/homogeneous $(VENV)/ledger $(VENV)/privacy $(VENV)/slurm  ## the slow tests too, and those of applications with packages of their own
 	$(RUN) -m pytest $(TESTS) -n auto --dist worksteal --durations 20 --junit-xml build/test-all.xml \
 		-m "not deployment and not slurm and not anvil and not mesh and not browser$(if $(SKIP), and not $(SKIP))"
 

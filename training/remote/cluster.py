@@ -12,6 +12,7 @@ import contextlib
 import json
 import logging
 import shlex
+import signal
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from importlib.util import find_spec
@@ -23,7 +24,8 @@ from decentralized.utils.errors import UsageError, advise_extra
 
 if TYPE_CHECKING:
     from dask.distributed import Client
-    from dask_jobqueue import SLURMCluster
+
+    from decentralized.training.remote.slurm_jobs import WatchedCluster
 
 SECONDS_FOR_WORKERS = 30
 GB_OF_A_PROCESS = 2  # Python, its libraries and the data: what a job needs beside --memory_gb
@@ -72,12 +74,19 @@ def texts(
         index = {client.submit(work, task, pure=False): k for k, task in enumerate(tasks)}
         suspects: list[int] = []  # Dask also blames the tasks that only waited at a worker
 
+        def await_futures(futures: list[Any]) -> Iterator[Any]:
+            ended = as_completed(futures)
+            for _ in futures:
+                if cluster.startswith("slurm:"):
+                    client.cluster.wait_until(ended.has_ready)
+                yield next(ended)
+
         def list_ended() -> Iterator[Any]:
-            yield from as_completed(list(index))
+            yield from await_futures(list(index))
             for k in suspects:  # each gets a turn alone
                 future = client.submit(work, tasks[k], pure=False)
                 index[future] = k
-                yield future
+                yield from await_futures([future])
 
         for future in list_ended():
             try:
@@ -139,6 +148,7 @@ def connected(cluster: str, memory_gb: float = 0) -> Iterator[Client]:
     if cluster.startswith("slurm:"):
         with dask.config.set(QUIET_SERVERS), slurm_cluster(cluster, memory_gb) as jobs, Client(jobs) as client:
             close_web_servers(client)
+            jobs.submit_jobs()
             yield client
         return
     try:
@@ -177,20 +187,21 @@ def close_web_servers(client: Client) -> None:
     client.run_on_scheduler(lambda dask_scheduler: dask_scheduler.http_server.stop())
 
 
-def slurm_cluster(cluster: str, memory_gb: float) -> SLURMCluster:
+def slurm_cluster(cluster: str, memory_gb: float) -> WatchedCluster:
     """K jobs of one thread each; one that ends or is killed is queued again."""
+    on_interrupt = signal.getsignal(signal.SIGINT)
     try:
-        from dask_jobqueue import SLURMCluster
+        from decentralized.training.remote.slurm_jobs import WatchedCluster
     except ImportError as error:
         raise UsageError(f"--cluster slurm:K needs dask-jobqueue: {advise_extra('slurm')}.") from error
+    if signal.getsignal(signal.SIGINT) is not on_interrupt:  # dask-jobqueue's import lets Ctrl-C exit with code 0
+        signal.signal(signal.SIGINT, on_interrupt)
     count, _, file = cluster.removeprefix("slurm:").partition("?")
     options = slurm_options(file, memory_gb)
     try:
-        jobs = SLURMCluster(**options)
+        return WatchedCluster(int(count), options)
     except (TypeError, ValueError) as error:
         raise UsageError(f"--cluster_options {file}: {error}") from error
-    jobs.adapt(minimum_jobs=int(count), maximum_jobs=int(count))
-    return jobs
 
 
 def slurm_options(file: str, memory_gb: float) -> dict[str, Any]:
