@@ -55,11 +55,18 @@ def __getattr__(name: str) -> object:
         raise AttributeError(f"module 'decentralized' has no attribute {name!r}")
     import importlib
 
-    from decentralized.utils.process.command import use_one_thread
+    from decentralized.utils.process.command import in_notebook, use_one_thread
+    from decentralized.utils.process.packages import explain_import_error
 
     use_one_thread()
     module, _, function = _FUNCTIONS[name].partition(":")
-    return getattr(importlib.import_module(f"decentralized.{module}"), function)
+    try:
+        return getattr(importlib.import_module(f"decentralized.{module}"), function)
+    except ImportError as error:
+        if gaps := explain_import_error(error, in_notebook()):
+            kind = ModuleNotFoundError if isinstance(error, ModuleNotFoundError) else ImportError
+            raise kind(gaps, name=error.name) from None
+        raise
 
 
 def __dir__() -> list[str]:

@@ -18,6 +18,8 @@ from contextvars import ContextVar
 from pathlib import Path
 from typing import TypeVar
 
+from decentralized.utils.wording import inflect_noun
+
 T = TypeVar("T")
 MANY, SHOWN = 40, 20  # so many choices are not all listed, but the nearest ones
 LEDGER = ("cryptography", "securesystemslib")  # what signing and checking records needs
@@ -70,9 +72,9 @@ def check_installed(packages: Iterable[str], requirements: str, who: str) -> Non
     """Raise UsageError if a package that ``who`` needs is missing. ``requirements`` names the extra that has the
     packages, or the file that lists them."""
     extra = Path(requirements).stem
-    for name in packages:
-        if importlib.util.find_spec(name) is None:
-            raise UsageError(f"{who} needs the package '{name}': {advise_extra(extra)}.")
+    if missing := [repr(name) for name in packages if importlib.util.find_spec(name) is None]:
+        noun = inflect_noun(len(missing), "package")
+        raise UsageError(f"{who} needs the {noun} {', '.join(missing)}: {advise_extra(extra)}.")
 
 
 def refusal(error: Exception | str) -> int:

@@ -30,7 +30,7 @@ from decentralized.utils.process.progress import bar
 from decentralized.utils.registry import VALUATIONS, load
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_record, write_json
-from decentralized.utils.stored.score_files import read_scores, write_scores
+from decentralized.utils.stored.score_files import import_zarr, read_scores, write_scores
 from decentralized.utils.stored.sentences import describe_privacy
 from decentralized.valuation.args import MOST_EXACT, ValuationConfig
 from decentralized.valuation.coalitions import all_coalitions, train_coalitions
@@ -69,6 +69,8 @@ def value_data(config: ValuationConfig, folder: Path) -> dict[str, Any]:
     for name in config.valuations:  # before anything is trained
         if reason := why_not(name, job, has_truth and len(job.shards) <= MOST_EXACT):
             raise UsageError(f"--valuations {name}: {reason}.")
+    if any(name in OF_SAMPLES and not why_not(name, job, has_truth) for name in config.valuations or VALUATIONS):
+        import_zarr()
     check_layer(job, config.feature_layer)
     begin_results(config, folder, job.identity)
 

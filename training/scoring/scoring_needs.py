@@ -1,4 +1,4 @@
-"""Find out before stage 1 what scoring will need: memory, and states on the disk.
+"""Find out before stage 1 what scoring will need: memory, zarr, and states on the disk.
 
 A matrix holds the parameters of all workers. benchmarks/pruning/peak_memory.py compares the estimates with real peaks.
 """
@@ -22,6 +22,7 @@ from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.command import compute_once
 from decentralized.utils.process.progress import say
+from decentralized.utils.stored.score_files import import_zarr
 from decentralized.workers.derivatives import KEPT, KEPT_ON_GPU, piece_size
 from decentralized.workers.optimizers import Adam
 
@@ -51,6 +52,13 @@ def is_replayed(config: PruningConfig) -> bool:
     """Return whether stage 1 may be replayed: by one of the command's methods, or by a later command."""
     methods = list_scoring_methods(config) or ["cascade"]
     return not config.wrong_labels and not set(methods) <= set(NO_REPLAY)
+
+
+def check_score_files(config: PruningConfig) -> None:
+    """Raise ImportError if the command will write scores, and the installed zarr cannot."""
+    methods = set(list_scoring_methods(config)) - {"noprune", "random"}
+    if methods and config.train_ratio != 1 and not config.explain:
+        import_zarr()
 
 
 def check_command_memory(config: PruningConfig, job: Job) -> None:

@@ -68,7 +68,7 @@ from decentralized.utils.registry import (
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.formats import NewerFormat
 from decentralized.utils.stored.run_files import read_result, write_sources
-from decentralized.utils.stored.score_files import describe_weights, read_scores, write_scores
+from decentralized.utils.stored.score_files import describe_weights, import_zarr, read_scores, write_scores
 from decentralized.utils.stored.tensor_files import Unfinished
 
 FEW_VALIDATION_SAMPLES = 30
@@ -290,6 +290,7 @@ def run_stage1(
     job = prepare_run(config, run_dir, check=partial(scoring_needs.check_command_memory, config))
     if job is None:
         return read_result(run_dir)
+    scoring_needs.check_score_files(config)
     if introduce:
         introduce(config, job)
     with within("stage 1"):
@@ -379,6 +380,7 @@ def load_scores(stage1: Stage1, method: str, fold: tuple[int, int] | None = None
             scores_n = torch.zeros(len(worker_n), dtype=torch.float64)
             scores_n[torch.from_numpy(stored["sample_id"])] = torch.from_numpy(stored["scores"])
             return scores_n, path
+    import_zarr()
     check_classes(config, method)
     scoring_needs.check_scoring_memory(config, stage1.job, method)
     label = name if fold is None else f"{name}, fold {fold[0] + 1} of {fold[1]}"

@@ -94,8 +94,11 @@ def _interrupt(number: int, frame: FrameType | None) -> None:
 
 def _end_process(kind: type[BaseException], error: BaseException, trace: TracebackType | None) -> None:
     """Print an exception that nobody caught, as one line where that is enough, and end the process."""
+    from decentralized.utils.process.packages import note_outdated
+
     code = _print_reason(error)
     if code is None:
+        note_outdated(error)
         sys.__excepthook__(kind, error, trace)
     else:
         _exit_at_once(code)
@@ -182,6 +185,7 @@ def _read_command_line() -> list[str]:
 def _print_reason(error: BaseException) -> int | None:
     """Print in a line why a command ended, and return its exit code. None where only a traceback helps."""
     from decentralized.utils.errors import UsageError, refusal
+    from decentralized.utils.process.packages import explain_import_error
     from decentralized.utils.process.pending_results import AWAITS, ResultsMissing
 
     text = str(error)
@@ -191,11 +195,8 @@ def _print_reason(error: BaseException) -> int | None:
     if isinstance(error, ResultsMissing):
         print(error.what_to_do())
         return AWAITS
-    if isinstance(error, ModuleNotFoundError) and error.name and "." not in error.name:  # not a file of the project
-        install = "'source .venv/bin/activate' first ('make demo' sets it up), or 'pip install .' in the clone"
-        if in_notebook():
-            install = "'%pip install .' in the project's folder"
-        return refusal(f"{sys.executable or 'this Python'} lacks the package '{error.name}': {install}.")
+    if gaps := explain_import_error(error, in_notebook()):
+        return refusal(gaps)
     if isinstance(error, UsageError | OSError):  # OSError: a path that cannot be used, a full disk
         return refusal(error)
     if shortage := describe_memory_error(error):

@@ -6,10 +6,12 @@ Legend: m training samples.
 
 from __future__ import annotations
 
+import inspect
 import re
 import shutil
 from collections.abc import Mapping, Sequence
 from pathlib import Path
+from types import ModuleType
 from typing import Any
 
 import numpy as np
@@ -22,14 +24,26 @@ SAMPLES = ("sample_id", "worker")  # whose scores they are: int64, each [m]; sco
 EDGES = ("receiver", "sender")  # of scores of edges, [rounds, edges]
 
 
+def import_zarr(is_writing: bool = True) -> ModuleType:
+    """Return zarr, or raise ImportError if it is too old. After a UsageError, sound scores would count as damaged, and
+    be deleted. Call it before long work whose scores will be written."""
+    import zarr  # takes half a second
+
+    is_usable = not zarr.__version__.startswith("2.")
+    if is_usable and is_writing:  # the first releases of zarr 3 can only read scores
+        is_usable = "data" in inspect.signature(zarr.Group.create_array).parameters
+    if not is_usable:
+        raise ImportError(f"zarr {zarr.__version__} is too old for scores, which need zarr 3.1", name="zarr")
+    return zarr
+
+
 def write_scores(
     path: Path, arrays: dict[str, np.ndarray], settings: dict[str, Any], scores: Sequence[str] = ("scores",),
     whose: Sequence[str] = SAMPLES,
 ) -> None:
     """Write the arrays of ``whose`` and of ``scores`` and the (JSON-able) settings next to their place, and move them
     there when they are whole. Raises UsageError where the disk refuses."""
-    import zarr  # takes half a second
-
+    zarr = import_zarr()
     arrays = {name: np.ascontiguousarray(arrays[name], dtype=kind) for name, kind in _kinds(scores, whose).items()}
     attributes = {"format": FORMAT, "settings": settings, "digest": _digest(arrays, settings)}
     temporary = path.with_name(path.name + ".tmp")
@@ -55,8 +69,7 @@ def read_scores(
     """
     if not Path(path).is_dir():
         raise UsageError(f"there are no scores in {path}: compute them with main_pruned.py")
-    import zarr
-
+    zarr = import_zarr(is_writing=False)
     said = {}
     try:
         group = zarr.open_group(path, mode="r")
