@@ -13,14 +13,17 @@ Legend: n workers of a chunk, B batch, C outputs, D floats a row.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass
+from functools import reduce
 
 import torch
 from torch import Tensor
 
 from decentralized.data.tasks.task import Task
+from decentralized.utils.errors import UsageError
 from decentralized.utils.random import normals
-from decentralized.workers.engines.engine import Engine
+from decentralized.workers.engines.engine import DEVICE_ERRORS, Engine
 from decentralized.workers.engines.step_batch import Batch, Gradients, added
 
 # Floats of samples' own gradients that a chunk holds at once. Processor time of a step of 32 samples, all at once and
@@ -44,7 +47,13 @@ class Privacy:
         floats = len(rows_nD) * engine.layout.num_parameters  # of one sample of each worker
         pieces = batch.cut(-(-batch.ids.shape[1] // max(1, FLOATS // floats)))
         leaves = engine.leaves(rows_nD)
-        whole = added([self._clipped(engine, task, leaves, rows_nD, piece) for piece in pieces])
+        try:
+            whole = add_up(self._clipped(engine, task, leaves, rows_nD, piece) for piece in pieces)
+        except RuntimeError as error:  # vmap refuses a network that branches on its inputs, as transformers' masks do
+            if engine.batched or isinstance(error, DEVICE_ERRORS):
+                raise
+            samples = batch.cut(batch.ids.shape[1])
+            whole = add_up(self._clip_sample(engine, task, leaves, rows_nD, sample) for sample in samples)
         sums = whole.gradients
         if self.noise:
             noise_nP = self.noise * self.clip * drawn(batch.keys, engine.layout.num_parameters).to(rows_nD.dtype)
@@ -87,6 +96,30 @@ class Privacy:
                 sums, total = of_worker(parameters, buffers, *(tensor[0] for tensor in data))
                 loss_n = total[None]
         return Gradients(leaves, sums, loss_n)
+
+    def _clip_sample(
+        self, engine: Engine, task: Task, leaves: list[Tensor], rows_1D: Tensor, sample: Batch
+    ) -> Gradients:
+        """Return the clipped gradient and the loss of one worker's single sample, without vmap."""
+        copy_1D = rows_1D.clone()
+        parameters = engine.leaves(copy_1D)
+        with engine.drawing(sample):
+            outputs_11C = engine.outputs(parameters, copy_1D, sample.inputs, train=True)
+        if not torch.equal(copy_1D.view(torch.uint8), rows_1D.view(torch.uint8)):  # as bytes, so that NaN equals NaN
+            raise UsageError(
+                "--dp_noise cannot hide what this network's forward pass writes into its own tensors, such as running "
+                "statistics: use a network without such layers."
+            )
+        loss = task.losses(outputs_11C, sample.targets)[0, 0]
+        gradients = torch.autograd.grad(loss, parameters, materialize_grads=True)
+        norm = torch.stack([torch.linalg.vector_norm(gradient) for gradient in gradients]).norm()
+        factor = sample.weights[0, 0] * (self.clip / norm).clamp(max=1.0)
+        return Gradients(leaves, [factor * gradient for gradient in gradients], loss.detach() * sample.weights[0])
+
+
+def add_up(parts: Iterable[Gradients]) -> Gradients:
+    """Add the parts as they come. Those of a large network are single samples, whose gradients would fill memory."""
+    return reduce(lambda total, part: added([total, part]), parts)
 
 
 def drawn(keys_n: Tensor, count: int) -> Tensor:

@@ -114,6 +114,31 @@ def test_without_noise_and_clipping_it_is_plain_sgd(engine, model, lengths):
     torch.testing.assert_close(*losses, rtol=1e-6, atol=1e-6)
 
 
+class Branching(nn.Module):
+    """Change nothing, in a way that vmap refuses."""
+
+    def forward(self, inputs):
+        return inputs if inputs.isfinite().all() else inputs.nan_to_num()
+
+
+def test_a_network_that_vmap_refuses_makes_the_same_steps():
+    weights_1n = torch.ones(1, 60)
+    weights_1n[0, ::4] = 0
+    network = load_model("mlp", 4, (1, 8, 8), seed=3).double()
+    common = dict(weights_Mn=weights_1n, poisson=True, privacy=Privacy(1.0, 0.7))
+    fleets = [small_fleet(nn.Sequential(first, network), RAGGED, **common) for first in (nn.Identity(), Branching())]
+    losses = [fleet.step(torch.zeros(4, dtype=torch.int64), 1.0) for fleet in fleets]
+    torch.testing.assert_close(*losses)
+    torch.testing.assert_close(*[fleet.rows_RD for fleet in fleets])
+
+
+def test_running_statistics_of_other_layers_are_refused():
+    network = nn.Sequential(nn.InstanceNorm2d(1, track_running_stats=True), nn.Flatten(), nn.Linear(64, 4)).double()
+    fleet = small_fleet(network, poisson=True, privacy=Privacy(1.0))
+    with pytest.raises(UsageError, match="running statistics"):
+        fleet.step(torch.zeros(4, dtype=torch.int64), 1.0)
+
+
 @pytest.mark.fast_cases(3)
 @pytest.mark.parametrize("floats", [1, 1 << 12, 1 << 30])
 @pytest.mark.parametrize("model,channels_last", [("mlp", False), ("cnn", True)])

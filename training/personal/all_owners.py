@@ -58,6 +58,8 @@ def make_personal_models(
     if fits and not job.config.quiet and not stage.is_stage2:
         models = count_noun(len(fits), "personal model")
         say(f"{models} in {stage.personal_path}: to use one, add --owner NAME to predict or export")
+    if fits and job.config.dp_noise:
+        warnings.warn("the personal models are fitted without noise, so epsilon does not cover them", stacklevel=2)
     return fits
 
 

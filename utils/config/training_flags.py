@@ -47,9 +47,8 @@ class PrivacyFlags:
         """Raise :class:`UsageError` where these flags contradict each other or other flags."""
         if self.trainable == "head" and self.dp_noise is not None:
             raise UsageError(
-                "--trainable head standardizes features by statistics of all data, which --dp_noise would "
-                "have to hide: "
-                "remove one of them."
+                "--trainable head standardizes features by statistics of all data, which --dp_noise would have to "
+                "hide: remove --dp_noise, or use --trainable all or lora with an algorithm other than ridge."
             )
         if self.worker_weights == "samples" and self.dp_noise is not None:
             raise UsageError(
