@@ -52,7 +52,8 @@ def main() -> int:
         print(__version__ if name == "--version" else list_commands())
         return 0
     if name.startswith("-"):
-        return refusal(f"a command must come before {name}, as in: decentralized train {name} ...")
+        flag = name.partition("=")[0]  # its value may be a secret, as that of --rpc
+        return refusal(f"a command must come before {flag}, as in: decentralized train {flag} ...")
     if name not in COMMANDS:
         return refusal(unknown_name("command", name, COMMANDS))
     sys.argv = [f"decentralized {name}", *words]  # as its help and its messages call it
