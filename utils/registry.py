@@ -269,6 +269,8 @@ PLOTS = {  # the pictures that an application draws, for FIGURES in visualizatio
 
 OPEN = (DATASETS, NETWORKS, LOSSES, PROTOCOLS, TOPOLOGIES, INFLUENCE, PRUNINGS, SELECTION_RULES)  # take FILE.py:NAME
 
+OF_OBJECT = re.compile("-[0-9a-f]{6}$")  # how the names of data and networks end that a program passed as objects
+
 
 def knows(registry: Any, name: str) -> bool:
     """Whether :func:`load` may find something under a name, for all that can be said without importing anything."""

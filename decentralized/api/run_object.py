@@ -7,7 +7,6 @@ import contextlib
 import copy
 import html
 import io
-import re
 from collections.abc import Iterator, Sequence
 from functools import cached_property, partial
 from pathlib import Path
@@ -54,7 +53,7 @@ from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.utils.process.progress import say
-from decentralized.utils.registry import BASELINES, Share
+from decentralized.utils.registry import BASELINES, OF_OBJECT, Share
 from decentralized.utils.stored import sentences
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_json, read_metrics, read_partition, read_result
@@ -64,8 +63,6 @@ from decentralized.workers.engines.row_layout import RowLayout
 
 if TYPE_CHECKING:
     from matplotlib.figure import Figure
-
-OF_OBJECT = re.compile("-[0-9a-f]{6}$")  # how the names of data and networks end that a program passed as objects
 
 
 class MissingClasses(UsageError, AttributeError):

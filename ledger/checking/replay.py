@@ -33,6 +33,7 @@ from decentralized.utils.config.from_record import read_recorded, recorded_field
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import Progress, ignored
 from decentralized.utils.random import permutations
+from decentralized.utils.registry import DATASETS, NETWORKS, OF_OBJECT, knows
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.workers.worker_vision import Fleet
 
@@ -60,6 +61,10 @@ def job_of(checked: Checked, dataset_path: str | None = None) -> Job:
     """The run of a ledger, built here. Raises :class:`UsageError` where the data are not here, or others."""
     path = str(RunFolder(checked.folder).config_path)
     record = read_recorded(path)
+    for setting, registry in {"dataset_name": DATASETS, "model": NETWORKS}.items():
+        name = str(record["config"].get(setting))
+        if OF_OBJECT.search(name) and not knows(registry, name):
+            raise UsageError(f"a replay needs {name}, a program's Python object: train from files, or do not replay.")
     given = {"dataset_path": dataset_path} if dataset_path else {}
     config = Config(**{**recorded_fields(path, record, Config), **given})
     config = dataclasses.replace(config, **recorded_files(path, record, config, given), ledger=None, quiet=True)

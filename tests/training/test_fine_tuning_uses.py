@@ -1,5 +1,7 @@
 """A pretrained network is fine-tuned with a ledger, with personal models, and with --dp_noise."""
 
+import gc
+
 import pytest
 import torch
 from PIL import Image
@@ -29,6 +31,14 @@ def test_the_ledger_of_a_fine_tuning_is_replayed(tmp_path, publish, capsys):
     fine_tune(tmp_path, tmp_path / "images", ledger=tmp_path / "ledger")
     assert load_command("ledger")(["verify", tmp_path / "ledger", "--replay", "all"]) == 0
     assert "bitwise identical" in capsys.readouterr().out
+
+
+def test_a_replay_says_that_it_lacks_a_programs_arrays(tmp_path, capsys):
+    pytest.importorskip("securesystemslib")
+    dl.train((IMAGES[:19], CLASSES[:19]), "linear", ledger=tmp_path / "ledger", results_dir=tmp_path, **SHORT)
+    gc.collect()
+    assert load_command("ledger")(["verify", tmp_path / "ledger", "--replay", "all"]) == 2
+    assert "a program's Python object" in capsys.readouterr().err
 
 
 def test_a_private_fine_tuning_keeps_the_published_statistics_and_has_personal_models(tmp_path, publish):
