@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from decentralized.ledger.payment.compiler import CONTRACTS, INSTALL, compiled, same_recursion_limit
 from decentralized.ledger.payment.events import EventReader
-from decentralized.ledger.payment.failures import NodeFailure, Refused, outlast_failures, translate_errors
+from decentralized.ledger.payment.failures import LackOfFunds, NodeFailure, Refused, outlast_failures, translate_errors
 from decentralized.ledger.payment.transactions import AGAIN, POLL, Transaction, estimate_fees, find_pending
 from decentralized.utils.errors import UsageError
 
@@ -136,7 +136,12 @@ class Chain:
     def _transact(self, action: str, call: Any, sender: str) -> tuple[str, int]:
         options = {"from": sender} | ({"gas": self.gas} if self.gas else {})
         with translate_errors(action):
-            receipt = self._send_transaction(call, options).await_receipt(action)
+            try:
+                receipt = self._send_transaction(call, options).await_receipt(action)
+            except NodeFailure as failure:
+                if LackOfFunds.WORDS.search(failure.reason):
+                    raise LackOfFunds(action, sender) from None
+                raise
             if not receipt["status"]:
                 getattr(call, "call", call.estimate_gas)(options)  # to hear why; a constructor has no call
                 raise Refused(action, "")

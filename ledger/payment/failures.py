@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import re
 import time
 from collections.abc import Callable, Iterator
 from typing import TypeVar
@@ -25,9 +26,22 @@ class Refused(UsageError):
 class NodeFailure(Refused):
     """A request that the node refused or did not answer, as under a rate limit. It may succeed later."""
 
+    advice = "If this lasts, restart the command with another --rpc."
+
     def __init__(self, action: str, reason: str, node: str = "the node") -> None:
         UsageError.__init__(self, f"{node} failed on {action} ({reason})")
         self.reason = reason
+
+
+class LackOfFunds(NodeFailure):
+    """A transaction whose sender cannot pay for its gas."""
+
+    WORDS = re.compile(r"insufficient ?funds|enough balance|cannot afford", re.IGNORECASE)  # there is no error code
+    advice = "Add funds to that account now, because the deadlines still apply."
+
+    def __init__(self, action: str, sender: str) -> None:
+        self.reason = f"{sender} has insufficient funds for the gas of {action}"
+        UsageError.__init__(self, self.reason)
 
 
 def outlast_failures(step: Callable[[], T], recover: Callable[[], None] = lambda: None) -> T:
@@ -39,7 +53,7 @@ def outlast_failures(step: Callable[[], T], recover: Callable[[], None] = lambda
             return step()
         except NodeFailure as failure:
             if failure.reason != last_reason:
-                say(f"{failure}: trying again. If this lasts, restart the command with another --rpc.")
+                say(f"{failure}: trying again. {failure.advice}")
             last_reason = failure.reason
         time.sleep(delay)
         delay = min(2 * delay, LONGEST_DELAY)

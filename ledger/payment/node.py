@@ -56,7 +56,9 @@ class Node(JSONBaseProvider):
             message = self.url.hide_key(str(error.get("message") or "no valid answer"))
             if method in MAY_FIND_NOTHING and message == "transaction not found":
                 return {"jsonrpc": "2.0", "id": 0, "result": None}
-            if method in MAY_REVERT and "revert" in str(error).lower():
+            # A provider's servers may lag behind our last transaction, so ask again before giving up the next one.
+            is_doubtful = method == "eth_estimateGas" and bool(delays)
+            if method in MAY_REVERT and "revert" in str(error).lower() and not is_doubtful:
                 data = self._hide_key(str(error.get("data")))
                 return {"jsonrpc": "2.0", "id": 0, "error": {"code": 3, "message": message, "data": data}}
             if not delays or error.get("code") == UNKNOWN_METHOD:

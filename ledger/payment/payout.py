@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any
 from decentralized.ledger.payment.amounts import FRACTION_BITS, MAX_WORKERS, fixed_point, lower_median
 from decentralized.ledger.payment.contract_trees import hashed
 from decentralized.ledger.payment.defence import Defence, describe_stakes
-from decentralized.ledger.payment.failures import NodeFailure, Refused, outlast_failures
+from decentralized.ledger.payment.failures import LackOfFunds, NodeFailure, Refused, outlast_failures
 from decentralized.ledger.payment.payout_list import (
     DAY as DAY,
     HOUR as HOUR,
@@ -159,17 +159,19 @@ def pay(
         except NodeFailure as failure:  # perhaps only the answer was lost
             outlast_failures(chain.settle)
             if outlast_failures(lambda: chain.call(rewards, "runs", run.id))[0] == ZERO:
+                if isinstance(failure, LackOfFunds):
+                    raise
                 raise UsageError(f"{failure}. The deposit may still arrive, so repeat the command soon.") from None
 
     # From here on, giving up would cost bonds or the budget, so every step outlasts the node's failures.
-    *_, commit_by, _, check_by = outlast_failures(lambda: chain.call(rewards, "panel", run.id))
+    commit_by, check_by = outlast_failures(lambda: read_deadlines(chain, rewards, run))
     salts = [hashed(secret, run.id, seat) for seat in range(len(panel))]
 
     def commit_values(seat: int, account: str) -> None:
         if not any(chain.call(rewards, "values", run.id, seat)[0]):
             if account != requester and chain.call(token, "balanceOf", account) < bond:
                 send(token, "transfer", account, bond)
-            if account != requester:
+            if account != requester and chain.call(token, "allowance", account, rewards.address) < bond:
                 send(token, "approve", rewards.address, bond, sender=account)
             sealed = commitment(run, account, payout.lists[seat].root, salts[seat])
             send(rewards, "commit", run.id, seat, sealed, sender=account)
@@ -203,6 +205,14 @@ def pay(
     Defence(chain, rewards, token, payout, cid, requester, send, periods, bond).finish_dispute()
     chain.finish_step(refund_unused_budget)
     return Paid(payout, gas, [None] * len(accounts))
+
+
+def read_deadlines(chain: Chain, rewards: Contract, run: Run) -> tuple[int, int]:
+    """Return when the evaluators of a deposit must have committed to their values, and checked them."""
+    *_, commit_by, _, check_by = chain.call(rewards, "panel", run.id)
+    if not commit_by:
+        raise NodeFailure("eth_call", "it does not show the deposit yet")
+    return commit_by, check_by
 
 
 def check_events(chain: Chain, rewards: Contract) -> None:

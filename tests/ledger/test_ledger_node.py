@@ -6,6 +6,7 @@ import json
 import pytest
 
 from decentralized.ledger.__main__ import main
+from decentralized.ledger.payment import payout
 from decentralized.ledger.payment.chain import Chain, NodeFailure
 from decentralized.ledger.payment.transactions import TIP, raise_fees
 from decentralized.utils.errors import UsageError
@@ -123,6 +124,45 @@ def test_a_lost_answer_sends_nothing_twice_and_a_revert_keeps_its_reason(node, c
         transfer(node.chain, node.chain.at("VNX", token.address), 5000)
     with refused(direct.value.reason):
         transfer(chain, token, 5000)
+
+
+@pytest.mark.slow
+def test_an_account_that_cannot_pay_for_gas_is_named(node, token):
+    chain = Chain.connect(node.url, ["42" * 32])
+    with pytest.raises(NodeFailure, match=f"{chain.accounts[0]} has insufficient funds for the gas of transfer"):
+        transfer(chain, chain.at("VNX", token.address), 0)
+
+
+@pytest.mark.slow
+def test_a_revert_of_a_lagging_node_is_not_final(node, chain):
+    owner, sender = node.chain.accounts[1], chain.accounts[0]
+    token, _ = node.chain.deploy("VNX", 1000, sender=owner)
+    node.on_sleep = lambda seconds: node.chain.send(token, "transfer", sender, 1, sender=owner)
+    assert transfer(chain, chain.at("VNX", token.address))
+
+
+@pytest.mark.slow
+def test_a_payment_outlasts_a_stale_deposit_and_repeats_no_lost_transaction(node, monkeypatch):
+    chain = node.chain
+    token, rewards, _ = payout.deploy(chain, chain.accounts[0])
+    stale = {"panel": chain.call(rewards, "panel", bytes(32))}
+    sent = []
+
+    def call_stale(contract, function, *arguments):
+        return stale.pop(function, None) or Chain.call(chain, contract, function, *arguments)
+
+    def lose_answer(contract, function, *arguments, sender):
+        assert (function, sender) not in sent
+        sent.append((function, sender))
+        gas = Chain.send(chain, contract, function, *arguments, sender=sender)
+        if ("deposit", chain.accounts[0]) in sent:
+            raise NodeFailure(function, "HTTP 502")
+        return gas
+
+    monkeypatch.setattr(chain, "call", call_stale)
+    monkeypatch.setattr(chain, "send", lose_answer)
+    payout.pay(chain, rewards, token, 100, [1.0, 2.0], WORKERS[:2], bytes(32))
+    assert sent[-1][0] == "release_poster"
 
 
 def test_fees_follow_the_market_up_to_a_limit():
