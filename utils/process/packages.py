@@ -10,6 +10,7 @@ import importlib.metadata
 import importlib.util
 import re
 import sys
+import traceback
 from pathlib import Path
 
 from decentralized.utils.wording import inflect_noun
@@ -76,8 +77,17 @@ def describe_gaps(missing: list[str], outdated: list[str], is_notebook: bool) ->
     return f"{sys.executable or 'this Python'} {', and '.join(gaps)}: {advice}."
 
 
+def is_from_old_import(error: BaseException) -> bool:
+    """Return whether an error arose while a package that is too old was imported, as zarr 2 beside a new NumPy."""
+    frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__) if frame.f_code.co_name == "<module>"]
+    modules = {frame.f_globals.get("__name__", "").partition(".")[0] for frame in frames}
+    return any(MODULES.get(name, name) in modules for name in find_outdated())
+
+
 def explain_import_error(error: BaseException | None, is_notebook: bool) -> str | None:
     """Return the line for an import that failed because of the installation. Return None for any other error."""
+    if isinstance(error, ImportError | AttributeError) and is_from_old_import(error):
+        return describe_gaps(list(filter(is_missing, read_bounds())), list(find_outdated().values()), is_notebook)
     if not isinstance(error, ImportError):
         return None
     if not error.name:  # libraries wrap the error in one of their own, as Dask does for cryptography

@@ -39,6 +39,11 @@ def test_one_line_names_all_gaps(code, capsys):
     assert GAPS in refused(capsys, command(lambda _: exec(code))([]))
 
 
+@pytest.mark.parametrize("code", ["from json import a_removed_name", "import json; json.a_removed_name"])
+def test_an_old_package_that_fails_beside_a_new_one_gets_the_line(code, capsys):
+    assert GAPS in refused(capsys, command(lambda _: exec(code, {"__name__": "zarr.util"}))([]))
+
+
 def test_another_error_keeps_its_traceback_and_gets_a_note():
     with pytest.raises(ImportError) as raised:
         command(lambda _: exec("from json import nothing"))([])
