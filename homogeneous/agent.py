@@ -21,6 +21,7 @@ from torch import Tensor, nn
 
 from decentralized.homogeneous.paper import PaperAgent, read_agent
 from decentralized.homogeneous.world import Rules, Walking, World
+from decentralized.networks.states import load_state
 from decentralized.utils.errors import UsageError
 from decentralized.utils.files import read_bytes
 from decentralized.utils.random import derive_seed
@@ -96,7 +97,7 @@ def load_agent(path: Path) -> Agent | PaperAgent:
         about = json.loads(metadata["agent"])
         check_format(path, about)
         values = Values(int(about["nodes"]), int(about["features"]))
-        values.load_state_dict(tensors)
+        load_state(values, tensors)
         rules = Rules.from_json(about["rules"])
     except (OSError, KeyError, TypeError, ValueError, RuntimeError) as error:
         raise UsageError(f"{path} is not a valid agent ({str(error).splitlines()[0]}).") from error

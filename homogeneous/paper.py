@@ -38,6 +38,7 @@ from decentralized.homogeneous.paper_nodes import (
     paper_job as paper_job,
 )
 from decentralized.homogeneous.world import Rules, Walking, World
+from decentralized.networks.states import load_state
 from decentralized.utils.errors import UsageError
 from decentralized.utils.random import derive_seed, integers, numpy_rng
 from decentralized.utils.stored.formats import FORMAT
@@ -113,7 +114,7 @@ class PaperAgent:
 def read_agent(about: dict[str, Any], tensors: dict[str, Tensor]) -> PaperAgent:
     """One from its file. Raises KeyError, TypeError, ValueError or RuntimeError where it is damaged."""
     network = new_network(int(about["nodes"]), 0)
-    network.load_state_dict(tensors)
+    load_state(network, tensors)
     return PaperAgent(network, Rules.from_json(about["rules"]), float(about["exploration"]))
 
 

@@ -37,6 +37,7 @@ from decentralized.networks.own_forms import EMBEDDINGS, arrange_inputs, check_o
 from decentralized.networks.own_outputs import select_logits
 from decentralized.networks.pretrained import PRETRAINED, is_counter, load_pretrained
 from decentralized.networks.randomness import seed_global_generators
+from decentralized.networks.states import load_state
 from decentralized.networks.trial_pass import find_head as find_head
 from decentralized.utils.config.data_flags import SMALLEST_IMAGE
 from decentralized.utils.errors import UsageError, in_short
@@ -327,7 +328,7 @@ def read_trained(path: str | Path) -> tuple[nn.Module, dict[str, Any]]:
     name, model = metadata["model"], build_from_blueprint(metadata, metadata["num_outputs"], metadata["input_shape"])
     beside = {key: buffer for key, buffer in model.named_buffers() if key in state and key not in model.state_dict()}
     try:
-        missing, unexpected = model.load_state_dict(state, strict=False)
+        missing, unexpected = load_state(model, state, strict=False)
         for key, buffer in beside.items():  # load_state_dict knows no buffers that are not persistent
             buffer.copy_(state[key])
     except RuntimeError as error:  # a tensor of another shape

@@ -42,6 +42,14 @@ def differentiable_kernels(model: nn.Module) -> Iterator[None]:
         yield
 
 
+def has_narrow_strided_layer(model: nn.Module) -> bool:
+    """Return whether a network has a strided 1x1 convolution of fewer than 16 channels, as FastViT has.
+
+    In the layout channels_last, its training corrupts the memory of the process (PyTorch 2.13, a CPU with AVX-512)."""
+    layers = [layer for layer in model.modules() if isinstance(layer, nn.Conv2d) and layer.kernel_size == (1, 1)]
+    return any(max(layer.stride) > 1 and layer.in_channels < 16 for layer in layers)
+
+
 def keep_weights_in_rows(model: nn.Module) -> nn.Module:
     """Have recurrent layers compute with their weights where they are, in place; returns the model."""
     for module in model.modules():

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any
 
 import torch
 from torch import nn
 
 from decentralized.utils.files import parse_json
+from decentralized.utils.stored.formats import Rules
+from decentralized.utils.stored.tensor_files import read_tensor_file
 
 
 def initialize_as_pytorch(model: nn.Module, seed: int) -> None:
@@ -42,6 +45,19 @@ class FollowStem:
         stem.padding = side // 2, side // 2
         stem.stride = (2, 2) if side == 7 else (1, 1)
         model.set_submodule(pool, nn.MaxPool2d(3, 2, 1) if side == 7 or self.has_pool else nn.Identity())
+
+
+def note_reset_head(path: Path, metadata: dict[str, Any]) -> dict[str, Any]:
+    """Return the metadata of a model file, with an argument that builds one head if the file lacks the second.
+
+    Until format 11, these networks lost their second head under ``pretrained``, and their files do not say so."""
+    is_affected = str(metadata["model"]).startswith(("timm:repvit", "timm:iformer"))
+    if not is_affected or Rules(metadata["rules"]).has_one_linear_head:
+        return metadata
+    state, _ = read_tensor_file(path)
+    if any(".head_dist." in name for name in state):
+        return metadata
+    return metadata | {"sizes": metadata.get("sizes", {}) | {"has_reset_head": True}}
 
 
 def read_description(said: Mapping[str, str]) -> dict[str, Any]:

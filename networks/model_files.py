@@ -25,7 +25,7 @@ from typing import Any
 
 from torch import Tensor
 
-from decentralized.networks.legacy import read_description
+from decentralized.networks.legacy import note_reset_head, read_description
 from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.folder_reader import RunFolder
@@ -93,7 +93,7 @@ def read_model_file(path: Path) -> tuple[dict[str, Tensor], dict[str, Any]]:
                 "another one: copy the whole folder of the run, or export the model from there."
             )
         state |= frozen
-    return state, metadata | plain
+    return state, note_reset_head(path, metadata | plain)
 
 
 def read_metadata(path: Path) -> dict[str, Any] | None:
@@ -102,7 +102,9 @@ def read_metadata(path: Path) -> dict[str, Any] | None:
         metadata = read_description(read_tensor_file(path, lambda _: False)[1])
     except (OSError, TypeError, ValueError):
         return None
-    return {"rules": metadata.get("format", 1), **metadata} if "model" in metadata and metadata["input_shape"] else None
+    if "model" not in metadata or not metadata["input_shape"]:
+        return None
+    return note_reset_head(path, {"rules": metadata.get("format", 1), **metadata})
 
 
 def digest_content(tensors: Mapping[str, Tensor], metadata: Mapping[str, Any]) -> str:

@@ -7,7 +7,6 @@ small images. Where that layer is loaded, the model's ``pixels`` give the mean a
 from __future__ import annotations
 
 import errno
-import re
 from pathlib import Path
 from typing import Any
 
@@ -15,13 +14,14 @@ import torch
 from torch import Tensor, nn
 
 from decentralized.networks.architectures.hub_weights import digest_published
+from decentralized.networks.states import load_state, update_names
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import PRETRAINED as PRETRAINED  # released programs import it from here
 from decentralized.utils.stored.formats import FORMAT, Rules
 
-# torchvision's files of DenseNet say 'denselayer1.norm.1', its modules 'denselayer1.norm1'.
 UNWRITABLE = (errno.EROFS, errno.ENOSPC, errno.ENOTDIR)
-DENSE_LAYER = re.compile(r"(denselayer\d+\.(?:norm|conv))\.([12])(?=\.)")
+# Their weights expect pixels from -1 to 1. torchvision rescales within the network, but only if it loads them itself.
+INCEPTIONS = ("googlenet", "inception_v3")
 
 
 def is_counter(key: str) -> bool:
@@ -65,7 +65,7 @@ def load_pretrained(model: Any, torchvision_name: str, head_name: str, rules: in
             "--pretrained."
         ) from error
 
-    weights = {DENSE_LAYER.sub(r"\1\2", key): value for key, value in weights.items()}
+    weights = update_names(weights, model)
     stem_name, stem = find_stem(model)
     if Rules(rules).has_fine_tuning:
         fit_channels(weights, model)
@@ -86,11 +86,13 @@ def load_pretrained(model: Any, torchvision_name: str, head_name: str, rules: in
         )
     if unlike:
         raise UsageError(f"{file} does not contain weights of {torchvision_name}: delete the file and try again.")
-    model.load_state_dict(fitting, strict=False)
+    load_state(model, fitting, strict=False)
     model.has_new_head = True
     if f"{stem_name}.weight" in fitting:  # else nothing that was loaded sees pixels: the data's own mean
         expected = published.transforms()
         model.pixels = tuple(expected.mean), tuple(expected.std)
+        if torchvision_name in INCEPTIONS and Rules(rules).has_inception_pixels:
+            model.pixels = (0.5, 0.5, 0.5), (0.5, 0.5, 0.5)
         if stem.in_channels != len(expected.mean):
             model.pixels = tuple((sum(values) / len(values),) * stem.in_channels for values in model.pixels)
     if Rules(rules).has_published_use:

@@ -26,6 +26,7 @@ from torch.utils._python_dispatch import TorchDispatchMode
 from decentralized.networks.frozen_parts import set_mode
 from decentralized.networks.kernels import attention_without_fused_kernels, run_within
 from decentralized.networks.pretrained import is_counter
+from decentralized.networks.states import load_state
 from decentralized.utils.random import chances
 
 PASSES = 5  # in all of which a generator has to move: other threads may draw too, as those of a Dask worker do
@@ -150,7 +151,7 @@ def is_random(model: nn.Module, inputs_B: Tensor) -> bool:
         else:
             return True
         state = {k: v for k, v in model.state_dict().items() if v.is_floating_point() or is_counter(k)}
-        trained.load_state_dict(state, strict=False)  # BatchNorm has counted the batch; no row holds other counters
+        load_state(trained, state, strict=False)  # BatchNorm has counted the batch; no row holds other counters
         return not torch.equal(first.nan_to_num(), outputs().nan_to_num())
 
 

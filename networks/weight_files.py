@@ -18,6 +18,7 @@ from decentralized.networks import find_head
 from decentralized.networks.fine_tuning import HEAD
 from decentralized.networks.model_files import read_metadata, read_model_file
 from decentralized.networks.pretrained import is_counter
+from decentralized.networks.states import load_state
 from decentralized.utils.errors import UsageError, name_flag
 from decentralized.utils.process.progress import say_once
 
@@ -61,7 +62,7 @@ def copy_weights(
                 f"--weights: {first} and {name} differ in the file but are tied in this network: {first} is dropped",
                 stacklevel=2,
             )
-    model.load_state_dict(fitting, strict=False)
+    load_state(model, fitting, strict=False)
     known = own.keys() | dict(model.named_buffers()).keys()
     unused = [name for name in found if name not in known and not is_counter(name)]
     return [name for name, _ in model.named_parameters() if name not in fitting], unused

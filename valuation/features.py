@@ -14,6 +14,7 @@ from decentralized.data.core.batches import Samples
 from decentralized.networks import features
 from decentralized.training.core.prepared_job import Job
 from decentralized.utils.errors import UsageError
+from decentralized.utils.process.devices import halve_until_fit
 from decentralized.utils.process.machine import memory
 from decentralized.workers.derivatives import piece_size
 
@@ -24,7 +25,12 @@ SHARE_OF_MEMORY = 0.6  # that features may take
 @torch.no_grad()
 def features_of(model: nn.Module, samples: Samples, ids_n: Tensor, layer: str | None = None) -> Tensor:
     """What enters the model's last linear layer [n, F], or the output of a layer, flattened, in small pieces."""
-    rows_nF, piece = torch.empty(0), min(PIECE, piece_size(samples, model))
+    largest = min(PIECE, piece_size(samples, model))
+    return halve_until_fit(lambda piece: _collect_features(model, samples, ids_n, layer, piece), largest)
+
+
+def _collect_features(model: nn.Module, samples: Samples, ids_n: Tensor, layer: str | None, piece: int) -> Tensor:
+    rows_nF = torch.empty(0)
     for first in range(0, len(ids_n), piece):
         rows_bF = features(model, samples.plain(ids_n[first : first + piece])[0], layer).cpu()
         if first == 0:  # all room at once: to put pieces together takes twice as much

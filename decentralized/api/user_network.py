@@ -26,6 +26,7 @@ from decentralized.api.inputs.leases import Lease, find_lease, register_entry
 from decentralized.api.modules.code_digest import digest_code
 from decentralized.networks.model_files import read_metadata
 from decentralized.networks.own_forms import check_one_input
+from decentralized.networks.states import load_state
 from decentralized.networks.trial_pass import copy_network
 from decentralized.networks.weight_files import resize_head
 from decentralized.training.prediction.model_object import Model
@@ -222,7 +223,7 @@ def reopen_network(name: str, network: Any, folder: Path, versions: dict[str, st
         raise UsageError(f"{folder} was not trained from an nn.Module: pass the model that was used for training.")
     network = copy.deepcopy(network)
     try:
-        network.load_state_dict(_read_start(path, network))
+        load_state(network, _read_start(path, network))
     except (RuntimeError, ValueError) as error:
         raise UsageError(
             f"{path} does not match this {type(network).__name__}: pass the network of the run."

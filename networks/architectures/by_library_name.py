@@ -1,7 +1,7 @@
 """Networks of installed libraries by their names there: ``--model torchvision:NAME`` and ``--model timm:NAME``.
 
-Their last layer is made for the number of outputs, their first one for the channels of the images; a convolution as the
-last layer becomes a linear one, which is the same network with its pooling first.
+Their last layer is made for the number of outputs, their first one for the channels of the images. A convolution as the
+last layer becomes a linear one, and so do several heads (timm_heads.py).
 """
 
 from __future__ import annotations
@@ -13,17 +13,25 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from torch import nn
+from torch import Tensor, nn
 
 from decentralized.networks.architectures.hub_settings import read_timm_processor
 from decentralized.networks.architectures.hub_weights import digest_published
 from decentralized.networks.architectures.hub_wrappers import Processor
+from decentralized.networks.architectures.timm_heads import attach_head, has_unusual_head, list_head_names
 from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.utils.hub import WEIGHTS
 from decentralized.utils.stored.formats import FORMAT, Rules
 
 POSITIONS = re.compile("pos_embed|rel_pos|relative_position|attention_biases")  # in the names of timm's tensors
 Build = Callable[[int, tuple[int, ...]], nn.Module]
+
+
+class PoolIfNeeded(nn.AdaptiveAvgPool2d):
+    """Skip a pooling that changes nothing, because CUDA has no deterministic derivative for it."""
+
+    def forward(self, maps_BCHW: Tensor) -> Tensor:
+        return maps_BCHW if maps_BCHW.shape[-2:] == self.output_size else super().forward(maps_BCHW)
 
 
 def of_torchvision(name: str) -> Build:
@@ -48,6 +56,8 @@ def of_torchvision(name: str) -> Build:
             nn.init.normal_(head.weight, std=0.01)
             nn.init.zeros_(head.bias)
             model.classifier = nn.Sequential(nn.Dropout(0.5), nn.AdaptiveAvgPool2d(1), nn.Flatten(), head)
+        if isinstance(model, models.VGG | models.AlexNet):
+            model.avgpool = PoolIfNeeded(model.avgpool.output_size)
         return with_channels(model, shape[0])
 
     return build
@@ -70,7 +80,12 @@ def of_timm(name: str) -> Build:
         raise unknown_name(f"set of weights for timm:{architecture}", tag, tags)
 
     def build(
-        num_outputs: int, shape: tuple[int, ...], pretrained: bool = False, is_frozen: bool = False, rules: int = FORMAT
+        num_outputs: int,
+        shape: tuple[int, ...],
+        pretrained: bool = False,
+        is_frozen: bool = False,
+        rules: int = FORMAT,
+        has_reset_head: bool = False,  # of older model files: networks/legacy.py
     ) -> nn.Module:
         if pretrained and not tags:
             raise UsageError(
@@ -93,11 +108,16 @@ def of_timm(name: str) -> Build:
             raise UsageError(
                 f"cannot download the weights of timm:{name} ({reason.rstrip('.')}): use --no-pretrained."
             ) from error
+        if not hasattr(model, "reset_classifier"):
+            raise UsageError(f"timm:{name} is an encoder without a classifier: choose another network.")
         processor = read_timm_processor(model.pretrained_cfg, shape, rules) if is_frozen else None
         if pretrained and Rules(rules).has_published_use:
             model.published = identify_timm_weights(model, processor)
-        if pretrained:  # timm fits the first layer to the channels, and keeps a head of as many classes
+        if Rules(rules).has_one_linear_head and has_unusual_head(model):
+            attach_head(model, num_outputs)
+        elif pretrained or has_reset_head:  # timm keeps a published head of as many classes
             model.reset_classifier(num_outputs)
+        if pretrained:
             model.has_new_head = True
             mean_C, std_C = (model.pretrained_cfg[key] for key in ("mean", "std"))
             model.pixels = tuple(
@@ -115,7 +135,7 @@ def identify_timm_weights(model: Any, processor: Processor | None) -> dict[str, 
     """Return the revision and the digest of what timm has loaded. Its head is not used. Its tables of positions are
     left out too: they are interpolated for other sizes of images, which machines round differently."""
     said = model.pretrained_cfg
-    heads = [said["classifier"]] if isinstance(said.get("classifier"), str) else said.get("classifier") or []
+    heads = list_head_names(said.get("classifier"))
     prefixes = tuple(f"{head}." for head in heads)
     state = {key: value for key, value in model.state_dict().items() if not key.startswith(prefixes)}
     loaded = {key: value for key, value in state.items() if not POSITIONS.search(key)}

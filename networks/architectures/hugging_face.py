@@ -44,6 +44,7 @@ from decentralized.networks.architectures.hub_wrappers import (
     make_head,
 )
 from decentralized.networks.architectures.legacy import list_former_builders
+from decentralized.networks.states import load_state
 from decentralized.utils.errors import UsageError, in_short
 from decentralized.utils.hub import ask_hub, import_library
 from decentralized.utils.stored.formats import FORMAT, Rules
@@ -133,7 +134,7 @@ def build_text_classifier(
         if is_pretrained and step["type"] == "Dense":
             found = source.read_weights(f"{folder}/model", f"{folder}/pytorch_model", owner)
             state = {key.removeprefix("linear."): tensor for key, tensor in found.items()}
-            ask_hub(owner, partial(layer[0].load_state_dict, state))
+            ask_hub(owner, partial(load_state, layer[0], state))
             source.loaded |= {f"{folder}.{key}": tensor for key, tensor in state.items()}
     model.has_new_head = is_pretrained
     return model

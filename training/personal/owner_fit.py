@@ -22,6 +22,7 @@ from decentralized.training.personal.personal_model import PersonalModel, blend_
 from decentralized.training.personal.simple_fit import fit_simple_model
 from decentralized.training.prediction.trained_model import BATCH, avoid_fused_attention
 from decentralized.utils.errors import UsageError
+from decentralized.utils.process.devices import halve_until_fit
 
 FULLY_TRUSTED = 30  # samples; with fewer, the personal model lies nearer to the common one
 SIMPLE_SHARE = 0.5
@@ -191,11 +192,15 @@ def narrow_layer(layer: Layer, num_outputs: int) -> Layer:
 @torch.no_grad()
 def compute_hidden(network: nn.Module, samples: Samples, ids_n: Tensor) -> Tensor:
     """Return the inputs [n, H] of the last layer on the CPU. Raise NoPersonalModel unless it ends the network."""
+    return halve_until_fit(lambda size: _collect_hidden(network, samples, ids_n, size), BATCH)
+
+
+def _collect_hidden(network: nn.Module, samples: Samples, ids_n: Tensor, batch_size: int) -> Tensor:
     layer = widen_layer(read_last_layer(network), samples.task.num_outputs)
     seen: list[Tensor] = []
     batches = []
     with find_head(network)[1].register_forward_pre_hook(lambda _, inputs: seen.append(inputs[0])):
-        for ids_B in ids_n.to(samples.targets_n.device).split(BATCH):
+        for ids_B in ids_n.to(samples.targets_n.device).split(batch_size):
             seen.clear()
             with avoid_fused_attention():
                 outputs_BC = network(samples.plain(ids_B)[0]).cpu().double()

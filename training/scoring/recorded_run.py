@@ -33,7 +33,7 @@ from decentralized.training.protocols import check_differentiable, load_protocol
 from decentralized.training.storage import checkpoint
 from decentralized.training.storage.kept_models import choose_rounds, read_model
 from decentralized.utils.errors import UsageError
-from decentralized.utils.process.devices import is_accelerator, send
+from decentralized.utils.process.devices import halve_until_fit, is_accelerator, send
 from decentralized.utils.process.progress import Progress, ignored
 from decentralized.utils.random import uniform
 from decentralized.utils.stored.tensor_files import Unfinished
@@ -484,8 +484,7 @@ class RecordedRun:
                 return seen.inputs, outputs
 
             ids_m = send(ids_m, self.device)
-            parts = self.job.engine.map(of_piece, ids_m.split(piece_size(samples, model)))
-            features_mF, outputs_mC = (torch.cat(part) for part in zip(*parts, strict=True))
+            features_mF, outputs_mC = self._embed_in_pieces(of_piece, ids_m, piece_size(samples, model))
             return features_mF, outputs_mC, samples.targets_n[ids_m]
 
         key = tuple(weights_N.tolist())
@@ -521,6 +520,12 @@ class RecordedRun:
 
         for row_D, shard in zip(self.final() if rows_ND is None else rows_ND, self.job.shards, strict=True):
             self.job.engine.layout.attach(model, row_D)
-            pieces = self.job.engine.map(embed_piece, send(shard, self.device).split(piece_size(samples, model)))
-            features_kF, outputs_kC = (torch.cat(part) for part in zip(*pieces, strict=True))
-            yield features_kF, outputs_kC
+            yield self._embed_in_pieces(embed_piece, send(shard, self.device), piece_size(samples, model))
+
+    def _embed_in_pieces(
+        self, embed: Callable[[Tensor], tuple[Tensor, Tensor]], ids_m: Tensor, largest: int
+    ) -> tuple[Tensor, Tensor]:
+        """Return the features and the outputs of these samples, from pieces that fit into the device's memory."""
+        pieces = halve_until_fit(lambda size: self.job.engine.map(embed, ids_m.split(size)), largest)
+        features_mF, outputs_mC = (torch.cat(part) for part in zip(*pieces, strict=True))
+        return features_mF, outputs_mC

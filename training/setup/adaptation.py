@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from pathlib import Path
+
+from torch import Tensor
 
 from decentralized.data.core.file_search import listed
 from decentralized.data.tasks.task import Task
 from decentralized.networks import head
+from decentralized.networks.architectures.timm_heads import has_timm_head
 from decentralized.networks.fine_tuning import (
     FEATURE_NORM,
     HAVE_TWO_STEMS,
@@ -30,7 +34,7 @@ from decentralized.utils.args import Config
 from decentralized.utils.config.network_defaults import is_fine_tuning, is_published
 from decentralized.utils.errors import spell_flags
 from decentralized.utils.process.progress import say_once
-from decentralized.utils.registry import PRETRAINED
+from decentralized.utils.registry import NETWORKS, PRETRAINED, load
 
 SIDE = 128  # a ResNet then has the feature maps, and the cost, of its form for 32 pixels
 SQUEEZENET_SIDE = 16  # of smaller images, half of its layers see a single pixel
@@ -70,10 +74,18 @@ def follow_weights(config: Config, task: Task, shape: tuple[int, ...]) -> Adapta
         return plan_fine_tuning(config, task)
     if start is None and is_fine_tuning(vars(config)):
         adaptation = plan_fine_tuning(config, task)
-        if any(tensor.dim() == 2 and len(tensor) == task.num_outputs for tensor in state.values()):
+        if has_fitting_head(config, state, task.num_outputs):
             del adaptation["feature_norm"]  # the file's head fits, and has learned from plain features
         return adaptation
     return keep_published_stem(config.model) if kernel or config.pretrained else {}
+
+
+def has_fitting_head(config: Config, state: Mapping[str, Tensor], num_outputs: int) -> bool:
+    """Return whether the tensors of ``--weights`` include a head for so many outputs."""
+    if config.model.startswith("timm:") and config.rules_in_force.has_one_linear_head:
+        load(NETWORKS, config.model, "model")  # refuses an unknown name, and names a missing package
+        return has_timm_head(state, config.model.removeprefix("timm:"), num_outputs)
+    return any(tensor.dim() == 2 and len(tensor) == num_outputs for tensor in state.values())
 
 
 def choose_feature_norm(task: Task) -> float:

@@ -10,6 +10,7 @@ import torch
 from torch import nn
 
 from decentralized.data.core.batches import Batches, Samples
+from decentralized.networks.kernels import has_narrow_strided_layer
 from decentralized.training.core.prepared_job import Execution, Job
 from decentralized.training.protocols import load_protocol
 from decentralized.utils.args import Config
@@ -61,6 +62,18 @@ def find_device(name: str) -> torch.device:
     return device
 
 
+def choose_layout(config: Config, model: nn.Module) -> bool | None:
+    """Return ``--channels_last``, or False if it is unsafe. That holds on a GPU too, since the CPU tries the layout."""
+    if not config.rules_in_force.has_safe_layout or not has_narrow_strided_layer(model):
+        return config.channels_last
+    if config.channels_last:
+        raise UsageError(
+            "--channels_last does not support this network (PyTorch can crash on a strided 1x1 convolution of few "
+            "channels): remove the flag."
+        )
+    return False
+
+
 def choose_new_execution(config: Config, model: nn.Module, samples: Samples, batches: Batches) -> Execution:
     """Return how a run that begins now is executed. Rank 0 decides for all processes."""
     device = find_device(config.device)
@@ -68,7 +81,7 @@ def choose_new_execution(config: Config, model: nn.Module, samples: Samples, bat
     processes = 1 if device.type == "cuda" else int(os.environ.get("LOCAL_WORLD_SIZE", "1"))
     engine = IN_PARTS[0] if config.stages > 1 and config.engine == "auto" else config.engine
     chosen = choose_execution(
-        model, samples, batches, engine, config.channels_last, threads, device, autocast_of(config),
+        model, samples, batches, engine, choose_layout(config, model), threads, device, autocast_of(config),
         make_optimizer(config), config.dp_noise is not None,
     )  # fmt: skip
     engine, channels_last = distributed.share_json(chosen)

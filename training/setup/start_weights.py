@@ -16,9 +16,11 @@ from torch import Tensor, nn
 from decentralized.data.core.file_search import listed
 from decentralized.data.tasks.task import Task
 from decentralized.networks import build_from_blueprint, weight_files
+from decentralized.networks.architectures.timm_heads import merge_heads
 from decentralized.networks.fine_tuning import HEAD
 from decentralized.networks.lora import add_lora
 from decentralized.networks.pretrained import fit_channels
+from decentralized.networks.states import update_names
 from decentralized.training.core.meaning import IN_STATE, Meaning
 from decentralized.training.core.start_model import (
     find_meaning_of_weights,
@@ -99,9 +101,14 @@ def read_weights(path: Path, model: nn.Module, has_meaning: bool, rules: int = F
     """Return the weights in a file, under the names that they have in a network."""
     state = weight_files.read_state(path)
     weights = {key: one for key, one in state.items() if not has_meaning or key not in IN_STATE}
+    if Rules(rules).has_updated_names:
+        weights = update_names(weights, model)
     if Rules(rules).has_unwrapped_weights and not has_meaning:
         weights = dict(weight_files.unwrap_names(weights, model))
-    return weight_files.align_names(weights, model)
+    weights = weight_files.align_names(weights, model)
+    for name, module in model.named_modules():
+        merge_heads(module, weights, prefix=f"{name}." if name else "")
+    return weights
 
 
 def keep_outputs(config: Config, models: Sequence[nn.Module], task: Task) -> None:

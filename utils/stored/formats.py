@@ -249,6 +249,14 @@ class Rules(int):
     has_followed_datasets = Since(12)
     # --selection ccs first removes a classifier's lowest margins; before, the largest absolute scores
     has_margins_in_ccs = Since(12)
+    # every network of timm ends in one linear layer; before, some had two heads or a convolution
+    has_one_linear_head = Since(12)
+    # pretrained GoogLeNet and Inception get pixels from -1 to 1; before, ImageNet's normalization
+    has_inception_pixels = Since(12)
+    # --weights may have the names of torchvision's files of DenseNet and ViT; before, these layers stayed random
+    has_updated_names = Since(12)
+    # a network with a narrow, strided 1x1 convolution is not laid out channels_last; before, PyTorch could crash on it
+    has_safe_layout = Since(12)
     # all readers of a column split refuse a mistyped cell, train on an empty one, and validate on the rows marked val
     has_checked_parts = Since(12)
     # classifiers are pruned by --selection triage; before, by influence, cover or top
