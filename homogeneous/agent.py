@@ -21,7 +21,7 @@ from torch import Tensor, nn
 
 from decentralized.homogeneous.paper import PaperAgent, read_agent
 from decentralized.homogeneous.world import Rules, Walking, World
-from decentralized.networks.states import load_state
+from decentralized.networks.architectures.states import load_state
 from decentralized.utils.errors import UsageError
 from decentralized.utils.files import read_bytes
 from decentralized.utils.random import derive_seed

@@ -38,7 +38,7 @@ from decentralized.homogeneous.paper_nodes import (
     paper_job as paper_job,
 )
 from decentralized.homogeneous.world import Rules, Walking, World
-from decentralized.networks.states import load_state
+from decentralized.networks.architectures.states import load_state
 from decentralized.utils.errors import UsageError
 from decentralized.utils.random import derive_seed, integers, numpy_rng
 from decentralized.utils.stored.formats import FORMAT

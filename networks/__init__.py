@@ -21,6 +21,7 @@ import torch
 from torch import Tensor, nn
 from torch.nn.parameter import is_lazy
 
+from decentralized.networks.architectures.states import load_state
 from decentralized.networks.architectures.torchvision_models import zero_residual_branches
 from decentralized.networks.fine_tuning import (
     HAVE_TWO_STEMS,
@@ -31,13 +32,13 @@ from decentralized.networks.fine_tuning import (
     keep_published_stem,
 )
 from decentralized.networks.frozen_parts import fix_evaluating_layers, fix_statistics, share_frozen_parts
+from decentralized.networks.kernels import guard_narrow_strided_layers
 from decentralized.networks.legacy import FollowStem, initialize_as_pytorch as initialize_as_pytorch
 from decentralized.networks.model_files import read_model_file, write_model_file
 from decentralized.networks.own_forms import EMBEDDINGS, arrange_inputs, check_one_input, complete_outputs, restore_form
 from decentralized.networks.own_outputs import select_logits
 from decentralized.networks.pretrained import PRETRAINED, is_counter, load_pretrained
 from decentralized.networks.randomness import seed_global_generators
-from decentralized.networks.states import load_state
 from decentralized.networks.trial_pass import find_head as find_head
 from decentralized.utils.config.data_flags import SMALLEST_IMAGE
 from decentralized.utils.errors import UsageError, in_short
@@ -153,6 +154,8 @@ def load_model(
     elif name in RESNETS and Rules(rules).has_gentle_start:
         zero_residual_branches(model)
     adapt_network(model, num_outputs, adaptation)
+    if Rules(rules).has_safe_layout:
+        guard_narrow_strided_layers(model)
     if takes_both_stems:
         model.register_load_state_dict_pre_hook(FollowStem(has_pool=max(shape[1:]) > 32))
     if smooth:

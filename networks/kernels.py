@@ -42,12 +42,23 @@ def differentiable_kernels(model: nn.Module) -> Iterator[None]:
         yield
 
 
-def has_narrow_strided_layer(model: nn.Module) -> bool:
-    """Return whether a network has a strided 1x1 convolution of fewer than 16 channels, as FastViT has.
+def list_narrow_strided_layers(model: nn.Module) -> list[nn.Conv2d]:
+    """Return the strided 1x1 convolutions of fewer than 16 channels. FastViT begins with one.
 
-    In the layout channels_last, its training corrupts the memory of the process (PyTorch 2.13, a CPU with AVX-512)."""
+    In the layout channels_last, training them corrupts the process's memory (PyTorch 2.13, a CPU with AVX-512)."""
     layers = [layer for layer in model.modules() if isinstance(layer, nn.Conv2d) and layer.kernel_size == (1, 1)]
-    return any(max(layer.stride) > 1 and layer.in_channels < 16 for layer in layers)
+    return [layer for layer in layers if max(layer.stride) > 1 and layer.in_channels < 16]
+
+
+def guard_narrow_strided_layers(model: nn.Module) -> None:
+    """Give these layers contiguous inputs. A user's array of images may be channels_last without the flag."""
+    for layer in list_narrow_strided_layers(model):
+        layer.register_forward_pre_hook(_make_contiguous)
+
+
+def _make_contiguous(_: nn.Module, inputs: tuple[Any, ...]) -> tuple[Any, ...]:
+    # contiguous() would keep the strides of a grey image.
+    return inputs[0].clone(memory_format=torch.contiguous_format), *inputs[1:]
 
 
 def keep_weights_in_rows(model: nn.Module) -> nn.Module:

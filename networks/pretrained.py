@@ -14,7 +14,7 @@ import torch
 from torch import Tensor, nn
 
 from decentralized.networks.architectures.hub_weights import digest_published
-from decentralized.networks.states import load_state, update_names
+from decentralized.networks.architectures.states import load_state, update_names
 from decentralized.utils.errors import UsageError
 from decentralized.utils.registry import PRETRAINED as PRETRAINED  # released programs import it from here
 from decentralized.utils.stored.formats import FORMAT, Rules

@@ -23,10 +23,10 @@ import torch
 from torch import Tensor, nn
 from torch.utils._python_dispatch import TorchDispatchMode
 
+from decentralized.networks.architectures.states import load_state
 from decentralized.networks.frozen_parts import set_mode
 from decentralized.networks.kernels import attention_without_fused_kernels, run_within
 from decentralized.networks.pretrained import is_counter
-from decentralized.networks.states import load_state
 from decentralized.utils.random import chances
 
 PASSES = 5  # in all of which a generator has to move: other threads may draw too, as those of a Dask worker do

@@ -15,10 +15,10 @@ import torch
 from torch import Tensor, nn
 
 from decentralized.networks import find_head
+from decentralized.networks.architectures.states import load_state
 from decentralized.networks.fine_tuning import HEAD
 from decentralized.networks.model_files import read_metadata, read_model_file
 from decentralized.networks.pretrained import is_counter
-from decentralized.networks.states import load_state
 from decentralized.utils.errors import UsageError, name_flag
 from decentralized.utils.process.progress import say_once
 

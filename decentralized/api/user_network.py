@@ -24,9 +24,9 @@ from torch import Tensor, nn
 
 from decentralized.api.inputs.leases import Lease, find_lease, register_entry
 from decentralized.api.modules.code_digest import digest_code
+from decentralized.networks.architectures.states import load_state
 from decentralized.networks.model_files import read_metadata
 from decentralized.networks.own_forms import check_one_input
-from decentralized.networks.states import load_state
 from decentralized.networks.trial_pass import copy_network
 from decentralized.networks.weight_files import resize_head
 from decentralized.training.prediction.model_object import Model

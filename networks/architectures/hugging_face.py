@@ -44,7 +44,7 @@ from decentralized.networks.architectures.hub_wrappers import (
     make_head,
 )
 from decentralized.networks.architectures.legacy import list_former_builders
-from decentralized.networks.states import load_state
+from decentralized.networks.architectures.states import load_state
 from decentralized.utils.errors import UsageError, in_short
 from decentralized.utils.hub import ask_hub, import_library
 from decentralized.utils.stored.formats import FORMAT, Rules

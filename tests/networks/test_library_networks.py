@@ -9,12 +9,13 @@ from torch import nn
 from decentralized import networks
 from decentralized.attribution.method import score_samples
 from decentralized.networks.architectures.by_library_name import of_torchvision
+from decentralized.networks.architectures.states import update_names
 from decentralized.networks.architectures.timm_heads import has_timm_head
 from decentralized.networks.fine_tuning import NormalizedHead
+from decentralized.networks.kernels import guard_narrow_strided_layers
 from decentralized.networks.model_files import read_metadata
 from decentralized.networks.pretrained import load_pretrained
 from decentralized.networks.randomness import is_random
-from decentralized.networks.states import update_names
 from decentralized.networks.weight_files import start_from
 from decentralized.training.personal.owner_fit import compute_hidden
 from decentralized.training.setup.build import build
@@ -160,6 +161,8 @@ def test_a_layout_in_which_pytorch_crashes_is_avoided(channels, stride, is_safe)
     model = nn.Conv2d(channels, 48, 1, stride)
     assert choose_layout(configure(), model) is (None if is_safe else False)
     assert choose_layout(configure(rules=11), model) is None
+    guard_narrow_strided_layers(model)
+    assert model(torch.rand(2, 8, 8, channels).movedim(-1, 1)).is_contiguous() != is_safe
     if not is_safe:
         with pytest.raises(UsageError, match="remove the flag"):
             choose_layout(configure(channels_last=True), model)

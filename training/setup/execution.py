@@ -10,7 +10,7 @@ import torch
 from torch import nn
 
 from decentralized.data.core.batches import Batches, Samples
-from decentralized.networks.kernels import has_narrow_strided_layer
+from decentralized.networks.kernels import list_narrow_strided_layers
 from decentralized.training.core.prepared_job import Execution, Job
 from decentralized.training.protocols import load_protocol
 from decentralized.utils.args import Config
@@ -64,7 +64,7 @@ def find_device(name: str) -> torch.device:
 
 def choose_layout(config: Config, model: nn.Module) -> bool | None:
     """Return ``--channels_last``, or False if it is unsafe. That holds on a GPU too, since the CPU tries the layout."""
-    if not config.rules_in_force.has_safe_layout or not has_narrow_strided_layer(model):
+    if not config.rules_in_force.has_safe_layout or not list_narrow_strided_layers(model):
         return config.channels_last
     if config.channels_last:
         raise UsageError(

@@ -16,11 +16,11 @@ from torch import Tensor, nn
 from decentralized.data.core.file_search import listed
 from decentralized.data.tasks.task import Task
 from decentralized.networks import build_from_blueprint, weight_files
+from decentralized.networks.architectures.states import update_names
 from decentralized.networks.architectures.timm_heads import merge_heads
 from decentralized.networks.fine_tuning import HEAD
 from decentralized.networks.lora import add_lora
 from decentralized.networks.pretrained import fit_channels
-from decentralized.networks.states import update_names
 from decentralized.training.core.meaning import IN_STATE, Meaning
 from decentralized.training.core.start_model import (
     find_meaning_of_weights,
