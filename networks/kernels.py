@@ -56,9 +56,9 @@ def guard_narrow_strided_layers(model: nn.Module) -> None:
         layer.register_forward_pre_hook(_make_contiguous)
 
 
-def _make_contiguous(_: nn.Module, inputs: tuple[Any, ...]) -> tuple[Any, ...]:
+def _make_contiguous(_: nn.Module, inputs: tuple[torch.Tensor]) -> tuple[torch.Tensor]:
     # contiguous() would keep the strides of a grey image.
-    return inputs[0].clone(memory_format=torch.contiguous_format), *inputs[1:]
+    return (inputs[0].clone(memory_format=torch.contiguous_format),)
 
 
 def keep_weights_in_rows(model: nn.Module) -> nn.Module:

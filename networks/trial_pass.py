@@ -68,6 +68,7 @@ def check_network(
         last = None
     elif of_layers and (last is None or not _alike(last[1].reshape(own_BC.shape), own_BC)):
         if last is None or not measure_logit_factor(model, model.get_submodule(last[0]), inputs_B, has_classes):
+            _refuse_averaged_heads(name, of_layers, own_BC)
             raise UsageError(
                 f"{name} {_ending(own_BC)}, but must return the outputs of its last linear layer: remove everything "
                 "after it (the loss includes the softmax or sigmoid)."
@@ -164,6 +165,18 @@ def mark_head(model: nn.Module, inputs_B: Tensor) -> None:
         trial(inputs_B)
         if ran[-1] != linear[-1][0] and "lora_" not in ran[-1]:
             model.head_name = ran[-1]  # type: ignore[assignment]
+
+
+def _refuse_averaged_heads(name: str, of_layers: list[tuple[str, Tensor]], outputs_BC: Tensor) -> None:
+    """Raise UsageError if the outputs are the mean of two linear layers, as in distilled networks."""
+    heads = dict(of_layers[-2:])
+    if len(heads) < 2 or any(head_BC.shape != outputs_BC.shape for head_BC in heads.values()):
+        return
+    if _alike(torch.stack(list(heads.values())).mean(0), outputs_BC):
+        raise UsageError(
+            f"{name} averages two heads ({' and '.join(heads)}), but must end with one linear layer: keep one, or "
+            "give a network of timm by its name, as timm:NAME."
+        )
 
 
 def _alike(a: Tensor, b: Tensor) -> bool:

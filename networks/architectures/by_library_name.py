@@ -30,8 +30,13 @@ Build = Callable[[int, tuple[int, ...]], nn.Module]
 class PoolIfNeeded(nn.AdaptiveAvgPool2d):
     """Skip a pooling that changes nothing, because CUDA has no deterministic derivative for it."""
 
+    output_size: tuple[int, int]
+
     def forward(self, maps_BCHW: Tensor) -> Tensor:
-        return maps_BCHW if maps_BCHW.shape[-2:] == self.output_size else super().forward(maps_BCHW)
+        # torch.fx passes no tensor, and TorchScript knows no super().
+        if isinstance(maps_BCHW, Tensor) and list(maps_BCHW.shape[-2:]) == list(self.output_size):
+            return maps_BCHW
+        return nn.functional.adaptive_avg_pool2d(maps_BCHW, self.output_size)
 
 
 def of_torchvision(name: str) -> Build:

@@ -10,6 +10,7 @@ Legend: B batch, F features, K outputs.
 from __future__ import annotations
 
 import importlib
+from collections import OrderedDict
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -38,24 +39,28 @@ def has_unusual_head(model: nn.Module) -> bool:
 
 
 def attach_head(model: Any, num_outputs: int) -> None:
-    """Replace the heads of a network with one new linear layer. Hooks do that, so other tensors keep timm's names."""
+    """Replace the heads of a network with one new linear layer. Other tensors keep timm's names."""
     widths = {name: layer.weight.shape[1] for name, layer in find_heads(model).items()}
     F = sum(widths.values())
+    head = nn.Linear(F, num_outputs)
+    model.replaced_heads = list(widths)
+    model.register_load_state_dict_pre_hook(merge_heads)
+    if len(widths) == 1:  # in the place of the convolution, where timm's own methods look for it
+        layers = {"flatten": nn.Flatten(), ATTACHED: head, "unflatten": nn.Unflatten(1, (-1, 1, 1))}
+        model.set_submodule(model.replaced_heads[0], nn.Sequential(OrderedDict(layers)))
+        return
     start = 0
     for name, width in widths.items():
         # Where the network averaged the outputs of its heads, it now joins their padded inputs.
-        padding = nn.ConstantPad1d((start, F - start - width), 0.0)
-        model.set_submodule(name, padding if width < F else nn.Identity())
+        model.set_submodule(name, nn.ConstantPad1d((start, F - start - width), 0.0))
         start += width
-    model.replaced_heads = list(widths)
-    model.add_module(ATTACHED, nn.Linear(F, num_outputs))
+    model.add_module(ATTACHED, head)
     model.register_forward_hook(apply_head)
-    model.register_load_state_dict_pre_hook(merge_heads)
 
 
-def apply_head(model: nn.Module, _: object, features_BF: Tensor) -> Tensor:
-    """Return the outputs [B, K] of the attached layer."""
-    return model.get_submodule(ATTACHED)(features_BF)
+def apply_head(model: Any, _: tuple[Tensor], features_BF: Tensor) -> Tensor:
+    """Return the outputs [B, K] of the attached layer. TorchScript compiles this if forward has one argument."""
+    return model.linear_head(features_BF)
 
 
 def is_mergeable(names: Sequence[str]) -> bool:
@@ -67,14 +72,25 @@ def is_mergeable(names: Sequence[str]) -> bool:
 def merge_heads(model: nn.Module, state: dict[str, Tensor], prefix: str = "", *_: object) -> None:
     """Turn timm's own heads in a state into the layer that :func:`attach_head` has given the network, in place."""
     names = getattr(model, "replaced_heads", [])
+    if "head.head_dist.l" in names:
+        repeat_single_head(state, f"{prefix}head.head.", f"{prefix}head.head_dist.")
     weights = [f"{prefix}{name}.weight" for name in names]
     biases = [f"{prefix}{name}.bias" for name in names]
     if not is_mergeable(names) or not all(key in state for key in weights + biases):
         return
     if len({state[key].shape for key in biases}) > 1:  # a user has replaced only one of them
         return
-    state[f"{prefix}{ATTACHED}.weight"] = torch.cat([state.pop(key).flatten(1) for key in weights], dim=1)
-    state[f"{prefix}{ATTACHED}.bias"] = torch.stack([state.pop(key) for key in biases]).mean(0)
+    place = ATTACHED if len(names) > 1 else f"{names[0]}.{ATTACHED}"
+    if place not in dict(model.named_modules()):  # reset_classifier has put timm's head back
+        return
+    state[f"{prefix}{place}.weight"] = torch.cat([state.pop(key).flatten(1) for key in weights], dim=1)
+    state[f"{prefix}{place}.bias"] = torch.stack([state.pop(key) for key in biases]).mean(0)
+
+
+def repeat_single_head(state: dict[str, Tensor], first: str, second: str) -> None:
+    """Complete the state of a RepViT or an iFormer that ``reset_classifier`` has left with one head, in place."""
+    if not any(key.startswith(second) for key in state):
+        state |= {key.replace(first, second): tensor for key, tensor in state.items() if key.startswith(first)}
 
 
 def has_timm_head(state: Mapping[str, Tensor], network: str, num_outputs: int) -> bool:

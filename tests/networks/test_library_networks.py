@@ -8,7 +8,7 @@ from torch import nn
 
 from decentralized import networks
 from decentralized.attribution.method import score_samples
-from decentralized.networks.architectures.by_library_name import of_torchvision
+from decentralized.networks.architectures.by_library_name import PoolIfNeeded, of_torchvision
 from decentralized.networks.architectures.states import update_names
 from decentralized.networks.architectures.timm_heads import has_timm_head
 from decentralized.networks.fine_tuning import NormalizedHead
@@ -123,12 +123,47 @@ def test_one_linear_layer_computes_what_the_heads_of_timm_did(name, timm, tmp_pa
 
 
 @pytest.mark.slow
+def test_a_replaced_convolution_works_with_the_methods_of_timm(timm):
+    model = networks.load_model("timm:resnetv2_18", 4, SHAPE).eval()
+    images = torch.rand(2, *SHAPE)
+    assert torch.equal(model.forward(images), model(images))
+    model.reset_classifier(5)
+    model.load_state_dict(model.state_dict())
+    assert model(images).shape == (2, 5)
+
+
+@pytest.mark.slow
+def test_a_state_of_repvit_with_one_head_loads(timm):
+    original = networks.load_model("timm:repvit_m0_9", 4, SHAPE, pretrained=True, rules=11)
+    model = networks.load_model("timm:repvit_m0_9", 4, SHAPE, pretrained=True)
+    model.load_state_dict(original.state_dict())
+    images = torch.rand(4, *SHAPE)
+    torch.testing.assert_close(model(images), original(images))
+
+
+@pytest.mark.slow
+def test_two_heads_are_named_as_the_cause(timm):
+    with pytest.raises(UsageError, match="averages two heads"):
+        build(configure(model="timm:deit_tiny_distilled_patch16_224", pretrained=False, image_size=32, rules=11))
+
+
+@pytest.mark.slow
+@pytest.mark.filterwarnings("ignore:.*torch.jit.script")
+def test_changed_layers_compile_with_torchscript(timm):
+    layers = nn.Sequential(nn.Conv2d(3, 4, 1, 2), PoolIfNeeded((6, 6)))
+    guard_narrow_strided_layers(layers)
+    images = torch.rand(2, *SHAPE)
+    for model in (layers, networks.load_model("timm:repvit_m0_9", 4, SHAPE)):
+        torch.testing.assert_close(torch.jit.script(model)(images), model(images))
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("classes", [10, 1000])
 def test_a_checkpoint_of_timm_keeps_a_head_that_fits(classes, timm, tmp_path):
     state = timm.create_model("resnetv2_18", num_classes=classes).state_dict()
     torch.save(state, tmp_path / "own.pth")
     config = configure(model="timm:resnetv2_18", weights=str(tmp_path / "own.pth"), pretrained=True, image_size=32)
-    head = build(config).model.linear_head
+    head = build(config).model.head.fc.linear_head
     if classes == 10:
         assert torch.equal(head.weight, state["head.fc.weight"].flatten(1))
     else:
