@@ -53,7 +53,7 @@ from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.utils.process.progress import say
-from decentralized.utils.registry import BASELINES, OF_OBJECT, Share
+from decentralized.utils.registry import BASELINES, OF_OBJECT, Share, knows
 from decentralized.utils.stored import sentences
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_json, read_metrics, read_partition, read_result
@@ -174,6 +174,7 @@ class Run:
     @enable_gradients()
     def _trained(self) -> TrainedModel:
         restore_network(self.config["model"], self.stage)
+        self._check_objects(model="model")
         trained = open_model(RunFolder(self.stage).model_path)
         check_answers(self.stage, trained)
         return trained
@@ -380,7 +381,7 @@ class Run:
         """Lock the run, and yield its configuration with these flags."""
         with enter_call():
             words = make_arguments(register_ideas({"stage1_dir": self.stage, **flags}), PruningConfig)
-            self._check_objects()
+            self._check_objects(data="dataset_name", model="model", protocol="protocol")
             config = parse(PruningConfig, words, "")
             check_student_inputs(flags.get("model_B"), config)
             with lock_run_folder(find_pruning_folder(config)):
@@ -389,11 +390,11 @@ class Run:
                     check_same_code(self.stage)
                 yield config
 
-    def _check_objects(self) -> None:
-        """Raise UsageError where the run was trained with an object of a program that is not registered now."""
-        for keyword, setting in {"data": "dataset_name", "model": "model", "protocol": "protocol"}.items():
+    def _check_objects(self, **settings: str) -> None:
+        """Raise UsageError where one of these settings, by its keyword, names a program's object that is gone."""
+        for keyword, setting in settings.items():
             name = self.config[setting]
-            if name not in REGISTRIES[setting] and OF_OBJECT.search(name):
+            if not knows(REGISTRIES[setting], name) and OF_OBJECT.search(name):
                 raise UsageError(
                     f"{self.folder} was trained with a Python object: open it with dl.open(folder, {keyword}=...)."
                 )

@@ -194,6 +194,8 @@ def test_own_students_are_trained_apart_and_open_without_their_teacher(tmp_path)
     expected = {small.folder: small.predict_proba(X) for small in pruned}
     del run, pruned, students
     gc.collect()
+    with pytest.raises(UsageError, match=r"dl.open\(folder, model="):
+        dl.open(next(iter(expected))).predict(X)
     for folder, student in zip(expected, [make_network(2), make_network(5), make_network], strict=False):
         assert np.array_equal(dl.open(folder, model=student).predict_proba(X), expected[folder])
 
