@@ -227,7 +227,7 @@ class Chain:
         return self._tester is not None
 
     def _test_call(self, method: str, *arguments: Any) -> Any:
-        """What a chain for tests answers; None after any failure, because real nodes refuse in many ways."""
+        """Return the answer of a test chain. Return None after any failure, since real nodes refuse in many ways."""
         with contextlib.suppress(NotImplementedError, NodeFailure):
             return self.web3.provider.make_request(method, list(arguments)).get("result")
         return None

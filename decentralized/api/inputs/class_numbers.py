@@ -22,12 +22,9 @@ from decentralized.utils.stored.formats import Rules
 def match_classes(splits: dict[str, Part], rules: Rules) -> dict[str, Part]:
     """Return the parts with one label for each class name. Warn where their classes differ."""
     numberings = [numbering for part in splits.values() for numbering in part.numberings]
-    pairs = {pair for numbering in numberings for pair in numbering.numbers.items()}
-    names = {name for name, _ in pairs}
-    is_one_to_one = len(pairs) == len(names) == len({number for _, number in pairs})
-    has_all_pairs = any(len(numbering.numbers) == len(pairs) for numbering in numberings)
+    names = {name for numbering in numberings for name in numbering.numbers}
     has_named_labels = bool(names) and any(has_names_as_labels(part, names) for part in splits.values())
-    if (is_one_to_one or has_all_pairs) and not has_named_labels:
+    if is_consistent(numberings) and not has_named_labels:
         return splits
 
     training = [numbering.numbers for numbering in splits["train"].numberings]
@@ -50,6 +47,15 @@ def match_classes(splits: dict[str, Part], rules: Rules) -> dict[str, Part]:
         stacklevel=2,
     )
     return {split: relabel_part(part, new_labels) for split, part in splits.items()}
+
+
+def is_consistent(numberings: Sequence[Numbering]) -> bool:
+    """Return whether the Datasets agree. One of them may give several names the same number."""
+    pairs = {pair for numbering in numberings for pair in numbering.numbers.items()}
+    names = {name for name, _ in pairs}
+    numbers = {number for _, number in pairs}
+    has_all_pairs = any(len(numbering.numbers) == len(pairs) for numbering in numberings)
+    return has_all_pairs or len(pairs) == len(names) == len(numbers)
 
 
 def has_names_as_labels(part: Part, names: set[str]) -> bool:
