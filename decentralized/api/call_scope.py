@@ -22,5 +22,6 @@ def enter_call(*user_values: object) -> Iterator[None]:
 @contextlib.contextmanager
 def enable_gradients() -> Iterator[None]:
     """Switch gradients on for the block, also inside the program's ``no_grad`` or ``inference_mode``."""
-    with torch.inference_mode(False), torch.enable_grad():
+    is_threaded = torch.autograd.is_multithreading_enabled()  # inference_mode overwrites this setting
+    with torch.inference_mode(False), torch.enable_grad(), torch.autograd.set_multithreading_enabled(is_threaded):
         yield
