@@ -193,6 +193,7 @@ def test_parts_of_influence_are_measured(scored):
 
 
 @pytest.mark.slow
+@pytest.mark.filterwarnings("ignore:.*channels_last has no effect")  # the network is narrowed
 def test_parts_of_a_colour_case_run(monkeypatch):
     shrink_networks(monkeypatch)
     scored = ScoredRun(Case("resnet18", "3x32x32", 2, 2, 12, 1, 0.01, "threads", True), threads=1, seconds=0.0)

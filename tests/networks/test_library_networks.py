@@ -199,8 +199,8 @@ def test_a_layout_in_which_pytorch_crashes_is_avoided(channels, stride, is_safe)
     guard_narrow_strided_layers(model)
     assert model(torch.rand(2, 8, 8, channels).movedim(-1, 1)).is_contiguous() != is_safe
     if not is_safe:
-        with pytest.raises(UsageError, match="remove the flag"):
-            choose_layout(configure(channels_last=True), model)
+        with pytest.warns(UserWarning, match="channels_last has no effect"):
+            assert choose_layout(configure(channels_last=True), model) is False
 
 
 @pytest.mark.filterwarnings("ignore:scores of 'if' may be unreliable")

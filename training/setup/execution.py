@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import warnings
 from dataclasses import replace
 from functools import partial
 
@@ -14,7 +15,7 @@ from decentralized.networks.kernels import list_narrow_strided_layers
 from decentralized.training.core.prepared_job import Execution, Job
 from decentralized.training.protocols import load_protocol
 from decentralized.utils.args import Config
-from decentralized.utils.errors import UsageError
+from decentralized.utils.errors import UsageError, name_flag
 from decentralized.utils.process.command import undo_at_end
 from decentralized.utils.process.devices import make_cudnn_deterministic, set_tf32
 from decentralized.utils.process.machine import cores
@@ -67,10 +68,8 @@ def choose_layout(config: Config, model: nn.Module) -> bool | None:
     if not config.rules_in_force.has_safe_layout or not list_narrow_strided_layers(model):
         return config.channels_last
     if config.channels_last:
-        raise UsageError(
-            "--channels_last does not support this network (PyTorch can crash on a strided 1x1 convolution of few "
-            "channels): remove the flag."
-        )
+        reason = "in that layout, PyTorch can crash on this network's strided 1x1 convolution of few channels"
+        warnings.warn(f"{name_flag('channels_last')} has no effect here: {reason}", stacklevel=2)
     return False
 
 
