@@ -45,10 +45,14 @@ def store_teams(folder: Path) -> None:
     train = ["train", "private.json", *OWN_FLAGS, "--no-plots", "--no-compare_alone"]
     own_flags = [["--key", f"keys/{name}.key", "--dataset_path", f"{name}.csv", "--run_name", name] for name in OWNERS]
     run_together(folder, *(train + flags for flags in own_flags))
+    remove_traces(folder)
 
-    for path in folder.glob("keys/.*.lock"):
+
+def remove_traces(folder: Path) -> None:
+    """Remove the locks and the paths of this machine."""
+    for path in folder.rglob(".*lock"):
         path.unlink()
-    for path in folder.rglob("*.json"):  # no record names this machine
+    for path in folder.rglob("*.json"):
         path.write_text(path.read_text().replace(f"{folder}/", ""))
 
 

@@ -39,6 +39,8 @@ RESIDUAL = "--model resnet9_smooth --max_train 128".split()
 WEIGHTED = "--worker_weights samples --partition sizes --sizes 1 4 --train_ratio 0.6 --prune_scope global".split()
 AUDITED = "--audit --audit_groups 4 --audit_queries 0 --methods cascade --pruning_algorithm cascade".split()
 DISTILLED = "--partition preference --alpha 0.3 --pruning_algorithm if --train_ratio 0.3 --distill".split()
+AUTO = "--model linear --max_train 600 --epochs 10 --flip_labels 0.2 --pruning_algorithm if --train_ratio auto".split()
+CCS = "--pruning_algorithm el2n --selection ccs --train_ratio 0.2 --no-control".split()
 RIDGE = "--model mlp --max_train 200 --protocol ridge --class_weights balanced --stage 1".split()
 RULES = {  # of utils/formats.py
     "frozen": "SHARED_FROZEN", "smooth": "ENLARGED_WEIGHTS", "residual": "HEAD_ON_MAP",
@@ -197,6 +199,8 @@ def is_known(name: str) -> bool:
     """Return whether the version has the rule of a kind."""
     if name == "distilled":
         return Path("training/core/soft_labels.py").is_file()
+    if name in ("auto", "ccs"):
+        return Path("pruning").is_dir()
     formats = Path("utils/formats.py")  # where the rules were until format 8
     is_newer = Path("utils/stored/formats.py").is_file()
     return name not in RULES or is_newer or (formats.is_file() and RULES[name] in formats.read_text())
@@ -212,6 +216,8 @@ def main() -> None:
     of_digits = {
         "digits": ["main_pruned.py", *SCORED, *DIGITS, "--pruning_algorithm", "if", "--train_ratio", "0.6"],
         "distilled": ["main_pruned.py", *SCORED, *DIGITS, *DISTILLED],
+        "auto": ["main_pruned.py", *COMMON, *AUTO, "--flip_kind", "pairs"],
+        "ccs": ["main_pruned.py", *SCORED, *DIGITS, *CCS],
         "stopped": ["main.py", *COMMON, *DIGITS, *STOPPED],
         "frozen": ["main_pruned.py", *SCORED, *DIGITS, "--trainable", "head", "--stage", "1"],
         "smooth": ["main_pruned.py", *SCORED, *SMOOTH, "--stage", "1"],
