@@ -47,6 +47,7 @@ RUNS = [
     *(f"88569aa/{name}" for name in ("digits", "table", "text", "series", "pictures")),
     *(f"b07667e/{name}" for name in ("digits", "table", "ridge", "pictures")),
     *(f"2cb8928/{name}" for name in ("digits", "distilled", "table", "series", "pictures")),
+    *(f"aee58c9/{name}" for name in ("auto", "ccs", "table")),
 ]  # fmt: skip
 KILLED = [name for name in RUNS if len([*(STORED / name / "stage1" / "checkpoints").iterdir()]) > 1]
 
@@ -170,7 +171,8 @@ def test_a_residual_network_is_replayed(copied, tmp_path):
 
 @pytest.mark.parametrize("name, stage", [
     ("d28febd/digits", "stage2_if_0.6"), ("4877c18/digits", "stage2_if_0.6"),
-    ("2cb8928/distilled", "stage2_if_0.3_distilled"),
+    ("2cb8928/distilled", "stage2_if_0.3_distilled"), ("aee58c9/auto", "stage2_if_auto"),
+    ("aee58c9/ccs", "stage2_el2n_0.2_ccs"),
 ])  # fmt: skip
 def test_a_pruned_run_is_replayed(copied, tmp_path, name, stage):
     run, words = copied(name)

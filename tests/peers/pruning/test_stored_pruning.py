@@ -1,0 +1,54 @@
+"""The pruned team that tests/released/pruned_team.py has stored opens in every later version."""
+
+import shutil
+
+import pandas as pd
+import pytest
+
+from decentralized.peers.links.owner_keys import read_key
+from decentralized.peers.owner_pruning import prune_together, publish_pruning
+from decentralized.peers.pruning.pruning_request import Pruning
+from decentralized.peers.team_file import read_team
+from decentralized.training.prediction.trained_model import open_model
+from decentralized.utils.stored.folder_reader import RunFolder
+from tests import ROOT
+from tests.command import load
+from tests.peers.memory_links import make_memory_links
+from tests.peers.teams import SmallTeam
+from tests.released.interrupted_team import OWNERS
+
+STORED = sorted(ROOT.glob("tests/released/*/pruned"))
+
+
+def test_a_pruned_team_is_stored():
+    assert STORED
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("stored", STORED, ids=lambda path: path.parent.name)
+def test_the_owners_get_their_results_again_and_prune_further(stored, tmp_path):
+    folder = shutil.copytree(stored, tmp_path / "pruned")
+    for key in folder.glob("keys/*.key"):
+        key.chmod(0o600)
+    team = SmallTeam.__new__(SmallTeam)
+    team.team = read_team(folder / "team.json")
+    team.names = OWNERS
+    team.keys = [read_key(folder / "keys" / f"{name}.key") for name in OWNERS]
+    team.paths = [folder / f"{name}.csv" for name in OWNERS]
+    team.runs = [RunFolder(folder / name) for name in OWNERS]
+    team.links = make_memory_links(len(OWNERS))
+    removed = "bonn/pruning_if_auto/removed.csv"
+    (folder / removed).unlink()
+
+    lines = []
+    team.finish(lambda owner: lines.extend(publish_pruning(owner, Pruning("if", "auto"))), owners=[0])
+    assert any("better than training on all samples" in line for line in lines)
+    assert (folder / removed).read_text() == (stored / removed).read_text()
+    model = open_model(folder / "bonn/pruning_if_auto/model.safetensors")
+    predicted = [model.task.names[c] for c in model.predicted(model.decode([str(team.paths[2])]))]
+    tests = pd.read_csv(team.paths[2]).assign(predicted=predicted).query("split == 'test'")
+    accuracies = load(stored / "lyon/pruning_if_auto/verdict.json")["own"]["accuracies"]
+    assert (tests["label"] == tests["predicted"]).mean() == pytest.approx(accuracies[1])
+
+    team.finish(lambda owner: prune_together(owner, Pruning("if", "0.6")))
+    assert len({(run.path / "pruning_if_0.6/model.safetensors").read_bytes() for run in team.runs}) == 1
