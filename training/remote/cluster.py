@@ -34,6 +34,8 @@ QUIET_SERVERS = {
     "distributed.worker.http.routes": [],
     "distributed.worker.profile.enabled": False,  # it interrupts a training a hundred times a second
 }
+# Dask would give up a local worker whose restart takes 15 seconds, and the tasks would then wait forever.
+PATIENT_RESTARTS = {"distributed.deploy.lost-worker-timeout": "1d"}
 
 
 def completed(
@@ -130,7 +132,7 @@ def connected(cluster: str, memory_gb: float = 0) -> Iterator[Client]:
             logging.getLogger(name).setLevel(logging.CRITICAL)
     if cluster.startswith("local:"):
         with (
-            dask.config.set(QUIET_SERVERS),
+            dask.config.set(QUIET_SERVERS | PATIENT_RESTARTS),
             LocalCluster(
                 n_workers=int(cluster.removeprefix("local:")),
                 threads_per_worker=1,

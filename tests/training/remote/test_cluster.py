@@ -55,7 +55,8 @@ def undisturbed(tmp_path_factory):
 
 
 @pytest.mark.slow
-def test_a_killed_worker_is_replaced(tmp_path, undisturbed):
+def test_a_killed_worker_is_replaced(tmp_path, undisturbed, monkeypatch):
+    monkeypatch.setitem(ENVIRONMENT, "DASK_DISTRIBUTED__DEPLOY__LOST_WORKER_TIMEOUT", "500ms")  # as on a busy machine
     process = start(tmp_path, "--cluster", "local:1")  # so that only its replacement can finish the audit
     children = [p for p in descendants(process.pid) if b"spawn_main" in Path(f"/proc/{p}/cmdline").read_bytes()]
     os.kill(children[-1], signal.SIGKILL)
