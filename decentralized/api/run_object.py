@@ -174,8 +174,11 @@ class Run:
     @enable_gradients()
     def _trained(self) -> TrainedModel:
         restore_network(self.config["model"], self.stage)
-        self._check_objects(model="model")
-        trained = open_model(RunFolder(self.stage).model_path)
+        try:
+            trained = open_model(RunFolder(self.stage).model_path)
+        except UsageError:  # no check beforehand: a continued run.model opens without its object
+            self._check_objects(model="model")
+            raise
         check_answers(self.stage, trained)
         return trained
 
