@@ -58,7 +58,8 @@ def guard_narrow_strided_layers(model: nn.Module) -> None:
 
 def _make_contiguous(_: nn.Module, inputs: tuple[torch.Tensor]) -> tuple[torch.Tensor]:
     # contiguous() would keep the strides of a grey image.
-    return (inputs[0].clone(memory_format=torch.contiguous_format),)
+    maps_BCHW = inputs[0].clone(memory_format=torch.contiguous_format)
+    return (maps_BCHW, *inputs[1:])  # a subclass may take more, but TorchScript needs the annotations above
 
 
 def keep_weights_in_rows(model: nn.Module) -> nn.Module:

@@ -203,6 +203,16 @@ def test_a_layout_in_which_pytorch_crashes_is_avoided(channels, stride, is_safe)
             assert choose_layout(configure(channels_last=True), model) is False
 
 
+def test_a_guarded_convolution_gets_all_its_arguments():
+    class Scaled(nn.Conv2d):
+        def forward(self, maps, factor=1):
+            return factor * super().forward(maps)
+
+    layer, maps = Scaled(3, 4, 1, 2), torch.rand(1, 3, 4, 4)
+    guard_narrow_strided_layers(layer)
+    assert torch.equal(layer(maps, 2), 2 * layer(maps))
+
+
 @pytest.mark.filterwarnings("ignore:scores of 'if' may be unreliable")
 def test_samples_are_embedded_in_pieces_that_fit():
     def refuse_large_pieces(_, inputs):
