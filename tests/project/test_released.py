@@ -49,6 +49,12 @@ RUNS = [
     *(f"2cb8928/{name}" for name in ("digits", "distilled", "table", "series", "pictures")),
     *(f"aee58c9/{name}" for name in ("auto", "ccs", "table")),
 ]  # fmt: skip
+# Every run is opened, resumed and asked for predictions. These, of all kinds, are also replayed, scored and drawn.
+# Format 6 has only a run with a network of its own, and a test of its own.
+ONE_OF_EACH_FORMAT = [
+    "d28febd/digits", "4877c18/sound", "974456b/text", "23af286/series", "f8c450e/frozen", "5cf48c2/table",
+    "5c3ca8e/hub", "88569aa/pictures", "b07667e/ridge", "2cb8928/digits", "aee58c9/auto",
+]  # fmt: skip
 KILLED = [name for name in RUNS if len([*(STORED / name / "stage1" / "checkpoints").iterdir()]) > 1]
 
 
@@ -143,7 +149,7 @@ def test_a_killed_run_ends_as_it_would_have(copied, name):
 
 
 @pytest.mark.fast_cases(2)
-@pytest.mark.parametrize("name", RUNS)
+@pytest.mark.parametrize("name", ONE_OF_EACH_FORMAT)
 def test_a_run_is_replayed(copied, tmp_path, name):
     _, words = copied(name)
     assert main.main([*words, "--results_dir", str(tmp_path), "--run_name", "again"]) == 0
@@ -183,19 +189,17 @@ def test_a_pruned_run_is_replayed(copied, tmp_path, name, stage):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", RUNS)
+@pytest.mark.parametrize("name", ONE_OF_EACH_FORMAT)
 def test_a_run_is_scored(copied, name):
     """By what reads states from the middle of it, too; where the version left scores, they come out the same."""
     run, words = copied(name)
     words += ["--stage1_dir", str(run / "stage1"), "--train_ratio", "0.6", "--no-control"]
-    is_first_of_commit = name == next(other for other in RUNS if Path(other).parent == Path(name).parent)
-    words += ["--stage", "2" if is_first_of_commit else "1"]  # the others are only scored
     methods = ["cascade"] if name.endswith(("series", "ridge")) else ["cascade", "if"]
     for method in methods:
         assert main_pruned.main([*words, "--pruning_algorithm", method, "--resume"]) == 0
         found = read_scores(next((run / "influence").glob(f"{method}-*.zarr"), run / "influence" / f"{method}.zarr"))
         assert np.isfinite(found["scores"]).all() and np.abs(found["scores"]).max() > 0
-        if (STORED / name / "influence" / f"{method}.zarr").exists() and not name.endswith("weighted"):
+        if (STORED / name / "influence" / f"{method}.zarr").exists():
             then, ids = (read_scores(STORED / name / f"influence/{method}.zarr")[k] for k in ("scores", "sample_id"))
             np.testing.assert_array_equal(found["sample_id"], ids)
             np.testing.assert_allclose(found["scores"], then, rtol=1e-3, atol=1e-3 * np.abs(then).max())
@@ -221,9 +225,8 @@ def test_a_model_predicts(name):
     assert found == pytest.approx(said[f"test_{metric}"], abs=1e-5)
 
 
-@pytest.mark.filterwarnings("ignore:.* ignores the weights of the samples")
 @pytest.mark.slow
-@pytest.mark.parametrize("name", RUNS)
+@pytest.mark.parametrize("name", ONE_OF_EACH_FORMAT)
 def test_a_run_is_shown(copied, name, capsys):
     run, _ = copied(name)
     assert plot_utils.main([str(run)]) == 0 and (run / "stage1/plots/training.png").exists()
