@@ -1,4 +1,4 @@
-"""The released selections keep the samples that they kept at commit 38034c6f. Only CCS has changed since."""
+"""The selections keep the samples that they kept when they were released. Only CCS has changed since."""
 
 import dataclasses
 from pathlib import Path
@@ -15,6 +15,7 @@ from decentralized.utils.stored.formats import FORMAT, Rules
 from tests.command import arguments, load
 
 PINNED = load(Path(__file__).with_name("pinned_selections.json"))
+PINNED_TRIAGE = load(Path(__file__).with_name("pinned_triage.json"))
 NOISY = "--flip_labels 0.3 --max_train 400 --epochs 20 --dtype float64 --eval_every 1000".split()
 
 pytestmark = pytest.mark.filterwarnings("ignore:scores of 'if'")
@@ -25,14 +26,33 @@ def noisy(tmp_path_factory):
     return open_stage1(parse(PruningConfig, arguments(tmp_path_factory.mktemp("noisy"), *NOISY), ""))
 
 
+@pytest.fixture(scope="module")
+def confused(tmp_path_factory):
+    flags = *NOISY, "--flip_labels", "0.2", "--flip_kind", "pairs"
+    return open_stage1(parse(PruningConfig, arguments(tmp_path_factory.mktemp("confused"), *flags), ""))
+
+
+def assert_pinned(kept, pinned):
+    """Another processor may round a near tie the other way."""
+    assert abs(len(kept) - len(pinned)) <= 1 and len(set(kept.tolist()) - set(pinned)) <= 2
+
+
+@pytest.mark.parametrize("case", PINNED_TRIAGE)
+def test_triage_and_auto_keep_the_released_samples(request, case):
+    labels, method, scope, share = case.split()
+    stage1 = request.getfixturevalue(labels)
+    stage1 = dataclasses.replace(stage1, config=dataclasses.replace(stage1.config, prune_scope=scope))
+    assert_pinned(select_kept_samples(stage1, method, share if share == "auto" else float(share)), PINNED_TRIAGE[case])
+
+
 @pytest.mark.parametrize("case", PINNED)
 def test_the_kept_samples_are_the_released_ones(noisy, case, monkeypatch):
     monkeypatch.setattr(vars(Rules)["has_margins_in_ccs"], "first_format", FORMAT + 1)
     selection, scope, share = case.split()
     config = dataclasses.replace(noisy.config, selection=selection, prune_scope=scope)
     kept = select_kept_samples(dataclasses.replace(noisy, config=config), "if", float(share))
-    # Another processor may round a near tie the other way.
-    assert len(kept) == len(PINNED[case]) and len(set(kept.tolist()) - set(PINNED[case])) <= 2
+    assert len(kept) == len(PINNED[case])
+    assert_pinned(kept, PINNED[case])
 
 
 @pytest.mark.parametrize("sign", [1, -1])

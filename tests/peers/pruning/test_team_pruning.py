@@ -219,7 +219,6 @@ def test_a_begun_pruning_comes_first_and_a_cleaned_run_has_none(team):
 # ---- the scores -----------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.slow
 def test_scores_and_harm_equal_a_simulations_on_the_same_shards_and_folds(pruned, monkeypatch):
     run = simulate(pruned)
     assert_same_scores(pruned.evidence.scores_m, run, "if")
