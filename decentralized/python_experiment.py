@@ -26,7 +26,7 @@ from decentralized.utils.config.parser import OPTIONS
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say
-from decentralized.utils.registry import INFLUENCE, NETWORKS, SELECTION_RULES
+from decentralized.utils.registry import INFLUENCE, NETWORKS, SELECTION_RULES, Selection
 from decentralized.utils.stored.folder_reader import RunFolder
 
 RENAMED = {"mode": "graph", "pruning_algorithm": "methods", "train_ratio": "keep", "sweep": "keep"}
@@ -149,7 +149,7 @@ def check_objects(plan: Plan) -> None:
     for cell in plan.cells:
         for config in [cell.config, *plan.prunings.configure(cell.config)] if cell.config.cluster else ():
             entries = [registry.get(getattr(config, name)) for name, registry in registries.items()]
-            if not all(isinstance(entry, str | None) for entry in entries):
+            if not all(isinstance(entry, str | Selection | None) for entry in entries):
                 raise UsageError("--cluster cannot send Python objects: pass files and FILE.py:FUNCTION, or remove it.")
         stage1 = RunFolder(find_pruning_folder(cell.config)).stage1
         if stage1.has_run and has_own_code(cell.config):

@@ -2,8 +2,7 @@
 
     prune.py             prune by scores: one method, or a sweep of methods and shares
     selections.py        which selection applies; rules/ has the selections; legacy.py: former defaults
-    kept_samples.py      which samples it keeps of a run; evidence.py: what triage knows of them
-    cover_places.py      what the other selections know of them
+    kept_samples.py      which samples it keeps of a run
     distillation.py      --distill: the probabilities of stage 1 for the kept samples
     ratio_choice.py      how many are kept, where held-out samples choose it
     small_share.py       the further share that the command shows on the digits
@@ -13,6 +12,6 @@
     score_table.py       scores.csv
     across_seeds.py      summaries of several seeds; experiment/ compares several settings and methods
 
-inspections.py, pruning_figures.py and scoring_only.py are further parts of the pruning script. former_lines.py serves
-released programs.
+inspections.py, pruning_figures.py and scoring_only.py are further parts of the pruning script. former_functions.py
+serves released programs.
 """

@@ -16,8 +16,9 @@ import torch
 from decentralized.attribution.dice import score_worker_pairs
 from decentralized.pruning import stage2_run
 from decentralized.pruning.distillation import list_soft_labels
-from decentralized.pruning.kept_samples import select_best, select_kept_samples
+from decentralized.pruning.kept_samples import select_kept_samples
 from decentralized.pruning.ratio_choice import count_choosing_folds
+from decentralized.pruning.rules.request import select_best
 from decentralized.pruning.score_table import write_score_table
 from decentralized.pruning.selections import choose_selection
 from decentralized.pruning.stage_comparison import compare_stages, describe_training_change

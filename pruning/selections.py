@@ -7,7 +7,9 @@ from collections.abc import Callable
 from typing import Any
 
 from decentralized.data.tasks.task import Task
-from decentralized.pruning.legacy import SMALLEST_BY_INFLUENCE as SMALLEST_BY_INFLUENCE, choose_former_default
+from decentralized.former_names import forward_names
+from decentralized.pruning.legacy import choose_former_default
+from decentralized.training.core.data_split import load_data
 from decentralized.training.core.new_labels import KINDS
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import load_protocol
@@ -15,18 +17,32 @@ from decentralized.training.storage.run_folder import format_own_text
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say_once
-from decentralized.utils.registry import AUTO, INFLUENCE, SELECTION_RULES, Share, is_of_user, is_own_selection, load
+from decentralized.utils.registry import (
+    AUTO,
+    AUTO_SELECTION,
+    INFLUENCE,
+    SELECTION_RULES,
+    Share,
+    get_selection_entry,
+    is_of_user,
+    is_own_selection,
+    load,
+)
 from decentralized.utils.stored.formats import Rules
-from decentralized.utils.stored.sentences import MEANINGS, UNSCORED, format_share
+from decentralized.utils.stored.sentences import UNSCORED, format_share
 from decentralized.utils.user_code import short
+
+CLASSES = "one class per sample"
 
 
 def choose_selection(config: PruningConfig, job: Job, ratio: Share, asked: str | None) -> str:
     """Return the selection that keeps this share of the samples: the ``asked`` one if it applies, or the default."""
     if ratio == AUTO:
-        return "triage"
-    if asked == "influence" and find_obstacle(job):
-        return "cover"
+        return AUTO_SELECTION
+    if asked and (need := find_missing_need(asked, job)):
+        if substitute := get_selection_entry(asked).substitute:
+            return substitute
+        raise UsageError(f"--selection {asked} needs {need}: remove the flag.")
     if asked:
         return asked
     rules, task = job.execution.rules, job.dataset.task
@@ -34,7 +50,9 @@ def choose_selection(config: PruningConfig, job: Job, ratio: Share, asked: str |
         return "top"
     if not task.one_class:
         return "cover"
-    return "triage" if rules.has_triage else choose_former_default(rules, ratio, has_consensus=not find_obstacle(job))
+    if rules.has_triage:
+        return "triage"
+    return choose_former_default(rules, ratio, load_protocol(job.config).has_consensus(job))
 
 
 def is_top_by_default(config: PruningConfig, rules: Rules, task: Task) -> bool:
@@ -44,27 +62,34 @@ def is_top_by_default(config: PruningConfig, rules: Rules, task: Task) -> bool:
     return config.prune_scope == "global" or task.kind not in KINDS or not rules.has_cover
 
 
-def check_triage(config: PruningConfig, task: Task) -> None:
-    """Refuse ``auto`` and ``triage`` for other tasks than single-label classification."""
-    if not task.one_class:
-        flag = "--train_ratio auto" if config.train_ratio == AUTO else "--selection triage"
-        remedy = "give a number" if config.train_ratio == AUTO else "remove the flag"
-        raise UsageError(f"{flag} needs one class per sample, but the task is {task.kind}: {remedy}.")
+def check_selection(config: PruningConfig) -> None:
+    """Refuse a selection that does not fit the task, or a user's rule with other arguments, before any training."""
+    if config.train_ratio == AUTO and not (task := load_data(config).task).one_class:
+        raise UsageError(f"--train_ratio auto needs {CLASSES}, but the task is {task.kind}: give a number.")
+    if is_own_selection(config.selection):
+        load_rule(str(config.selection))
+    flag, entry = f"--selection {config.selection}", get_selection_entry(config.selection)
+    if entry.needs_classes and not entry.substitute and not (task := load_data(config).task).one_class:
+        raise UsageError(f"{flag} needs {CLASSES}, but the task is {task.kind}: remove the flag.")
+    if entry.has_label_check and (kind := load_data(config).task.kind) not in KINDS:
+        raise UsageError(f"{flag} needs classes, multi-label or regression targets, but the task is {kind}: use top.")
 
 
-def find_obstacle(job: Job) -> str | None:
-    """Return what ``--selection influence`` needs and this run lacks, or None."""
-    if not job.dataset.task.one_class:
-        return "one class per sample"
-    if not load_protocol(job.config).has_consensus(job):
+def find_missing_need(selection: str | None, job: Job) -> str | None:
+    """Return what a selection needs and this run lacks, or None."""
+    entry = get_selection_entry(selection)
+    if entry.needs_classes and not job.dataset.task.one_class:
+        return CLASSES
+    if entry.needs_consensus and not load_protocol(job.config).has_consensus(job):
         return "workers that average their models"
     return None
 
 
 def announce_selections(config: PruningConfig, job: Job) -> None:
     """Name each selection that the command will use, and say what the scores decide in it."""
-    if config.selection == "influence" and (obstacle := find_obstacle(job)):
-        say_once(f"--selection influence needs {obstacle}, so the cover is used instead")
+    substitute = get_selection_entry(config.selection).substitute
+    if substitute and (need := find_missing_need(config.selection, job)):
+        say_once(f"--selection {config.selection} needs {need}, so the {substitute} is used instead")
     ratios: set[Share] = set(config.sweep) if set(config.methods) != {"random"} else set()
     if config.prunes_by not in (None, *UNSCORED):
         ratios |= set(config.choose_ratio or [config.train_ratio])
@@ -74,11 +99,12 @@ def announce_selections(config: PruningConfig, job: Job) -> None:
     methods = filter(None, [config.prunes_by, *(config.methods if config.sweep else ())])
     has_own_scores = any(is_of_user(INFLUENCE, method) for method in methods)
     for selection, texts in shares.items():
-        if is_own_selection(selection) or selection == "triage":  # which says what it finds
+        entry = get_selection_entry(selection)
+        if is_own_selection(selection) or entry.has_harm_test:  # which says what it finds
             continue
         if not config.quiet:
-            say_once(f"selection {selection} ({', '.join(texts)} kept): {MEANINGS[selection]}")
-        if has_own_scores and selection != "top":
+            say_once(f"selection {selection} ({', '.join(texts)} kept): {entry.meaning}")
+        if has_own_scores and not entry.is_ranking:
             say_once(f"selection {selection} ignores the sign of your scores: to keep the highest, use --selection top")
 
 
@@ -98,3 +124,6 @@ def load_rule(selection: str) -> Callable[..., Any]:
             "columns score, label and worker, and how many ids of its index to return."
         ) from error
     return rule
+
+
+forward_names(__name__)

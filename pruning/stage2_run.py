@@ -17,7 +17,6 @@ from typing import Any
 from torch import Tensor
 
 from decentralized.data.corrections.sample_lists import stamp_data
-from decentralized.pruning.rules.growth import plan_growth
 from decentralized.pruning.selections import label_selection
 from decentralized.training.core.data_split import load_data
 from decentralized.training.labels.pruning_doubts import load_doubts
@@ -28,10 +27,10 @@ from decentralized.training.storage import stored_run
 from decentralized.training.storage.run_folder import format_name
 from decentralized.training.trainer import train
 from decentralized.utils.config.conditions import WITHOUT_SERVER, list_takers, select_taken
-from decentralized.utils.config.pruning_flags import BY_SOUND_SAMPLES, PruningConfig
+from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say, within
-from decentralized.utils.registry import AUTO, WITH_LABEL_CHECK, Share, is_baseline
+from decentralized.utils.registry import AUTO, Share, get_selection_entry, import_place, is_baseline
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_json, read_result, read_sources, write_atomically, write_json
 from decentralized.utils.stored.sentences import CLEANINGS, UNSCORED
@@ -104,7 +103,7 @@ def is_weighted_by_samples(stage1: Stage1 | FinishedRun, pruning: Mapping[str, A
     """Return whether the workers lose different shares, and count by what they keep. So do those of the controls."""
     if pruning.get("scope") != "global":
         return False
-    if pruning.get("is_auto") or pruning.get("selection") in BY_SOUND_SAMPLES:
+    if pruning.get("is_auto") or get_selection_entry(pruning.get("selection")).is_by_sound_samples:
         return True
     has_triage = stage1.job.execution.rules.has_triage and stage1.job.dataset.task.one_class
     return has_triage and pruning["ratio"] < 1 and stage1.config.dp_noise is None
@@ -242,7 +241,7 @@ def is_distilled(config: PruningConfig, method: str, ratio: Share) -> bool:
 
 def needs_scope_in_name(config: PruningConfig, method: str, usual: Path) -> bool:
     """Return whether a pruning could otherwise meet one of the other ``--prune_scope`` in its ``usual`` folder."""
-    if method != "random" and config.selection in BY_SOUND_SAMPLES:
+    if method != "random" and get_selection_entry(config.selection).is_by_sound_samples:
         return config.prune_scope == "global"
     if RunFolder(usual.with_name(f"{usual.name}_{config.prune_scope}")).has_run:
         return True
@@ -278,13 +277,14 @@ def avoid_other_training(config: PruningConfig, usual: Path) -> Path:
 
 def describe_selection(stage1: Stage1 | FinishedRun, method: str, *ratios: Share) -> dict[str, Any]:
     """Return what records say of the selection: nothing where no scores select, or ``top`` goes without saying.
-    ``grow`` also states what a share costs at most, in ``trainings`` like stage 1. The ``ratios`` of a sweep may have
-    different defaults, which are all named."""
+    One that trains to choose also states its cost in ``trainings``. The ``ratios`` of a sweep may have different
+    defaults, which are all named."""
     if method in ("random", *WITHOUT_SHARE) or not isinstance(stage1, Stage1):
         return {}
-    if stage1.selection == "grow":
-        return {"selection": "grow", "trainings": plan_growth(stage1).trainings}
-    if stage1.selection == stage1.default_selection == "top":
+    entry = get_selection_entry(stage1.selection)
+    if entry.count_trainings:
+        return {"selection": stage1.selection, "trainings": import_place(entry.count_trainings)(stage1)}
+    if entry.is_ranking and stage1.selection == stage1.default_selection:
         return {}
     pruning_ratios = [ratio for ratio in ratios if ratio != 1] or ratios or [stage1.config.train_ratio]
     selections = {label_selection(stage1.choose_selection(ratio)) for ratio in pruning_ratios}
@@ -295,7 +295,7 @@ def describe_check_failure(stage1: Stage1 | FinishedRun, method: str, ratio: Sha
     """Return what records say where the samples were chosen without the label check."""
     if method in UNSCORED or ratio == 1 or not isinstance(stage1, Stage1):
         return {}
-    failure = stage1.choose_selection(ratio) in WITH_LABEL_CHECK and load_doubts(stage1).failure
+    failure = get_selection_entry(stage1.choose_selection(ratio)).has_label_check and load_doubts(stage1).failure
     return {"check_failure": failure} if failure else {}
 
 

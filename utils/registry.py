@@ -10,7 +10,7 @@ import importlib
 import re
 from collections import ChainMap
 from collections.abc import Mapping
-from typing import Any, Final, Literal
+from typing import Any, Final, Literal, NamedTuple
 
 from decentralized.utils.errors import UsageError, choose
 from decentralized.utils.user_code import is_own, load_own
@@ -236,9 +236,66 @@ DIFFICULTIES = ("el2n", "forgetting")
 BASELINES = (*DIFFICULTIES, RANDOM_SCORES)  # they predict no retraining, so --methods leaves them out
 PRUNINGS = ChainMap({"noprune": None}, INFLUENCE)  # what --pruning_algorithm takes, later entries too
 
-# Those of pruning/kept_samples.py, and users' functions (samples, count) -> ids.
-SELECTION_RULES: dict[str, Any] = dict.fromkeys(("triage", "influence", "cover", "grow", "top", "ccs"))
-WITH_LABEL_CHECK = ("triage", "influence", "cover", "grow")
+
+class Selection(NamedTuple):
+    """Say all that other files know of a selection. It stands here because flags are checked before PyTorch loads."""
+
+    function: str  # (Request) -> the ids to keep: pruning/rules/request.py
+    meaning: str  # what the scores decide, for --help, the terminal and reports
+    label: str = ""  # its name in legends and verdicts, if that is another one
+    needs_classes: bool = False  # one for each sample
+    needs_consensus: bool = False  # workers that average their models
+    substitute: str = ""  # the selection to use where this one cannot be used; without one, such a run is refused
+    has_global_scope: bool = False  # it follows --prune_scope global
+    is_by_sound_samples: bool = False  # under that scope, a worker then counts by what it keeps
+    has_label_check: bool = False  # it first removes the labels that the check calls wrong
+    has_harm_test: bool = False  # it first removes the harmful samples
+    is_ranking: bool = False  # it only sorts by the scores, which must therefore be reliable
+    reassurance: str = ""  # what a verdict adds to a doubt about the scores
+    count_trainings: str = ""  # if it trains to choose: (Stage1) -> what a share costs, in trainings like stage 1
+
+
+SELECTION_RULES: dict[str, Any] = {  # a Selection, or a user's function (samples, count) -> ids
+    "triage": Selection(
+        "decentralized.pruning.rules.triage:keep_by_triage",
+        "harmful samples go first, then wrong labels, then redundant samples",
+        needs_classes=True, has_global_scope=True, has_label_check=True, has_harm_test=True,
+    ),
+    "influence": Selection(
+        "decentralized.pruning.rules.balanced_removal:keep_by_influence",
+        "the absolute scores decide which samples of each class must stay; the removed ones are chosen so that "
+        "together they change the model little",
+        label="influence selection",  # "IF (influence)" would look like an abbreviation spelled out
+        needs_classes=True, needs_consensus=True, substitute="cover",
+        has_global_scope=True, is_by_sound_samples=True, has_label_check=True,
+        reassurance="this selection does not need reliable scores",
+    ),
+    "cover": Selection(
+        "decentralized.pruning.rules.cover:keep_cover",
+        "each worker keeps samples that represent all its data; the scores only weight them",
+        has_global_scope=True, is_by_sound_samples=True, has_label_check=True,
+        reassurance="this does no harm to a cover",
+    ),
+    "grow": Selection(
+        "decentralized.pruning.rules.growth:keep_grown",
+        "each worker starts from a cover, which the scores only weight, and adds the samples that its model still "
+        "gets wrong",
+        label="grown", substitute="cover", has_label_check=True,
+        reassurance="this does no harm to a cover",
+        count_trainings="decentralized.pruning.rules.growth:count_trainings",
+    ),
+    "top": Selection(
+        "decentralized.pruning.rules.top:keep_top",
+        "the samples with the highest scores are kept",
+        has_global_scope=True, is_ranking=True,
+    ),
+    "ccs": Selection(
+        "decentralized.pruning.rules.score_strata:keep_by_ccs",
+        "each worker draws evenly from the range of its scores; at small shares, the hardest samples go first",
+    ),
+}  # fmt: skip
+OWN_SELECTION = Selection("decentralized.pruning.rules.own_selection:keep_by_own_rule", meaning="")
+AUTO_SELECTION = "triage"  # the one that decides the share of --train_ratio auto
 AUTO: Final = "auto"  # the share that is left without the harmful samples and the wrong labels
 Share = float | Literal["auto"]
 
@@ -290,6 +347,16 @@ def is_own_selection(name: str | None) -> bool:
     return is_own(name) or callable(SELECTION_RULES.get(str(name)))
 
 
+def get_selection_entry(name: str | None) -> Selection:
+    """Return what is known of a selection. Of a user's function, or of None, that is nothing."""
+    return list_selections().get(str(name), OWN_SELECTION)
+
+
+def list_selections() -> dict[str, Selection]:
+    """Return the built-in selections by name."""
+    return {name: entry for name, entry in SELECTION_RULES.items() if isinstance(entry, Selection)}
+
+
 def is_baseline(method: str | None) -> bool:
     """Return whether a name means one of BASELINES, and not what a program has registered in its place."""
     return method in BASELINES and not is_of_user(INFLUENCE, str(method))
@@ -329,6 +396,11 @@ def load(registry: Mapping[str, Any], name: str, kind: str) -> Any:
     place = choose(registry, name, kind)
     if not isinstance(place, str):  # a test's own
         return place
+    return import_place(place)
+
+
+def import_place(place: str) -> Any:
+    """Return what 'module:name' means."""
     module, _, attribute = place.partition(":")
     return getattr(importlib.import_module(module), attribute)
 

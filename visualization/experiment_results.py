@@ -17,7 +17,7 @@ from typing import Any
 
 import numpy as np
 
-from decentralized.utils.registry import AUTO, RANDOM_SCORES, Share
+from decentralized.utils.registry import AUTO, RANDOM_SCORES, Share, list_selections
 from decentralized.utils.significance import LEVEL, Difference, correct_by_holm, subtract_seeds
 from decentralized.utils.stored import sentences
 from decentralized.utils.stored.run_result import Metric
@@ -111,7 +111,7 @@ class Setting:
 
 def name_column(pruning: Mapping[str, Any]) -> str:
     """Return the name of a pruning in table.csv, such as "IF (influence)"."""
-    return sentences.name_pruning(pruning).replace(sentences.spell_selection("influence"), "influence")
+    return sentences.name_pruning(pruning).replace(" selection)", ")")
 
 
 def read_settings(folder: Path, experiment: Experiment) -> list[Setting]:
@@ -165,7 +165,8 @@ def identify_stage(stage: ExperimentStage) -> tuple[str, str | None]:
     if not (parts := re.match(r"(.+) \((\w+)\)", stage["name"])):
         return stage["name"], None
     methods = {label: name for name, label in sentences.SHORT_METHODS.items()}
-    return methods.get(parts[1], parts[1]), parts[2].replace("grown", "grow")
+    selections = {entry.label: name for name, entry in list_selections().items()}
+    return methods.get(parts[1], parts[1]), selections.get(parts[2], parts[2])
 
 
 def subtract_controls(entries: Mapping[str, Entry]) -> None:

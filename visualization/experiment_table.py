@@ -9,7 +9,7 @@ from pathlib import Path
 import numpy as np
 
 from decentralized.former_names import forward_names
-from decentralized.utils.registry import AUTO, RANDOM_SCORES, WITH_LABEL_CHECK
+from decentralized.utils.registry import AUTO, RANDOM_SCORES, get_selection_entry
 from decentralized.utils.significance import estimate_detectable
 from decentralized.utils.stored import sentences
 from decentralized.utils.stored.run_result import Metric
@@ -139,9 +139,10 @@ def explain_marks(settings: Sequence[Setting]) -> list[str]:
     else:
         notes = [f"no method differs measurably from {control} ({test})"]
     against_random = {entry.selection for entry in tested if not entry.over_random_scores}
-    if "top" in against_random:
-        notes.append("under top, random is the control, because the highest random scores are a random choice")
-    if against_random - {"top"}:
+    rankings = {selection for selection in against_random if get_selection_entry(selection).is_ranking}
+    for ranking in sorted(rankings, key=str):
+        notes.append(f"under {ranking}, random is the control, because the highest random scores are a random choice")
+    if against_random - rankings:
         notes.append("random scores were not trained, so a gain may come from the selection and not from the scores")
     return notes
 
@@ -169,7 +170,8 @@ def describe_rule_gains(settings: Sequence[Setting], metric: Metric) -> str:
                         unchecked.add(entry.selection)
     parts = []
     for selection, values in gains.items():
-        rule = f"{selection} with its label check" if selection in set(WITH_LABEL_CHECK) - unchecked else selection
+        has_check = get_selection_entry(selection).has_label_check and selection not in unchecked
+        rule = f"{selection} with its label check" if has_check else selection
         parts.append(f"{rule} {format_gain(metric, float(np.mean(values)))}")
     return f"gain of the selection itself (random scores minus random): {', '.join(parts)}" if parts else ""
 

@@ -37,7 +37,7 @@ from decentralized.training.storage.run_folder import lock_run_folder
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import within
-from decentralized.utils.registry import AUTO, RANDOM_SCORES, WITH_LABEL_CHECK, Share
+from decentralized.utils.registry import AUTO, RANDOM_SCORES, Share, get_selection_entry
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_partition
 from decentralized.utils.stored.run_result import Metric, Result
@@ -176,7 +176,7 @@ def describe_choice(stage1: Stage1, method: str, kept_ids: np.ndarray) -> dict[s
     ratio = stage1.config.train_ratio
     scores_n = load_pruning_scores(stage1, method)
     notes = {}
-    if stage1.selection in WITH_LABEL_CHECK:
+    if get_selection_entry(stage1.selection).has_label_check:
         unsound = list_unsound(stage1, method, stage1.selection, scores_n)
         if np.isin(np.concatenate(unsound), kept_ids).any():
             notes["label_note"] = describe_unsound(stage1, *unsound, kept_ids, ratio)
@@ -209,9 +209,9 @@ def is_stage_of(config: PruningConfig, stage: RunFolder) -> bool:
 
 
 def keeps_top_scores(config: PruningConfig) -> bool:
-    """Return whether the selection will be ``top``, under which random scores are the method ``random``."""
+    """Return whether the selection will only rank, so that random scores are the method ``random``."""
     if config.selection or config.train_ratio == AUTO:
-        return config.selection == "top"
+        return get_selection_entry(config.selection).is_ranking
     try:
         return is_top_by_default(config, config.rules_in_force, load_data(use_model_a(config)).task)
     except UsageError:  # the cell reports it in its turn

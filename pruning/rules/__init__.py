@@ -1,10 +1,10 @@
-"""The selections, which turn scores into kept samples.
+"""The selections, which turn scores into kept samples. Each is one file, which its line in utils/registry.py names.
 
-    triage.py            the default for classifiers; harm.py: its test of which samples harm
-    cover.py             --selection cover
-    balanced_removal.py  --selection influence
-    growth.py            --selection grow; additions.py: which samples a worker adds
-    score_strata.py      --selection ccs
-    own_selection.py     a user's function
-    ties.py              how much of a selection equal scores leave open
+These files serve them:
+
+    request.py      what a selection gets
+    harm.py         the test of which samples harm, on arrays; stored_harm.py: of a simulated run
+    quotas.py       how classes and workers share the kept places
+    additions.py    which samples a worker adds under --selection grow
+    ties.py         how much of a selection equal scores leave open
 """

@@ -24,7 +24,15 @@ import torch
 from torch import Tensor
 
 from decentralized.attribution.if_variants import DAMPING
+from decentralized.pruning.rules.quotas import divide_places, group_samples, place_useless_samples
+from decentralized.pruning.rules.request import Request
+from decentralized.training.labels.pruning_doubts import load_choice, load_doubts, suspect_labels
+from decentralized.training.scoring.stage1 import Stage1
+from decentralized.utils.digest import digest_json, digest_tensors
+from decentralized.utils.errors import UsageError
+from decentralized.utils.process.progress import bar
 from decentralized.utils.random import numpy_rng
+from decentralized.utils.stored.folder_reader import RunFolder
 
 SPREAD = 0.45  # the share of the places that step 1 fills
 PROTECTED = 0.7  # the share of the places that steps 1 and 2 fill together
@@ -37,6 +45,61 @@ class Influences(NamedTuple):
 
     residuals_mC: np.ndarray
     features_mF: np.ndarray
+
+
+def keep_by_influence(request: Request) -> Tensor:
+    """Return the ids of the samples to keep. They are stored."""
+    stage1, scored, scores_n, share = request.stage1, request.scored, request.scores_n, request.share
+    rule = ["global"] if stage1.config.prune_scope == "global" else []
+    if stage1.job.execution.rules.has_further_suspects:
+        rule.append("further suspects")
+    digest = digest_json([scored.final_state, digest_tensors({"scores": scores_n}), share, *rule])
+    path = RunFolder(stage1.folder).locate_choice(digest[:12])
+    return load_choice(stage1, path, "ids", lambda: keep_influential(stage1, scored, scores_n.numpy(), share))
+
+
+def keep_influential(stage1: Stage1, scored: Stage1, scores_n: np.ndarray, ratio: float) -> Tensor:
+    """Return the ids that ``--selection influence`` keeps of the ``scored`` run: this share of stage 1's samples."""
+    suspicion_n, further_n = suspect_labels(stage1), load_doubts(stage1).further_n
+    shares_n = place_useless_samples(scored, np.where(suspicion_n > 0, 1 + suspicion_n, further_n) / 2)
+    classes_n, _, offsets_NC = group_samples(scored, shares_n == 1)
+    influences, is_misclassified_m = scored.job.once("influences", lambda: measure_influences(scored))
+    ids_m = torch.cat(scored.job.shards).numpy()
+    group_m = np.ravel_multi_index((scored.run.worker_of_n.numpy()[ids_m], classes_n[ids_m]), offsets_NC.shape)
+    share = ratio * len(stage1.job.train_ids) / len(ids_m)
+
+    # The order within each class of each worker says which samples are safe, and how many of the others go.
+    sound = np.flatnonzero(shares_n[ids_m] == 1)
+    sound = sound[np.argsort(group_m[sound], kind="stable")]
+    groups, starts = np.unique(group_m[sound], return_index=True)
+    for group, own in zip(groups, np.split(sound, starts)[1:], strict=True):
+        ranks_k = order_group(scores_n[ids_m[own]], is_misclassified_m[own], share)
+        shares_n[ids_m[own]] = (ranks_k + offsets_NC.flat[group]) / len(own)
+    is_kept_m = np.isin(ids_m, divide_places(stage1, torch.from_numpy(-shares_n), ratio).numpy())
+
+    unsafe = sound[shares_n[ids_m[sound]] >= PROTECTED * share]
+    of_unsafe = Influences(influences.residuals_mC[unsafe], influences.features_mF[unsafe])
+    is_kept_m[unsafe] = ~remove_balanced(of_unsafe, group_m[unsafe], ~is_kept_m[unsafe])
+    return torch.from_numpy(np.sort(ids_m[is_kept_m]))
+
+
+def measure_influences(stage1: Stage1) -> tuple[Influences, np.ndarray]:
+    """Return the influence of each training sample on the averaged model, shard by shard, and which samples [m] that
+    model misclassifies."""
+    job, final_ND = stage1.job, stage1.run.final()
+    features, outputs = [], []
+    with bar(len(job.train_ids), "measuring influences", "sample", stage1.config.quiet) as ticks:
+        for features_kF, outputs_kC in stage1.run.embed_shards(final_ND.mean(0).expand_as(final_ND)):
+            features.append(shorten_features(features_kF))
+            outputs.append(outputs_kC)
+            ticks.update(len(outputs_kC))
+    features_mF, outputs_mC = torch.cat(features), torch.cat(outputs)
+    if not (features_mF.isfinite().all() and outputs_mC.isfinite().all()):
+        raise UsageError("the outputs of the model are not finite, so no samples are chosen: use a smaller --lr.")
+    labels_m = job.dataset.targets_n[torch.cat(job.shards)]
+    residuals_mC = job.dataset.task.residuals(outputs_mC, labels_m)
+    influences = whiten_gradients(features_mF, outputs_mC.softmax(1), residuals_mC)
+    return influences, (outputs_mC.argmax(1) != labels_m).numpy()
 
 
 def order_group(scores_k: np.ndarray, is_misclassified_k: np.ndarray, share: float) -> np.ndarray:

@@ -1,4 +1,4 @@
-"""Order the samples of a worker so that the first ones, however many, cover its data.
+"""``--selection cover``: order the samples of a worker so that the first ones, however many, cover its data.
 
 Within a class, each next sample is the one that lowers most the weighted distance of all samples to their nearest
 chosen one: greedy facility location, as in CRAIG (Mirzasoleiman et al., arXiv 1906.01827). Samples that the model
@@ -9,7 +9,7 @@ small covers weight all samples alike, and keep the proportions of the classes (
 
 The constants were chosen on other seeds than those of docs/measurements/pruning-results.md.
 
-Legend: N workers, k samples of a worker, b samples of a block, F features, C classes.
+Legend: n samples of the data set, N workers, k samples of a worker, b samples of a block, F features, C classes.
 """
 
 from __future__ import annotations
@@ -18,6 +18,20 @@ from typing import NamedTuple
 
 import numpy as np
 import torch
+from torch import Tensor
+
+from decentralized.data.tasks.multilabel import UNKNOWN
+from decentralized.data.tasks.task import Task
+from decentralized.former_names import forward_names
+from decentralized.pruning.rules.quotas import divide_places, group_samples, place_useless_samples
+from decentralized.pruning.rules.request import Request
+from decentralized.training.core.new_labels import view_labels
+from decentralized.training.labels.pruning_doubts import load_choice, load_doubts, suspect_labels
+from decentralized.training.scoring.stage1 import Stage1
+from decentralized.utils.digest import digest_json, digest_tensors
+from decentralized.utils.errors import UsageError
+from decentralized.utils.process.progress import bar, say_once
+from decentralized.utils.stored.folder_reader import RunFolder
 
 BLOCK = 2048  # samples that are compared with each other: a larger class is covered in interleaved parts
 LEVELS = 2**16  # of distances. They and the weights are whole numbers, so that sums are exact in any order.
@@ -29,8 +43,6 @@ LARGE_ERROR, HUGE_ERROR = 3, 9  # of values, in median errors: the first delay, 
 SURE, UNSURE = 0.72, 0.45  # mean probabilities of the labels, from chance (0) to certainty (1): evenness 0 and 1
 SMALL_SHARE = 0.5  # on CIFAR-10, the weights gained at 60 % and lost at 20 %
 MEMORIZED = 0.07  # of the samples; the weights gained with up to 5 %, and lost from 9 % on
-RARE = 0.5  # of the mean size of a class
-QUOTA = 0.5  # of its proportional part, which a class keeps at least; a rare one keeps it all
 
 
 class Candidates(NamedTuple):
@@ -42,6 +54,79 @@ class Candidates(NamedTuple):
     weights_k: np.ndarray
     delays_k: np.ndarray
     evenness: float = 0.0
+
+
+def keep_cover(request: Request) -> Tensor:
+    """Return the ids of the samples to keep: the beginning of each worker's cover."""
+    stage1, share = request.stage1, request.share
+    ranks_n = rank_samples(stage1, request.scores_n, request.scored, needs_typical(stage1, share))
+    return divide_places(stage1, ranks_n, share)
+
+
+def needs_typical(stage1: Stage1, ratio: float) -> bool:
+    """Tell whether a cover weights all samples alike: few are kept, and the network memorizes the hard ones."""
+    if ratio >= SMALL_SHARE or not stage1.job.execution.rules.has_typical_cover:
+        return False
+    memorized = load_doubts(stage1).is_memorized_n.sum() / len(stage1.job.train_ids)
+    if memorized < MEMORIZED:
+        return False
+    say_once(f"stage 1 has merely memorized {100 * memorized:.0f} % of its samples: a small cover ignores the scores")
+    return True
+
+
+def rank_samples(stage1: Stage1, scores_n: Tensor, pruned: Stage1 | None = None, is_typical: bool = False) -> Tensor:
+    """Return numbers [n] whose highest are kept: the order of a cover, which is stored; -inf outside training."""
+    scored = pruned or stage1
+
+    def rank_by_cover() -> Tensor:
+        return torch.from_numpy(-place_in_covers(scored, scores_n.numpy(), suspect_labels(stage1), is_typical))
+
+    rule = ["typical"] if is_typical else []
+    digest = digest_json([scored.final_state, digest_tensors({"scores": scores_n}), *rule])
+    return load_choice(stage1, RunFolder(stage1.folder).locate_cover(digest[:12]), "ranks", rank_by_cover)
+
+
+def place_in_covers(
+    stage1: Stage1, scores_n: np.ndarray, suspicion_n: np.ndarray, is_typical: bool = False
+) -> np.ndarray:
+    """Return the share [n] of its worker's samples from which on each one is kept."""
+    job, task = stage1.job, stage1.job.dataset.task
+    targets_n = task.encoded(job.dataset.targets_n)
+    shares_n = place_useless_samples(stage1, suspicion_n)
+    shards = [shard.numpy() for shard in job.shards]
+    sound = [np.flatnonzero(shares_n[shard] == 1) for shard in shards]
+    classes_n, quota_C, offsets_NC = group_samples(stage1, shares_n == 1)
+    with bar(len(job.train_ids), "covering the data", "sample", stage1.config.quiet) as ticks:
+        for k, (features_kF, outputs_kC) in enumerate(stage1.run.embed_shards()):
+            if len(ids_k := shards[k][sound[k]]):
+                embedded = features_kF[sound[k]], outputs_kC[sound[k]]
+                samples = describe_samples(task, *embedded, targets_n[ids_k], classes_n[ids_k], scores_n[ids_k])
+                if is_typical:
+                    samples = samples._replace(weights_k=np.ones(len(ids_k)), evenness=1.0)
+                shares_n[ids_k] = place_in_cover(samples, quota_C, offsets_NC[k])
+            ticks.update(len(shards[k]))
+    return shares_n
+
+
+def describe_samples(
+    task: Task, features_kF: Tensor, outputs_kC: Tensor, targets_k: Tensor, classes_k: np.ndarray, scores_k: np.ndarray
+) -> Candidates:
+    """Return what a cover knows of the samples of a worker. Findings and values are part of where a sample lies."""
+    if not (features_kF.isfinite().all() and outputs_kC.isfinite().all()):
+        raise UsageError("the outputs of a worker are not finite, so no cover is found: train with a smaller --lr.")
+    errors_k = task.residuals(outputs_kC, targets_k).norm(dim=1).numpy()
+    weights_k = weigh_samples(scores_k, errors_k)
+    if task.one_class:
+        said = outputs_kC.softmax(1).numpy(), targets_k.numpy()
+        delays_k = delay_contradicted(*said)
+        return Candidates(features_kF.numpy(), classes_k, weights_k, delays_k, choose_evenness(*said))
+    labels_kC = view_labels(targets_k, task.kind).float()
+    if task.kind == "regression":
+        labels_kC, delays_k = labels_kC.nan_to_num(), delay_outliers(errors_k)
+    else:  # no delays: a model errs on most samples of a rare finding
+        labels_kC, delays_k = labels_kC.where(labels_kC != UNKNOWN, 0.5), np.zeros(len(errors_k))
+    parts = [part / (float(part.var(0, correction=0).sum().sqrt()) or 1.0) for part in (features_kF, labels_kC)]
+    return Candidates(torch.cat(parts, 1).numpy(), classes_k, weights_k, delays_k)
 
 
 def weigh_samples(scores_k: np.ndarray, errors_k: np.ndarray) -> np.ndarray:
@@ -67,15 +152,6 @@ def choose_evenness(probabilities_kC: np.ndarray, labels_k: np.ndarray) -> float
     the sizes of the classes, so more samples of those that it misses would only make it miss the others."""
     own, chance = probabilities_kC[np.arange(len(labels_k)), labels_k].mean(), 1 / max(2, probabilities_kC.shape[1])
     return float(np.clip((SURE - (own - chance) / (1 - chance)) / (SURE - UNSURE), 0, 1))
-
-
-def reserve_places(counts_NC: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
-    """Return how much [C] of its proportional part a class keeps at least, and how each worker rounds it [N, C], given
-    how many samples they have of each. The one with most rounds up, so that no class is rounded away by all."""
-    totals_C = counts_NC.sum(0)
-    is_rare_C = totals_C * (totals_C > 0).sum() < RARE * totals_C.sum()
-    ranks_NC = np.argsort(-counts_NC, axis=0, kind="stable").argsort(0)
-    return np.where(is_rare_C, 1.0, QUOTA), ranks_NC / (counts_NC > 0).sum(0).clip(min=1)
 
 
 def place_in_cover(samples: Candidates, quota_C: np.ndarray, offset_C: np.ndarray) -> np.ndarray:
@@ -143,3 +219,6 @@ def measure_distances(points_bF: np.ndarray, reach: float) -> np.ndarray:
     """Return the Euclidean distances [b, b] as whole numbers, of which LEVELS is the ``reach``."""
     centred_bF = torch.from_numpy(points_bF - points_bF.mean(0, dtype=np.float64))
     return torch.cdist(centred_bF, centred_bF).fill_diagonal_(0).mul_(LEVELS / reach).round_().numpy()
+
+
+forward_names(__name__)

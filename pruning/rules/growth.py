@@ -25,7 +25,10 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from decentralized.pruning.rules import cover
 from decentralized.pruning.rules.additions import choose_additions, measure_gains
+from decentralized.pruning.rules.quotas import group_samples
+from decentralized.pruning.rules.request import Request
 from decentralized.training.labels.pruning_doubts import load_doubts
 from decentralized.training.protocols import load_protocol
 from decentralized.training.scoring.stage1 import Stage1
@@ -58,6 +61,18 @@ class Pool(NamedTuple):
     errors_n: np.ndarray
     is_doubted_n: np.ndarray
     is_rejected_n: np.ndarray
+
+
+def keep_grown(request: Request) -> Tensor:
+    """Return the ids of the samples to keep."""
+    stage1 = request.stage1
+    ranks_n = cover.rank_samples(stage1, request.scores_n)
+    return grow_samples(stage1, ranks_n, request.share, lambda: describe_pool(stage1))
+
+
+def count_trainings(stage1: Stage1) -> float:
+    """Return what a share costs at most, in trainings like stage 1."""
+    return plan_growth(stage1).trainings
 
 
 def plan_growth(stage1: Stage1) -> GrowthPlan:
@@ -111,6 +126,24 @@ def grow_samples(stage1: Stage1, ranks_n: Tensor, ratio: float, describe_pool: C
             if is_stored:
                 write_growth(path, is_kept_n, addition + 1)
     return torch.from_numpy(np.flatnonzero(is_kept_n))
+
+
+def describe_pool(stage1: Stage1) -> Pool:
+    """Return what a growth needs to know from stage 1 about the samples that it may add."""
+    job, task = stage1.job, stage1.job.dataset.task
+    doubts = load_doubts(stage1)
+    is_rejected_n = (doubts.suspicion_n > 0) | (job.sample_weights_n.numpy() == 0)
+    classes_n, quota_C, _ = group_samples(stage1, ~is_rejected_n)
+    errors_n = np.zeros(len(classes_n))
+    is_doubted_n = doubts.is_contradicted_n.copy()
+    for shard, (_, outputs_kC) in zip(job.shards, stage1.run.embed_shards(), strict=True):
+        ids_k = shard.numpy()
+        errors_n[ids_k] = measure_errors(stage1, outputs_kC, shard)
+        if task.one_class:
+            is_doubted_n[ids_k] |= (outputs_kC.argmax(1) != job.dataset.targets_n[shard]).numpy()
+        elif task.kind == "regression":
+            is_doubted_n[ids_k] |= cover.delay_outliers(errors_n[ids_k]) > 0
+    return Pool(classes_n, quota_C[classes_n] == 1, errors_n, is_doubted_n, is_rejected_n)
 
 
 def order_shard(shard_k: np.ndarray, ranks_n: np.ndarray) -> np.ndarray:

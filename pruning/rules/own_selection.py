@@ -14,10 +14,24 @@ import pandas as pd
 import torch
 from torch import Tensor
 
+from decentralized.pruning.rules.request import Request
 from decentralized.pruning.selections import load_rule
 from decentralized.training.core.prepared_job import Job
+from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError
+from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.tensor_files import load_tensor
 from decentralized.utils.user_code import short
+
+
+def keep_by_own_rule(request: Request) -> Tensor:
+    """Return the ids of the samples to keep. They are stored, since the rule may draw at random."""
+    stage1, scored, scores_n = request.stage1, request.scored, request.scores_n
+    rule = stage1.describe_rule()
+    digest = digest_json([scored.final_state, digest_tensors({"scores": scores_n}), request.share, rule])
+    path = RunFolder(stage1.folder).locate_choice(digest[:12])
+    selection = str(stage1.config.selection)
+    return load_tensor(path, "ids", lambda: keep_by_rule(selection, scored.job, request.counts_N, scores_n.numpy()))
 
 
 def keep_by_rule(selection: str, job: Job, counts: Sequence[int], scores_n: np.ndarray) -> Tensor:

@@ -15,12 +15,23 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from decentralized.pruning.rules.request import Request
+from decentralized.training.labels.margins import load_margins
 from decentralized.utils.random import numpy_rng
 
 STRATA = 50  # as in the paper
 # The share of hardest samples that goes first, by the kept share. The paper tunes it for each data set, and its authors
 # use 0.3 for a tenth of CIFAR-10. Here it is fixed, so that no test sample has a say.
 CUTOFFS = {0.1: 0.3, 0.2: 0.1, 0.3: 0.1, 0.5: 0.0}
+
+
+def keep_by_ccs(request: Request) -> Tensor:
+    """Return the ids of the samples to keep."""
+    stage1 = request.stage1
+    has_margins = stage1.job.dataset.task.one_class and stage1.job.execution.rules.has_margins_in_ccs
+    margins_n = load_margins(stage1) if has_margins and choose_cutoff(request.share) > 0 else None
+    shards = request.scored.job.shards
+    return keep_strata(shards, request.counts_N, request.scores_n.numpy(), stage1.config.seed, margins_n)
 
 
 def keep_strata(

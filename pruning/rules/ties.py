@@ -8,7 +8,7 @@ import torch
 from torch import Tensor
 
 from decentralized.training.scoring.stage1 import Stage1
-from decentralized.utils.registry import is_baseline
+from decentralized.utils.registry import get_selection_entry, is_baseline
 
 NOTABLE = 0.05  # of the kept samples; copies of a sample cause a few ties under any method
 
@@ -22,7 +22,7 @@ def describe_ties(scored: Stage1, method: str, selection: str, scores_n: Tensor,
     share = count_tied(scores_n, groups, kept_ids) / len(kept_ids)
     if share < NOTABLE:
         return None
-    if selection != "top":
+    if not get_selection_entry(selection).is_ranking:
         choice = "by the selection alone"
     else:
         choice = "at random" if is_forgetting else "by their order in the data"

@@ -4,7 +4,7 @@ Harmful samples (harm.py) go first, and then the labels that the check calls wro
 each worker: the next sample to stay is the one that most lowers the distance of its class to the kept samples. The size
 of a sample's score weights its distance. A doubted sample joins late, and a helpful sample is never doubted.
 
-Legend: m training samples, k samples of a worker, b samples of one of its classes, F features.
+Legend: n samples of the data set, m training samples, k samples of a worker, b of one of its classes, F features.
 """
 
 from __future__ import annotations
@@ -12,14 +12,29 @@ from __future__ import annotations
 from typing import NamedTuple
 
 import numpy as np
+import torch
 from scipy.stats import rankdata
+from torch import Tensor
 
+from decentralized.pruning.rules import harm
 from decentralized.pruning.rules.cover import BLOCK, REACH, measure_distances, order_by_gain
+from decentralized.pruning.rules.harm import Harm
+from decentralized.pruning.rules.request import Request
+from decentralized.pruning.rules.stored_harm import find_tested, list_weighted_samples, load_harm
+from decentralized.training.labels.pruning_doubts import load_choice, load_doubts
+from decentralized.training.scoring.stage1 import Stage1
+from decentralized.utils.digest import digest_json, digest_tensors
+from decentralized.utils.errors import UsageError
+from decentralized.utils.process.progress import bar
+from decentralized.utils.registry import DIFFICULTIES, is_baseline
+from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.tensor_files import write_tensors
 
 # A sample's place lies in [0, 1) in the cover, or in the unit interval that begins here:
 RESERVED = -1
 WRONG = 1
 HARMFUL = 2
+WITHOUT_WEIGHT = 3  # the place of a sample that --drop_samples has switched off
 
 LEAST_WEIGHT = 0.02
 FEWEST_OF_WORKER = 2  # BatchNorm needs two samples
@@ -42,6 +57,17 @@ class Evidence(NamedTuple):
     def is_sound_m(self) -> np.ndarray:
         """Return which samples neither harm nor count as wrong."""
         return ~self.is_harmful_m & (self.is_helpful_m | ~self.is_wrong_m)
+
+
+def keep_by_triage(request: Request) -> Tensor:
+    """Return the ids of the samples to keep: the beginning of the order."""
+    return request.keep_highest(-load_places(request.stage1, request.scored, request.method, request.scores_n))
+
+
+def keep_sound(stage1: Stage1, method: str, scores_n: Tensor) -> Tensor:
+    """Return the ids that ``auto`` keeps: all but the harmful samples and the wrong labels."""
+    places_n = load_places(stage1, stage1, method, scores_n)
+    return ((places_n < WRONG) | (places_n == WITHOUT_WEIGHT)).nonzero()[:, 0]
 
 
 def place_samples(evidence: Evidence, features_mF: np.ndarray) -> np.ndarray:
@@ -91,3 +117,73 @@ def delay_doubted(samples: Evidence) -> np.ndarray:
     """Return the share [k] of its class that is chosen before a sample joins the cover."""
     delays_k = np.maximum(2 * samples.doubt_m, -samples.margin_m).clip(0, 1)
     return np.where(samples.is_helpful_m, 0, delays_k)
+
+
+# ---- the evidence of a simulated run; a real owner gathers its own ---------------------------------------------------
+
+
+def load_places(stage1: Stage1, scored: Stage1, method: str, scores_n: Tensor) -> Tensor:
+    """Return the place [n] of each sample in the order of triage; inf outside training. ``scored``: the run of these
+    scores, which is stage 1 or what ``--prune_steps`` has left of it."""
+    evidence = gather_evidence(stage1, scored, method, scores_n)
+    ids_m = list_weighted_samples(scored)
+
+    def compute_places() -> Tensor:
+        places_n = torch.full((len(scores_n),), torch.inf, dtype=torch.float64)
+        places_n[scored.job.train_ids] = WITHOUT_WEIGHT
+        features_mF = scored.job.once("features of triage", lambda: embed_samples(scored))
+        places_n[ids_m] = torch.from_numpy(place_samples(evidence, features_mF))
+        return places_n
+
+    tensors = {name: torch.from_numpy(values_m) for name, values_m in evidence._asdict().items()}
+    digest = digest_json([scored.final_state, digest_tensors(tensors)])
+    return load_choice(stage1, RunFolder(stage1.folder).locate_cover(digest[:12]), "places", compute_places)
+
+
+def gather_evidence(stage1: Stage1, scored: Stage1, method: str, scores_n: Tensor) -> Evidence:
+    """Return what the scores, the test of harm and the label check say of each training sample."""
+    ids_m = list_weighted_samples(scored).numpy()
+    scores_m = scores_n.numpy()[ids_m]
+    if method in DIFFICULTIES and is_baseline(method):  # their scores have no sign
+        marks = Harm.none(len(ids_m))
+    elif method == "if":
+        marks = load_harm(scored)
+    else:
+        marks = harm.mark_by_scores(load_harm(scored), scores_m, find_tested(scored))
+    doubts = load_doubts(stage1)
+    return Evidence(
+        workers_m=scored.run.worker_of_n.numpy()[ids_m],
+        labels_m=scored.job.dataset.targets_n.numpy()[ids_m],
+        scores_m=scores_m,
+        is_harmful_m=marks.is_harmful_m,
+        is_helpful_m=marks.is_helpful_m,
+        is_wrong_m=doubts.suspicion_n[ids_m] > 0,
+        doubt_m=doubts.doubt_n[ids_m],
+        margin_m=doubts.margin_n[ids_m],
+    )
+
+
+def store_marks(stage1: Stage1, method: str, scores_n: Tensor) -> tuple[np.ndarray, np.ndarray]:
+    """Return the ids of the harmful samples, and those of the further wrong labels. Store both for scores.csv."""
+    evidence = gather_evidence(stage1, stage1, method, scores_n)
+    ids_m = list_weighted_samples(stage1)
+    harmful = ids_m[evidence.is_harmful_m]
+    wrong = ids_m[~evidence.is_sound_m & ~evidence.is_harmful_m]
+    marks = {"is_harmful": harmful}
+    if not load_doubts(stage1).failure:
+        marks["is_wrong"] = wrong
+    write_tensors(RunFolder(stage1.folder).locate_marks(stage1.final_state, stage1.label(method)), marks)
+    return harmful.numpy(), wrong.numpy()
+
+
+def embed_samples(stage1: Stage1) -> np.ndarray:
+    """Return the inputs [m, F] of the last layer of each sample's own worker."""
+    features = []
+    with bar(len(stage1.job.train_ids), "covering the data", "sample", stage1.config.quiet) as ticks:
+        for features_kF, _ in stage1.run.embed_shards():
+            if not features_kF.isfinite().all():
+                raise UsageError("the outputs of a worker are not finite, so no cover is found: use a smaller --lr.")
+            features.append(features_kF)
+            ticks.update(len(features_kF))
+    ids, rows = torch.cat(stage1.job.shards).sort()
+    return torch.cat(features)[rows[torch.searchsorted(ids, list_weighted_samples(stage1))]].numpy()

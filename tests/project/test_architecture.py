@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from decentralized.former_names import find_present_name
+from decentralized.utils.registry import OWN_SELECTION, list_selections
 from decentralized.utils.stored.folder_reader import RunFolder
 from tests import ROOT
 
@@ -164,6 +165,10 @@ def test_folders_say_what_belongs_there():
 @pytest.mark.parametrize("folder", ["training/labels", "pruning", "pruning/rules", "pruning/experiment"])
 def test_the_map_of_a_folder_names_its_files(folder):
     named = re.findall(r"\w+\.py", ast.get_docstring(tree_of(ROOT / folder / "__init__.py")))
+    if folder == "pruning/rules":  # the registry is the map of the selections
+        entries = [OWN_SELECTION, *list_selections().values()]
+        named += [f"{entry.function.partition(':')[0].rpartition('.')[2]}.py" for entry in entries]
+        named = set(named) - {"registry.py"}
     assert {"__init__.py", *named} == {path.name for path in (ROOT / folder).glob("*.py")}
 
 
@@ -311,6 +316,19 @@ def test_one_file_knows_how_engines_work():
     asked = [p for p in asked if p.relative_to(ROOT).as_posix() not in KNOW_ENGINES]  # the rule, and the command line
     wrong = [f"{path.relative_to(ROOT)}:{line}" for path in asked for line in engine_names(tree_of(path))]
     assert not wrong, "ask the engine for what is needed (batched, recorded, ...):\n" + "\n".join(wrong)
+
+
+def test_no_file_branches_on_the_name_of_a_selection():
+    def has_name(comparison):
+        return any(isinstance(node, ast.Constant) and node.value in list_selections() for node in ast.walk(comparison))
+
+    wrong = [
+        f"{path.relative_to(ROOT)}:{node.lineno}"
+        for path in FILES if not path.is_relative_to(ROOT / "benchmarks")
+        for node in nodes_of(tree_of(path))
+        if isinstance(node, ast.Compare) and "selection" in ast.unparse(node) and has_name(node)
+    ]  # fmt: skip
+    assert not wrong, "ask its line of the registry:\n" + "\n".join(wrong)
 
 
 def test_one_file_knows_the_names_of_a_runs_files():

@@ -10,8 +10,8 @@ from torch import nn
 
 import decentralized as dl
 from decentralized import main, main_pruned
-from decentralized.pruning.evidence import gather_evidence
 from decentralized.pruning.kept_samples import select_kept_samples
+from decentralized.pruning.rules.triage import gather_evidence
 from decentralized.training.scoring.stage1 import open_stage1
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig

@@ -10,9 +10,10 @@ import torch
 import decentralized as dl
 from decentralized.attribution.dice import score_worker_pairs
 from decentralized.attribution.method import score_samples
-from decentralized.pruning.kept_samples import judge_labels, keep_share, suspect_labels
+from decentralized.pruning.kept_samples import keep_share
 from decentralized.pruning.rules import balanced_removal
 from decentralized.pruning.rules.balanced_removal import Influences, order_group, remove_balanced, shorten_features
+from decentralized.training.labels.pruning_doubts import judge_labels, suspect_labels
 from decentralized.training.scoring.stage1 import open_stage1
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig

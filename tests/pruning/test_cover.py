@@ -8,7 +8,8 @@ import numpy as np
 import pytest
 
 from decentralized.pruning.rules import cover
-from decentralized.pruning.rules.cover import Candidates, delay_contradicted, place_in_cover, reserve_places
+from decentralized.pruning.rules.cover import Candidates, delay_contradicted, place_in_cover
+from decentralized.pruning.rules.quotas import reserve_places
 
 
 def place(points, classes=None, weights=None, delays=None):

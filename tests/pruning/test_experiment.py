@@ -11,7 +11,7 @@ from sklearn.datasets import load_digits
 
 import decentralized as dl
 from decentralized import main, main_pruned
-from decentralized.pruning.kept_samples import select_best
+from decentralized.pruning.rules.request import select_best
 from decentralized.training import grid_plan
 from decentralized.training.grid_plan import Needs, count_processes
 from decentralized.training.scoring import stage1

@@ -7,8 +7,8 @@ import pytest
 import scipy.stats
 import torch
 
-from decentralized.pruning.evidence import measure_influences
 from decentralized.pruning.rules.harm import Harm, compute_t, find_harm, mark_by_scores
+from decentralized.pruning.rules.stored_harm import measure_influences
 from decentralized.training.scoring.stage1 import open_stage1
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig

@@ -5,11 +5,12 @@ from types import SimpleNamespace
 import numpy as np
 import pytest
 
-from decentralized.pruning import kept_samples
-from decentralized.pruning.kept_samples import describe_pool, keep_share, place_in_covers, suspect_labels
+from decentralized.pruning.kept_samples import keep_share
 from decentralized.pruning.rules import growth
+from decentralized.pruning.rules.cover import place_in_covers
+from decentralized.pruning.rules.growth import describe_pool
 from decentralized.training.labels.label_check import LabelCheck, measure_margins
-from decentralized.training.labels.pruning_doubts import list_further_suspects
+from decentralized.training.labels.pruning_doubts import list_further_suspects, load_doubts, suspect_labels
 from decentralized.training.scoring.stage1 import load_pruning_scores, open_stage1
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
@@ -45,10 +46,10 @@ def test_a_small_cover_has_no_weights_where_many_samples_are_memorized(stage1, m
 
     weighted = cover("if", 0.2), cover("if", 0.5)
     assert weighted[0] != cover("random_scores", 0.2)
-    doubts = kept_samples.load_doubts(stage1)
+    doubts = load_doubts(stage1)
     assert not (doubts.is_memorized_n & ~doubts.is_contradicted_n).any()
     memorizing = doubts._replace(is_memorized_n=stage1.run.worker_of_n.numpy() == 0)
-    monkeypatch.setattr(kept_samples, "load_doubts", lambda stage1: memorizing)
+    monkeypatch.setattr("decentralized.pruning.rules.cover.load_doubts", lambda stage1: memorizing)
     assert weighted[0] != cover("if", 0.2) == cover("random_scores", 0.2)
     assert weighted[1] == cover("if", 0.5)
 
@@ -56,12 +57,12 @@ def test_a_small_cover_has_no_weights_where_many_samples_are_memorized(stage1, m
 def test_where_many_labels_are_wrong_the_next_suspects_go_too(stage1, tmp_path):
     flags = "--flip_labels 0.35 --max_train 900 --epochs 8 --partition iid".split()
     noisy = open_stage1(parse(PruningConfig, arguments(tmp_path, *flags), ""))
-    doubts = kept_samples.load_doubts(noisy)
+    doubts = load_doubts(noisy)
     is_flipped_n = np.isin(np.arange(len(doubts.further_n)), noisy.job.corruption["flipped"])
     kept = keep_share(noisy, noisy.scores("random")[0], 0.5, "influence")
     assert not doubts.further_n[kept].any() and not doubts.suspicion_n[kept].any()
     assert is_flipped_n[doubts.further_n > 0].mean() > 3 * is_flipped_n[kept].mean()
-    assert not kept_samples.load_doubts(stage1).further_n.any()
+    assert not load_doubts(stage1).further_n.any()
 
 
 def test_further_suspects_follow_the_margin_within_each_workers_estimate():

@@ -9,7 +9,7 @@ import pytest
 import torch
 
 from decentralized import main_pruned
-from decentralized.pruning.kept_samples import select_best
+from decentralized.pruning.rules.request import select_best
 from decentralized.training.scoring.retrain import mask_samples, train_replicas
 from decentralized.training.scoring.stage1 import load_scores, open_stage1, select_fold
 from decentralized.utils.config.parser import parse

@@ -12,7 +12,8 @@ from torch import nn
 
 import decentralized as dl
 from decentralized import main, main_pruned
-from decentralized.pruning.kept_samples import judge_labels, rank_samples, suspect_labels
+from decentralized.pruning.rules.cover import rank_samples
+from decentralized.training.labels.pruning_doubts import judge_labels, suspect_labels
 from decentralized.training.scoring.stage1 import open_stage1
 from decentralized.training.storage.resolve import resolve_command
 from decentralized.utils.config.parser import parse

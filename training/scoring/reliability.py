@@ -47,7 +47,7 @@ from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.digest import digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import Progress, bar, ignored
-from decentralized.utils.registry import AUTO, BASELINES
+from decentralized.utils.registry import AUTO, BASELINES, get_selection_entry
 from decentralized.utils.statistics import mean_interval
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_json, write_json
@@ -109,7 +109,7 @@ def warn_of_unreliable_scores(stage1: Stage1) -> None:
 def list_ranking_methods(config: PruningConfig, selection: str) -> set[str]:
     """Return the methods that prune by their highest scores. Other selections do not need reliable scores."""
     asked = [config.prunes_by or "noprune", *(config.methods if config.sweep else ())]
-    return set(asked) - {"random", "noprune", *BASELINES} if selection == "top" else set()
+    return set(asked) - {"random", "noprune", *BASELINES} if get_selection_entry(selection).is_ranking else set()
 
 
 def warn_of_flags(config: PruningConfig, job: Job, pruning: set[str], doubt: Callable[[str], str | None]) -> None:
@@ -141,7 +141,7 @@ def doubt_pruning_scores(stage1: Stage1, method: str) -> str | None:
 
     It is found anew, since stored scores are used again without their warning.
     """
-    return doubt_scores(stage1, method, has_ranks=stage1.selection == "top")
+    return doubt_scores(stage1, method, has_ranks=get_selection_entry(stage1.selection).is_ranking)
 
 
 def doubt_scores(stage1: Stage1, method: str, has_ranks: bool = True) -> str | None:

@@ -27,9 +27,8 @@ from decentralized.attribution.method import Options, load_method, score_samples
 from decentralized.data.dataset_loader import Dataset
 from decentralized.data.display import as_plotted, describe_inputs
 from decentralized.former_names import forward_names
-from decentralized.pruning.selections import check_triage, choose_selection, load_rule
+from decentralized.pruning.selections import check_selection, choose_selection
 from decentralized.training.core.data_split import load_data
-from decentralized.training.core.new_labels import KINDS
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.core.validation_set import (
     advise_more_validation,
@@ -55,16 +54,7 @@ from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import bar, say, within
 from decentralized.utils.random import permutations, uniform
-from decentralized.utils.registry import (
-    AUTO,
-    DIFFICULTIES,
-    INFLUENCE,
-    WITH_LABEL_CHECK,
-    Share,
-    is_baseline,
-    is_of_user,
-    is_own_selection,
-)
+from decentralized.utils.registry import DIFFICULTIES, INFLUENCE, Share, get_selection_entry, is_baseline, is_of_user
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.formats import NewerFormat
 from decentralized.utils.stored.run_files import read_result, write_sources
@@ -307,15 +297,7 @@ def check_scorable(config: PruningConfig) -> None:
         check_classes(config, method)
     if config.distill and not (task := load_data(config).task).one_class:
         raise UsageError(f"--distill needs one class per sample, but the task is {task.kind}: remove the flag.")
-    if config.train_ratio == AUTO or config.selection == "triage":
-        check_triage(config, load_data(config).task)
-    if is_own_selection(config.selection):
-        load_rule(str(config.selection))
-    if config.selection in WITH_LABEL_CHECK and (kind := load_data(config).task.kind) not in KINDS:
-        raise UsageError(
-            f"--selection {config.selection} needs classes, multi-label or regression targets, but the task is {kind}: "
-            "use top."
-        )
+    check_selection(config)
     if config.if_backend == "pydvl" and IF.counts(config):
         load_ekfac()
     if config.edges and not load_protocol(config).has_edges:
@@ -435,7 +417,7 @@ def load_pruning_scores(stage1: Stage1, method: str) -> Tensor:
         counts_n = load_scores(stage1, method)[0]
         return counts_n + 1e-6 * uniform(stage1.config.seed, "ties", torch.arange(len(counts_n))).double()
     with warnings.catch_warnings():
-        if stage1.selection != "top":  # the others need no exact ranks; the comparison records the doubt
+        if not get_selection_entry(stage1.selection).is_ranking:  # the comparison records the doubt
             warnings.simplefilter("ignore", ConvergenceWarning)
         if F == 1 or method == "random" or is_baseline(method):
             return load_scores(stage1, method)[0]

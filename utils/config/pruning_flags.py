@@ -30,6 +30,7 @@ from decentralized.utils.config.from_record import recorded_fields
 from decentralized.utils.errors import UsageError, unknown_name
 from decentralized.utils.registry import (
     AUTO,
+    AUTO_SELECTION,
     BASELINES,
     INFLUENCE,
     NETWORKS,
@@ -37,6 +38,8 @@ from decentralized.utils.registry import (
     SELECTION_RULES,
     Share,
     get_reader_name,
+    get_selection_entry,
+    list_selections,
 )
 from decentralized.utils.stored.formats import FORMAT, Rules
 from decentralized.utils.user_code import format_options, is_own, parse_options, short
@@ -61,7 +64,7 @@ SCORING_FLAGS = {  # which also count where --stage 1 only computes scores
 
 METHODS = (*INFLUENCE, "noprune")
 COMPARED = tuple(name for name in INFLUENCE if name not in BASELINES)
-BY_SOUND_SAMPLES = ("influence", "cover")  # under --prune_scope global, a worker counts by what these keep of it
+MEANINGS = ". ".join(f"'{name}': {entry.meaning}" for name, entry in list_selections().items()).replace("%", "%%")
 SHARE_OR_AUTO: Check = (lambda v: v == AUTO if isinstance(v, str) else SHARE[0](v), f"{SHARE[1]}, or auto")
 STAGE: Check = (lambda v: v in (1, 2), "must be 1 (train) or 2 (score, prune, retrain)")
 RANKED: Check = (lambda v: v >= 3, "must be 3 or greater: a rank correlation needs points")
@@ -288,15 +291,8 @@ class CoverFlags:
     """Say how scores select the samples to keep."""
 
     selection: str | None = flag(
-        None, help="how the kept samples are chosen. 'triage' removes the harmful samples, then the wrong labels, "
-        "and keeps a cover of the rest. "
-        "'influence' removes samples with small absolute scores from each "
-        "class, so that their influences cancel. 'cover' keeps samples that represent all of each worker's data, "
-        "weighted by the size of their scores. 'grow' starts from a cover, and adds samples that a model of the kept "
-        "samples gets wrong; it is better for small shares, and costs up to four trainings. 'top' keeps the samples "
-        "with the highest scores. 'ccs' draws evenly from the range of the scores "
-        "(default: triage for single-label classification; otherwise cover, or top for "
-        "--prune_scope global and language models; older runs keep their default)",
+        None, help=f"how the kept samples are chosen. {MEANINGS} (default: triage for single-label classification; "
+        "otherwise cover, or top for --prune_scope global and language models; older runs keep their default)",
         choices=SELECTION_RULES, when=PRUNES_BY_SCORES,
     )
 
@@ -420,20 +416,21 @@ class PruningConfig(
         if self.train_ratio == AUTO:
             obstacles = {
                 "--dp_noise, under which workers cannot count by their samples": self.dp_noise is not None,
-                f"--selection {self.selection}, which needs a share": self.selection not in (None, "triage"),
+                f"--selection {self.selection}, which needs a share": self.selection not in (None, AUTO_SELECTION),
                 "--prune_steps, since it tests the samples once": self.prune_steps > 1,
             }
             for obstacle in filter(obstacles.get, obstacles):
                 raise UsageError(f"--train_ratio auto cannot be combined with {obstacle}: give a number.")
-        if self.selection not in (None, "triage", "top", *BY_SOUND_SAMPLES) and self.prune_scope == "global":
+        entry = get_selection_entry(self.selection)
+        if self.selection and not entry.has_global_scope and self.prune_scope == "global":
             raise UsageError(
                 f"--selection {self.selection}, by which each worker chooses among its own samples, contradicts "
                 "--prune_scope global: remove one of them."
             )
-        if self.selection == "grow" and self.prune_steps > 1:
+        if entry.count_trainings and self.prune_steps > 1:
             raise UsageError(
-                "--selection grow, which adds samples in steps, contradicts --prune_steps, which removes them in "
-                "steps: remove one of them."
+                f"--selection {self.selection}, which trains in steps of its own, contradicts --prune_steps: remove "
+                "one of them."
             )
 
 

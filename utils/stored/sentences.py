@@ -12,7 +12,7 @@ from typing import Any
 import numpy as np
 
 from decentralized.utils.process.progress import say
-from decentralized.utils.registry import AUTO, WITH_LABEL_CHECK, Share
+from decentralized.utils.registry import AUTO, Share, get_selection_entry, list_selections
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_result import Interval, Metric, Result, spell_metric
 from decentralized.utils.stored.schema import Loser
@@ -194,20 +194,8 @@ SHORT_METHODS = {
     "drop": "wrong labels dropped",
     "relabel": "wrong labels replaced",
 }
-# By the value of --selection. "IF (influence)" would look like an abbreviation spelled out.
-SELECTIONS = {"influence": "influence selection", "cover": "cover", "grow": "grown", "top": "top", "ccs": "ccs"}
 UNSCORED = ("random", "noprune", *CLEANINGS)  # prunings in which no score has a say
 SUBJECTS = {"random": "random pruning", "noprune": "retraining without pruning", **CLEANINGS}  # of their verdicts
-MEANINGS = {  # what the scores decide in each selection
-    "triage": "harmful samples go first, then wrong labels, then redundant samples",
-    "influence": "the absolute scores decide which samples of each class must stay; the removed ones are chosen so "
-    "that together they change the model little",
-    "cover": "each worker keeps samples that represent all its data; the scores only weight them",
-    "grow": "each worker starts from a cover, which the scores only weight, and adds the samples that its model still "
-    "gets wrong",
-    "top": "the samples with the highest scores are kept",
-    "ccs": "each worker draws evenly from the range of its scores; at small shares, the hardest samples go first",
-}
 RANDOM_CONTROL, ALL_SAMPLES = "random pruning of the same size", "training on all samples"
 DISTILLATION = "distillation"
 STILL_ACTING = "the removed samples still act through stage 1's probabilities, so distillation deletes no data"
@@ -226,7 +214,7 @@ def spell_method(method: str) -> str:
 
 def spell_selection(selection: str) -> str:
     """Return a value of ``--selection`` as legends, tables and verdicts name it."""
-    return SELECTIONS.get(selection, selection)
+    return get_selection_entry(selection).label or selection
 
 
 def get_selection(pruning: Mapping[str, Any]) -> str | None:
@@ -336,20 +324,19 @@ def _list_caveats(record: Mapping[str, Any]) -> list[str]:
         if record.get("over_equal_steps") is None and not record.get("models"):  # which may have its own length
             caveat += "; remove --no-control to measure this effect too"
         caveats.append(caveat)
-    if (doubt := record.get("doubt")) and get_selection(record) != "triage":  # which needs no exact ranks
+    entry = get_selection_entry(get_selection(record))
+    if (doubt := record.get("doubt")) and not entry.has_harm_test:  # which needs no exact ranks
         caveats.append(f"the scores may be unreliable: {doubt}")
-        if get_selection(record) in ("cover", "grow"):
-            caveats[-1] += "; this does no harm to a cover"
-        elif get_selection(record) == "influence":
-            caveats[-1] += "; this selection does not need reliable scores"
+        if entry.reassurance:
+            caveats[-1] += f"; {entry.reassurance}"
     return caveats
 
 
 def describe_causes(selection: str | None) -> str:
     """Return that the scores are not all that tells a pruning from a random one; empty where they are."""
-    if selection in (None, "top"):
+    if selection is None or get_selection_entry(selection).is_ranking:
         return ""
-    has_check = str(selection).partition(" or ")[0] in WITH_LABEL_CHECK
+    has_check = get_selection_entry(selection.partition(" or ")[0]).has_label_check
     causes = "scores, selection and label check" if has_check else "scores and selection"
     return f"a gain over random comes from {causes} together; an experiment also tries random scores"
 
@@ -423,8 +410,8 @@ def title_comparison(record: Mapping[str, Any]) -> str:
 
 def explain_selections(selections: Sequence[str | None]) -> list[str]:
     """Return what these selections do."""
-    names = [name for name in MEANINGS if name in selections and name != "top"]
-    return [f"{spell_selection(name)}: {MEANINGS[name]}" for name in names]
+    entries = {name: entry for name, entry in list_selections().items() if name in selections}
+    return [f"{spell_selection(name)}: {entry.meaning}" for name, entry in entries.items() if not entry.is_ranking]
 
 
 def suggest_pruning(record: Mapping[str, Any], share: float) -> list[str]:
@@ -438,7 +425,7 @@ def suggest_pruning(record: Mapping[str, Any], share: float) -> list[str]:
         if describe_relation(change, metric) != WORSE:
             return []
     selection = record.get("selection")  # none is recorded where only the highest scores can be kept
-    if share <= SMALL_SHARE and selection not in (None, "grow"):
+    if share <= SMALL_SHARE and selection and not get_selection_entry(selection).count_trainings:
         return [
             "with a third of the samples or less, --selection grow often keeps better samples, at the cost of up to 4 "
             "trainings"
@@ -561,7 +548,7 @@ def list_sweep_notes(record: Mapping[str, Any], has_advice: bool = True) -> list
 def name_swept_method(method: str, sweep: Mapping[str, Any]) -> str:
     """Return a method of a sweep with its selection. Where a sweep compares selections, its methods are called like
     "if (cover)"."""
-    for selection in SELECTIONS:
+    for selection in list_selections():
         if method.endswith(f" ({selection})"):
             return name_pruning({"algorithm": method.removesuffix(f" ({selection})"), "selection": selection})
     return name_pruning({"algorithm": method, "selection": sweep.get("selection")})

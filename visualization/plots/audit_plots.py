@@ -11,14 +11,9 @@ from matplotlib.figure import Figure
 from matplotlib.lines import Line2D
 from matplotlib.ticker import MaxNLocator
 
+from decentralized.utils.registry import list_selections
 from decentralized.utils.stored.schema import Audit, Sweep
-from decentralized.utils.stored.sentences import (
-    EQUAL_STEPS,
-    SELECTIONS,
-    describe_stage2_training,
-    name_swept_method,
-    spell_method,
-)
+from decentralized.utils.stored.sentences import EQUAL_STEPS, describe_stage2_training, name_swept_method, spell_method
 from decentralized.visualization.drawing.measures import LOSS, Measure
 from decentralized.visualization.drawing.method_looks import style_method, style_methods
 from decentralized.visualization.drawing.panel_grid import Names
@@ -110,6 +105,6 @@ def draw_sweep(sweep: Sweep, width: float = 6.8, names: Names = None) -> Figure:
 
 def _drop_selection(name: str) -> str:
     """Return the method of a line in a sweep. One that compares selections calls its lines like "if (cover)"."""
-    for selection in SELECTIONS:
+    for selection in list_selections():
         name = name.removesuffix(f" ({selection})")
     return name

@@ -13,7 +13,7 @@ from typing import Any
 
 import numpy as np
 
-from decentralized.utils.registry import get_reader_name, is_table_data
+from decentralized.utils.registry import get_reader_name, get_selection_entry, is_table_data
 from decentralized.utils.stored import sentences
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.owner_results import OwnerGains, describe_gain
@@ -158,7 +158,7 @@ def describe_prunings(comparisons: Sequence[Mapping[str, Any]]) -> list[Text]:
     verdicts = [text for record in comparisons if (text := _describe_pruning(record))]
     selections = [sentences.get_selection(record) for record in comparisons]
     advice = sentences.explain_selections(selections)
-    if comparisons and "grow" not in selections:
+    if comparisons and not any(get_selection_entry(selection).count_trainings for selection in selections):
         smallest = min(comparisons, key=lambda record: record["ratio"])
         advice += sentences.suggest_pruning(smallest, smallest["ratio"])
     return verdicts + [Text(f"{capitalize(line)}.", "note") for line in advice]

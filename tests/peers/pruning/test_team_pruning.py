@@ -23,8 +23,8 @@ from decentralized.peers.exchange.post import TURN
 from decentralized.peers.learning.own_rounds import count_rounds
 from decentralized.peers.owner_pruning import prune_together, publish_pruning
 from decentralized.peers.pruning.pruning_request import Pruning
-from decentralized.pruning.evidence import measure_influences
 from decentralized.pruning.rules import harm, triage
+from decentralized.pruning.rules.stored_harm import measure_influences
 from decentralized.training.prediction.trained_model import open_model
 from decentralized.training.scoring.recorded_run import RecordedRun
 from decentralized.utils.errors import UsageError

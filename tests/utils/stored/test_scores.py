@@ -9,7 +9,7 @@ import pytest
 import torch
 from hypothesis import given, settings, strategies as st
 
-from decentralized.pruning.kept_samples import select_best
+from decentralized.pruning.rules.request import select_best
 from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.score_files import read_scores, write_scores
 
