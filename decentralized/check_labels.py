@@ -27,7 +27,7 @@ from typing import Any
 from decentralized.data.tables.table_files import one_line
 from decentralized.flag_check import read_label_flags
 from decentralized.pruning.cleaned_run import count_suspects, retrain_cleaned
-from decentralized.pruning.pruning_figures import describe_loss_curves
+from decentralized.pruning.publishing import describe_loss_curves, publish_report
 from decentralized.training.core.data_split import load_data
 from decentralized.training.labels.earlier_corrections import tabulate_for_review
 from decentralized.training.labels.label_check import LabelCheck, check_labels, check_task
@@ -126,13 +126,6 @@ def publish_check(check: LabelCheck, has_plots: bool, shown: int = 0) -> None:
         ranked = table.head(min(shown, len(check.ids_m))).drop(columns=["original", "leave_out"], errors="ignore")
         print(f"\n{format_rows(ranked.to_dict('records'))}\n")
     print(f"all samples: {RunFolder(check.run.folder).label_table_path}")
-
-
-def publish_report(folder: Path, stage: Path) -> None:
-    """Write the report, and say where it is. A stage 2 has none of its own: that of its run is about stage 1."""
-    from decentralized.visualization.report import write_report
-
-    print(f"results: {folder}" if RunFolder(folder).is_stage2 else f"report: {write_report(folder, stage)}")
 
 
 def format_rows(rows: list[dict[Any, Any]]) -> str:

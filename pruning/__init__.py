@@ -1,17 +1,18 @@
 """Train a finished run again on fewer or better samples (stage 2), and measure what that was worth.
 
-    prune.py             prune by scores: one method, or a sweep of methods and shares
-    selections.py        which selection applies; rules/ has the selections; legacy.py: former defaults
-    kept_samples.py      which samples it keeps of a run
-    distillation.py      --distill: the probabilities of stage 1 for the kept samples
-    ratio_choice.py      how many are kept, where held-out samples choose it
-    small_share.py       the further share that the command shows on the digits
-    cleaned_run.py       without the wrong labels, or with the suggested ones
-    stage2_run.py        the folder, the settings and the training of a stage 2
-    stage_comparison.py  stage 2 against stage 1 and its controls; losing_groups.py: classes and workers that lost
-    score_table.py       scores.csv
-    across_seeds.py      summaries of several seeds; experiment/ compares several settings and methods
+The way from the scores to the verdict:
 
-inspections.py, pruning_figures.py and scoring_only.py are further parts of the pruning script. former_functions.py
-serves released programs.
+    kept_samples.py    choose the samples, by a selection of rules/; selections.py: which one applies
+    retraining.py      train a stage 2 and its controls, and compare them; stage2/ has the steps
+    publishing.py      print and draw the result; score_table.py: scores.csv; across_seeds.py: over several seeds
+
+Those that ask for a stage 2, beside the pruning script:
+
+    prune.py           a program's pruning, and a sweep of methods and shares
+    cleaned_run.py     --wrong_labels
+    small_share.py     the further share that the script shows on the digits
+    experiment/        several settings and methods
+
+ratio_choice.py, inspections.py and scoring_only.py are further jobs of the script. legacy.py serves older formats, and
+former_functions.py released programs.
 """

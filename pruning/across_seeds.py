@@ -10,8 +10,8 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
-from decentralized.pruning.losing_groups import find_losers_over_seeds
-from decentralized.pruning.stage_comparison import locate_compared, write_comparison
+from decentralized.pruning.stage2.losing_groups import find_losers_over_seeds
+from decentralized.pruning.stage2.stage_comparison import locate_compared, write_comparison
 from decentralized.training.scoring.audit import Detection
 from decentralized.training.storage.sweep_files import write_sweep
 from decentralized.utils.significance import subtract_seeds

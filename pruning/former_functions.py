@@ -3,21 +3,30 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any
 
 import numpy as np
+from torch import Tensor
 
 from decentralized.data.tasks.task import Task
+from decentralized.pruning.cleaned_run import suggest_labels
 from decentralized.pruning.kept_samples import describe_unsound
+from decentralized.pruning.retraining import train_for_equal_steps, train_random_control
 from decentralized.pruning.selections import find_missing_need
+from decentralized.pruning.stage2.stage2_record import Origin, Stage2, describe_cleaning
+from decentralized.pruning.stage2.stage2_run import Plan, Trained, plan_training, train_planned
+from decentralized.training.core.new_labels import format_new_labels
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.grid import take_flags
+from decentralized.training.labels.label_check import LabelCheck
 from decentralized.training.labels.pruning_doubts import suspect_labels
-from decentralized.training.scoring.stage1 import Stage1
+from decentralized.training.scoring.stage1 import FinishedRun, Stage1
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say
-from decentralized.utils.registry import AUTO
+from decentralized.utils.registry import AUTO, Share
 from decentralized.utils.stored import sentences
 
 LARGE_SHARE = 0.9
@@ -51,3 +60,31 @@ def check_triage(config: PruningConfig, task: Task) -> None:
 def find_obstacle(job: Job) -> str | None:
     """Return what ``--selection influence`` needs and this run lacks, or None."""
     return find_missing_need("influence", job)
+
+
+def plan_stage2(stage1: Stage1, method: str, ratio: Share, ids: Tensor) -> Plan:
+    """Return the folder, the record and the files of the stage 2 that keeps these samples."""
+    return plan_training(stage1, Stage2(Origin(method, ratio), ids))
+
+
+def train_stage2(
+    stage1: Stage1 | FinishedRun, run_dir: Path, pruning: dict[str, Any], files: Mapping[str, str | bytes], reuse: bool
+) -> Trained:
+    """Train or finish the stage 2 of :func:`plan_stage2`."""
+    return train_planned(stage1, Plan(run_dir, pruning, files), reuse)
+
+
+def train_controls(stage1: Stage1, method: str, ratio: Share) -> tuple[Trained | tuple[None, None], Trained | None]:
+    """Train both controls of a pruning."""
+    random = train_random_control(stage1, Stage2(Origin(method, ratio), stage1.job.train_ids))
+    return random or (None, None), None if method == "noprune" else train_for_equal_steps(stage1)
+
+
+def train_variant(run: FinishedRun, run_dir: Path, algorithm: str, ratio: float, files: dict[str, str]) -> Trained:
+    """Train stage 1 again with these files, or take the run that was."""
+    return train_stage2(run, run_dir, describe_cleaning(run, Origin(algorithm, ratio), files), files, reuse=True)
+
+
+def list_suggested_labels(check: LabelCheck) -> str:
+    """Return the text of a file for ``--new_labels``."""
+    return format_new_labels(*suggest_labels(check))

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from decentralized.pruning import prune
+from decentralized.pruning.stage2.folders import check_stage2
 from decentralized.training.scoring import audit, edges, explain, reliability
 from decentralized.training.scoring.stage1 import Stage1
 from decentralized.training.train_alone import train_baselines
@@ -17,7 +18,7 @@ from decentralized.visualization.reading.alone_comparison import choose_comparis
 
 def check_command(config: PruningConfig) -> None:
     """Refuse what would otherwise fail only after stage 1."""
-    prune.check_stage2(config)
+    check_stage2(config)
     explain.check_queries(config.explain)
 
 

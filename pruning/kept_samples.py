@@ -19,7 +19,7 @@ from decentralized.pruning.rules.request import Request
 from decentralized.pruning.rules.stored_harm import load_harm
 from decentralized.pruning.rules.ties import describe_ties
 from decentralized.pruning.rules.triage import keep_sound, store_marks
-from decentralized.pruning.stage2_run import count_steps_and_folds, find_controlled_method
+from decentralized.pruning.stage2.stage2_record import count_steps_and_folds, find_controlled_method
 from decentralized.training.labels.pruning_doubts import suspect_labels
 from decentralized.training.scoring.stage1 import Stage1, load_pruning_scores
 from decentralized.utils.process.progress import say_once, within

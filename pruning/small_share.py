@@ -6,12 +6,14 @@ import dataclasses
 from collections.abc import Mapping
 from typing import Any
 
-from decentralized.pruning.prune import prune
-from decentralized.pruning.stage2_run import SMALL_SHARE
+from decentralized.pruning.retraining import select_stage2, train_and_compare
+from decentralized.pruning.stage2.folders import SMALL_SHARE
 from decentralized.training.scoring.stage1 import Stage1
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say
+from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.run_files import write_atomically
 from decentralized.utils.stored.sentences import UNSCORED, format_share
 
 DATA_OR_SHARE = {"dataset_name", "dataset_path", "stage1_dir", "config", "train_ratio", "choose_ratio", "sweep"}
@@ -26,8 +28,13 @@ def needs_small_share(config: PruningConfig, user_flags: Mapping[str, Any]) -> b
 def prune_to_small_share(stage1: Stage1, method: str) -> dict[str, Any]:
     """Return its comparison under its name. It was not asked for, so it overwrites nothing and may be left out."""
     careful = dataclasses.replace(stage1, config=dataclasses.replace(stage1.config, overwrite=False))
+    last_path = RunFolder(stage1.folder).last_comparison_path
+    asked = last_path.read_bytes() if last_path.is_file() else None
     try:
-        return {"small_share": prune(careful, method, SMALL_SHARE, reuse=True)}
+        return {"small_share": train_and_compare(careful, select_stage2(careful, method, SMALL_SHARE))}
     except UsageError as error:
         say(f"the further pruning to {format_share(SMALL_SHARE)} is left out: {error}")
         return {}
+    finally:
+        if asked:  # the pruning that was asked for stays the last one
+            write_atomically(last_path, lambda file: file.write(asked))

@@ -13,12 +13,21 @@ import numpy as np
 import torch
 
 from decentralized.pruning.kept_samples import describe_unsound, list_unsound
-from decentralized.pruning.prune import check_ratios, run_stage2
+from decentralized.pruning.prune import check_ratios
+from decentralized.pruning.retraining import (
+    Controls,
+    select_stage2,
+    train_again,
+    train_and_compare,
+    train_for_equal_steps,
+)
 from decentralized.pruning.rules.ties import describe_ties
 from decentralized.pruning.score_table import write_score_table
 from decentralized.pruning.selections import is_top_by_default, label_selection
-from decentralized.pruning.stage2_run import is_distilled, label_share, train_for_equal_steps
-from decentralized.pruning.stage_comparison import compare_stages, describe_training_change, measure_difference
+from decentralized.pruning.stage2.folders import label_share
+from decentralized.pruning.stage2.stage2_record import Stage2, is_distilled
+from decentralized.pruning.stage2.stage2_run import Trained
+from decentralized.pruning.stage2.stage_comparison import describe_training_change, measure_difference
 from decentralized.training.core.data_split import load_data
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.measuring.guessing import is_guessing
@@ -47,6 +56,7 @@ from decentralized.utils.stored.sentences import (
     describe_kept,
     describe_stage2_training,
     get_selection,
+    is_unchanged,
     spell_method,
 )
 from decentralized.utils.user_code import allow_all, is_own
@@ -137,38 +147,56 @@ class Prunings:
         stages: list[dict[str, Any]] = []
         if equal_steps := train_for_equal_steps(stage1) if variants else None:
             stages.append(describe_stage(EQUAL_STEPS, *equal_steps))
-        controls: dict[Share, Any] = {}
+        random_controls: dict[Share, Trained] = {}
         by_random_scores: dict[tuple[Share, str], Path] = {}
         for variant in variants:
             method, ratio = str(variant.config.prunes_by), variant.config.train_ratio
-            name = name_with_options(variant.config, method)
-            with within(f"stage 2, {spell_method(name)}, {describe_kept(ratio)}"):
-                stage2 = run_stage2(variant, method, ratio, reuse=True)
-            kept_ids = np.concatenate(read_partition(stage2[1]))
-            if ratio == AUTO:
-                stage = describe_stage("random", *stage2, share=len(kept_ids) / len(stage1.job.train_ids))
-                stage |= {"is_auto": True, "folder": os.path.relpath(stage2[1], stage1.folder)}
-            else:
-                stage = describe_stage("random", *stage2, share=None if method == "noprune" else ratio)
-            if method == "random":
-                controls[ratio] = stage2
-            else:
-                control = controls.get(ratio, (None, None))
-                if ratio == AUTO and control[1] and sum(map(len, read_partition(control[1]))) != len(kept_ids):
-                    control = None, None  # it has the size of IF's choice
-                record = compare_stages(variant, variant.label(method), ratio, stage2, control, None, equal_steps)
-                stage["name"] = name_column(record | {"algorithm": name})
-                stage |= {"method": name, "selection": get_selection(record), "over_random": record["over_random"]}
-                if method == RANDOM_SCORES:
-                    by_random_scores[ratio, variant.selection] = stage2[1]
-                elif control_dir := by_random_scores.get((ratio, variant.selection)):
-                    stage["over_random_scores"] = measure_difference(stage1.job.dataset.task, stage2[1], control_dir)
-                if "check_failure" in record:
-                    stage["check_failure"] = record["check_failure"]
-                if ratio != 1:
-                    stage |= describe_choice(variant, method, kept_ids)
+            with within(f"{spell_method(name_with_options(variant.config, method))}, {describe_kept(ratio)}"):
+                stage2 = select_stage2(variant, method, ratio)
+                if method == "random":
+                    random_controls[ratio] = train_again(variant, stage2)
+                    stages.append(describe_pruned_stage(variant, *random_controls[ratio]))
+                    continue
+                random = match_control(random_controls.get(ratio), stage2)
+                record = train_and_compare(variant, stage2, controls=Controls(random, equal_steps))
+            run_dir = stage1.run_dir if is_unchanged(record) else stage1.folder / record["runs"]["stage2"][0]
+            stage = describe_pruned_stage(variant, record["stage2"], run_dir) | describe_method(variant, record)
+            if method == RANDOM_SCORES:
+                by_random_scores[ratio, variant.selection] = run_dir
+            elif control_dir := by_random_scores.get((ratio, variant.selection)):
+                stage["over_random_scores"] = measure_difference(stage1.job.dataset.task, run_dir, control_dir)
+            if ratio != 1:
+                stage |= describe_choice(variant, method, np.concatenate(read_partition(run_dir)))
             stages.append(stage)
         return stages
+
+
+def match_control(random: Trained | None, stage2: Stage2) -> Trained | None:
+    """Return the random control that all methods share, if it fits. Under ``auto`` it has the size of IF's choice."""
+    if random is None or stage2.kept_ids is None or stage2.origin.share != AUTO:
+        return random
+    return random if sum(map(len, read_partition(random[1]))) == len(stage2.kept_ids) else None
+
+
+def describe_pruned_stage(stage1: Stage1, summary: dict[str, Any], run_dir: Path) -> dict[str, Any]:
+    """Return the entry of a stage 2, under the name of the random control."""
+    ratio = stage1.config.train_ratio
+    if ratio != AUTO:
+        return describe_stage("random", summary, run_dir, None if stage1.config.prunes_by == "noprune" else ratio)
+    share = sum(map(len, read_partition(run_dir))) / len(stage1.job.train_ids)
+    entry = describe_stage("random", summary, run_dir, share)
+    return entry | {"is_auto": True, "folder": os.path.relpath(run_dir, stage1.folder)}
+
+
+def describe_method(stage1: Stage1, comparison: dict[str, Any]) -> dict[str, Any]:
+    """Return what the entry of a stage 2 takes from its comparison."""
+    name = name_with_options(stage1.config, str(stage1.config.prunes_by))
+    return {
+        "name": name_column(comparison | {"algorithm": name}),
+        "method": name,
+        "selection": get_selection(comparison),
+        **{key: comparison[key] for key in ("over_random", "check_failure") if key in comparison},
+    }
 
 
 def describe_choice(stage1: Stage1, method: str, kept_ids: np.ndarray) -> dict[str, str]:

@@ -14,7 +14,7 @@ from decentralized.api.inputs.user_data import GivenData
 from decentralized.data.corrections.sample_lists import check_stamp, match_list, stamp_data
 from decentralized.data.dataset_loader import Dataset
 from decentralized.data.tasks.classification import Classification
-from decentralized.pruning import stage2_run
+from decentralized.pruning.stage2 import stage2_run
 from decentralized.training.core.new_labels import read_new_labels
 from decentralized.training.storage.resolve import resolve_command
 from decentralized.utils import user_code

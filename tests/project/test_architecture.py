@@ -28,7 +28,7 @@ FOLDERS = """
     training/protocols training/setup training/storage
     training/measuring training/remote training training/scoring
     visualization/drawing visualization/reading visualization/plots visualization/report visualization
-    training/labels pruning/rules pruning pruning/experiment
+    training/labels pruning/rules pruning/stage2 pruning pruning/experiment
     valuation homogeneous/report homogeneous ledger/signing ledger/checking ledger/payment ledger
     federated federated/app
     peers/links peers/exchange peers/agreement peers/learning peers/private peers/pruning peers
@@ -162,13 +162,14 @@ def test_folders_say_what_belongs_there():
     assert all(ast.get_docstring(tree_of(ROOT / folder / "__init__.py")) for folder in set(FOLDERS) - {"federated/app"})
 
 
-@pytest.mark.parametrize("folder", ["training/labels", "pruning", "pruning/rules", "pruning/experiment"])
+@pytest.mark.parametrize(
+    "folder", ["training/labels", "pruning", "pruning/rules", "pruning/stage2", "pruning/experiment"]
+)
 def test_the_map_of_a_folder_names_its_files(folder):
-    named = re.findall(r"\w+\.py", ast.get_docstring(tree_of(ROOT / folder / "__init__.py")))
+    named = re.findall(r"(?<![\w/])\w+\.py", ast.get_docstring(tree_of(ROOT / folder / "__init__.py")))
     if folder == "pruning/rules":  # the registry is the map of the selections
         entries = [OWN_SELECTION, *list_selections().values()]
         named += [f"{entry.function.partition(':')[0].rpartition('.')[2]}.py" for entry in entries]
-        named = set(named) - {"registry.py"}
     assert {"__init__.py", *named} == {path.name for path in (ROOT / folder).glob("*.py")}
 
 
@@ -221,7 +222,7 @@ def test_no_cycles():
 
 
 @pytest.mark.parametrize(
-    "module", ["main", "main_pruned", "check_labels", "pruning.scoring_only", "pruning.pruning_figures"]
+    "module", ["main", "main_pruned", "check_labels", "pruning.scoring_only", "pruning.publishing"]
 )
 def test_the_scripts_import_only_drawing_and_grids_late(module):
     path = ROOT / MODULES[module]

@@ -81,7 +81,7 @@ def test_a_killed_stage_2_is_resumed(tmp_path, capsys, monkeypatch, copy_run, pr
 
     shutil.rmtree(copy_run(pruned_run) / "stage2_random_0.95")
     with monkeypatch.context() as patch:
-        patch.setattr("decentralized.pruning.stage2_run.train", killed)
+        patch.setattr("decentralized.pruning.stage2.stage2_run.train", killed)
         assert main_pruned.main(arguments(tmp_path, *words, "--stage", "2")) == 130
     assert [p.name for p in (tmp_path / "run" / "stage2_random_0.95").iterdir()] == ["kept_samples.txt"]
     assert "--resume" in refused(capsys, main_pruned.main(arguments(tmp_path, *words)))

@@ -15,14 +15,9 @@ from typing import Any
 import numpy as np
 
 from decentralized.data.tasks.task import Task
-from decentralized.pruning.losing_groups import find_losers
-from decentralized.pruning.stage2_run import (
-    comparison_name,
-    count_steps_and_folds,
-    describe_check_failure,
-    describe_selection,
-    find_stage2,
-)
+from decentralized.pruning.stage2.folders import comparison_name, find_stage2
+from decentralized.pruning.stage2.losing_groups import find_losers
+from decentralized.pruning.stage2.stage2_record import count_steps_and_folds, describe_check_failure, describe_selection
 from decentralized.training.measuring.final_result import measure_lead
 from decentralized.training.measuring.guessing import is_guessing
 from decentralized.training.scoring.reliability import doubt_pruning_scores

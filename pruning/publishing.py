@@ -1,0 +1,136 @@
+"""What main_pruned.py writes, prints and draws at its end. matplotlib is loaded only if there is something to draw."""
+
+from __future__ import annotations
+
+import shlex
+from pathlib import Path
+from typing import Any
+
+from decentralized.pruning.across_seeds import SUMMARIES, summarize_comparisons
+from decentralized.pruning.inspections import has_advice
+from decentralized.pruning.prune import write_node_view
+from decentralized.pruning.score_table import write_score_table
+from decentralized.pruning.stage2.folders import comparison_name
+from decentralized.pruning.stage2.stage_comparison import locate_compared
+from decentralized.training.scoring.stage1 import Stage1, sheet_of
+from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.sentences import announce_drawing, describe_comparison, describe_old_report
+
+
+def publish_run(stage1: Stage1, results: dict[str, Any]) -> None:
+    """Write the table of scores, print the comparison, and draw the figures and the report of one seed."""
+    config, method = stage1.config, stage1.config.prunes_by
+    if method:
+        write_score_table(stage1)
+        if method != "noprune":
+            write_node_view(stage1, method)
+    if config.plots:
+        announce_drawing(config.quiet)
+    run_dir = None
+    if comparison := results.get("comparison"):
+        print(describe_comparison(comparison, has_advice(stage1), results.get("small_share")))
+        run_dir = locate_compared(stage1.folder, comparison)
+    if config.plots:
+        draw(stage1, results, method, run_dir)
+        if has_advice(stage1):
+            print_figures(stage1.folder, results)
+    publish_results(stage1)
+
+
+def publish_results(stage1: Stage1) -> None:
+    """Write the report, and print where the scores and the figures are."""
+    config = stage1.config
+    if has_advice(stage1) and (config.prunes_by or config.sweep):
+        print(f"scores: {RunFolder(stage1.folder).locate_score_table()}")
+        print(describe_loss_curves(stage1.folder, config.plots))
+    if config.plots:
+        publish_report(stage1.folder, stage1.run_dir)
+    else:
+        print(f"results: {stage1.folder}{describe_old_report(stage1.folder)}")
+
+
+def publish_report(folder: Path, stage: Path) -> None:
+    """Write the report, and say where it is. A stage 2 has none of its own: that of its run is about stage 1."""
+    from decentralized.visualization.report import write_report
+
+    print(f"results: {folder}" if RunFolder(folder).is_stage2 else f"report: {write_report(folder, stage)}")
+
+
+def summarize(folder: Path, results: list[dict[str, Any]], plots: bool) -> None:
+    """Write and print the summaries of several seeds, in the folder above them."""
+    for name in [name for name in SUMMARIES if name != "comparison" and all(name in one for one in results)]:
+        print(SUMMARIES[name](folder, [one[name] for one in results]))
+    if all("comparison" in one for one in results):
+        smaller = [one["small_share"] for one in results if "small_share" in one]
+        print(summarize_comparisons(folder, [one["comparison"] for one in results], smaller))
+    if plots:
+        from decentralized.visualization.plots.figures import plot_folder
+
+        plot_folder(folder)
+        print_figures(folder, results[0])
+    if "comparison" in results[0] or "sweep" in results[0]:
+        print(describe_loss_curves(folder, plots))
+    if plots:
+        from decentralized.visualization.report import write_report
+
+        print(f"report: {write_report(folder)}")
+    else:
+        print(f"results: {folder}{describe_old_report(folder)}")
+
+
+def draw(stage1: Stage1, results: dict[str, Any], method: str | None, run_dir: Path | None) -> None:
+    """Draw the figures of what a command recorded, unless they are up to date. ``run_dir``: its stage 2."""
+    from decentralized.visualization.plots.figures import plot_folder, update_plots
+
+    folder = RunFolder(stage1.folder)
+    written = [folder.path / f"{name}.json" for name in results]
+    if stage1.config.edges:
+        written.append(folder.edges_path)
+    if stage1.config.explain:
+        written.append(folder.explain_path)
+    update_plots(stage1.run_dir)
+    if run_dir is not None:
+        if RunFolder(run_dir).has_run:  # auto trains none where nothing goes
+            update_plots(run_dir)
+        written.append(folder.path / f"{comparison_name(run_dir)}.json")
+    if run_dir is not None and method is not None and method != "noprune":
+        written.append(_draw_extreme_samples(stage1, method))
+        written.append(folder.locate_node_view(stage1.label(method)))
+    plot_folder(folder.path, stage1.run_dir, written)
+
+
+def _draw_extreme_samples(stage1: Stage1, method: str) -> Path:
+    """Draw the samples with the highest and the lowest scores, and return the path of the scores."""
+    from decentralized.visualization.drawing.redrawing import is_up_to_date
+    from decentralized.visualization.plots.contact_sheet import plot_contact_sheet
+
+    job = stage1.job
+    scores_n, path = stage1.scores(method)
+    picture = stage1.folder / f"extremes_{path.stem}.png"
+    if not is_up_to_date(picture, [path]):
+        samples = sheet_of(job, scores_n[job.train_ids].numpy())
+        flipped = set(job.corruption.get("flipped", [])) or None
+        doubt = RunFolder(stage1.folder).read_score_doubt(stage1.label(method))
+        plot_contact_sheet(*samples, picture, flipped, path.stem, job.dataset.sources, doubt)
+    return path
+
+
+def print_figures(folder: Path, results: dict[str, Any], method: str | None = None) -> None:
+    """Print where the figures of a sweep, of an audit and of the workers' scores are."""
+    figures = {"test result by kept share": "sweep", "scores against retraining": "audit"}
+    figures = {what: name for what, name in figures.items() if name in results}
+    if method not in (None, "random"):
+        figures["scores by worker"] = f"node_view_{method}"
+    for what, name in figures.items():
+        if (picture := folder / f"{name}.png").is_file():
+            print(f"{what}: {picture}")
+
+
+def describe_loss_curves(folder: Path, has_plots: bool) -> str:
+    """Return a line that says where the loss curves of both stages are, or how to draw them."""
+    picture = folder / "loss.png"
+    if has_plots and not picture.is_file() and not RunFolder(folder).has_stage2:  # auto has removed nothing
+        picture = RunFolder(folder).stage1.path / "plots" / "training.png"
+    if has_plots and picture.is_file():
+        return f"loss curves: {picture}"
+    return f"loss curves: python -m visualization.plot_utils {shlex.quote(str(folder))} --loss"
