@@ -43,6 +43,7 @@ from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.formats import FORMAT
 from decentralized.utils.stored.run_files import write_json
 from decentralized.utils.stored.score_files import read_scores
+from decentralized.utils.stored.sentences import REWEIGHTED
 from decentralized.utils.stored.tensor_files import Unfinished
 from decentralized.utils.wording import count_noun
 
@@ -144,6 +145,7 @@ def run_pruning(owner: OwnerRun, pruning: Pruning, requests: Mapping[int, Reques
 
     # 3. Train stage 2 and its control, unless no owner removes anything.
     models = [model_1D]
+    notes = list_caveats(owner, judges) + selection.notes
     if counts_N != job.whole_N.tolist():
         control_ids = own_choice.draw_control_ids(job, owner.post.me, len(kept_ids))
         for phase, ids in (STAGE2, kept_ids), (CONTROL, control_ids):
@@ -152,10 +154,11 @@ def run_pruning(owner: OwnerRun, pruning: Pruning, requests: Mapping[int, Reques
             with within(name):
                 models.append(train_pruned(pruned_job, pool, find_phase(owner, phase), folder / name, stage1.notes))
         write_model(job, owner.fleet, models[PRUNED], RunFolder(folder).model_path)
+        if pruned_job.config.worker_weights != job.config.worker_weights:
+            notes.append(REWEIGHTED)
 
     # 4. Only now are test samples read.
     pool.enter(find_phase(owner, COMPARE))
-    notes = list_caveats(owner, judges) + selection.notes
     write_record(folder / VERDICT, compare_models(job, models, counts_N, pool, notes))
 
 

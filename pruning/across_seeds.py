@@ -106,6 +106,9 @@ def merge_conditions(records: Sequence[dict[str, Any]]) -> dict[str, Any]:
         merged["epochs"] = [statistics.fmean(of_stage) for of_stage in zip(*epochs, strict=True)]
     if any(one.get("is_guessing") for one in records):
         merged["is_guessing"] = True
+    if unharmed := [one["no_harm"] for one in records if "no_harm" in one]:
+        finding, *advice = unharmed[0]
+        merged["no_harm"] = [f"in {len(unharmed)} of {len(records)} seeds, {finding}", *advice]
     if doubtful := [one for one in records if "doubt" in one]:
         merged["doubt"] = f"in {len(doubtful)} of {len(records)} seeds, {doubtful[0]['doubt']}"
     return merged

@@ -14,6 +14,9 @@ from decentralized.data.tasks.task import Task
 from decentralized.pruning.cleaned_run import suggest_labels
 from decentralized.pruning.kept_samples import describe_unsound
 from decentralized.pruning.retraining import train_for_equal_steps, train_random_control
+from decentralized.pruning.rules import harm
+from decentralized.pruning.rules.harm import Harm
+from decentralized.pruning.rules.stored_harm import examine_run
 from decentralized.pruning.selections import find_missing_need
 from decentralized.pruning.stage2.stage2_record import Origin, Stage2, describe_cleaning
 from decentralized.pruning.stage2.stage2_run import Plan, Trained, plan_training, train_planned
@@ -88,3 +91,16 @@ def train_variant(run: FinishedRun, run_dir: Path, algorithm: str, ratio: float,
 def list_suggested_labels(check: LabelCheck) -> str:
     """Return the text of a file for ``--new_labels``."""
     return format_new_labels(*suggest_labels(check))
+
+
+def find_harm(influences_mG: np.ndarray, validation_samples: int) -> Harm:
+    """Return which samples harm and which help, from their influences on the folds."""
+    m, G = influences_mG.shape
+    if G < harm.FEWEST_FOLDS or not harm.is_beyond_chance(harm.count_significant(influences_mG, validation_samples)):
+        return Harm.none(m)
+    return harm.mark_samples(influences_mG, mean_size=np.abs(influences_mG.mean(1)).mean())
+
+
+def measure_influences(stage1: Stage1) -> np.ndarray:
+    """Return each sample's influence on each fold of the test of harm."""
+    return examine_run(stage1).influences_mG

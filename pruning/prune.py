@@ -17,6 +17,7 @@ from decentralized.former_names import forward_names
 from decentralized.pruning.ratio_choice import count_choosing_folds
 from decentralized.pruning.retraining import select_stage2, train_again, train_and_compare, train_for_equal_steps
 from decentralized.pruning.rules.request import select_best
+from decentralized.pruning.rules.stored_harm import explain_missing_harm
 from decentralized.pruning.score_table import write_score_table
 from decentralized.pruning.stage2.stage2_record import describe_check_failure, describe_selection
 from decentralized.pruning.stage2.stage2_run import Trained
@@ -68,6 +69,7 @@ def sweep(stage1: Stage1) -> dict[str, Any]:
     for method in config.methods:
         record |= describe_selection(stage1, method, *config.sweep)
         record |= describe_check_failure(stage1, method, min(config.sweep))
+        record |= explain_missing_harm(stage1, method, min(config.sweep))
     write_sweep(stage1.folder, record)
     write_score_table(stage1)
     return record

@@ -111,6 +111,9 @@ def list_table_notes(settings: Sequence[Setting], experiment: Experiment) -> lis
     notes += [f"in one of the runs, {note}" for note in tie_notes.values()]
     if failures := [failure for stage in stages if (failure := stage.get("check_failure"))]:
         notes.append(f"in {count_noun(len(failures), 'pruning')}, {sentences.NO_CHECK}: {failures[0]}")
+    if unharmed := [lines for stage in stages if (lines := stage.get("no_harm"))]:
+        finding, *advice = unharmed[0]
+        notes += [f"in {count_noun(len(unharmed), 'pruning')}, {finding}", *advice]
     folders = [[stage["folder"] for stage in run["stages"]] for run in experiment["runs"]]
     if unchanged := sum(others.count(first) for first, *others in folders):
         notes.append(f"in {count_noun(unchanged, 'pruning')} nothing was removed, so stage 1 stands for stage 2")

@@ -350,7 +350,7 @@ class Run:
                 for line in filter(None, [sentences.describe_growing_cost(record, record["ratio"]), *advice]):
                     say(line)
             if sentences.is_unchanged(record):
-                say(sentences.NOTHING_REMOVED)
+                say(record["verdict"])
                 return Run(self.stage, self._data, record["verdict"])
             return self._open_stage2(stage1.folder, record)
 

@@ -69,6 +69,8 @@ def select_own_samples(
 
     # 2. The test says how many of this owner's samples harm and help. The method's scores say which.
     marks = influence.find_harm(is_tested_m)
+    if not influence.has_found_harm:
+        notes += harm.describe_no_harm(sum(influence.judges.sizes_N), is_tested=bool(influence.judges.folds))
     if pruning.method != "if":
         marks = harm.mark_by_scores(marks, scores_m, is_tested_m)
 

@@ -1,7 +1,8 @@
 """Choose whose validation samples judge a pruning, and deal them out to the folds of the test of harm.
 
-The folds follow from the sizes on which the owners have agreed, and from nothing that a command can change. So all
-prunings of a run have the same folds. Sums over other folds could be subtracted, and would show single samples.
+The folds follow from the sizes and the seed on which the owners have agreed, and from nothing that a command can
+change. So all prunings of a run have the same folds. Sums over other folds could be subtracted, and would show
+single samples.
 
 Legend: N owners, G folds, v judging samples of an owner.
 """
@@ -13,6 +14,8 @@ from dataclasses import dataclass
 
 import numpy as np
 
+from decentralized.utils.random import numpy_rng
+from decentralized.utils.stored.formats import Rules
 from decentralized.utils.wording import count_noun
 
 # A change of these three would give stored runs other folds, so it needs a rule of the format.
@@ -50,6 +53,14 @@ def choose_judges(sizes_N: Sequence[int], is_checked_N: Sequence[bool]) -> Judge
 def deal_samples(sizes_N: Sequence[int], G: int) -> list[np.ndarray]:
     """Return the fold [v] of each owner's samples. They are dealt in turn, as a simulation deals its validation set."""
     return np.split(np.arange(sum(sizes_N)) % G, np.cumsum(sizes_N)[:-1])
+
+
+def deal_own_samples(judges: Judges, owner: int, seed: int, rules: Rules) -> np.ndarray:
+    """Return the fold [v] of each sample of one owner.
+
+    Rows that are sorted by class would give all folds the same mix of classes, whose chance would look like harm."""
+    folds_v = deal_samples(judges.sizes_N, judges.folds)[owner]
+    return numpy_rng(seed, "folds of harm", owner).permutation(folds_v) if rules.has_permuted_folds else folds_v
 
 
 def is_hidden(sizes_N: Sequence[int], G: int) -> bool:

@@ -195,7 +195,7 @@ def describe_method(stage1: Stage1, comparison: dict[str, Any]) -> dict[str, Any
         "name": name_column(comparison | {"algorithm": name}),
         "method": name,
         "selection": get_selection(comparison),
-        **{key: comparison[key] for key in ("over_random", "check_failure") if key in comparison},
+        **{key: comparison[key] for key in ("over_random", "check_failure", "no_harm") if key in comparison},
     }
 
 

@@ -3,11 +3,14 @@
 A sample's influence (IF, utils/influence.py) is taken on each fold of the validation set. Their mean over its standard
 error is Student's t. All samples are judged by the same folds, so chance alone can make a tenth of them significant.
 Random signs on the folds show how many: a sign-flip test. Unless more are significant than that, none counts.
+This is a heuristic: random signs assume symmetric influences, and real ones are skewed. Its false alarms and misses
+are measured in docs/measurements/pruning-results.md.
 
 Otherwise a lenient threshold finds more of the wrong labels. It also catches many right samples that the model fits
 well, so their tiny influences are ignored.
 
-Legend: m training samples, b of them, G folds, R draws of signs, F features, A = F + 1 with a bias, C classes.
+Legend: m training samples, b of them, v validation samples, G folds, R draws of signs, F features, A = F + 1 with a
+bias, C classes.
 """
 
 from __future__ import annotations
@@ -18,10 +21,14 @@ from typing import NamedTuple
 import numpy as np
 import scipy.stats
 import torch
-from torch import Tensor
+from torch import Tensor, nn
 
-from decentralized.utils.influence import Curvature
+from decentralized.attribution.if_variants import NOT_FINITE
+from decentralized.former_names import forward_names
+from decentralized.utils.errors import UsageError
+from decentralized.utils.influence import Curvature, fit_curvature
 from decentralized.utils.random import numpy_rng
+from decentralized.utils.wording import count_noun
 
 MOST_FOLDS = 200  # up to so many validation samples, each is a fold of its own
 FEWEST_FOLDS = 5
@@ -32,6 +39,9 @@ NEGLIGIBLE = 0.5  # of the mean absolute influence
 # A larger validation set counts as this many samples. It would prove mere overfitting, which no removal mends.
 MOST_EVIDENCE = 500
 BLOCK = 2048
+ADVISED, NEARLY_ENOUGH = 150, 140  # validation samples; 143 have found a confusion of classes in nearly all draws
+
+Array = Tensor | np.ndarray
 
 
 class Harm(NamedTuple):
@@ -46,20 +56,159 @@ class Harm(NamedTuple):
         return cls(np.zeros(m, bool), np.zeros(m, bool))
 
 
+class HarmTest(NamedTuple):
+    """Hold the result of :func:`find_harmful_samples`. Unless ``is_found``, no sample harms or helps."""
+
+    is_found: bool  # more samples harm than chance explains
+    is_harmful_m: np.ndarray
+    is_helpful_m: np.ndarray
+    influences_mG: np.ndarray  # of each sample on each fold; negative where it raises the loss
+
+
+class Folds(NamedTuple):
+    """Say how the validation samples of all owners are divided."""
+
+    G: int
+    samples: int  # of all owners
+    own_v: Tensor  # the fold of each own sample
+
+
+class Team:
+    """Add up what all owners have. This team has one owner; real owners override each method with masked sums."""
+
+    def deal_folds(self, v: int) -> Folds:
+        """Return the folds, given the number of own validation samples."""
+        if not v:
+            raise UsageError("the test of harm needs validation samples.")
+        G = min(v, MOST_FOLDS)
+        return Folds(G, v, torch.arange(v) % G)
+
+    def add_gradients(self, gradients: Iterable[Tensor]) -> Iterable[Tensor]:
+        """Return all owners' gradient [C, A] of each fold."""
+        return gradients
+
+    def fit_curvature(self, layer_CA: Tensor, features_mF: Tensor, weights_m: Tensor) -> Curvature:
+        """Return the curvature of all owners' training samples."""
+        return fit_curvature(layer_CA, features_mF, weights_m)
+
+    def add_counts(self, counts_R: np.ndarray) -> np.ndarray:
+        """Return the sum of all owners' counts."""
+        return counts_R
+
+    def average(self, values_m: np.ndarray) -> float:
+        """Return the mean over all owners' training samples."""
+        return float(values_m.mean())
+
+
+def find_harmful_samples(
+    layer_CA: Array,
+    features_mF: Array,
+    labels_m: Array,
+    val_features_vF: Array,
+    val_labels_v: Array,
+    *,
+    class_weights_C: Array | None = None,
+    residuals_mC: Array | None = None,
+    is_counted_m: np.ndarray | None = None,
+    is_tested_m: np.ndarray | None = None,
+    team: Team | None = None,
+) -> HarmTest:
+    """Return which training samples harm the cross-entropy of the validation samples, and which help it.
+
+    ``layer_CA`` is the last linear layer of a trained classifier, with a row for each class and the bias as a last
+    column. Two classes may have a single row. The features are its inputs, and the labels count from 0.
+
+    - ``class_weights_C``: of the loss (default: 1).
+    - ``residuals_mC``: the derivatives of another training loss than the cross-entropy, by the outputs.
+    - ``is_counted_m``: false for the samples that had no weight in the training.
+    - ``is_tested_m``: the samples that may be marked (default: those of the classes in the validation set).
+    - ``team``: adds sums across owners, who must all call this function.
+
+    The test is a heuristic. If it finds nothing, the labels may still be wrong. It needs about 150 validation samples
+    with right labels. Raises :class:`UsageError` for arrays that do not fit together.
+    """
+    team = team or Team()
+    layer_CA = complete_layer(torch.as_tensor(layer_CA))
+    inputs_mA, labels_m = read_samples(layer_CA, features_mF, labels_m)
+    inputs_vA, labels_v = read_samples(layer_CA, val_features_vF, val_labels_v)
+    weights_C = torch.as_tensor(np.ones(len(layer_CA)) if class_weights_C is None else class_weights_C).to(layer_CA)
+    if residuals_mC is None:
+        residuals_mC = compute_residuals(layer_CA, inputs_mA, labels_m, weights_C)
+    if is_tested_m is None:  # any other class can only harm the validation set
+        is_tested_m = torch.isin(labels_m, labels_v).cpu().numpy()
+    if is_counted_m is None:
+        is_counted_m = np.ones(len(labels_m), bool)
+
+    # 1. The gradient of each fold, and each sample's influence on it.
+    folds = team.deal_folds(len(labels_v))
+    residuals_vC = compute_residuals(layer_CA, inputs_vA, labels_v, weights_C)
+    members = (folds.own_v.to(layer_CA.device) == fold for fold in range(folds.G))
+    gradients = team.add_gradients(residuals_vC[is_in_v].T @ inputs_vA[is_in_v] for is_in_v in members)
+    curvature = team.fit_curvature(layer_CA, inputs_mA, weights_C[labels_m])
+    influences_mG = measure_fold_influences(curvature, gradients, inputs_mA, torch.as_tensor(residuals_mC).to(layer_CA))
+    influences_mG *= (is_tested_m & is_counted_m)[:, None]
+
+    # 2. Chance is ruled out once, for all samples of all owners.
+    has_folds = folds.G >= FEWEST_FOLDS
+    if not has_folds or not is_beyond_chance(team.add_counts(count_significant(influences_mG, folds.samples))):
+        return HarmTest(False, *Harm.none(len(labels_m)), influences_mG)
+
+    # 3. Only then are single samples marked.
+    mean_size = team.average(np.abs(influences_mG.mean(1))[is_counted_m])
+    return HarmTest(True, *mark_samples(influences_mG, mean_size), influences_mG)
+
+
+def describe_no_harm(validation_samples: int, is_tested: bool = True) -> list[str]:
+    """Return what a verdict says where no sample harms or helps. ``is_tested``: the test could be made."""
+    outcome = "found nothing" if is_tested else "could not be made"
+    lines = [
+        f"the test of harm {outcome}, so the sign of the scores was not used; this does not show that the labels are "
+        "right"
+    ]
+    if is_tested and validation_samples < NEARLY_ENOUGH:
+        lines.append(
+            f"with {count_noun(validation_samples, 'validation sample')} this test often misses wrong labels: use "
+            f"about {ADVISED} or more, with checked labels"
+        )
+    return lines
+
+
+def complete_layer(layer_CA: Tensor) -> Tensor:
+    """Return a layer in float64, with a row for each class. Beside a single logit, the other one is zero."""
+    if layer_CA.dim() != 2:
+        raise UsageError(f"the layer needs a row for each class, but has the shape {list(layer_CA.shape)}.")
+    layer_CA = layer_CA.detach().double()
+    return nn.functional.pad(layer_CA, (0, 0, 1, 0)) if len(layer_CA) == 1 else layer_CA
+
+
+def read_samples(layer_CA: Tensor, features_bF: Array, labels_b: Array) -> tuple[Tensor, Tensor]:
+    """Return the inputs [b, A] of a layer, with a column of ones if it has a bias, and the labels [b]."""
+    C, A = layer_CA.shape
+    features, labels = torch.as_tensor(features_bF).detach().to(layer_CA), torch.as_tensor(labels_b)
+    if features.dim() != 2 or A - features.shape[1] not in (0, 1) or labels.shape != features.shape[:1]:
+        raise UsageError(
+            f"features {list(features.shape)} and labels {list(labels.shape)} do not fit a layer {[C, A]}: give one "
+            "row of the layer's inputs and one label for each sample."
+        )
+    if labels.is_floating_point() or (labels < 0).any() or (labels >= C).any():
+        raise UsageError(f"the labels must be whole numbers from 0 to {C - 1}, like the rows of the layer.")
+    if not features.isfinite().all():
+        raise UsageError(NOT_FINITE)
+    return nn.functional.pad(features, (0, A - features.shape[1]), value=1.0), labels.to(layer_CA.device, torch.int64)
+
+
+def compute_residuals(layer_CA: Tensor, inputs_bA: Tensor, labels_b: Tensor, weights_C: Tensor) -> Tensor:
+    """Return the derivatives [b, C] of the weighted cross-entropy by the outputs."""
+    residuals_bC = (inputs_bA @ layer_CA.T).softmax(1) - nn.functional.one_hot(labels_b, len(layer_CA))
+    return residuals_bC * weights_C[labels_b, None]
+
+
 def measure_fold_influences(
     curvature: Curvature, gradients: Iterable[Tensor], inputs_mA: Tensor, residuals_mC: Tensor
 ) -> np.ndarray:
     """Return the influence [m, G] of each sample on each fold, from the sum of the gradients [C, A] of that fold."""
     influences = [(inputs_mA @ curvature.solve(gradient_CA).T * residuals_mC).sum(1) for gradient_CA in gradients]
     return torch.stack(influences, 1).cpu().numpy()
-
-
-def find_harm(influences_mG: np.ndarray, validation_samples: int) -> Harm:
-    """Return which samples harm and which help. A sample whose influences are all zero does neither."""
-    m, G = influences_mG.shape
-    if G < FEWEST_FOLDS or not is_beyond_chance(count_significant(influences_mG, validation_samples)):
-        return Harm.none(m)
-    return mark_samples(influences_mG, mean_size=np.abs(influences_mG.mean(1)).mean())
 
 
 def count_significant(influences_mG: np.ndarray, validation_samples: int) -> np.ndarray:
@@ -102,3 +251,6 @@ def mark_by_scores(harm: Harm, scores_m: np.ndarray, is_tested_m: np.ndarray) ->
     marks.is_harmful_m[order[: harm.is_harmful_m.sum()]] = True
     marks.is_helpful_m[order[::-1][: harm.is_helpful_m.sum()]] = True
     return marks
+
+
+forward_names(__name__)

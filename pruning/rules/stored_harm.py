@@ -1,26 +1,29 @@
 """Run the test of harm (harm.py) on a simulated run, and store its result.
 
-Legend: n samples of the data set, m training samples, v validation samples, G folds, F features, A = F + 1, C classes.
+Legend: n samples of the data set, m training samples with a weight, C classes.
 """
 
 from __future__ import annotations
 
 import contextlib
+from pathlib import Path
 
 import numpy as np
 import torch
-from torch import Tensor, nn
+from torch import Tensor
 
 from decentralized.attribution.method import weigh_workers
 from decentralized.pruning.rules import harm
-from decentralized.pruning.rules.harm import Harm
+from decentralized.pruning.rules.harm import Harm, HarmTest
 from decentralized.training.protocols import load_protocol
 from decentralized.training.scoring.stage1 import Stage1
 from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError
-from decentralized.utils.influence import fit_curvature, join_parameters
+from decentralized.utils.influence import join_parameters
 from decentralized.utils.process.progress import say_once
+from decentralized.utils.registry import DIFFICULTIES, Share, get_selection_entry, is_baseline
 from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.sentences import UNSCORED
 from decentralized.utils.stored.tensor_files import read_tensors, write_tensors
 
 
@@ -38,45 +41,63 @@ def find_tested(stage1: Stage1) -> np.ndarray:
 
 def load_harm(stage1: Stage1) -> Harm:
     """Return the stored result of the test of harm. Compute and store it where it is missing or damaged."""
-    val_ids = stage1.run.val_ids
-    digest = digest_json([stage1.final_state, stage1.config.target, digest_tensors({"ids": val_ids})])
-    path = RunFolder(stage1.folder).influence_path / f"harm-{digest[:12]}.safetensors"
     with contextlib.suppress(OSError, ValueError, KeyError):
-        stored = read_tensors(path)
+        stored = read_tensors(locate_harm(stage1))
         return Harm(*(stored[name].numpy() for name in Harm._fields))
-    is_tested_m = find_tested(stage1)
     try:
-        influences_mG = measure_influences(stage1)
+        result = examine_run(stage1)
     except UsageError as error:
         say_once(f"no sample counts as harmful, because that test needs IF: {error}")
-        return Harm.none(len(is_tested_m))
-    marks = harm.find_harm(influences_mG * is_tested_m[:, None], len(val_ids))
-    write_tensors(path, {name: torch.from_numpy(marks_m) for name, marks_m in marks._asdict().items()})
+        return Harm.none(len(list_weighted_samples(stage1)))
+    marks = Harm(result.is_harmful_m, result.is_helpful_m)
+    write_tensors(locate_harm(stage1), {name: torch.from_numpy(marks_m) for name, marks_m in marks._asdict().items()})
     return marks
 
 
-def measure_influences(stage1: Stage1) -> np.ndarray:
-    """Return each sample's influence [m, G] on the cross-entropy of each fold. Raise UsageError in a run without IF."""
+def locate_harm(stage1: Stage1) -> Path:
+    """Return the file of the test's result."""
+    digest = digest_json([stage1.final_state, stage1.config.target, digest_tensors({"ids": stage1.run.val_ids})])
+    return RunFolder(stage1.folder).influence_path / f"harm-{digest[:12]}.safetensors"
+
+
+def examine_run(stage1: Stage1) -> HarmTest:
+    """Test the samples on the last layer of a run's model. Raise UsageError in a run without IF."""
     job, protocol = stage1.job, load_protocol(stage1.config)
     if not protocol.has_steps:
         raise UsageError(f"--protocol {stage1.config.protocol} makes no steps.")
     if not protocol.has_consensus(job) and not stage1.config.target.startswith("worker"):
         raise UsageError("the workers do not average their models.")
     layer = stage1.run.last_layer(weigh_workers(stage1.run.num_workers, stage1.config.target))
-    layer_CA = join_parameters(layer.head)
-    if len(layer_CA) == 1:  # one logit for two classes: the other one is zero
-        layer_CA = nn.functional.pad(layer_CA, (0, 0, 1, 0))
-    C, A = layer_CA.shape
-    if C != job.dataset.task.num_outputs or layer.train_features.shape[:-1] != job.train_ids.shape:
+    layer_CA = harm.complete_layer(join_parameters(layer.head))
+    if len(layer_CA) != job.dataset.task.num_outputs or layer.train_features.shape[:-1] != job.train_ids.shape:
         raise UsageError("the last linear layer does not give the outputs of the network.")
-    curvature = fit_curvature(layer_CA, layer.train_features, job.samples.task.weights(layer.train_targets))
-    inputs_mA, inputs_vA = (
-        nn.functional.pad(features.double(), (0, A - layer.head.in_features), value=1.0)
-        for features in (layer.train_features, layer.val_features)
+    is_counted = job.sample_weights_n[job.train_ids].numpy() > 0
+    result = harm.find_harmful_samples(
+        layer_CA,
+        layer.train_features,
+        layer.train_targets,
+        layer.val_features,
+        layer.val_targets,
+        class_weights_C=job.samples.task.weights(torch.arange(len(layer_CA), device=layer_CA.device)),
+        residuals_mC=layer.train_residuals,
+        is_counted_m=is_counted,
     )
-    residuals_vC = (inputs_vA @ layer_CA.T).softmax(1) - nn.functional.one_hot(layer.val_targets, C)
-    residuals_vC *= job.samples.task.weights(layer.val_targets)[:, None]
-    G = min(len(inputs_vA), harm.MOST_FOLDS)
-    gradients = (residuals_vC[fold::G].T @ inputs_vA[fold::G] for fold in range(G))
-    influences_mG = harm.measure_fold_influences(curvature, gradients, inputs_mA, layer.train_residuals)
-    return influences_mG[job.sample_weights_n[job.train_ids].numpy() > 0]
+    return HarmTest(result.is_found, *(values[is_counted] for values in result[1:]))
+
+
+def explain_missing_harm(stage1: Stage1, method: str, share: Share) -> dict[str, list[str]]:
+    """Return what records say where the test of harm has found nothing for a pruning, which then ignores the sign of
+    the scores."""
+    if method in UNSCORED or share == 1 or not has_sign(method):
+        return {}
+    if not get_selection_entry(stage1.choose_selection(share)).has_harm_test or np.any(load_harm(stage1)):
+        return {}
+    lines = harm.describe_no_harm(len(stage1.run.val_ids), is_tested=locate_harm(stage1).is_file())
+    if stage1.config.prune_steps > 1:
+        lines[0] = f"in the first step, {lines[0]}"
+    return {"no_harm": lines}
+
+
+def has_sign(method: str) -> bool:
+    """Return whether the scores of a method tell harm from help. EL2N and forgetting do not."""
+    return not (method in DIFFICULTIES and is_baseline(method))

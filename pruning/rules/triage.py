@@ -20,13 +20,12 @@ from decentralized.pruning.rules import harm
 from decentralized.pruning.rules.cover import BLOCK, REACH, measure_distances, order_by_gain
 from decentralized.pruning.rules.harm import Harm
 from decentralized.pruning.rules.request import Request
-from decentralized.pruning.rules.stored_harm import find_tested, list_weighted_samples, load_harm
+from decentralized.pruning.rules.stored_harm import find_tested, has_sign, list_weighted_samples, load_harm
 from decentralized.training.labels.pruning_doubts import load_choice, load_doubts
 from decentralized.training.scoring.stage1 import Stage1
 from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import bar
-from decentralized.utils.registry import DIFFICULTIES, is_baseline
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.tensor_files import write_tensors
 
@@ -144,7 +143,7 @@ def gather_evidence(stage1: Stage1, scored: Stage1, method: str, scores_n: Tenso
     """Return what the scores, the test of harm and the label check say of each training sample."""
     ids_m = list_weighted_samples(scored).numpy()
     scores_m = scores_n.numpy()[ids_m]
-    if method in DIFFICULTIES and is_baseline(method):  # their scores have no sign
+    if not has_sign(method):
         marks = Harm.none(len(ids_m))
     elif method == "if":
         marks = load_harm(scored)

@@ -15,6 +15,7 @@ from typing import Any
 import numpy as np
 
 from decentralized.data.tasks.task import Task
+from decentralized.pruning.rules.stored_harm import explain_missing_harm
 from decentralized.pruning.stage2.folders import comparison_name, find_stage2
 from decentralized.pruning.stage2.losing_groups import find_losers
 from decentralized.pruning.stage2.stage2_record import count_steps_and_folds, describe_check_failure, describe_selection
@@ -95,6 +96,7 @@ def compare_stages(
         record |= {"equal_steps": equal_steps[0], "over_equal_steps": over_equal_steps}
         record["runs"]["equal_steps"] = [equal_steps[1].name]
     if isinstance(stage1, Stage1) and method not in UNSCORED and ratio != 1:
+        record |= explain_missing_harm(stage1, method, ratio)
         if doubt := doubt_pruning_scores(stage1, method):
             record["doubt"] = doubt
     if is_guessing(stage1.job.dataset, before):

@@ -2,7 +2,7 @@
 
 import pytest
 
-from decentralized.benchmarks.pruning import by_influence, full_size, people_labels
+from decentralized.benchmarks.pruning import by_influence, full_size, harm_errors, people_labels
 from tests.command import SMALL, load
 
 pytestmark = pytest.mark.slow
@@ -38,3 +38,9 @@ def test_images_are_linked_by_the_labels_of_people(tmp_path):
     cats = sorted(tmp_path.glob("linked/train/cat/*"))
     assert [people_labels.has_wrong_label(link) for link in cats] == [False, True]
     assert (tmp_path / "linked/test/dog/0.png").is_file()
+
+
+def test_the_errors_of_the_test_of_harm_are_counted(capsys):
+    assert harm_errors.main([*SMALL, *"--max_train 500 --epochs 15 --val_fraction 0.3 --draws 2".split()]) == 0
+    rows = [line.strip("| ").split(" | ") for line in capsys.readouterr().out.splitlines() if line.startswith("| 400 ")]
+    assert rows[0][2] == rows[0][4] == "0 %"

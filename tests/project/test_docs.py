@@ -170,7 +170,7 @@ BUDGETS = {  # words, as wc -w counts them
     "docs/manual/glossary.md": 800,
     "docs/details/files.md": 2800,
     "docs/details/reading.md": 2000,
-    "docs/details/methods.md": 3000,
+    "docs/details/methods.md": 3100,
 }
 
 

@@ -116,6 +116,7 @@ def test_a_module_gives_the_names_that_left_it():
         "decentralized.pruning.prune": "plan_stage2 train_controls check_stage2",
         "decentralized.pruning.stage2.stage2_run": "train_stage2 find_stage2 describe_selection train_for_equal_steps",
         "decentralized.pruning.cleaned_run": "train_variant", "decentralized.main_pruned": "summarize publish_results",
+        "decentralized.pruning.rules.harm": "find_harm",
         "decentralized.inspections": "advise_shares",
         "decentralized.pruning_grid": "Prunings describe_stage",
         "visualization.experiment_table": "Entry Setting read_settings",

@@ -23,6 +23,7 @@ from tests.command import arguments, load, prune, refused, summary
 LEARNED = "--max_train 700 --epochs 12 --eval_every 1000".split()
 PAIRS = [*LEARNED, "--flip_labels", "0.2", "--flip_kind", "pairs"]
 AUTO = "--train_ratio auto --pruning_algorithm if".split()
+UNUSED_SIGN = "the sign of the scores was not used; this does not show that the labels are right"
 
 pytestmark = pytest.mark.filterwarnings("ignore:scores of 'if'")
 
@@ -41,10 +42,35 @@ def test_auto_removes_confused_labels_and_marks_them(confused):
     record = load(confused.folder / "comparison_if_auto.json")
     assert record["over_stage1"][1] > 0.05 and record["over_random"][1] > 0.05
     assert "--worker_weights samples makes both alike" in record["verdict"]
+    assert "found nothing" not in record["verdict"]
     table = pd.read_csv(confused.folder / "scores.csv")
     assert (table["kept_if_auto"] != (table["is_harmful_if"] | table["is_wrong_if"])).all()
     assert table.query("is_harmful_if")["is_flipped"].mean() > 0.7
     assert record["ratio"] == table["kept_if_auto"].mean()
+
+
+@pytest.mark.parametrize("flags, has_finding, has_advice", [
+    ("--train_ratio auto --val_fraction 0.03", True, True), ("--train_ratio 0.5 --val_fraction 0.12", True, False),
+    ("--train_ratio 0.5 --val_fraction 0.03 --selection cover", False, False),
+    ("--train_ratio 0.5 --val_fraction 0.03 --pruning_algorithm el2n", False, False),
+])  # fmt: skip
+def test_the_verdict_says_what_follows_if_no_harm_is_found(tmp_path, capsys, flags, has_finding, has_advice):
+    prune(tmp_path, *LEARNED, "--pruning_algorithm", "if", "--no-control", *flags.split())
+    verdict = capsys.readouterr().out
+    assert (f"found nothing, so {UNUSED_SIGN}" in verdict) == has_finding
+    assert ("use about 150 or more" in verdict) == has_advice
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("flags, beginning", [
+    ("--train_ratio 0.5 --seeds 2 --plots", "in 2 of 2 seeds, the test"), ("--sweep 0.5 --methods if", "\nthe test"),
+    ("--train_ratio 0.5 auto", "in 4 prunings, the test"),
+    ("--train_ratio 0.5 --prune_steps 2", "first step, the test"),
+])  # fmt: skip
+def test_seeds_sweeps_and_experiments_say_it_too(tmp_path, capsys, flags, beginning):
+    folder = prune(tmp_path, *LEARNED, "--pruning_algorithm", "if", "--val_fraction", "0.03", *flags.split())
+    assert f"{beginning} of harm found nothing, so {UNUSED_SIGN}" in capsys.readouterr().out
+    assert "--plots" not in flags or UNUSED_SIGN in (folder / "report.html").read_text()
 
 
 def test_workers_count_by_what_they_keep_in_the_control_too(confused):

@@ -6,12 +6,16 @@ import numpy as np
 import pytest
 import scipy.stats
 import torch
+from sklearn.datasets import load_digits
+from sklearn.linear_model import LogisticRegression
 
-from decentralized.pruning.rules.harm import Harm, compute_t, find_harm, mark_by_scores
-from decentralized.pruning.rules.stored_harm import measure_influences
+from decentralized.pruning.rules import harm
+from decentralized.pruning.rules.harm import Harm, compute_t, find_harmful_samples, mark_by_scores
+from decentralized.pruning.rules.stored_harm import examine_run
 from decentralized.training.scoring.stage1 import open_stage1
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
+from decentralized.utils.errors import UsageError
 from tests.command import arguments
 
 
@@ -19,6 +23,50 @@ def draw_noise(seed, folds=100):
     """Draw influences of 300 samples that share three directions, as real ones do."""
     generator = np.random.default_rng(seed)
     return generator.normal(size=(300, 3)) @ generator.normal(size=(3, folds))
+
+
+def find_harm(influences, validation_samples):
+    """Return the marks that the test gives to samples with these influences."""
+    m, G = influences.shape
+    team = harm.Team()
+    team.deal_folds = lambda v: harm.Folds(G, validation_samples, torch.zeros(v))
+    team.fit_curvature = lambda *_: None
+    samples = np.zeros((m, 1)), np.zeros(m, int)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(harm, "measure_fold_influences", lambda *_: influences.copy())
+        result = find_harmful_samples(np.ones((2, 1)), *samples, *samples, team=team)
+    return Harm(result.is_harmful_m, result.is_helpful_m)
+
+
+@pytest.mark.parametrize("classes", [10, 2])
+def test_the_arrays_of_scikit_learn_show_a_confusion_and_clean_labels_show_none(classes):
+    X, digits = load_digits(return_X_y=True)
+    order = np.random.default_rng(0).permutation(len(X))
+    X, digits = X[order] / 16, digits[order]
+    true = digits % classes
+    cheap = np.where(np.isin(digits, [3, 5, 7]) & (order % 4 > 0), (true + 1) % classes, true)[:800]
+
+    def examine(labels):
+        model = LogisticRegression(C=0.1).fit(X[:800], labels)
+        layer = np.column_stack([model.coef_, model.intercept_])
+        return find_harmful_samples(layer, X[:800], labels, X[800:1000], true[800:1000])
+
+    result, is_wrong = examine(cheap), cheap != true[:800]
+    assert result.is_found and result.is_harmful_m[is_wrong].mean() > 0.6 > 0.1 > result.is_harmful_m[~is_wrong].mean()
+    assert not examine(true[:800]).is_found
+
+
+@pytest.mark.parametrize("change, reason", [
+    ({"layer_CA": np.ones(3)}, "a row for each class"), ({"features_mF": np.ones((9, 5))}, "do not fit"),
+    ({"labels_m": np.zeros(8, int)}, "do not fit"), ({"val_labels_v": np.full(9, 3)}, "from 0 to 2"),
+    ({"val_features_vF": np.full((9, 2), np.nan)}, "finite"),
+    ({"val_features_vF": np.ones((0, 2)), "val_labels_v": np.zeros(0, int)}, "needs validation samples"),
+])  # fmt: skip
+def test_arrays_that_do_not_fit_are_refused(change, reason):
+    features, labels = np.ones((9, 2)), np.zeros(9, int)
+    arrays = {"layer_CA": np.eye(3), "features_mF": features, "labels_m": labels}
+    with pytest.raises(UsageError, match=reason):
+        find_harmful_samples(**arrays | {"val_features_vF": features, "val_labels_v": labels} | change)
 
 
 def test_t_is_students():
@@ -51,8 +99,8 @@ def test_a_huge_validation_set_does_not_make_a_slight_effect_count():
 
 
 def test_other_scores_take_only_the_counts():
-    harm = Harm(np.array([1, 1, 0, 0, 0], bool), np.array([0, 0, 1, 0, 0], bool))
-    harmful, helpful = mark_by_scores(harm, np.array([5, 4, 3, 2, 1]), is_tested_m=np.arange(5) < 4)
+    marks = Harm(np.array([1, 1, 0, 0, 0], bool), np.array([0, 0, 1, 0, 0], bool))
+    harmful, helpful = mark_by_scores(marks, np.array([5, 4, 3, 2, 1]), is_tested_m=np.arange(5) < 4)
     assert np.flatnonzero(harmful).tolist() == [2, 3] and np.flatnonzero(helpful).tolist() == [0]
 
 
@@ -72,7 +120,7 @@ def test_the_folds_add_up_to_if_on_the_loss_whatever_the_objective(tmp_path, fla
         open_stage1(parse(PruningConfig, arguments(tmp_path, *flags.split(), "--objective", name), ""))
         for name in ("error", "loss")
     )
-    influences = torch.from_numpy(measure_influences(by_error))
+    influences = torch.from_numpy(examine_run(by_error).influences_mG)
     assert influences.shape == (300, folds)
     expected = by_loss.scores("if")[0][by_loss.job.train_ids]
     torch.testing.assert_close(influences.sum(1) / 300 / len(by_loss.job.val_ids), expected, rtol=1e-3, atol=1e-5)

@@ -13,6 +13,7 @@
     10 (commit b07667e)
     11 (commit 2cb8928)
     12 (commit aee58c9)
+    13
 
 What an older version stored opens in every later one, and a run continues by the rules that it began with
 (``Execution.rules``), as does its replay. :class:`Rules` says from which format on a rule holds, and other files ask
@@ -28,7 +29,7 @@ from typing import Any
 
 from decentralized.utils.errors import UsageError
 
-FORMAT = 12
+FORMAT = 13
 
 
 class Since:
@@ -261,6 +262,9 @@ class Rules(int):
     has_checked_parts = Since(12)
     # classifiers are pruned by --selection triage; before, by influence, cover or top
     has_triage = Since(12)
+
+    # each owner permutes its validation samples before it deals them out to folds; before, it kept their order
+    has_permuted_folds = Since(13)
 
 
 def record_rules(rules: int) -> dict[str, int]:

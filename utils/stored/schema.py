@@ -135,6 +135,7 @@ class Comparison(TypedDict):
     is_auto: bool | None
     is_reweighted: bool | None
     check_failure: str | None
+    no_harm: list[str] | None
     saved: dict[str, list[Count]] | None
     doubt: str | None
     is_guessing: bool | None
@@ -159,6 +160,7 @@ class ExperimentStage(TypedDict):
     label_note: str | None  # why labels that seem wrong have stayed
     tie_note: str | None  # how many of the kept samples ties have decided
     check_failure: str | None  # why the labels were not checked
+    no_harm: list[str] | None  # what follows where the test of harm has found nothing
     is_auto: bool | None  # its share is what --train_ratio auto has left
 
 
@@ -276,6 +278,7 @@ class Sweep(TypedDict):
     epochs: list[float] | None
     models: list[str] | None
     is_distilled: bool | None
+    no_harm: list[str] | None
     trainings: float | None
     seeds: Positive | None
     metric: Metric

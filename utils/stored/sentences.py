@@ -204,6 +204,7 @@ NO_VERDICT = "no verdict, because the model of stage 1 is no better than guessin
 NOTHING_REMOVED = "no sample is measurably harmful or called wrong, so nothing was removed or trained again"
 LOSS = Metric("loss", higher_is_better=False)
 NO_CHECK = "the samples were chosen without the label check"
+REWEIGHTED = "unlike in stage 1, workers count by their samples: --worker_weights samples makes both alike"
 SMALL_SHARE = 1 / 3  # up to here, grown samples are worth their cost
 
 
@@ -286,7 +287,7 @@ def describe_verdict(record: Mapping[str, Any], metric: Metric, subject: str = "
     """
     subject = subject or SUBJECTS.get(record["algorithm"]) or f"pruning by {name_pruning(record)}"
     if is_unchanged(record):
-        return "\n  ".join([f"{subject}: {NOTHING_REMOVED}", *_describe_failed_check(record)])
+        return "\n  ".join([f"{subject}: {NOTHING_REMOVED}", *_describe_missing_evidence(record)])
     if record.get("is_guessing"):
         return f"{subject}: {NO_VERDICT}"
     if training := describe_stage2_training(record):
@@ -308,16 +309,19 @@ def describe_verdict(record: Mapping[str, Any], metric: Metric, subject: str = "
     return "\n  ".join([text, *_list_caveats(record)])
 
 
-def _describe_failed_check(record: Mapping[str, Any]) -> list[str]:
-    return [f"{NO_CHECK}: {record['check_failure']}"] if record.get("check_failure") else []
+def _describe_missing_evidence(record: Mapping[str, Any]) -> list[str]:
+    lines = list(record.get("no_harm") or ())
+    if record.get("check_failure"):
+        lines.append(f"{NO_CHECK}: {record['check_failure']}")
+    return lines
 
 
 def _list_caveats(record: Mapping[str, Any]) -> list[str]:
     """Return what else than the pruning may explain its result: a shorter training, and unreliable scores."""
     caveats = [STILL_ACTING] if record.get("is_distilled") else []
-    caveats += _describe_failed_check(record)
+    caveats += _describe_missing_evidence(record)
     if record.get("is_reweighted"):
-        caveats.append("unlike in stage 1, workers count by their samples: --worker_weights samples makes both alike")
+        caveats.append(REWEIGHTED)
     before, after, _ = _get_lengths(record)
     if after < before and record["algorithm"] != "noprune":
         caveat = "stage 2 was shorter, and that alone may explain a worse result than with all samples"
@@ -527,7 +531,7 @@ def describe_sweep(record: Mapping[str, Any], has_advice: bool = True) -> str:
 def list_sweep_notes(record: Mapping[str, Any], has_advice: bool = True) -> list[str]:
     """Return the lines under the table of a sweep: how its stages 2 were trained, what they cost, and advice."""
     smallest = min(record["ratios"], default=1)
-    lines = _describe_failed_check(record)
+    lines = _describe_missing_evidence(record)
     if training := describe_stage2_training(record):
         lines.append(f"the pruned runs were trained with {training}")
     if has_too_few_seeds(record):

@@ -23,14 +23,17 @@ from decentralized.peers.exchange.post import TURN
 from decentralized.peers.learning.own_rounds import count_rounds
 from decentralized.peers.owner_pruning import prune_together, publish_pruning
 from decentralized.peers.pruning.pruning_request import Pruning
+from decentralized.peers.pruning.validation_folds import Judges, deal_own_samples
 from decentralized.pruning.rules import harm, triage
-from decentralized.pruning.rules.stored_harm import measure_influences
+from decentralized.pruning.rules.stored_harm import examine_run
 from decentralized.training.prediction.trained_model import open_model
 from decentralized.training.scoring.recorded_run import RecordedRun
 from decentralized.utils.errors import UsageError
 from decentralized.utils.statistics import paired_interval
 from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.formats import FORMAT, Rules
 from decentralized.utils.stored.run_files import read_partition
+from decentralized.utils.stored.sentences import REWEIGHTED
 from decentralized.visualization import runs
 from decentralized.visualization.report import write_report
 from tests.command import load, read_files, refused
@@ -169,6 +172,7 @@ def test_with_clean_labels_nothing_is_trained(tmp_path):
     team = train_team(tmp_path, [make_animals(k, is_confused=False) for k in range(3)])
     lines, _ = prune(team)
     assert all("nothing was removed" in text and text.endswith("stage1/model.safetensors") for text in lines)
+    assert all("sign of the scores was not used" in text and "with 93 validation samples" in text for text in lines)
     assert not list(tmp_path.glob("results/*/pruning_*/pruned"))
 
 
@@ -222,11 +226,20 @@ def test_a_begun_pruning_comes_first_and_a_cleaned_run_has_none(team):
 def test_scores_and_harm_equal_a_simulations_on_the_same_shards_and_folds(pruned, monkeypatch):
     run = simulate(pruned)
     assert_same_scores(pruned.evidence.scores_m, run, "if")
-    monkeypatch.setattr(harm, "MOST_FOLDS", 10)
+    judges = Judges([31] * 3, is_checked=True)
+    folds_v = np.concatenate([deal_own_samples(judges, k, run.job.config.seed, Rules(FORMAT)) for k in range(3)])
+    monkeypatch.setattr(harm.Team, "deal_folds", lambda _, v: harm.Folds(10, v, torch.from_numpy(folds_v)))
     config = SimpleNamespace(**vars(run.job.config), target="nodes")
-    marks = harm.find_harm(measure_influences(SimpleNamespace(job=run.job, run=run, config=config)), len(run.val_ids))
-    assert marks.is_harmful_m.sum() > 40 and marks.is_helpful_m.any()
-    np.testing.assert_array_equal(marks, (pruned.evidence.is_harmful_m, pruned.evidence.is_helpful_m))
+    result = examine_run(SimpleNamespace(job=run.job, run=run, config=config))
+    assert result.is_harmful_m.sum() > 40 and result.is_helpful_m.any()
+    np.testing.assert_array_equal(result.is_harmful_m, pruned.evidence.is_harmful_m)
+    np.testing.assert_array_equal(result.is_helpful_m, pruned.evidence.is_helpful_m)
+
+
+def test_the_verdict_names_a_change_of_the_weights(pruned, tmp_path):
+    team = train_team(tmp_path, [make_animals(k) for k in range(3)], f"{FLAGS} --worker_weights equal")
+    assert all(REWEIGHTED in text and "found nothing" not in text for text in prune(team)[0])
+    assert not any(REWEIGHTED in text for text in pruned.lines)
 
 
 @pytest.mark.slow

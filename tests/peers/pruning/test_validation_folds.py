@@ -6,7 +6,8 @@ import re
 import numpy as np
 import pytest
 
-from decentralized.peers.pruning.validation_folds import Judges, deal_samples, describe_shortage
+from decentralized.peers.pruning.validation_folds import Judges, deal_own_samples, deal_samples, describe_shortage
+from decentralized.utils.stored.formats import Rules
 
 
 @pytest.mark.parametrize(
@@ -26,3 +27,13 @@ def test_each_fold_hides_five_samples_or_the_advice_says_what_is_missing():
             missing = dict(re.findall(r"([ABC]) (\d+)", describe_shortage(judges, "ABC")))
             enough = [size + int(missing.get(name, 0)) for name, size in zip("ABC", sizes, strict=True)]
             assert Judges(enough, is_checked=True).folds
+
+
+def test_an_owner_permutes_its_rows_from_format_13_and_its_folds_keep_their_sizes():
+    judges = Judges((60, 45, 60), is_checked=True)
+    in_turn = deal_samples(judges.sizes_N, 10)
+    for owner in range(3):
+        folds = deal_own_samples(judges, owner, 0, Rules(13))
+        assert (folds != in_turn[owner]).mean() > 0.7 and sorted(folds) == sorted(in_turn[owner])
+        assert (folds == deal_own_samples(judges, owner, 0, Rules(13))).all()
+        assert (deal_own_samples(judges, owner, 0, Rules(12)) == in_turn[owner]).all()
