@@ -8,7 +8,7 @@ RUN := OMP_NUM_THREADS=1 $(VENV)/bin/python
 # With uv, from where the user's pip would install; with pip where uv fails.
 INSTALL := $(VENV)/bin/python requirements/install.py -c requirements/constraints.txt
 
-.PHONY: help demo example-air example-defects example-speech example-text homogeneous ledger peers privacy test test-all test-numpy1 test-numpy1-all test-federated test-slurm test-anvil test-split test-report lint docs reference federated clean
+.PHONY: help demo example-air example-defects example-speech example-text homogeneous ledger peers privacy test test-fast test-all test-numpy1 test-numpy1-all test-federated test-slurm test-anvil test-split test-report lint docs reference federated clean
 
 help:  ## list these targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "make %-16s %s\n", $$1, $$2}' Makefile
@@ -70,8 +70,15 @@ $(VENV)/peers: $(VENV)/core requirements/peers.txt
 
 peers: $(VENV)/peers  ## what real owners need, each on its own machine (docs/manual/peers.md)
 
-test: $(VENV)/dev  ## the fast tests, one process a core
+test: $(VENV)/dev  ## the fast tests of the experiment, one process a core
 	$(RUN) -m pytest -n auto --dist worksteal
+
+# Other applications, the benchmarks and the simulated GPU. tests/conftest.py reads this line.
+ONLY_IN_TEST_ALL := tests/benchmarks/ tests/federated/ tests/gpu/ tests/homogeneous/ tests/ledger/ tests/valuation/
+FAST_TESTS := tests $(ONLY_IN_TEST_ALL:%=--ignore=%)
+
+test-fast: $(VENV)/dev  ## also the fast tests of data, networks, owners, the API and the docs
+	$(RUN) -m pytest $(FAST_TESTS) -n auto --dist worksteal
 
 $(VENV)-numpy1/done: requirements/numpy1.txt requirements/constraints-numpy1.txt requirements.txt requirements/dev.txt requirements/peers.txt
 	@$(PYTHON) requirements/check_system.py
@@ -85,10 +92,10 @@ test-numpy1: $(VENV)-numpy1/done  ## part of the fast tests with NumPy 1, and th
 	$(NUMPY1) $$(grep -rl --include='test_*.py' mark.numpy1 tests) -m numpy1 -k "not slow or influence_if or valuation"
 
 test-numpy1-all: $(VENV)-numpy1/done  ## all fast tests with NumPy 1
-	$(NUMPY1)
+	$(NUMPY1) $(FAST_TESTS)
 
 TESTS := tests  # 'make test-all TESTS=tests/data' runs a part
-# 'make test-all SKIP=fast' leaves out what 'make test' runs.
+# 'make test-all SKIP=fast' leaves out what 'make test-fast' runs.
 SKIP :=
 
 test-all: $(VENV)/dev $(VENV)/homogeneous $(VENV)/ledger $(VENV)/privacy $(VENV)/slurm  ## the slow tests too, and those of applications with packages of their own

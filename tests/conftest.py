@@ -36,7 +36,7 @@ import torch  # noqa: E402
 from hypothesis import HealthCheck, settings  # noqa: E402
 
 from decentralized.utils.process.machine import cores, memory  # noqa: E402
-from tests import import_beside_torchvision  # noqa: E402
+from tests import ROOT, import_beside_torchvision  # noqa: E402
 from tests.released.archives import unpack_archives  # noqa: E402
 
 unpack_archives()  # not in a fixture: the stored runs are the parameters of tests
@@ -206,13 +206,13 @@ def copy_run(tmp_path):
 # --- tests that take too long for `make test`
 
 LONGEST = 2.0  # CPU seconds
+ONLY_IN_TEST_ALL = tuple(re.search(r"(?m)^ONLY_IN_TEST_ALL := (.*)", (ROOT / "Makefile").read_text())[1].split())
 
 
 @pytest.hookimpl(tryfirst=True)  # before -m chooses
-def pytest_collection_modifyitems(config, items):
+def pytest_collection_modifyitems(items):
     """Mark the cases of a test with fast_cases(n) as slow, except the first n that are not slow anyway. Mark what
-    `make test` runs as fast."""
-    fast_folders = tuple(f"{folder}/" for folder in config.getini("testpaths"))
+    `make test-fast` runs as fast."""
     seen_cases = Counter()
     for item in items:
         marker = item.get_closest_marker("fast_cases")
@@ -220,7 +220,7 @@ def pytest_collection_modifyitems(config, items):
             seen_cases[item.function] += 1
             if seen_cases[item.function] > marker.args[0]:
                 item.add_marker(pytest.mark.slow)
-        if item.nodeid.startswith(fast_folders) and not item.get_closest_marker("slow"):
+        if not item.nodeid.startswith(ONLY_IN_TEST_ALL) and not item.get_closest_marker("slow"):
             item.add_marker(pytest.mark.fast)
 
 

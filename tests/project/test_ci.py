@@ -42,7 +42,7 @@ def test_the_lanes_of_the_workflow_make_every_target_and_run_every_test_once(run
     assert all((ROOT / folder).is_dir() for folder in ignored)
 
 
-@pytest.mark.parametrize("target", ["demo", "lint", "docs", "test", "test-numpy1", "test-report", "test-all"])
+@pytest.mark.parametrize("target", ["demo", "lint", "docs", "test-fast", "test-numpy1", "test-report", "test-all"])
 def test_any_failure_fails_the_whole_run(run_ci, target):
     assert run_ci(failing=target).returncode != 0
 
