@@ -97,7 +97,7 @@ def run(config: PruningConfig, has_small_share: bool = False) -> dict[str, Any]:
         # 5. Train it and its controls, and compare them with stage 1 on the test samples (pruning/retraining.py).
         reuse = bool(results or tried_shares)  # a command with further jobs may be repeated
         results["comparison"] = train_and_compare(stage1, stage2, reuse, tried_shares=tried_shares)
-        if has_small_share:
+        if has_small_share:  # on the digits without a share, also keep a fifth
             results |= prune_to_small_share(stage1, method)
 
     # 6. Print the result. Draw the losses of both stages (visualization/plot_utils.py), and the other figures.

@@ -1,7 +1,8 @@
 """Choose the samples that stage 2 keeps, by one of the selections of rules/.
 
 A classifier's default selection is triage. It removes the harmful samples first, then the labels that the label check
-calls wrong, and then redundant samples. ``--train_ratio auto`` stops before the redundant ones.
+calls wrong, and then redundant samples. ``--train_ratio auto`` stops before the redundant ones. The sign of the scores
+counts only if the test of harm (rules/harm.py) finds more harm than chance explains.
 
 Legend: n samples of the data set.
 """

@@ -47,7 +47,7 @@ def train_and_compare(
     """
     origin = stage2.origin
 
-    # 1. The controls come first, so that one which is refused costs no training.
+    # 1. The controls come first, so that stage 2 is not trained in vain if one of them is refused.
     if controls is None:
         random = train_random_control(stage1, stage2)
         equal_steps = None if origin.method == "noprune" else train_for_equal_steps(stage1)
@@ -58,7 +58,7 @@ def train_and_compare(
         plan = plan_training(stage1, stage2)
         trained = train_planned(stage1, plan, reuse)
 
-    # 3. The differences from stage 1 and from the controls, their intervals, and the verdict.
+    # 3. The differences from stage 1 and from the controls. One counts if its 95 % interval excludes zero.
     return compare_stages(
         stage1,
         method=plan.pruning["algorithm"],

@@ -250,7 +250,7 @@ class Selection(NamedTuple):
     is_by_sound_samples: bool = False  # under that scope, a worker then counts by what it keeps
     has_label_check: bool = False  # it first removes the labels that the check calls wrong
     has_harm_test: bool = False  # it first removes the harmful samples
-    is_ranking: bool = False  # it only sorts by the scores, which must therefore be reliable
+    is_ranking: bool = False  # it keeps the highest scores, so they must be reliable, and random ones are chance
     reassurance: str = ""  # what a verdict adds to a doubt about the scores
     count_trainings: str = ""  # if it trains to choose: (Stage1) -> what a share costs, in trainings like stage 1
 

@@ -114,6 +114,8 @@ def list_table_notes(settings: Sequence[Setting], experiment: Experiment) -> lis
     if unharmed := [lines for stage in stages if (lines := stage.get("no_harm"))]:
         finding, *advice = unharmed[0]
         notes += [f"in {count_noun(len(unharmed), 'pruning')}, {finding}", *advice]
+    if reweighted := sum(bool(stage.get("is_reweighted")) for stage in stages):
+        notes.append(f"in {count_noun(reweighted, 'pruning')}, {sentences.REWEIGHTED}")
     folders = [[stage["folder"] for stage in run["stages"]] for run in experiment["runs"]]
     if unchanged := sum(others.count(first) for first, *others in folders):
         notes.append(f"in {count_noun(unchanged, 'pruning')} nothing was removed, so stage 1 stands for stage 2")

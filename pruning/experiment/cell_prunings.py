@@ -62,6 +62,8 @@ from decentralized.utils.stored.sentences import (
 from decentralized.utils.user_code import allow_all, is_own
 from decentralized.visualization.experiment_results import ALL, name_column
 
+CAVEATS = ("check_failure", "no_harm", "is_reweighted")  # of a comparison, which the table repeats
+
 
 @dataclass(frozen=True)
 class Prunings:
@@ -195,7 +197,7 @@ def describe_method(stage1: Stage1, comparison: dict[str, Any]) -> dict[str, Any
         "name": name_column(comparison | {"algorithm": name}),
         "method": name,
         "selection": get_selection(comparison),
-        **{key: comparison[key] for key in ("over_random", "check_failure", "no_harm") if key in comparison},
+        **{key: comparison[key] for key in ("over_random", *CAVEATS) if key in comparison},
     }
 
 

@@ -21,9 +21,9 @@ from typing import NamedTuple
 import numpy as np
 import scipy.stats
 import torch
+from numpy.typing import ArrayLike
 from torch import Tensor, nn
 
-from decentralized.attribution.if_variants import NOT_FINITE
 from decentralized.former_names import forward_names
 from decentralized.utils.errors import UsageError
 from decentralized.utils.influence import Curvature, fit_curvature
@@ -41,7 +41,7 @@ MOST_EVIDENCE = 500
 BLOCK = 2048
 ADVISED, NEARLY_ENOUGH = 150, 140  # validation samples; 143 have found a confusion of classes in nearly all draws
 
-Array = Tensor | np.ndarray
+Array = Tensor | ArrayLike
 
 
 class Harm(NamedTuple):
@@ -109,8 +109,8 @@ def find_harmful_samples(
     *,
     class_weights_C: Array | None = None,
     residuals_mC: Array | None = None,
-    is_counted_m: np.ndarray | None = None,
-    is_tested_m: np.ndarray | None = None,
+    is_counted_m: Array | None = None,
+    is_tested_m: Array | None = None,
     team: Team | None = None,
 ) -> HarmTest:
     """Return which training samples harm the cross-entropy of the validation samples, and which help it.
@@ -125,19 +125,29 @@ def find_harmful_samples(
     - ``team``: adds sums across owners, who must all call this function.
 
     The test is a heuristic. If it finds nothing, the labels may still be wrong. It needs about 150 validation samples
-    with right labels. Raises :class:`UsageError` for arrays that do not fit together.
+    with right labels, drawn at random from the same data: samples of another kind make right labels look harmful.
+    Raises :class:`UsageError` for arrays that do not fit together.
     """
     team = team or Team()
-    layer_CA = complete_layer(torch.as_tensor(layer_CA))
+    layer_CA = complete_layer(read_array("layer", layer_CA, (None, None)))
+    features_mF = read_array("features", features_mF, (None, None))
+    (m, F), C = features_mF.shape, len(layer_CA)
     inputs_mA, labels_m = read_samples(layer_CA, features_mF, labels_m)
+    val_features_vF = read_array("validation features", val_features_vF, (None, F))
     inputs_vA, labels_v = read_samples(layer_CA, val_features_vF, val_labels_v)
-    weights_C = torch.as_tensor(np.ones(len(layer_CA)) if class_weights_C is None else class_weights_C).to(layer_CA)
+    if not m:
+        raise UsageError("the test of harm needs training samples.")
+    weights_C = read_array("class weights", np.ones(C) if class_weights_C is None else class_weights_C, (C,))
+    weights_C = weights_C.to(layer_CA)
     if residuals_mC is None:
         residuals_mC = compute_residuals(layer_CA, inputs_mA, labels_m, weights_C)
+    residuals_mC = read_array("residuals", residuals_mC, (m, C)).to(layer_CA)
     if is_tested_m is None:  # any other class can only harm the validation set
-        is_tested_m = torch.isin(labels_m, labels_v).cpu().numpy()
+        is_tested_m = torch.isin(labels_m, labels_v)
+    is_tested_m = read_array("is_tested_m", is_tested_m, (m,)).bool().cpu().numpy()
     if is_counted_m is None:
-        is_counted_m = np.ones(len(labels_m), bool)
+        is_counted_m = np.ones(m)
+    is_counted_m = read_array("is_counted_m", is_counted_m, (m,)).bool().cpu().numpy()
 
     # 1. The gradient of each fold, and each sample's influence on it.
     folds = team.deal_folds(len(labels_v))
@@ -145,13 +155,13 @@ def find_harmful_samples(
     members = (folds.own_v.to(layer_CA.device) == fold for fold in range(folds.G))
     gradients = team.add_gradients(residuals_vC[is_in_v].T @ inputs_vA[is_in_v] for is_in_v in members)
     curvature = team.fit_curvature(layer_CA, inputs_mA, weights_C[labels_m])
-    influences_mG = measure_fold_influences(curvature, gradients, inputs_mA, torch.as_tensor(residuals_mC).to(layer_CA))
+    influences_mG = measure_fold_influences(curvature, gradients, inputs_mA, residuals_mC)
     influences_mG *= (is_tested_m & is_counted_m)[:, None]
 
     # 2. Chance is ruled out once, for all samples of all owners.
     has_folds = folds.G >= FEWEST_FOLDS
     if not has_folds or not is_beyond_chance(team.add_counts(count_significant(influences_mG, folds.samples))):
-        return HarmTest(False, *Harm.none(len(labels_m)), influences_mG)
+        return HarmTest(False, *Harm.none(m), influences_mG)
 
     # 3. Only then are single samples marked.
     mean_size = team.average(np.abs(influences_mG.mean(1))[is_counted_m])
@@ -175,26 +185,35 @@ def describe_no_harm(validation_samples: int, is_tested: bool = True) -> list[st
 
 def complete_layer(layer_CA: Tensor) -> Tensor:
     """Return a layer in float64, with a row for each class. Beside a single logit, the other one is zero."""
-    if layer_CA.dim() != 2:
-        raise UsageError(f"the layer needs a row for each class, but has the shape {list(layer_CA.shape)}.")
     layer_CA = layer_CA.detach().double()
     return nn.functional.pad(layer_CA, (0, 0, 1, 0)) if len(layer_CA) == 1 else layer_CA
 
 
-def read_samples(layer_CA: Tensor, features_bF: Array, labels_b: Array) -> tuple[Tensor, Tensor]:
+def read_array(name: str, values: Array, shape: tuple[int | None, ...]) -> Tensor:
+    """Return finite numbers of this shape, in which None stands for any size. Raise :class:`UsageError` for others."""
+    try:
+        tensor = values.detach() if isinstance(values, Tensor) else torch.from_numpy(np.array(values, order="C"))
+    except (TypeError, ValueError) as error:
+        raise UsageError(f"the test of harm needs numbers as {name}.") from error
+    sizes = zip(shape, tensor.shape, strict=False)
+    if tensor.dim() != len(shape) or any(wanted not in (None, size) for wanted, size in sizes):
+        wanted = ", ".join("any" if size is None else str(size) for size in shape)
+        raise UsageError(f"the test of harm needs {name} of the shape [{wanted}], not {list(tensor.shape)}.")
+    if not tensor.isfinite().all():
+        raise UsageError(f"the test of harm needs finite {name}.")
+    return tensor
+
+
+def read_samples(layer_CA: Tensor, features_bF: Tensor, labels_b: Array) -> tuple[Tensor, Tensor]:
     """Return the inputs [b, A] of a layer, with a column of ones if it has a bias, and the labels [b]."""
-    C, A = layer_CA.shape
-    features, labels = torch.as_tensor(features_bF).detach().to(layer_CA), torch.as_tensor(labels_b)
-    if features.dim() != 2 or A - features.shape[1] not in (0, 1) or labels.shape != features.shape[:1]:
-        raise UsageError(
-            f"features {list(features.shape)} and labels {list(labels.shape)} do not fit a layer {[C, A]}: give one "
-            "row of the layer's inputs and one label for each sample."
-        )
+    (C, A), (b, F) = layer_CA.shape, features_bF.shape
+    if A - F not in (0, 1):
+        raise UsageError(f"{F} features do not fit a layer with {A} columns: give the inputs of that layer.")
+    labels = read_array("labels", labels_b, (b,))
     if labels.is_floating_point() or (labels < 0).any() or (labels >= C).any():
         raise UsageError(f"the labels must be whole numbers from 0 to {C - 1}, like the rows of the layer.")
-    if not features.isfinite().all():
-        raise UsageError(NOT_FINITE)
-    return nn.functional.pad(features, (0, A - features.shape[1]), value=1.0), labels.to(layer_CA.device, torch.int64)
+    inputs_bA = nn.functional.pad(features_bF.to(layer_CA), (0, A - F), value=1.0)
+    return inputs_bA, labels.to(layer_CA.device, torch.int64)
 
 
 def compute_residuals(layer_CA: Tensor, inputs_bA: Tensor, labels_b: Tensor, weights_C: Tensor) -> Tensor:

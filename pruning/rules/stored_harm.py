@@ -92,7 +92,8 @@ def explain_missing_harm(stage1: Stage1, method: str, share: Share) -> dict[str,
         return {}
     if not get_selection_entry(stage1.choose_selection(share)).has_harm_test or np.any(load_harm(stage1)):
         return {}
-    lines = harm.describe_no_harm(len(stage1.run.val_ids), is_tested=locate_harm(stage1).is_file())
+    v = len(stage1.run.val_ids)
+    lines = harm.describe_no_harm(v, is_tested=v >= harm.FEWEST_FOLDS and locate_harm(stage1).is_file())
     if stage1.config.prune_steps > 1:
         lines[0] = f"in the first step, {lines[0]}"
     return {"no_harm": lines}

@@ -3,6 +3,7 @@
 import tracemalloc
 
 import numpy as np
+import pandas as pd
 import pytest
 import scipy.stats
 import torch
@@ -49,7 +50,8 @@ def test_the_arrays_of_scikit_learn_show_a_confusion_and_clean_labels_show_none(
     def examine(labels):
         model = LogisticRegression(C=0.1).fit(X[:800], labels)
         layer = np.column_stack([model.coef_, model.intercept_])
-        return find_harmful_samples(layer, X[:800], labels, X[800:1000], true[800:1000])
+        held_out = pd.DataFrame(X)[800:1000], pd.Series(true)[800:1000]
+        return find_harmful_samples(layer, X[:800], labels, *held_out, is_counted_m=np.ones(800, int))
 
     result, is_wrong = examine(cheap), cheap != true[:800]
     assert result.is_found and result.is_harmful_m[is_wrong].mean() > 0.6 > 0.1 > result.is_harmful_m[~is_wrong].mean()
@@ -57,9 +59,11 @@ def test_the_arrays_of_scikit_learn_show_a_confusion_and_clean_labels_show_none(
 
 
 @pytest.mark.parametrize("change, reason", [
-    ({"layer_CA": np.ones(3)}, "a row for each class"), ({"features_mF": np.ones((9, 5))}, "do not fit"),
-    ({"labels_m": np.zeros(8, int)}, "do not fit"), ({"val_labels_v": np.full(9, 3)}, "from 0 to 2"),
+    ({"layer_CA": np.ones(3)}, "shape"), ({"layer_CA": np.ones((3, 5))}, "do not fit"),
+    ({"labels_m": np.zeros(8, int)}, "shape"), ({"val_labels_v": np.full(9, 3)}, "from 0 to 2"),
     ({"val_features_vF": np.full((9, 2), np.nan)}, "finite"),
+    ({"val_features_vF": np.ones((9, 3))}, "shape"), ({"labels_m": ["a"] * 9}, "numbers"),
+    ({"residuals_mC": np.ones((9, 1))}, "shape"), ({"class_weights_C": [1, 2]}, "shape"),
     ({"val_features_vF": np.ones((0, 2)), "val_labels_v": np.zeros(0, int)}, "needs validation samples"),
 ])  # fmt: skip
 def test_arrays_that_do_not_fit_are_refused(change, reason):

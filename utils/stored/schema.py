@@ -161,6 +161,7 @@ class ExperimentStage(TypedDict):
     tie_note: str | None  # how many of the kept samples ties have decided
     check_failure: str | None  # why the labels were not checked
     no_harm: list[str] | None  # what follows where the test of harm has found nothing
+    is_reweighted: bool | None  # unlike in stage 1, its workers count by their samples
     is_auto: bool | None  # its share is what --train_ratio auto has left
 
 
