@@ -41,6 +41,10 @@ def take_fingerprint(arrays: Arrays) -> dict[str, Any]:
         fingerprint["groups"] = digest_tensors({"groups": arrays.group_n})
     if arrays.val_n is not None:
         fingerprint["validation"] = digest_tensors({"validation": arrays.val_n})
+    if arrays.checks is not None:
+        numbers = {source: place for place, source in enumerate((*arrays.sources, *arrays.test_sources))}
+        checked = [(numbers[name], label) for name, label in arrays.checks.cheap_labels.items() if name in numbers]
+        fingerprint["checks"] = digest_json(sorted(checked))
     return fingerprint
 
 
@@ -60,9 +64,9 @@ def data_differences(then: dict[str, Any], now: dict[str, Any]) -> str | None:
     ):
         if then[key] != now[key]:
             return f"the {what} differ"
-    for key in ("vocabulary", "task", "owners", "order", "validation", "groups"):  # where there are any
+    for key in ("vocabulary", "task", "owners", "order", "validation", "groups", "checks"):  # where there are any
         if then.get(key) != now.get(key):
-            return f"the {key} differs" if key not in ("owners", "groups") else f"the {key} differ"
+            return f"the {key} differs" if key not in ("owners", "groups", "checks") else f"the {key} differ"
     return None
 
 

@@ -27,6 +27,7 @@ from decentralized.utils.process.progress import say_changes, say_once
 from decentralized.utils.registry import NETWORKS, is_of_user
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_json, write_json, write_labels, write_partition, write_sources
+from decentralized.utils.stored.tensor_files import write_tensors
 from decentralized.utils.wording import count_noun
 from decentralized.workers.robust import exposed
 
@@ -48,6 +49,10 @@ def write_record(job: Job, run_dir: Path, shards: Sequence[Tensor], notes: Mappi
     write_copies(job, run_dir)
     if job.config.corrections:
         store_corrections(job.config.corrections, run_dir)
+    if job.config.has_checked_sheet:
+        store_corrections(str(job.config.checked_labels), run_dir, "checked_labels")
+    if data.checks is not None and data.checks.place_s is not None:
+        write_tensors(folder.places_path, {"places": data.checks.place_s})
     if job.corruption:
         write_json(folder.corruption_path, job.corruption)
     # Last: a folder with this file is a run, whole but for its training.

@@ -11,6 +11,7 @@ A flag is a field with its default, its help and its check. ``when`` says under 
 from __future__ import annotations
 
 import dataclasses
+import os
 from collections.abc import Mapping
 from dataclasses import dataclass
 from itertools import pairwise
@@ -93,6 +94,12 @@ class SampleFlags:
     corrections: str | None = flag(
         None, help="CSV file that changes labels or leaves samples out, in the training, validation and test sets. Use "
         "the corrections.csv that you saved from the report, or a run's label_check.csv", metavar="FILE", marks="file",
+    )
+    checked_labels: str | None = flag(
+        None, help="a few labels that you have checked: a column that is empty in the other rows, or a CSV file with "
+        "the columns source and checked, such as a run's to_check.csv. These samples become the validation and the "
+        "test set, and correct the other labels. 'val' says that your own validation and test sets are checked",
+        metavar="COLUMN|FILE|val", marks="file",
     )
 
 
@@ -402,6 +409,11 @@ class Config(
         """Return whether a worker may keep no samples. It then takes no step, but still averages."""
         needs_samples = self.finetune or self.personal or self.dp_noise is not None or self.stages > 1 or self.ledger
         return self.protocol == "gossip" and not needs_samples
+
+    @property
+    def has_checked_sheet(self) -> bool:
+        """Return whether ``--checked_labels`` names a file, and not a column or the validation set."""
+        return bool(self.checked_labels) and os.path.isfile(str(self.checked_labels))
 
     def check_distillation(self, flag: str) -> None:
         """Refuse the settings that cannot learn from a teacher."""

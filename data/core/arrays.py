@@ -39,6 +39,9 @@ class ReadOptions(ReaderFlags, InOrder):
     - ``known_columns``: the columns that a model knows if it is trained further.
     - ``may_have_one_class``: whether a single class folder is allowed, because other owners have the other classes.
     - ``may_stay_small``: whether square images below ``image_size`` stay as they are, for the network to enlarge.
+    - ``checked``: with ``--checked_labels``, the checked label by the source of each row; else None. A row of a table
+      that has no other label gets this one.
+    - ``checked_column``: the column of a table that these are from.
     """
 
     progress: bool = True
@@ -48,6 +51,8 @@ class ReadOptions(ReaderFlags, InOrder):
     known_columns: Sequence[Mapping[str, Any]] = ()
     may_have_one_class: bool = False
     may_stay_small: bool = False
+    checked: Mapping[str, str] | None = None
+    checked_column: str | None = None
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "rules", Rules(self.rules))
@@ -87,6 +92,18 @@ class Copies:
 
 
 @dataclass(frozen=True, eq=False)
+class Checks:
+    """Say which labels are checked: those of all validation and test samples, and of the samples that are named here.
+
+    ``cheap_labels`` has the class that each checked sample had before, by its source, or None if it had none.
+    ``place_s`` says where the reader had each training sample and then each test sample; None if nothing has moved.
+    """
+
+    cheap_labels: Mapping[str, str | None]
+    place_s: Tensor | None = None
+
+
+@dataclass(frozen=True, eq=False)
 class Arrays:
     """Hold a data set as a reader returns it.
 
@@ -123,6 +140,7 @@ class Arrays:
     # Texts as they were written, by data.readers.tokens.identify_tokens, where a tokenizer may have changed them.
     wordings: Mapping[str, str] = field(default_factory=dict)
     has_given_test: bool = False  # the user's files or objects say which samples are for testing
+    checks: Checks | None = None  # of --checked_labels; no reader sets it
 
     @property
     def pictures(self) -> bool:

@@ -16,10 +16,11 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
+import pandas as pd
 import torch
 from torch import Tensor
 
-from decentralized.data.columns import encoding, guesses
+from decentralized.data.columns import encoding, guesses, label_copies
 from decentralized.data.columns.cell_counts import FEW, add_summaries, summarize_table
 from decentralized.data.columns.column_file import collect_choices, list_named_labels, read_column_file, tabulate_column
 from decentralized.data.columns.description import FEATURES, LABELS, LEFT_OUT, Choice, Column, read_column
@@ -27,7 +28,14 @@ from decentralized.data.columns.encoding import Values
 from decentralized.data.columns.leaks import say_given_away, suggest_group
 from decentralized.data.columns.misleading_values import add_missing_codes, is_constant
 from decentralized.data.columns.row_parts import LabelledRows, check_split, find_split, label_rows
-from decentralized.data.columns.row_sources import Source, join_cells, match_sources, read_sources, rename_columns
+from decentralized.data.columns.row_sources import (
+    Source,
+    join_cells,
+    match_sources,
+    read_sources,
+    rename_columns,
+    select_columns,
+)
 from decentralized.data.columns.targets import read_labels
 from decentralized.data.core.arrays import Arrays, ReadOptions
 from decentralized.data.core.file_search import displayable, listed
@@ -80,9 +88,11 @@ def make_samples(
     described = read_column_file(options.columns) if options.columns else {}
     label_names = list_named_labels(options, described) or find_label(sources, usual_labels)
     sources, source_notes = match_sources(sources, label_names)
+    sources = fill_checked_rows(sources, label_names, options)
     tables = [source.table for source in sources]
     known_columns = match_known(list(tables[0].cells), options.known_columns)
     choices = choose_columns(sources, options, described, usual_labels, where)
+    choices, copy_notes = leave_out_label_copies(tables, choices, options)
     columns, guess_notes = describe_tables(tables, options, choices, known_columns)
     label_columns = [column for column in columns if column.kind in LABELS]
 
@@ -108,6 +118,7 @@ def make_samples(
     notes = (
         *source_notes,
         say_features(label_columns, features),
+        *copy_notes,
         *guess_notes,
         *cell_notes,
         *left_out_notes,
@@ -123,6 +134,36 @@ def make_samples(
         description=_tabulate_columns(tables, columns, all_values),
     )
     return TableData(arrays, rows_n=rows.kept_R[~is_test_R], rows_m=rows.kept_R[is_test_R])
+
+
+def fill_checked_rows(sources: Sequence[Source], label_names: Sequence[str], options: ReadOptions) -> list[Source]:
+    """Return the tables with a label in each checked row, and without the column of the checked labels."""
+    names = [name for name in sources[0].table.cells if name != options.checked_column]
+    sources = [replace(source, table=select_columns(source.table, names)) for source in sources]
+    wanted = set(map(plain_name, label_names))
+    labels = [name for name in sources[0].table.cells if plain_name(name) in wanted]
+    if not options.checked or len(labels) != 1:
+        return list(sources)
+    filled = [label_copies.fill_labels(one.table, labels[0], one.name_rows(), options.checked) for one in sources]
+    return [replace(source, table=table) for source, table in zip(sources, filled, strict=True)]
+
+
+def leave_out_label_copies(
+    tables: Sequence[Table], choices: dict[str, Choice], options: ReadOptions
+) -> tuple[dict[str, Choice], list[str]]:
+    """Return the choices without the columns that hold checked or corrected labels, and notes on them."""
+    labels = [name for name, choice in choices.items() if choice.kind in (*LABELS, guesses.LABEL)]
+    if len(labels) != 1 or not options.rules.has_label_copies:
+        return choices, []
+    guessed = [name for name, choice in choices.items() if not choice.kind]
+    added = label_copies.find_added_columns(list(choices), labels[0])
+    cells = pd.concat([table.cells[[*labels, *guessed]] for table in tables], ignore_index=True)
+    checked = label_copies.find_checked_columns(cells, labels[0])
+    if options.checked is None and not added:
+        return choices, label_copies.suggest_checked_labels(checked)
+    copies = [name for name in guessed if name in (*added, *checked)]
+    note = f"columns about the label are no inputs (--columns keeps them): {listed(copies, most=7)}"
+    return choices | dict.fromkeys(copies, Choice(LEFT_OUT)), [note] if copies else []
 
 
 def _leave_out_owner_names(
@@ -218,6 +259,10 @@ def say_leaks(tables: Sequence[Table], columns: Sequence[Column], values: Values
     """Say which columns give the label away, and which seems to name persons that are on both sides."""
     kind = rows.task.kind
     notes = [] if kind == "multilabel" else say_given_away(values, rows.label, rows.labels_R, kind == "regression")
+    if not notes and kind == "classification":  # a copy of cheap labels differs from the label in the checked rows
+        is_train_R = rows.part_R == "train"
+        train_values = {name: values_R[is_train_R] for name, values_R in values.items()}
+        notes = say_given_away(train_values, rows.label, rows.labels_R[is_train_R], is_value=False)
     if rows.group_R is not None:
         return notes
     persons = [one for one in columns if one.remark == guesses.IDENTIFIER]

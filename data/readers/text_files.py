@@ -15,7 +15,7 @@ from typing import Any
 import numpy as np
 import pandas as pd
 
-from decentralized.data.columns import guesses
+from decentralized.data.columns import guesses, label_copies
 from decentralized.data.columns.cell_counts import add_summaries, summarize_table
 from decentralized.data.columns.description import Choice
 from decentralized.data.columns.targets import read_labels
@@ -249,9 +249,13 @@ def read_rows(
                 f"{place}: the column {text!r} contains bytes, lists or objects, which are read as printed "
                 f"({shortened(filled.iloc[0])}): save it as plain text, or choose another column with --text_column"
             )
+        sources = [row_names[line] if row_names else f"{place}, line {line}" for line in table.line_R.tolist()]
+        if label and options.checked:
+            table = label_copies.fill_labels(table, label, sources, options.checked)
+        elif label and options.checked is None and not options.language:
+            found.notes += label_copies.suggest_checked_labels(label_copies.find_checked_columns(table.cells, label))
         if label:
             of_labels.append(replace(table, cells=table.cells[[label]]))
-        sources = [row_names[line] if row_names else f"{place}, line {line}" for line in table.line_R.tolist()]
         if options.rules.has_checked_parts:
             parts_R = label_columns.read_checked_parts(table.cells.drop(columns=labels), part, sources)
         else:

@@ -22,7 +22,7 @@ from tests import ROOT
 FOLDERS = """
     utils utils/process utils/stored utils/config
     data/tasks data/core data/tables data/labelling data/columns data/readers data/readers/time_series
-    data/corrections data/preparation data
+    data/corrections data/checked data/preparation data
     communication attribution networks/architectures networks workers/engines workers workers/parallel
     training/core training/prediction training/personal training/exporting
     training/protocols training/setup training/storage

@@ -15,6 +15,7 @@ from typing import Any, TypeVar
 import torch
 from torch import Tensor
 
+from decentralized.data.checked.checked_reading import read_checked_labels
 from decentralized.data.core.file_search import listed
 from decentralized.data.core.given_form import Unscaled
 from decentralized.data.core.holdout import subset, validation_split
@@ -25,6 +26,8 @@ from decentralized.data.corrections.matching import Corrections, match_correctio
 from decentralized.data.corrections.sample_lists import check_stamp, match_list, stamp_data
 from decentralized.data.corruption import corrupt
 from decentralized.data.dataset_loader import Dataset, load_dataset
+from decentralized.data.duplicates import say_copies
+from decentralized.data.fingerprint import take_fingerprint
 from decentralized.data.partition import owners_by_size, partition
 from decentralized.data.readers.tokens import rules_of
 from decentralized.training.core.image_size import choose_image_size, is_enlarged_by_network
@@ -84,8 +87,21 @@ def load_data(config: Config, **more: Any) -> Dataset:
         if start is not None and "form" in start.reading:
             takes_any_shape = not start.reading["form"]["is_image"]
         options["unscaled"] = Unscaled(takes_any_shape, getattr(torch, config.dtype))
-    read = partial(load_dataset, name, config.dataset_path, progress=not config.quiet, **options)
-    return compute_once("data set", (name, config.dataset_path, options), read)
+    read = partial(read_checked_data if config.checked_labels else read_data, config, options)
+    return compute_once("data set", (name, config.dataset_path, options, config.checked_labels), read)
+
+
+def read_data(config: Config, options: dict[str, Any]) -> Dataset:
+    """Return the data set as its reader gives it."""
+    return load_dataset(config.dataset_name, config.dataset_path, progress=not config.quiet, **options)
+
+
+def read_checked_data(config: Config, options: dict[str, Any]) -> Dataset:
+    """Return the data set with its ``--checked_labels``."""
+    checked = read_checked_labels(config)
+    dataset = checked.apply(read_data(config, options | checked.read_options))
+    notes = tuple(dict.fromkeys((*dataset.notes, *say_copies(dataset))))
+    return dataclasses.replace(dataset, notes=notes, fingerprint=take_fingerprint(dataset))
 
 
 def split_ids(config: Config, dataset: Dataset) -> tuple[Tensor, Tensor]:

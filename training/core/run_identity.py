@@ -26,7 +26,8 @@ from decentralized.utils.stored.run_files import read_json
 from decentralized.utils.user_code import is_own, short
 
 Identity = dict[str, Any]
-OF_DATA = {*read_type_hints(ReaderFlags), "dataset_name", "dataset_path", "sound_seconds"} - {"download"}
+OF_DATA = {*read_type_hints(ReaderFlags), "dataset_name", "dataset_path", "sound_seconds", "checked_labels"}
+OF_DATA.remove("download")
 BY_IDS = ("drop_samples", "keep_samples", "new_labels", "soft_labels")  # files that name samples
 
 
@@ -56,7 +57,9 @@ def identify_run(
 def list_changed_settings(config: Config) -> dict[str, Any]:
     """Return the settings that change results and are not at their defaults, without paths: files count by their
     contents."""
-    default, files = Config().changing_results(), marked(Config, "file")
+    default, files = Config().changing_results(), set(marked(Config, "file"))
+    if not config.has_checked_sheet:
+        files.remove("checked_labels")
     values = {k: short(v) if is_own(v) else v for k, v in config.changing_results().items()}
     return {k: v for k, v in values.items() if v != default[k] and k not in files}
 

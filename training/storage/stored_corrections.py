@@ -1,4 +1,4 @@
-"""The copy of its ``--corrections`` that a run keeps, so that it opens when the user's file has moved."""
+"""The copies of its ``--corrections`` and ``--checked_labels`` that a run keeps, so that it opens without the files."""
 
 from __future__ import annotations
 
@@ -17,10 +17,10 @@ from decentralized.utils.stored.run_files import read_json, write_atomically
 C = TypeVar("C", bound=Config)
 
 
-def store_corrections(path: str, stage: Path) -> None:
-    """Copy a file of corrections into the folder of a training."""
-    content = read_bytes(path, "--corrections")
-    write_atomically(locate_copy(stage, "corrections", path), lambda file: file.write(content))
+def store_corrections(path: str, stage: Path, flag: str = "corrections") -> None:
+    """Copy the file of a flag into the folder of a training."""
+    content = read_bytes(path, f"--{flag}")
+    write_atomically(locate_copy(stage, flag, path), lambda file: file.write(content))
 
 
 def use_stored_corrections(config: C, find_folder: Callable[[C], Path]) -> C:

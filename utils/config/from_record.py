@@ -36,6 +36,8 @@ def absolute(config: Config, *others: str) -> dict[str, str]:
     names = ("dataset_path", *marked(type(config), "file"), *others)
     paths = {name: path for name in names if (path := getattr(config, name)) and path not in WORDS}
     paths = {name: path for name, path in paths.items() if not path.startswith("hf:")}
+    if not config.has_checked_sheet:
+        paths.pop("checked_labels", None)
     return {name: str(Path(path).resolve()) for name, path in paths.items()}
 
 
@@ -126,9 +128,10 @@ def _typed(source: str, name: str, value: Any, hint: Any) -> Any:
 
 
 def locate_copy(stage: Path, flag: str, file: str) -> Path:
-    """Return where the file of a flag lies if it is beside a record. A run copies its corrections there under a fixed
-    name: the user's own, such as label_check.csv, may be that of a result."""
-    return stage / (f"corrections{Path(file).suffix}" if flag == "corrections" else Path(file).name)
+    """Return where the file of a flag lies if it is beside a record. A run copies its corrections and its checked
+    labels there under fixed names: the user's own, such as label_check.csv, may be that of a result."""
+    is_copied = flag in ("corrections", "checked_labels")
+    return stage / (f"{flag}{Path(file).suffix}" if is_copied else Path(file).name)
 
 
 def recorded_files(

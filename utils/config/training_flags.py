@@ -45,6 +45,11 @@ class PrivacyFlags:
 
     def check_together(self: Any) -> None:
         """Raise :class:`UsageError` where these flags contradict each other or other flags."""
+        if self.checked_labels and self.dp_noise is not None:
+            raise UsageError(
+                "--checked_labels cannot be combined with --dp_noise, whose guarantee would cover neither the refitted "
+                "layer nor the corrected labels: remove one."
+            )
         if self.trainable == "head" and self.dp_noise is not None:
             raise UsageError(
                 "--trainable head standardizes features by statistics of all data, which --dp_noise would have to "

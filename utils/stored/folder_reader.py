@@ -23,7 +23,7 @@ from decentralized.utils.stored.run_result import Metric, Result
 DERIVED = (  # what is computed from stage 1 and lies beside it
     "alone", "influence", "jobs", "audit.*", "retrainings-*.json", "queries-*.json", "smoothness*.json",
     "shares-*.json", "sweep.*", "comparison*", "node_view_*", "edges.png", "explain.*", "scores_*.png",
-    "extremes_*.png", "report.html", "outdated", "label_check.*", "loss.png",
+    "extremes_*.png", "report.html", "outdated", "label_check.*", "loss.png", "cleaned.csv", "refit_*",
 )  # fmt: skip
 OVER_SEEDS = ("audit.json", "sweep.*", "comparison*.json", "summary.json", "seeds.png", "loss.png", "report.html")
 SAMPLE_COLUMNS = ("id", "source", "worker", "label")  # with which the table of a pruning's scores begins
@@ -61,6 +61,7 @@ class RunFolder:
     kept_samples_path = _Entry("kept_samples.txt")
     new_labels_path = _Entry("new_labels.txt")
     soft_labels_path = _Entry("soft_labels.safetensors")
+    places_path = _Entry("places.safetensors")
     model_path = _Entry("model.safetensors")
     answers_path = _Entry("answers.json")
     checkpoints_path = _Entry("checkpoints")
@@ -79,6 +80,8 @@ class RunFolder:
     explain_path = _Entry("explain.json")
     label_check_path = _Entry("label_check.json")
     label_table_path = _Entry("label_check.csv")
+    cleaned_path = _Entry("cleaned.csv")
+    sheet_path = _Entry("to_check.csv")
     copies_path = _Entry("copies.csv")
     columns_path = _Entry("columns.csv")
     report_path = _Entry("report.html")
@@ -109,6 +112,10 @@ class RunFolder:
     def locate_marks(self, final_state: str, method: str) -> Path:
         """Return the path of the samples that count as harmful or wrong in a pruning by this method."""
         return self.influence_path / f"marks-{final_state[:12]}-{method}.safetensors"
+
+    def locate_refit(self, stage: str) -> RunFolder:
+        """Return the folder of a stage's model with its last layer refitted on the checked samples."""
+        return RunFolder(self.path / f"refit_{stage}")
 
     def locate_score_table(self) -> Path:
         """Return the path of scores.csv, or a longer name where a team or the user has written that file."""
@@ -208,6 +215,11 @@ class RunFolder:
     def alone(self) -> RunFolder:
         """Return the training in which the workers do not communicate."""
         return RunFolder(self.path / "alone")
+
+    @property
+    def is_refit(self) -> bool:
+        """Return whether it holds a refitted model."""
+        return self.path.name.startswith("refit_") and self.has_run
 
     @property
     def is_alone(self) -> bool:

@@ -265,6 +265,12 @@ class Rules(int):
 
     # each owner permutes its validation samples before it deals them out to folds; before, it kept their order
     has_permuted_folds = Since(13)
+    # columns of checked labels, and those that cleaned.csv has added, are no inputs
+    has_label_copies = Since(13)
+    # all commands share one label check, which never learns from test labels; before, a pruning had its own
+    has_one_label_check = Since(13)
+    # --wrong_labels relabel of a run with --keep_samples trains on these; before, on all samples
+    has_kept_samples_in_relabel = Since(13)
 
 
 def record_rules(rules: int) -> dict[str, int]:

@@ -1,0 +1,9 @@
+"""A few checked labels beside the cheap ones (``--checked_labels``).
+
+    user_table.py        the user's own table, by the source of each row
+    checked_rows.py      the checked rows of a column or of a sheet, as text
+    checked_data.py      the data set in which these rows are the validation and the test set
+    checked_reading.py   all three steps, by the flags of a run
+
+Nothing here knows of workers or runs: one owner's samples are enough.
+"""

@@ -1,0 +1,118 @@
+"""Read the table that a data set was made of, with all its rows and columns. Legend: R rows."""
+
+from __future__ import annotations
+
+import csv
+import io
+from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import cached_property
+from pathlib import Path
+
+import pandas as pd
+
+from decentralized.data.columns.column_file import list_named_labels, read_column_file
+from decentralized.data.columns.row_sources import Source, read_sources, rename_columns
+from decentralized.data.core.arrays import ReadOptions
+from decentralized.data.core.file_search import find_files
+from decentralized.data.labelling.sample_list import OUTCOMES, PART_COLUMNS, PARTS
+from decentralized.data.readers.text_files import TABLES, TEXT_COLUMNS
+from decentralized.data.tables.notation import write_cells
+from decentralized.data.tables.table_files import Table, long_cells, plain_name, suffix_of, text_of
+
+
+@dataclass(frozen=True)
+class UserTable:
+    """Hold the files of a table, and the names of its label column and, for texts, of its text column."""
+
+    sources: Sequence[Source]
+    label: str | None
+    text: str | None
+
+    @cached_property
+    def cells(self) -> pd.DataFrame:
+        """Return the trimmed cells of all files as text. The index is the source of each row."""
+        parts = [source.table.cells.apply(write_cells).set_axis(source.name_rows()) for source in self.sources]
+        return pd.concat(parts).fillna("")
+
+    @cached_property
+    def split(self) -> str | None:
+        """Return the column that says the part of each row, or None."""
+        for name in self.cells:
+            if plain_name(name) in PART_COLUMNS and self.cells[name].str.lower().isin(["", *PARTS]).all():
+                return name
+        return None
+
+    def find_column(self, name: str) -> str | None:
+        """Return a column as the table spells it, or None."""
+        return find_name(list(self.cells), [name])
+
+
+def read_user_table(dataset_name: str, path: str | None, options: ReadOptions) -> UserTable | None:
+    """Return the table at ``--dataset_path``; None for other data, such as files or a program's arrays."""
+    if path is None or dataset_name not in ("table", "text"):
+        return None
+    location = Path(path).expanduser().absolute()
+    if not location.exists() or (dataset_name == "text" and not has_text_tables(location)):
+        return None
+    described = read_column_file(options.columns) if options.columns else {}
+    label_names = list_named_labels(options, described) or OUTCOMES
+    text_names = [] if dataset_name == "table" else [options.text_column] if options.text_column else TEXT_COLUMNS
+    with long_cells():
+        sources, _ = read_sources(location, text_names or label_names, options.rules)
+    names = max((list(source.table.cells) for source in sources), key=len)
+    sources = [Source(rename_columns(source.table, names), source.place, source.part) for source in sources]
+    return UserTable(sources, find_name(names, label_names), find_name(names, text_names))
+
+
+def has_text_tables(path: Path) -> bool:
+    """Return whether texts lie in tables, and not each in a file of its own."""
+    if path.is_file():
+        return suffix_of(path) in TABLES
+    tables, others = find_files(path, frozenset(TABLES))
+    return len(tables) > sum(file.endswith(".txt") for file in others)
+
+
+def find_name(names: Sequence[str], wanted: Sequence[str]) -> str | None:
+    """Return the first of the ``wanted`` names that a table has, as it spells it."""
+    spellings = {plain_name(name): name for name in names}
+    for name in wanted:
+        if name in names or plain_name(name) in spellings:
+            return name if name in names else spellings[plain_name(name)]
+    return None
+
+
+def read_as_typed(source: Source) -> tuple[list[str], dict[str, list[str]]]:
+    """Return the header of a file, and its rows by their sources. Unlike the readers, keep blanks around cells, empty
+    columns and rows of totals. A file that is no plain CSV gives the cells as they were read."""
+    table = source.table
+    header = list(table.cells)
+    read_rows = dict(zip(table.line_R.tolist(), table.cells.apply(write_cells).to_numpy().tolist(), strict=True))
+    typed_rows = split_lines(table)
+    header_line = max((line for line in typed_rows if line < min(read_rows, default=0)), default=0)
+    expected = {header_line: header} | read_rows
+    if all(list_filled(typed_rows.get(line, ())) == list_filled(cells) for line, cells in expected.items()):
+        header = typed_rows[header_line]
+        read_rows = {line: cells for line, cells in typed_rows.items() if line > header_line}
+    width = max(map(len, [header, *read_rows.values()]))
+    rows = {f"{source.place} {line}": cells + [""] * (width - len(cells)) for line, cells in read_rows.items()}
+    return header + [""] * (width - len(header)), rows
+
+
+def split_lines(table: Table) -> dict[int, list[str]]:
+    """Return the untrimmed cells of a CSV file, by the line in which each row begins."""
+    if len(table.separator) != 1:
+        return {}
+    reader = csv.reader(io.StringIO(text_of(table.file)[0]), delimiter=table.separator)
+    rows, line = {}, 1
+    with long_cells():
+        for cells in reader:
+            if cells:
+                rows[line] = cells
+            line = reader.line_num + 1
+    return rows
+
+
+def list_filled(cells: Sequence[str]) -> list[list[str]]:
+    """Return the words of each cell that has any."""
+    return [words for cell in cells if (words := cell.split())]
