@@ -28,7 +28,9 @@ from decentralized.data.tables.table_files import one_line
 from decentralized.flag_check import read_label_flags
 from decentralized.pruning.cleaned_run import count_suspects, retrain_cleaned
 from decentralized.pruning.publishing import describe_loss_curves, publish_report
+from decentralized.pruning.removal_reasons import publish_checked_data
 from decentralized.training.core.data_split import load_data
+from decentralized.training.labels.checked_judgement import can_refit
 from decentralized.training.labels.earlier_corrections import tabulate_for_review
 from decentralized.training.labels.label_check import LabelCheck, check_labels, check_task
 from decentralized.training.labels.label_listing import format_cell
@@ -70,10 +72,13 @@ def check_stage(stage: Path, asked: argparse.Namespace) -> None:
     given = {"stage1_dir": str(stage), "quiet": asked.quiet}
     config = make_config(PruningConfig, given | ({"dataset_path": asked.dataset_path} if asked.dataset_path else {}))
     with lock_run_folder(find_pruning_folder(config)):
-        check = check_labels(open_finished_run(config))
+        run = open_finished_run(config)
+        check = check_labels(run)
         if asked.plots and not asked.quiet:
             say(DRAWING)
         publish_check(check, asked.plots, asked.show)
+        for line in publish_checked_data(run, check):
+            print(line)
         folder = check.run.folder
         if asked.plots:
             publish_report(folder, stage)
@@ -83,7 +88,10 @@ def check_stage(stage: Path, asked: argparse.Namespace) -> None:
         again = {"stage1_dir": folder if RunFolder(stage).is_stage1 else stage, "dataset_path": asked.dataset_path}
         again |= {name: value for name, value in vars(config).items() if is_own(value)}
         flags = " ".join(f"--{name} {shlex.quote(str(value))}" for name, value in again.items() if value)
-        print(f"to train again without them: python main_pruned.py {flags} --wrong_labels drop (or relabel)")
+        if can_refit(run.job):
+            print(f"to train again with the corrected labels: python main_pruned.py {flags} --wrong_labels relabel")
+        else:
+            print(f"to train again without them: python main_pruned.py {flags} --wrong_labels drop (or relabel)")
 
 
 def clean_labels(config: PruningConfig, action: str) -> dict[str, Any]:
@@ -94,11 +102,16 @@ def clean_labels(config: PruningConfig, action: str) -> dict[str, Any]:
         train_baselines(config, stage1.summary, [stage1.run_dir])
     check = check_labels(stage1)
     publish_check(check, config.plots)
-    if count_suspects(check) or RunFolder(stage1.folder).is_seed:  # a comparison over seeds needs every seed
+    is_needed = RunFolder(stage1.folder).is_seed  # a comparison over seeds needs every seed
+    if count_suspects(check) or is_needed or (action == "relabel" and can_refit(stage1.job)):
         results["comparison"] = retrain_cleaned(stage1, check, action)
         print(sentences.describe_comparison(results["comparison"]))
+        if refits := results["comparison"].get("refits"):
+            print(f"model: {stage1.folder / refits['stage2']['folder']}")
     else:
         print("no training label is called wrong, so there is nothing to train again")
+    for line in publish_checked_data(stage1, check):
+        print(line)
     if config.plots:
         from decentralized.visualization.plots.figures import plot_folder, update_plots
 

@@ -5,11 +5,12 @@ The way from the scores to the verdict:
     kept_samples.py    choose the samples, by a selection of rules/; selections.py: which one applies
     retraining.py      train a stage 2 and its controls, and compare them; stage2/ has the steps
     publishing.py      print and draw the result; score_table.py: scores.csv; across_seeds.py: over several seeds
+    removal_reasons.py cleaned.csv, with the reason why a sample went
 
 Those that ask for a stage 2, beside the pruning script:
 
     prune.py           a program's pruning, and a sweep of methods and shares
-    cleaned_run.py     --wrong_labels
+    cleaned_run.py     --wrong_labels; refitted_models.py: its models with checked labels
     small_share.py     the further share that the script shows on the digits
     experiment/        several settings and methods
 

@@ -88,12 +88,29 @@ def merge_comparisons(folder: Path, records: Sequence[dict[str, Any]]) -> dict[s
             for what in first["saved"]
         },
     }
+    if all("refits" in one for one in records):
+        record["refits"] = merge_refits(records)
     record["verdict"] = sentences.describe_verdict(record, metric)
     name = locate_compared(folder, min(records, key=sentences.is_unchanged)).name
     if is_mixed:
         name = name.replace(f"_{method}_{ratios[0]:g}", f"_{method}_chosen", 1)
     write_comparison(folder, folder / name, record)
     return record
+
+
+def merge_refits(records: Sequence[dict[str, Any]]) -> dict[str, Any]:
+    """Return the mean results of the refitted models over seeds, and the lead of the final one."""
+    finals = [one["refits"]["stage2"]["test_accuracy"] for one in records]
+    merged: dict[str, Any] = {}
+    for name in records[0]["refits"]:
+        refits = [one["refits"][name] for one in records]
+        others = [one["stage1"] for one in records] if name == "stage2" else refits
+        lead = subtract_seeds(finals, [one["test_accuracy"] for one in others], [one["lead"] for one in refits])
+        merged[name] = {"lead": lead.interval}
+        for key in ("test_accuracy", "test_loss"):
+            spread = compute_spread([one[key] for one in refits])
+            merged[name] |= {key: spread["mean"], f"{key}_std": spread["std"]}
+    return merged
 
 
 def merge_conditions(records: Sequence[dict[str, Any]]) -> dict[str, Any]:

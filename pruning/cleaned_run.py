@@ -18,9 +18,11 @@ import torch
 from torch import Tensor
 
 from decentralized.former_names import forward_names
+from decentralized.pruning.refitted_models import add_refits
 from decentralized.pruning.retraining import train_and_compare
 from decentralized.pruning.stage2.stage2_record import NewLabels, Origin, Stage2
 from decentralized.training.core.new_labels import read_new_labels
+from decentralized.training.labels.checked_judgement import can_refit
 from decentralized.training.labels.label_check import TRAIN, LabelCheck
 from decentralized.training.scoring.stage1 import FinishedRun
 
@@ -33,12 +35,13 @@ def count_suspects(check: LabelCheck) -> int:
 def retrain_cleaned(run: FinishedRun, check: LabelCheck, action: str) -> dict[str, Any]:
     """Train stage 2 by an ``action``, drop or relabel, and return its comparison, which is also written."""
     if action == "relabel":
-        stage2 = Stage2(Origin(action, 1.0, cleaning=action), new_labels=suggest_labels(check))
-    else:
-        kept_ids = select_samples(check, check.trust_m)
-        share = round(len(kept_ids) / len(run.job.train_ids), 4)
-        stage2 = Stage2(Origin(action, share, cleaning=action), kept_ids)
-    return train_and_compare(run, stage2)
+        is_pruned = run.config.keep_samples and run.job.execution.rules.has_kept_samples_in_relabel
+        stage2 = Stage2(Origin(action, 1.0, action), run.job.train_ids if is_pruned else None, suggest_labels(check))
+        comparison = train_and_compare(run, stage2)
+        return add_refits(run, comparison) if can_refit(run.job) else comparison
+    kept_ids = select_samples(check, check.trust_m)
+    share = round(len(kept_ids) / len(run.job.train_ids), 4)
+    return train_and_compare(run, Stage2(Origin(action, share, cleaning=action), kept_ids))
 
 
 def select_samples(check: LabelCheck, trust_m: np.ndarray) -> Tensor:

@@ -15,6 +15,7 @@ import torch
 from decentralized.attribution.dice import score_worker_pairs
 from decentralized.former_names import forward_names
 from decentralized.pruning.ratio_choice import count_choosing_folds
+from decentralized.pruning.removal_reasons import publish_pruned_data
 from decentralized.pruning.retraining import select_stage2, train_again, train_and_compare, train_for_equal_steps
 from decentralized.pruning.rules.request import select_best
 from decentralized.pruning.rules.stored_harm import explain_missing_harm
@@ -43,6 +44,7 @@ def prune(
     how the ratio was chosen, for the record."""
     comparison = train_and_compare(stage1, select_stage2(stage1, method, ratio), reuse, tried_shares=shares)
     write_score_table(stage1)
+    publish_pruned_data(stage1)
     return comparison
 
 

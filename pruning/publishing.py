@@ -6,9 +6,11 @@ import shlex
 from pathlib import Path
 from typing import Any
 
+from decentralized.data.checked.checked_reading import OF_USERS
 from decentralized.pruning.across_seeds import SUMMARIES, summarize_comparisons
 from decentralized.pruning.inspections import has_advice
 from decentralized.pruning.prune import write_node_view
+from decentralized.pruning.removal_reasons import publish_pruned_data
 from decentralized.pruning.score_table import write_score_table
 from decentralized.pruning.stage2.folders import comparison_name
 from decentralized.pruning.stage2.stage_comparison import locate_compared
@@ -30,6 +32,9 @@ def publish_run(stage1: Stage1, results: dict[str, Any]) -> None:
     if comparison := results.get("comparison"):
         print(describe_comparison(comparison, has_advice(stage1), results.get("small_share")))
         run_dir = locate_compared(stage1.folder, comparison)
+        data_lines = publish_pruned_data(stage1)
+        if data_lines and has_advice(stage1) and config.dataset_name in OF_USERS:
+            print("\n".join(data_lines))
     if config.plots:
         draw(stage1, results, method, run_dir)
         if has_advice(stage1):

@@ -16,6 +16,7 @@ from decentralized.api import user_network
 from decentralized.api.behaviour import record_behaviour
 from decentralized.api.call_scope import enter_call
 from decentralized.api.changed_code import check_same_code, choose_run, has_own_code, is_own_code
+from decentralized.api.checked_array import is_array, save_checked, take_checked_column
 from decentralized.api.correction_table import save_corrections
 from decentralized.api.experiment_object import Experiment, find_experiment
 from decentralized.api.inputs.chosen_rows import is_choice, save_choice
@@ -35,6 +36,7 @@ from decentralized.api.stored_answers import check_answers, find_answering_stage
 from decentralized.api.user_graph import match_owners, register_graph, reopen_graph
 from decentralized.communication.graph_objects import count_dimensions
 from decentralized.data.core.arrays import Arrays, ReadOptions
+from decentralized.data.dataset_loader import Dataset
 from decentralized.data.readers.tokens import rules_of
 from decentralized.networks.model_files import read_metadata
 from decentralized.networks.weight_files import find_table_network, has_table_network
@@ -57,6 +59,7 @@ from decentralized.utils.stored.formats import FORMAT, Rules
 from decentralized.utils.stored.sentences import DRAWING
 from decentralized.utils.user_code import allow_all, is_own, short
 
+CHOICES = ("keep_samples", "drop_samples")
 OF_TABLES = ("owner_column", "label_kind", *read_type_hints(DescriptionFlags))  # flags that arrays do not have
 
 
@@ -76,7 +79,8 @@ def train(
     - ``flags``: any flag of ``main.py`` as a keyword, such as ``epochs``, ``lr``, ``alpha``, ``protocol`` (the
       algorithm), ``seed`` or ``run_name``. ``corrections`` takes the file that you saved from a report, or a DataFrame
       such as ``run.check_labels()`` returns. ``keep_samples`` and ``drop_samples`` take a file, or rows of ``data``
-      as a list, an array, a pandas index or a boolean mask.
+      as a list, an array, a pandas index or a boolean mask. ``checked_labels`` also takes an array with a label for
+      each row, which is None or NaN where it is not checked.
 
     If a run with the same data and settings exists, it is continued or, if it has ended, returned. Pass
     ``overwrite=True`` to train it again. If your own code behaves differently than it did in that run, the new run gets
@@ -91,8 +95,12 @@ def train(
     settings.setdefault("resume", not settings.get("overwrite"))
     with enter_call(data, model, graph, *settings.values()):
         settings = name_objects(model, graph, workers, settings)
+        settings = take_checked_column(data, settings)
+        checked = settings.pop("checked_labels") if is_array(settings.get("checked_labels")) else None
         given, settings = take_data(data, owners, settings)
         settings = fit_inputs(model, settings)
+        if checked is not None:
+            settings["checked_labels"] = save_checked(checked, *read_all_rows(given, settings), data)
         settings |= save_choices(given, settings)
         if given is not None and not isinstance(data, Arrays) and count_dimensions(graph):
             graph_of_owners = match_owners(graph, configure_run(settings))
@@ -123,15 +131,23 @@ def name_objects(model: Any, graph: Any, workers: int | None, settings: dict[str
 
 def save_choices(given: GivenData | HeldData | None, settings: dict[str, Any]) -> dict[str, str]:
     """Return a file for each keyword that holds rows to keep or to drop."""
-    keywords = [name for name in ("keep_samples", "drop_samples") if is_choice(settings.get(name))]
+    keywords = [name for name in CHOICES if is_choice(settings.get(name))]
     if not keywords:
         return {}
-    as_new_run = {"overwrite": True, "resume": False}  # a stored run on all rows may have another format
-    config = configure_run(settings | dict.fromkeys(keywords) | as_new_run)
-    data = load_data(config)
-    if isinstance(given, HeldData):
-        given = given.describe(ReadOptions())  # as they were just read
+    config, data, given = read_all_rows(given, settings)
+    if given is not None and data.checks is not None and data.checks.place_s is not None:
+        given = given.reorder(data.checks.place_s.numpy(), len(data.sources))
     return {name: save_choice(name, settings[name], data, given, config.results_dir) for name in keywords}
+
+
+def read_all_rows(
+    given: GivenData | HeldData | None, settings: dict[str, Any]
+) -> tuple[Config, Dataset, GivenData | None]:
+    """Return a new run without the keywords that choose rows, its data, and what the program calls these."""
+    as_new_run = {"overwrite": True, "resume": False}  # a stored run on all rows may have another format
+    config = configure_run(settings | dict.fromkeys(CHOICES) | as_new_run)
+    data = load_data(config)
+    return config, data, given.describe(ReadOptions()) if isinstance(given, HeldData) else given  # as just read
 
 
 def train_in_folder(config: Config, model: Any, given: GivenData | HeldData | None) -> Run:

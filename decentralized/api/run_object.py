@@ -33,6 +33,7 @@ from decentralized.api.user_network import find_kept_network, restore_network
 from decentralized.networks import find_head
 from decentralized.pruning.cleaned_run import retrain_cleaned
 from decentralized.pruning.prune import check_ratios, prune
+from decentralized.pruning.removal_reasons import publish_checked_data
 from decentralized.pruning.selections import announce_selections
 from decentralized.training.core.frozen_features import take_raw_features
 from decentralized.training.export import export_model
@@ -59,6 +60,7 @@ from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_json, read_metrics, read_partition, read_result
 from decentralized.utils.stored.run_result import Result
 from decentralized.utils.stored.stage_folders import is_stage, seeds_of, stages_of
+from decentralized.utils.stored.tensor_files import read_tensors
 from decentralized.workers.engines.row_layout import RowLayout
 
 if TYPE_CHECKING:
@@ -102,7 +104,7 @@ class Run:
         self._stage = stages[0] if stages else None
         self.folder = Path(folder).parent if RunFolder(folder).is_stage1 else Path(folder)
         self.verdict = verdict
-        self._data = data
+        self._given = data
         self._leases = find_leases(stages[0]) if stages else []  # the program's objects live as long as this run
 
     @property
@@ -114,6 +116,14 @@ class Run:
         if self._stage is None:
             raise UsageError(f"{self.folder} has {len(self.seeds)} seeds: choose one, for example run.seeds[0].")
         return self._stage
+
+    @cached_property
+    def _data(self) -> GivenData | None:
+        """What the program calls the samples, in the order of the run."""
+        path = RunFolder(self._stage or self.seeds[0].stage).places_path
+        if self._given is None or not path.is_file():
+            return self._given
+        return self._given.reorder(read_tensors(path)["places"].numpy(), self.record["identity"]["data"]["samples"])
 
     @property
     def _home(self) -> Path:
@@ -162,8 +172,10 @@ class Run:
         """
         data, left_out = self._data, self.record.get("left_out_tests", [])
         is_given = data is not None and len(data.rows) == len(data.index)  # and not drawn
-        if data is None or is_given and data.name.startswith(("data", "table")) and data.index.names[0] != "owner":
-            names: pd.Index = pd.RangeIndex(self.summary["test_samples"] + len(left_out))
+        if data is not None and data is not self._given:  # checked samples
+            names: pd.Index = data.test_index
+        elif data is None or is_given and data.name.startswith(("data", "table")) and data.index.names[0] != "owner":
+            names = pd.RangeIndex(self.summary["test_samples"] + len(left_out))
         else:
             names = data.test_index
         return names.delete(left_out) if left_out else names
@@ -266,7 +278,9 @@ class Run:
         as ``corrections``.
         """
         with self._configured(drop_other_jobs(flags)) as config:
-            check = check_labels(open_finished_run(config))
+            run = open_finished_run(config)
+            check = check_labels(run)
+            publish_checked_data(run, check)
             data = check.run.job.dataset
             classes = read_names(data.task.names, data.reading.get("labels")).tolist()
             names_s = None if self._data is None else self._data.index[self._data.rows].append(self._data.test_index)
@@ -282,11 +296,14 @@ class Run:
         """Train again without the probably wrong labels, and return the new run.
 
         With ``action="drop"``, the training samples with such a label are left out. With ``action="relabel"``, they get
-        the suggested label. The new run's ``verdict`` compares it with this run.
+        the suggested label. The new run's ``verdict`` compares it with this run. If this run has ``checked_labels``,
+        "relabel" also refits the new run's last layer on them.
         """
         with self._configured({**flags, "wrong_labels": str(action)}) as config:
             stage1 = open_finished_run(config)
-            record = retrain_cleaned(stage1, check_labels(stage1), action)
+            check = check_labels(stage1)
+            record = retrain_cleaned(stage1, check, action)
+            publish_checked_data(stage1, check)
             return self._open_stage2(stage1.folder, record)
 
     # ---- scores -----------------------------------------------------------------------------------
@@ -351,15 +368,17 @@ class Run:
                     say(line)
             if sentences.is_unchanged(record):
                 say(record["verdict"])
-                return Run(self.stage, self._data, record["verdict"])
+                return Run(self.stage, self._given, record["verdict"])
             return self._open_stage2(stage1.folder, record)
 
     def _open_stage2(self, folder: Path, record: dict[str, Any]) -> Run:
         """Return the new run of a comparison. If the program has passed its network, store what ``dl.open`` needs."""
-        run = Run(folder / record["runs"]["stage2"][0], self._data, record["verdict"])
+        run = Run(folder / record["runs"]["stage2"][0], self._given, record["verdict"])
         network = run.config["model"]
         if network != self.config["model"] and OF_OBJECT.search(network):
             record_student(network, run.stage)
+        if refits := record.get("refits"):
+            return Run(folder / refits["stage2"]["folder"], self._given, record["verdict"])
         return run
 
     def audit(self, **flags: Any) -> pd.DataFrame:

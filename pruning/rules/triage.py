@@ -170,7 +170,7 @@ def store_marks(stage1: Stage1, method: str, scores_n: Tensor) -> tuple[np.ndarr
     wrong = ids_m[~evidence.is_sound_m & ~evidence.is_harmful_m]
     marks = {"is_harmful": harmful}
     if not load_doubts(stage1).failure:
-        marks["is_wrong"] = wrong
+        marks["is_wrong"] = ids_m[evidence.is_wrong_m] if stage1.job.execution.rules.has_one_label_check else wrong
     write_tensors(RunFolder(stage1.folder).locate_marks(stage1.final_state, stage1.label(method)), marks)
     return harmful.numpy(), wrong.numpy()
 

@@ -9,12 +9,15 @@
     misfiled_batches.py     classes: many samples of one class with the label of one other
     equal_samples.py        equal samples with different labels
     value_outliers.py       regression: which targets are far from the prediction
+    checked_correction.py   --checked_labels: refit the last layer and weigh it against the cheap label, on arrays
+    checked_judgement.py    the same for a run; layer_inputs.py reads and replaces its last layer
     label_check.py          the ranking of a run; label_listing.py has it as a table and in words
     earlier_corrections.py  the corrections that a second review must keep
     label_results.py        the files that hold the ranking
-    pruning_doubts.py       what a pruning takes from the ranking
+    suggested_labels.py     the corrected labels; given_back.py: cleaned.csv and to_check.csv
+    pruning_doubts.py       what a pruning takes from the ranking; legacy.py: up to format 12
     margins.py              the mean margin of each sample, for --selection ccs
 
-Only model_outputs.py reads inputs, and an owner needs its own samples and the models for it. The
+Only model_outputs.py and layer_inputs.py read inputs, for which an owner needs its own samples and the models. The
 others fit a few numbers by sums over samples. docs/manual/wrong-labels.md describes the method.
 """

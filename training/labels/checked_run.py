@@ -37,6 +37,7 @@ class CheckedRun:
     other_sums_S: in a ridge regression, the sums of the samples that are not here
     owner: the name of the real owner who has all of these samples
     others: how well the model recognizes the classes at the other owners of its team
+    read_last_models: gives the last item of ``read_models`` without the others
     """
 
     job: Job
@@ -47,6 +48,12 @@ class CheckedRun:
     other_sums_S: Tensor | None = None
     owner: str | None = None
     others: OtherOwners | None = None
+    read_last_models: Callable[[], Iterable[Tensor]] | None = None
+
+    def read_final_models(self) -> Tensor:
+        """Return the models [R, D] that are the run's result."""
+        *_, models_RD = (self.read_last_models or self.read_models)()
+        return models_RD
 
 
 def prepare_check(run: FinishedRun, is_quick: bool = False) -> CheckedRun:
@@ -54,7 +61,8 @@ def prepare_check(run: FinishedRun, is_quick: bool = False) -> CheckedRun:
     rounds = choose_rounds(run.summary["rounds"])
     if is_quick:
         rounds = sorted(rounds[::-3])
-    return CheckedRun(run.job, run.folder, run.job.shards, len(rounds), partial(find_models, run, rounds))
+    read_models, read_last = partial(find_models, run, rounds), partial(find_models, run, rounds[-1:])
+    return CheckedRun(run.job, run.folder, run.job.shards, len(rounds), read_models, read_last_models=read_last)
 
 
 def find_models(run: FinishedRun, rounds: list[int]) -> Iterator[Tensor]:

@@ -17,6 +17,13 @@ from decentralized.data.tasks.task import Task
 from decentralized.training.core.new_labels import KINDS, view_labels
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.labels import model_outputs
+from decentralized.training.labels.checked_judgement import (
+    WrongCounts,
+    can_refit,
+    clear_doubts,
+    find_checked,
+    judge_by_checked,
+)
 from decentralized.training.labels.checked_run import CheckedRun, prepare_check
 from decentralized.training.labels.equal_samples import find_conflicts, settle_conflicts
 from decentralized.training.labels.label_noise import Judgement, judge_classes, judge_findings
@@ -35,7 +42,8 @@ class LabelCheck:
     """The samples of a run and what is thought of their labels. ``part_m``: places in PARTS. ``ids_m``: sample ids, and
     numbers of test samples. ``worker_m``: -1 outside training. Labels are as the data set has them. ``conflicts``: the
     places of the samples in each group of equal samples whose labels differ. ``margin_m``: the final model's
-    probability of the label, minus that of the likeliest other class; only for classes."""
+    probability of the label, minus that of the likeliest other class; only for classes. ``wrong_counts``: what the
+    checked samples with both labels show."""
 
     run: CheckedRun
     part_m: np.ndarray
@@ -45,6 +53,7 @@ class LabelCheck:
     judgement: Judgement
     conflicts: tuple[np.ndarray, ...] = ()
     margin_m: np.ndarray | None = None
+    wrong_counts: WrongCounts | None = None
 
     @cached_property
     def is_conflict_m(self) -> np.ndarray:
@@ -95,8 +104,36 @@ def check_labels(run: FinishedRun, has_test: bool = True, is_quick: bool = False
 def judge_labels(run: CheckedRun, has_test: bool = True) -> LabelCheck:
     """Judge every label of a run; without ``has_test`` no test sample is read. Raises :class:`UsageError` where there
     are no labels, or too few."""
+    job = run.job
+    check_task(job.dataset.task)
+    is_small_owner = run.owner is not None and job.dataset.checks is None  # which needs all its held-out samples
+    if has_test and job.execution.rules.has_one_label_check and not is_small_owner:
+        return judge_in_two_fits(run)[1]
+    return judge_together(run, has_test)
+
+
+def judge_in_two_fits(run: CheckedRun) -> tuple[LabelCheck, LabelCheck]:
+    """Return the check of the training and validation labels, on which no test label has a bearing, and the same with
+    verdicts on the test labels. Only these come from a second fit, to all samples."""
+    job = run.job
+    is_solved = model_outputs.is_solved(job)  # the outputs of a ridge regression are fitted to the samples too
+    outputs_SmC = None if is_solved else model_outputs.collect_outputs(run)
+    if can_refit(job) and not is_solved:  # test labels are checked, and enter no fit
+        whole = judge_together(run, True, outputs_SmC)
+        return whole, whole
+    learned, whole = (judge_together(run, has_test, outputs_SmC) for has_test in (False, True))
+    joined = {
+        name: np.concatenate([values_m, getattr(whole.judgement, name)[len(values_m) :]])
+        for name, values_m in vars(learned.judgement).items()
+        if isinstance(values_m, np.ndarray)
+    }
+    judgement = dataclasses.replace(learned.judgement, **joined)  # type: ignore[arg-type]
+    return learned, dataclasses.replace(whole, judgement=judgement, wrong_counts=learned.wrong_counts)
+
+
+def judge_together(run: CheckedRun, has_test: bool, outputs_SmC: np.ndarray | None = None) -> LabelCheck:
+    """Judge the labels in one fit. ``outputs_SmC``: of these samples and perhaps further ones, if they are known."""
     job, data = run.job, run.job.dataset
-    check_task(data.task)
     ids = [ids.numpy() for _, ids in model_outputs.list_parts(job, has_test)]
     ids_m, part_m = np.concatenate(ids), np.repeat(range(len(ids)), list(map(len, ids)))
     fewest = FEWEST_SAMPLES if run.others is None else FEWEST_IN_TEAM
@@ -108,9 +145,14 @@ def judge_labels(run: CheckedRun, has_test: bool = True) -> LabelCheck:
     worker_m = np.concatenate([worker_n[ids[TRAIN]], np.full(len(ids_m) - len(ids[TRAIN]), -1)])
     targets_m = torch.cat([data.targets_n[job.train_ids], data.targets_n[job.val_ids], data.test_targets_m])
     targets_m = targets_m[: len(ids_m)]
-    labels_m, outputs_SmC = view_labels(targets_m, data.task.kind).numpy(), model_outputs.collect_outputs(run, has_test)
+    labels_m = view_labels(targets_m, data.task.kind).numpy()
+    outputs_SmC = model_outputs.collect_outputs(run, has_test) if outputs_SmC is None else outputs_SmC[:, : len(ids_m)]
     is_trained_m = part_m == TRAIN
     is_trained_m[: len(ids[TRAIN])] = job.sample_weights_n[job.train_ids].numpy() > 0
+    if can_refit(job):
+        judgement, counts = judge_by_checked(run, outputs_SmC, labels_m, is_trained_m)
+        margins_m = measure_margins(outputs_SmC[-1], labels_m)
+        return LabelCheck(run, part_m, ids_m, worker_m, labels_m, judgement, margin_m=margins_m, wrong_counts=counts)
     has_misfiled_labels = job.execution.rules.has_misfiled_labels
     if data.task.kind == "regression":
         judgement = judge_values(outputs_SmC, data.task.encoded(targets_m)[:, 0].numpy(), is_trained_m)
@@ -129,6 +171,10 @@ def judge_labels(run: CheckedRun, has_test: bool = True) -> LabelCheck:
         conflicts = find_conflicts(model_outputs.read_copy_groups(job, has_test, is_exact=True), labels_m, data.task)
     if conflicts and data.task.one_class:
         judgement = settle_conflicts(judgement, conflicts, labels_m)
+    if data.checks is not None:
+        is_checked_m = part_m != TRAIN
+        is_checked_m[: len(ids[TRAIN])] = find_checked(job, job.train_ids)
+        judgement, conflicts = clear_doubts(judgement, is_checked_m, labels_m), []
     margin_m = measure_margins(outputs_SmC[-1], labels_m) if data.task.one_class else None
     return LabelCheck(run, part_m, ids_m, worker_m, labels_m, judgement, tuple(conflicts), margin_m)
 

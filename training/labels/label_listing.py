@@ -11,10 +11,12 @@ from typing import Any
 
 import numpy as np
 import pandas as pd
+from scipy.stats import binomtest
 
 from decentralized.data.core.file_search import listed
 from decentralized.data.display import describe_inputs
 from decentralized.data.tasks.task import Task
+from decentralized.training.labels.checked_judgement import FEWEST_TO_REFIT, WrongCounts, can_refit
 from decentralized.training.labels.label_check import PARTS, TEST, LabelCheck, has_rows
 from decentralized.training.labels.misfiled_batches import Batch
 from decentralized.utils.statistics import measure_detection
@@ -98,6 +100,8 @@ def record_check(check: LabelCheck, table: pd.DataFrame) -> dict[str, Any]:
         part["estimate"] = float(estimate)  # as in the verdict
     lines = describe_check(check)
     record = {"format": FORMAT, "lines": lines, "has_wrong_labels": has_wrong_labels(check)}
+    if check.wrong_counts:
+        record["wrong_counts"] = check.wrong_counts._asdict()
     record["is_unsure"] = cannot_tell(check)
     return record | {"parts": parts, "owners": owners, "suspects": suspects}
 
@@ -173,6 +177,19 @@ def describe_batch(batch: Batch, task: Task) -> str:
     return f"{line}: they are misfiled, or the model confuses these classes"
 
 
+def describe_wrong_counts(counts: WrongCounts) -> str:
+    """Return the share of wrong labels before and after correcting, with Wilson's intervals."""
+
+    def format_share(wrong: int) -> str:
+        low, high = binomtest(wrong, counts.samples).proportion_ci(method="wilson")
+        return f"{100 * wrong / counts.samples:.0f} % [{100 * low:.0f}, {100 * high:.0f}]"
+
+    return (
+        f"wrong labels: {format_share(counts.before)} before correcting, {format_share(counts.after)} after (95 % "
+        f"intervals from {counts.samples:,} checked samples)"
+    )
+
+
 def describe_check(check: LabelCheck) -> list[str]:
     """Return how many labels seem wrong, and what limits that estimate."""
     job, found = check.run.job, check.judgement
@@ -183,6 +200,10 @@ def describe_check(check: LabelCheck) -> list[str]:
     elif called:
         first = f"the first {called:,} samples are" if called > 1 else "the first sample is"
         lines.append(f"{first} probably wrong, and another label is suggested")
+    if check.wrong_counts:
+        lines.append(describe_wrong_counts(check.wrong_counts))
+    elif job.dataset.checks is not None and not can_refit(job):
+        lines.append(f"the check cannot learn from fewer than {FEWEST_TO_REFIT} checked validation samples: check more")
     lines += [describe_batch(batch, task) for batch in found.batches[:MOST_BATCHES]]
     if confused_count := np.count_nonzero(check.confused_class_m >= 0):
         lines.append(

@@ -52,7 +52,8 @@ class Judgement:
     model's, of the label. ``expected_m``: sums to the estimated number of wrong labels. ``unknown``: classes that the
     model recognizes too rarely to judge their labels well. ``is_unsure``: the model is too weak to rule out any.
     ``is_contradicted_m``: the model prefers another label; None for regression. ``batches``: misfiled ones, clear or
-    possible, that the rates of wrong labels have missed."""
+    possible, that the rates of wrong labels have missed. ``other_share_m``: of classes, the probability of the
+    likeliest other one if the label is wrong."""
 
     suspicion_m: np.ndarray
     is_wrong_m: np.ndarray
@@ -63,6 +64,13 @@ class Judgement:
     unknown: tuple[int, ...] = ()
     is_contradicted_m: np.ndarray | None = None
     batches: tuple[Batch, ...] = ()
+    other_share_m: np.ndarray | None = None
+
+    @property
+    def confidence_m(self) -> np.ndarray:
+        """Return the probability that the suggested class is the true one."""
+        other_share_m = 1.0 if self.other_share_m is None else self.other_share_m
+        return np.where(self.is_wrong_m, self.expected_m * other_share_m, 1 - self.expected_m)
 
 
 @dataclass(frozen=True)
@@ -265,22 +273,23 @@ def judge_classes(
     probabilities_mC, noise = choose_noise(calibration, labels_m, group_m, pair_evidence, elsewhere_C)
 
     def weigh_others(added_rate: float) -> tuple[np.ndarray, np.ndarray]:
-        """Return the log odds [m] that the label is wrong, and the likeliest other class [m]."""
+        """Return the log odds [m] that the label is wrong, and the probabilities [m, C] of the others in that case."""
         joint_mC = probabilities_mC * noise.compute_likelihood(labels_m, group_m, added_rate) + TINY
         others_mC = np.where(is_label_mC, 0.0, joint_mC)
-        return np.log(others_mC.sum(1)) - np.log(joint_mC[is_label_mC]), others_mC.argmax(1)
+        return np.log(others_mC.sum(1)) - np.log(joint_mC[is_label_mC]), others_mC / others_mC.sum(1, keepdims=True)
 
-    wrong_m, (odds_m, other_m) = expit(weigh_others(0.0)[0]), weigh_others(RANKING_RATE)
+    wrong_m, (odds_m, others_mC) = expit(weigh_others(0.0)[0]), weigh_others(RANKING_RATE)
     is_known_C = find_known_classes(probabilities_mC, labels_m, elsewhere_C)
     is_wrong_m = wrong_m > np.where(is_known_C[labels_m], 0.5, SURE)
     unknown = tuple(np.flatnonzero(~is_known_C & is_label_mC.any(0)).tolist())
-    suggested_m = np.where(is_wrong_m, other_m, labels_m)
+    suggested_m = np.where(is_wrong_m, others_mC.argmax(1), labels_m)
     is_unsure = bool(probabilities_mC.max(1).mean() < WEAK or is_known_C.sum() < 2)
     probability_m = probabilities_mC[is_label_mC]
     is_contradicted_m = probability_m < probabilities_mC.max(1)
     judgement = Judgement(
-        odds_m, is_wrong_m, suggested_m, probability_m, wrong_m, is_unsure, unknown, is_contradicted_m
-    )
+        odds_m, is_wrong_m, suggested_m, probability_m, wrong_m, is_unsure, unknown, is_contradicted_m,
+        other_share_m=others_mC.max(1),
+    )  # fmt: skip
     if not has_batches:
         return judgement
     batches = find_batches(centred_SmC.mean(0), labels_m, probability_m, is_known_C, is_table=rows_mF is not None)

@@ -15,14 +15,15 @@ import numpy as np
 import pandas as pd
 import torch
 
-from decentralized.training.labels.label_check import TRAIN, LabelCheck, check_labels
-from decentralized.training.measuring.evaluation_plan import is_large_run
-from decentralized.training.scoring.stage1 import Stage1
+from decentralized.training.labels.checked_run import prepare_check
+from decentralized.training.labels.label_check import TRAIN, LabelCheck, check_task, judge_in_two_fits
+from decentralized.training.labels.legacy import check_as_format_12
+from decentralized.training.labels.suggested_labels import list_suggestions, write_suggestions
+from decentralized.training.scoring.stage1 import FinishedRun, Stage1
 from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.tensor_files import load_tensor, read_tensors, write_tensors
 
-LONG_TRAINING = 25  # epochs, beside which the whole label check costs little
 MANY_WRONG = 0.2  # the estimated share of wrong labels from which further samples are suspected
 UNDERCOUNT = 1.25  # a worker's suspects over its estimated number of wrong labels
 
@@ -75,9 +76,8 @@ def judge_labels(stage1: Stage1) -> LabelDoubts:
     n = len(stage1.job.dataset.targets_n)
     doubts = LabelDoubts(np.zeros(n), np.zeros(n, bool), np.zeros(n, bool), np.zeros(n), np.zeros(n), np.zeros(n))
     run = stage1.read_finished_run()
-    is_quick = is_large_run(stage1.job) and stage1.summary["epochs"] < LONG_TRAINING
     try:
-        check = check_labels(run, has_test=False, is_quick=is_quick)
+        check = check_training_labels(run)
     except UsageError as error:
         warnings.warn(f"the samples are chosen without a check of the labels: {error}", stacklevel=2)
         return doubts._replace(failure=str(error))
@@ -94,6 +94,17 @@ def judge_labels(stage1: Stage1) -> LabelDoubts:
         further = list_further_suspects(check)
         doubts.further_n[further] = np.linspace(1, 0, len(further), endpoint=False)
     return doubts
+
+
+def check_training_labels(run: FinishedRun) -> LabelCheck:
+    """Return the check that ``check_labels`` makes too. Store its suggestions, which cleaned.csv needs."""
+    if not run.job.execution.rules.has_one_label_check:
+        return check_as_format_12(run)
+    check_task(run.job.dataset.task)
+    learned, whole = judge_in_two_fits(prepare_check(run))
+    if run.job.dataset.task.one_class:
+        write_suggestions(run, list_suggestions(whole))
+    return learned
 
 
 def list_further_suspects(check: LabelCheck) -> np.ndarray:

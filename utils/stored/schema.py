@@ -113,6 +113,16 @@ class Loser(TypedDict):
     after: float
 
 
+class Refit(TypedDict):
+    """A model whose last layer is fitted to the checked samples. ``lead``: of the refitted stage 2 over it, or over
+    stage 1 if it is that model. Over several seeds, the results are means."""
+
+    test_accuracy: Number
+    test_loss: Number | None
+    lead: Estimate
+    folder: str | None
+
+
 class Comparison(TypedDict):
     """comparison_<method>_<share>.json. ``runs``, ``figures``: for each of STAGES the folder and the test metric of
     each seed, or None. ``epochs``, ``models``: of both stages, where they differ. ``doubt``: why the scores may be
@@ -136,6 +146,7 @@ class Comparison(TypedDict):
     is_reweighted: bool | None
     check_failure: str | None
     no_harm: list[str] | None
+    refits: dict[str, Refit] | None
     saved: dict[str, list[Count]] | None
     doubt: str | None
     is_guessing: bool | None

@@ -24,6 +24,7 @@ COMMON = 0.6  # share of the test samples from which a class may drown out the o
 FAR_APART = 0.05  # accuracies of the best and the worst worker, from which other settings are suggested
 CLEANINGS = {"drop": "dropping wrong labels", "relabel": "replacing wrong labels"}  # by the value of --wrong_labels
 EQUAL_STEPS = "all samples for as many steps"
+REFITS = {"alone": "the checked samples alone", "stage1": "stage 1, refitted", "stage2": "stage 2, refitted"}
 MOST_LOSERS = 2  # classes, and workers, that a verdict names
 DRAWING = "drawing the plots and the report (--no-plots skips this)"
 LONGEST_NAME = 36  # letters of an owner's name that are printed
@@ -288,10 +289,12 @@ def describe_verdict(record: Mapping[str, Any], metric: Metric, subject: str = "
     subject = subject or SUBJECTS.get(record["algorithm"]) or f"pruning by {name_pruning(record)}"
     if is_unchanged(record):
         return "\n  ".join([f"{subject}: {NOTHING_REMOVED}", *_describe_missing_evidence(record)])
-    if record.get("is_guessing"):
+    if record.get("is_guessing") and not record.get("refits"):  # which need no good stage 1
         return f"{subject}: {NO_VERDICT}"
     if training := describe_stage2_training(record):
         subject += f" with {training}"
+    if record.get("refits") and not has_too_few_seeds(record):
+        return "\n  ".join([*_describe_refits(record, metric, subject), *_list_caveats(record)])
     over_stage1, over_random, over_equal_steps = (record.get(f"over_{n}") for n in ("stage1", "random", "equal_steps"))
     losers, seeds = record.get("losers") or (), record.get("seeds", 1)
     if has_too_few_seeds(record):
@@ -307,6 +310,16 @@ def describe_verdict(record: Mapping[str, Any], metric: Metric, subject: str = "
     if text is None:
         return None
     return "\n  ".join([text, *_list_caveats(record)])
+
+
+def _describe_refits(record: Mapping[str, Any], metric: Metric, subject: str) -> list[str]:
+    """Return how the refitted stage 2 compares with what else could be made of the same checked samples."""
+    seeds = record.get("seeds", 1)
+    lines = [f"{subject} and refitting; 95 % intervals over {f'{seeds} seeds' if seeds > 1 else 'the test samples'}:"]
+    for name, other in (("stage2", ALL_SAMPLES), ("alone", REFITS["alone"]), ("stage1", REFITS["stage1"])):
+        lead = record["refits"][name]["lead"]
+        lines.append(f"{describe_relation(lead, metric)} {other} ({metric.format_change(lead)})")
+    return lines
 
 
 def _describe_missing_evidence(record: Mapping[str, Any]) -> list[str]:
@@ -502,6 +515,10 @@ def _tabulate_stages(record: Mapping[str, Any], metric: Metric) -> list[list[str
         return shown.format(record[stage].get(f"test_{shown.name}")) if record.get(stage) else ""
 
     rows = [[*head, format_cell(stage, metric), format_cell(stage, LOSS)] for stage, head in stages.items()]
+    for name, refit in (record.get("refits") or {}).items():
+        results = [(shown, f"test_{shown.name}") for shown in (metric, LOSS)]
+        cells = [format_value(shown, refit[key], refit.get(f"{key}_std")) for shown, key in results]
+        rows.append([REFITS[name], "" if name == "alone" else samples, *cells])
     return [row for row in rows if row[2]]
 
 

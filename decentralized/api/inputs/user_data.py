@@ -76,6 +76,16 @@ class GivenData:
     test_index: pd.Index = field(default_factory=lambda: pd.RangeIndex(0))
     input_field: str | None = None
 
+    def reorder(self, place_s: np.ndarray, n: int) -> GivenData:
+        """Return the same after ``checked_labels`` has put these places in order; the first ``n`` are not tested."""
+        names_s = self.index[self.rows].append(self.test_index)
+        test_rows = np.setdiff1d(np.arange(len(self.index)), self.rows)
+        if len(test_rows) != len(self.test_index):  # some rows are no samples, or the test samples were passed apart
+            positions = dict(zip(self.index[test_rows], test_rows, strict=True))
+            test_rows = np.array([positions.get(name, -1) for name in self.test_index])
+        rows_s = np.concatenate([self.rows, test_rows])
+        return replace(self, rows=rows_s[place_s[:n]], test_index=names_s[place_s[n:]])
+
     @property
     def usual_model(self) -> str | None:
         """The network for rows of numbers, and for sequences that are too small to be taken for images; None for other

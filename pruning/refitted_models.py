@@ -1,0 +1,138 @@
+"""``--wrong_labels relabel`` with checked labels: refit the last layer of both stages on the checked samples.
+
+    results/<run_name>/refit_stage1/            stage 1, refitted
+    results/<run_name>/refit_stage2_relabel/    stage 2 on the corrected labels, refitted: the model to use
+
+A stage's model equals its checkpoint, so these lie beside the stages. Each has its model and its own test results, and
+the configuration and the curves of its stage.
+
+Legend: D floats a row, C classes, A inputs of the last layer, m test samples.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import operator
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import numpy as np
+import torch
+from torch import Tensor
+
+from decentralized.pruning.stage2.stage_comparison import read_sound_predictions, write_comparison
+from decentralized.training.core.prepared_job import Job
+from decentralized.training.labels.checked_correction import refit_last_layer
+from decentralized.training.labels.checked_run import prepare_check
+from decentralized.training.labels.layer_inputs import NoLastLayer, read_features, read_layer, replace_layer
+from decentralized.training.measuring.final_result import figures_of, measure_lead, write_model
+from decentralized.training.scoring.stage1 import FinishedRun, read_final_state
+from decentralized.training.setup.build import build
+from decentralized.utils.config.parser import make_config
+from decentralized.utils.config.pruning_flags import PruningConfig
+from decentralized.utils.process.progress import say
+from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.run_files import (
+    read_json,
+    write_atomically,
+    write_confusion,
+    write_json,
+    write_predictions,
+)
+from decentralized.utils.stored.run_result import Metric
+from decentralized.utils.stored.sentences import describe_verdict
+from decentralized.workers.evaluation import compute_outputs
+
+# What the summary of a refitted model takes from that of its stage. All else there describes other models.
+OF_TRAINING = (
+    "metric", "test_samples", "has_consensus", "consensus_distance", "epochs", "rounds", "rounds_trained",
+    "stopped_early", "samples_per_second", "seconds", "virtual_seconds", "messages", "bytes", "commonest",
+)  # fmt: skip
+
+
+class Tested(NamedTuple):
+    """Hold a model, its predictions for the test samples, and its results on them."""
+
+    model_1D: Tensor
+    predicted_m: np.ndarray
+    results: dict[str, Any]
+
+
+def add_refits(stage1: FinishedRun, comparison: dict[str, Any]) -> dict[str, Any]:
+    """Store both refitted models. Write and return the comparison with them, and with the checked samples alone."""
+    stage2 = open_stage2(stage1, comparison)
+    try:
+        tested = {
+            "alone": refit_model(stage1, is_alone=True),
+            "stage1": refit_model(stage1),
+            "stage2": refit_model(stage2),
+        }
+    except NoLastLayer as error:
+        say(f"no model is refitted on the checked samples, because {error}")
+        return comparison
+
+    task = stage1.job.dataset.task
+    targets_m, first_m = read_sound_predictions(task, stage1.run_dir)
+    final_m = tested["stage2"].predicted_m
+    refits = {}
+    for name, model in tested.items():
+        other_m = first_m if name == "stage2" else model.predicted_m
+        refits[name] = {key: model.results[key] for key in ("test_accuracy", "test_loss")}
+        refits[name]["lead"] = measure_lead(task, final_m, other_m, targets_m)
+    refits["stage1"]["folder"] = store_refit(stage1, tested["stage1"]).name
+    refits["stage2"]["folder"] = store_refit(stage2, tested["stage2"]).name
+    comparison = comparison | {"refits": refits}
+    comparison["verdict"] = describe_verdict(comparison, Metric.of(stage1.summary))
+    write_comparison(stage1.folder, stage2.run_dir, comparison)
+    return comparison
+
+
+def open_stage2(stage1: FinishedRun, comparison: dict[str, Any]) -> FinishedRun:
+    """Return the finished stage 2 of a comparison."""
+    run_dir, job = stage1.folder / comparison["runs"]["stage2"][0], stage1.job
+    record = read_json(RunFolder(run_dir).config_path)
+    if "models" in comparison:  # another network
+        config = make_config(PruningConfig, {"config": str(RunFolder(run_dir).config_path), "quiet": True})
+        job = build(dataclasses.replace(config, device=stage1.config.device))
+    job = dataclasses.replace(job, identity=record["identity"])
+    final = read_final_state(run_dir, job, comparison["stage2"])
+    return dataclasses.replace(stage1, run_dir=run_dir, job=job, summary=comparison["stage2"], final=final)
+
+
+def refit_model(run: FinishedRun, is_alone: bool = False) -> Tested:
+    """Refit the last layer of a run's model, and test it. ``is_alone``: forget what that layer has learned."""
+    job = run.job
+    model_1D = prepare_check(run).read_final_models()
+    layer_CA = read_layer(job, model_1D)
+    features_vF = read_features(job, model_1D, job.samples, job.val_ids)
+    weights_v = job.samples.task.weights(job.samples.targets_n).cpu()[job.val_ids]
+    start_CA = torch.zeros_like(layer_CA) if is_alone else layer_CA
+    refit = refit_last_layer(start_CA, features_vF, job.dataset.targets_n[job.val_ids], weights_v)
+    return measure_model(job, replace_layer(job, model_1D, refit.layer_CA))
+
+
+def measure_model(job: Job, model_1D: Tensor) -> Tested:
+    """Return a model with its results on the test samples."""
+    task, samples, targets_m = job.dataset.task, job.test_samples, job.dataset.test_targets_m.numpy()
+    outputs_1mC = compute_outputs(job.engine, model_1D, samples, torch.arange(len(targets_m)))
+    predicted_m = outputs_1mC[0].argmax(1).cpu().numpy()
+    loss = float(samples.task.losses(outputs_1mC, samples.targets_n[None]).mean())
+    results = {"test_accuracy": task.score(predicted_m, targets_m), "test_loss": loss}
+    return Tested(model_1D, predicted_m, results | figures_of(task, predicted_m, targets_m))
+
+
+def store_refit(run: FinishedRun, refit: Tested) -> Path:
+    """Write a refitted model beside its stage, and return its folder."""
+    job, stage, folder = run.job, RunFolder(run.run_dir), RunFolder(run.folder).locate_refit(run.run_dir.name)
+    task, targets_m = job.dataset.task, job.dataset.test_targets_m.numpy()
+    folder.path.mkdir(exist_ok=True)
+    write_model(job, job.make_fleet(), refit.model_1D, folder.model_path)
+    write_predictions(folder.path, targets_m, refit.predicted_m)
+    if (counts_CC := task.confusion(refit.predicted_m, targets_m)) is not None:
+        write_confusion(folder.path, counts_CC, task.names)
+    for path in filter(Path.is_file, (stage.metrics_path, stage.places_path)):
+        write_atomically(folder.path / path.name, operator.methodcaller("write", path.read_bytes()))
+    write_json(folder.config_path, read_json(stage.config_path) | {"refit_of": stage.path.name})
+    summary = {key: run.summary[key] for key in OF_TRAINING if key in run.summary}
+    write_json(folder.summary_path, refit.results | summary)
+    return folder.path

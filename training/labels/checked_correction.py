@@ -1,0 +1,217 @@
+"""Correct cheap labels with a few checked ones, on arrays.
+
+1. The model has learned the mistakes that the cheap labels share. So its last layer is refitted on the checked samples,
+   as far as cross-validation advises.
+2. The cheap label is evidence too. How it errs is counted on the checked samples that have both labels.
+3. Bayes' rule joins the two. They are not independent, so held-out samples decide how much each counts.
+
+The checked samples must be drawn at random. Those on which a model is least sure would bias the refit.
+The constants were chosen on other seeds than those of docs/measurements/pruning-results.md.
+
+Legend: n samples with a cheap label, v checked samples, p of them with both labels, C classes, F features, A = F + 1
+with a bias, R directions of a refit, B fits at once, K candidates.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Iterator
+from typing import NamedTuple
+
+import torch
+from torch import Tensor
+from torch.nn.functional import cross_entropy, normalize, one_hot, pad
+
+SCALES = (0.0, 0.5, 1.0)  # of the trained layer, from which a refit starts; 0 forgets it
+PENALTIES = (1e4, 3.0, 1.0, 0.3, 0.1, 0.03, 0.01)  # of the change, beside the summed loss; the first allows none
+# Most mistakes of cheap labels confuse whole classes. So a refit may also mix the logits and shift the bias. These are
+# their sizes beside that of all features together.
+OF_LOGITS, OF_BIAS = 0.5, 0.3
+FOLDS = 5
+STEPS = 40  # for each penalty, from the solution of the one before
+MOST_DIRECTIONS = 512
+TOLERANCE = 2.0  # of the summed held-out loss: a candidate that is worse by so much gets 1/e of the weight
+HOPELESS = 5 * TOLERANCE  # smaller penalties are not tried once the loss has risen by so much
+STRENGTHS = (1.0, 3.0, 10.0, 30.0, 100.0, 300.0, 1000.0)  # in samples, of the prior that all mistakes are alike
+MODEL_WEIGHTS, LABEL_WEIGHTS = (0.5, 0.75, 1.0, 1.25), (0.0, 0.25, 0.5, 0.75, 1.0, 1.25)
+FEWEST_PAIRS = 10
+EM_ROUNDS = 10
+
+
+class Refit(NamedTuple):
+    """Hold a refitted layer, and the logits of each checked sample by a refit that has not seen it."""
+
+    layer_CA: Tensor
+    held_out_vC: Tensor
+
+
+class Correction(NamedTuple):
+    """Hold the probabilities of the true classes, and the logits of the refitted layer that went into them.
+    ``corrected_p``: what the checked samples with both labels would get, each without its own checked label."""
+
+    probabilities_nC: Tensor
+    logits_nC: Tensor
+    refit: Refit
+    corrected_p: Tensor | None
+
+
+def correct_labels(
+    layer_CA: Tensor,
+    features_nF: Tensor,
+    cheap_n: Tensor,
+    checked_features_vF: Tensor,
+    checked_v: Tensor,
+    cheap_v: Tensor | None = None,
+    memorized_nC: Tensor | None = None,
+) -> Correction:
+    """Return the probability of each true class, for samples with a cheap label.
+
+    ``layer_CA`` is the last linear layer of a model that has learned the cheap labels, with its bias as a last column.
+    The features are its inputs. ``cheap_v``: the cheap labels of the checked samples, or -1 where they have none.
+    ``memorized_nC``: the part of each sample's logits that the model has learned from this sample alone.
+    """
+    refit = refit_last_layer(layer_CA, checked_features_vF, checked_v)
+    logits_nC = apply_layer(refit.layer_CA, features_nF)
+    if memorized_nC is not None:
+        logits_nC = logits_nC - memorized_nC.float() @ regress_logits(apply_layer(layer_CA, features_nF), logits_nC)
+    if cheap_v is None or (cheap_v >= 0).sum() < FEWEST_PAIRS:
+        return Correction(weigh_without_pairs(logits_nC, cheap_n), logits_nC, refit, None)
+    has_pair_v = cheap_v >= 0
+    probabilities_nC, corrected_p = weigh_by_pairs(
+        logits_nC, cheap_n, refit.held_out_vC[has_pair_v], checked_v[has_pair_v], cheap_v[has_pair_v]
+    )
+    return Correction(probabilities_nC, logits_nC, refit, corrected_p)
+
+
+def apply_layer(layer_CA: Tensor, features_nF: Tensor) -> Tensor:
+    """Return the logits [n, C] of a layer, which may have a bias."""
+    F = features_nF.shape[1]
+    return features_nF.float() @ layer_CA[:, :F].float().T + layer_CA[:, F:].float().sum(1)
+
+
+def regress_logits(before_nC: Tensor, after_nC: Tensor) -> Tensor:
+    """Return how [C, C] a change of the logits before the refit shows in those after it."""
+    before_nC = before_nC.double() - before_nC.double().mean(1, keepdim=True)
+    before_nC = before_nC - before_nC.mean(0)
+    moments_CC = before_nC.T @ before_nC
+    damping_CC = (1e-4 * moments_CC.diagonal().mean() + 1e-12) * torch.eye(len(moments_CC))
+    return torch.linalg.solve(moments_CC + damping_CC, before_nC.T @ after_nC.double()).float()
+
+
+# ---- the refit ------------------------------------------------------------------------------------------------------
+
+
+def refit_last_layer(layer_CA: Tensor, features_vF: Tensor, labels_v: Tensor, weights_v: Tensor | None = None) -> Refit:
+    """Return the layer that fits the checked samples and stays near ``layer_CA``. A layer of zeros gives the fit to
+    the checked samples alone. ``weights_v``: of their losses."""
+    layer_CA = layer_CA.float()
+    inputs_vA = pad(features_vF.float(), (0, layer_CA.shape[1] - features_vF.shape[1]), value=1.0)
+    weights_v = torch.ones(len(labels_v)) if weights_v is None else weights_v.float() / weights_v.float().mean()
+    directions_AR = choose_directions(layer_CA, inputs_vA, has_bias=layer_CA.shape[1] > features_vF.shape[1])
+    losses, layers, held_out = [], [], []
+    for scale in SCALES if layer_CA.any() else SCALES[:1]:
+        path = fit_path(inputs_vA @ directions_AR, scale * inputs_vA @ layer_CA.T, labels_v, weights_v)
+        for loss, change_RC, held_out_vC in path:
+            losses.append(loss)
+            layers.append(scale * layer_CA + (directions_AR @ change_RC).T)
+            held_out.append(held_out_vC)
+    shares_K = (-torch.tensor(losses) / TOLERANCE).softmax(0)  # so few samples do not tell one best candidate
+    return Refit(torch.tensordot(shares_K, torch.stack(layers), 1), torch.tensordot(shares_K, torch.stack(held_out), 1))
+
+
+def choose_directions(layer_CA: Tensor, inputs_vA: Tensor, has_bias: bool) -> Tensor:
+    """Return the directions [A, R] in which a row of the layer may change, each as long as the penalty lets it go.
+    Along them the checked samples are uncorrelated, and their mean squared length is about 1."""
+
+    def measure_length(values_vX: Tensor) -> float:
+        return float(values_vX.square().sum(1).mean().sqrt()) or 1.0
+
+    A = layer_CA.shape[1]
+    logits_AC = (layer_CA - layer_CA.mean(0)).T
+    further = [OF_LOGITS * logits_AC / measure_length(inputs_vA @ logits_AC)]
+    if has_bias:
+        further.append(OF_BIAS * one_hot(torch.tensor([A - 1]), A).T)
+    further_AX, length = torch.cat(further, 1), measure_length(inputs_vA)
+    design_vY = torch.cat([inputs_vA / length, inputs_vA @ further_AX], 1).double()
+    _, sizes_R, axes_RY = torch.linalg.svd(design_vY / measure_length(design_vY), full_matrices=False)
+    rank = min(MOST_DIRECTIONS, int((sizes_R > 3e-3 * sizes_R[0]).sum()))
+    axes_YR = axes_RY[:rank].T.float() / measure_length(design_vY)
+    return axes_YR[:A] / length + further_AX @ axes_YR[A:]
+
+
+def fit_path(
+    design_vR: Tensor, start_vC: Tensor, labels_v: Tensor, weights_v: Tensor
+) -> Iterator[tuple[float, Tensor, Tensor]]:
+    """Fit a change of the logits ``start_vC`` under each penalty. Yield its summed held-out loss, its coefficients
+    [R, C], and the held-out logits [v, C]. All folds are fitted at once, by preconditioned Nesterov steps."""
+    (v, C), R, B = start_vC.shape, design_vR.shape[1], FOLDS + 1
+    fold_v = torch.arange(v) % FOLDS
+    counted_vB1 = ((fold_v[:, None] != torch.arange(B)) * weights_v[:, None])[:, :, None]  # the last fit has all
+    targets_v1C = one_hot(labels_v, C)[:, None].float()
+    curvature_R11 = (design_vR.square().sum(0) * weights_v.max() / 2)[:, None, None]  # a bound
+
+    def compute_logits(changes_RBC: Tensor) -> Tensor:
+        return start_vC[:, None] + (design_vR @ changes_RBC.flatten(1)).view(v, B, C)
+
+    changes_RBC = torch.zeros(R, B, C)
+    lowest = torch.inf
+    for penalty in PENALTIES:
+        ahead_RBC = changes_RBC
+        for step in range(STEPS):
+            errors_vBC = (compute_logits(ahead_RBC).softmax(2) - targets_v1C) * counted_vB1
+            gradient_RBC = (design_vR.T @ errors_vBC.flatten(1)).view(R, B, C) + penalty * ahead_RBC
+            last_RBC, changes_RBC = changes_RBC, ahead_RBC - gradient_RBC / (curvature_R11 + penalty)
+            ahead_RBC = changes_RBC + step / (step + 3) * (changes_RBC - last_RBC)
+        held_out_vC = compute_logits(changes_RBC)[range(v), fold_v]
+        loss = float(cross_entropy(held_out_vC, labels_v, reduction="none") @ weights_v)
+        yield loss, changes_RBC[:, FOLDS], held_out_vC
+        lowest = min(lowest, loss)
+        if loss > lowest + HOPELESS:
+            return
+
+
+# ---- the cheap label ------------------------------------------------------------------------------------------------
+
+
+def weigh_by_pairs(
+    logits_nC: Tensor, cheap_n: Tensor, held_out_pC: Tensor, checked_p: Tensor, cheap_p: Tensor
+) -> tuple[Tensor, Tensor]:
+    """Return the probabilities [n, C] of the true classes, and the corrected labels [p] of the checked samples."""
+    C = logits_nC.shape[1]
+    checked_pC = one_hot(checked_p, C).float()
+    counts_CC = add_prior(checked_pC.T @ one_hot(cheap_p, C).float(), cheap_n)
+    evidence_nC = normalize(counts_CC, p=1).log().T.float()[cheap_n]  # log p(cheap label | true class)
+    others_pC = (counts_CC.T[cheap_p] - checked_pC) / (counts_CC.sum(1) - checked_pC)  # without its own pair
+    evidence_pC = others_pC.log().float()
+
+    weights_K2 = torch.tensor(list(itertools.product(MODEL_WEIGHTS, LABEL_WEIGHTS)))
+    losses = [cross_entropy(a * held_out_pC + b * evidence_pC, checked_p, reduction="sum") for a, b in weights_K2]
+    a, b = (-torch.stack(losses)).softmax(0) @ weights_K2
+    return (a * logits_nC + b * evidence_nC).softmax(1), (a * held_out_pC + b * evidence_pC).argmax(1)
+
+
+def weigh_without_pairs(logits_nC: Tensor, cheap_n: Tensor) -> Tensor:
+    """Return the same probabilities where no checked sample has a cheap label. Expectation maximization estimates how
+    these err."""
+    C = logits_nC.shape[1]
+    probabilities_nC = logits_nC.softmax(1)
+    for _ in range(EM_ROUNDS):
+        counts_CC = add_prior(torch.zeros(C, C).index_add_(0, cheap_n, probabilities_nC).T, cheap_n)
+        probabilities_nC = (logits_nC + normalize(counts_CC, p=1).log().T.float()[cheap_n]).softmax(1)
+    return probabilities_nC
+
+
+def add_prior(counts_CC: Tensor, cheap_n: Tensor) -> Tensor:
+    """Return the counts of true class and cheap label, drawn towards mistakes that treat all classes alike. The prior
+    is as strong as the counts make likely (empirical Bayes): weak for confusions, and strong for random mistakes."""
+    counts_CC, is_same_CC = counts_CC.double(), torch.eye(len(counts_CC), dtype=torch.float64)
+    agreement = (counts_CC.trace() + 0.5) / (counts_CC.sum() + 1)
+    shares_C = cheap_n.bincount(minlength=len(counts_CC)) / max(1, len(cheap_n)) + 1e-3
+    even_CC = agreement * is_same_CC + (1 - agreement) * normalize((1 - is_same_CC) * shares_C, p=1)
+
+    def measure_evidence(strength: float) -> float:
+        prior_CC, totals_C = strength * even_CC, torch.full((len(even_CC),), strength)
+        of_cells = ((prior_CC + counts_CC).lgamma() - prior_CC.lgamma()).sum()
+        return float(of_cells - ((totals_C + counts_CC.sum(1)).lgamma() - totals_C.lgamma()).sum())
+
+    return counts_CC + max(STRENGTHS, key=measure_evidence) * even_CC

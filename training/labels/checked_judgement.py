@@ -1,0 +1,144 @@
+"""Judge the training labels of a run by its checked validation samples (checked_correction.py).
+
+Samples are in this order: training, validation, test. No checked label is doubted, and test labels decide nothing.
+
+Legend: n training samples, v validation samples, m = n + v + test samples, S states, C classes.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from functools import partial
+from typing import NamedTuple
+
+import numpy as np
+import torch
+from scipy.special import softmax
+from torch import Tensor
+
+from decentralized.training.core.prepared_job import Job
+from decentralized.training.labels import model_outputs
+from decentralized.training.labels.checked_correction import apply_layer, correct_labels
+from decentralized.training.labels.checked_run import CheckedRun
+from decentralized.training.labels.label_noise import TINY, Judgement
+from decentralized.training.labels.layer_inputs import NoLastLayer, read_features, read_layer
+from decentralized.training.labels.memorization import remove_memorization
+
+FEWEST_TO_REFIT = 10  # validation samples
+
+
+class WrongCounts(NamedTuple):
+    """Count the validation ``samples`` with both labels, and those whose label is wrong before and after correcting."""
+
+    samples: int
+    before: int
+    after: int
+
+
+def can_refit(job: Job) -> bool:
+    """Return whether a run has enough checked validation samples to learn from."""
+    return job.dataset.checks is not None and len(job.val_ids) >= FEWEST_TO_REFIT
+
+
+def find_checked(job: Job, ids_n: Tensor) -> np.ndarray:
+    """Return which of these training samples have a checked label."""
+    checked = job.dataset.checks.cheap_labels if job.dataset.checks else {}
+    return np.array([job.dataset.sources[i] in checked for i in ids_n.tolist()], dtype=bool)
+
+
+def judge_by_checked(
+    run: CheckedRun, outputs_SmC: np.ndarray, labels_m: np.ndarray, is_trained_m: np.ndarray
+) -> tuple[Judgement, WrongCounts | None]:
+    """Return the verdict on each label, and how many are wrong where the checked samples have both labels."""
+    job = run.job
+    n, v = len(job.train_ids), len(job.val_ids)
+    labels = torch.from_numpy(labels_m)
+    layer_CA, features_mF = read_last_layer(run, outputs_SmC[-1])
+    logits_mC = apply_layer(layer_CA, features_mF)
+    fair_nC = forget_own_labels(outputs_SmC[:, : n + v], labels_m[: n + v], is_trained_m[: n + v])[:n]
+    cheap = torch.from_numpy(np.flatnonzero(~find_checked(job, job.train_ids)))
+    cheap_v = list_cheap_labels(job)
+    correction = correct_labels(
+        layer_CA,
+        features_mF[cheap],
+        labels[cheap],
+        features_mF[n : n + v],
+        labels[n : n + v],
+        cheap_v,
+        memorized_nC=(logits_mC[:n] - fair_nC)[cheap],
+    )
+
+    refitted_mC = apply_layer(correction.refit.layer_CA, features_mF)
+    refitted_mC[cheap] = correction.logits_nC
+    refitted_mC[n : n + v] = correction.refit.held_out_vC
+    true_mC = torch.nn.functional.one_hot(labels, logits_mC.shape[1]).double()
+    true_mC[cheap] = correction.probabilities_nC.double()
+    judgement = describe_probabilities(true_mC.numpy(), refitted_mC.double().softmax(1).numpy(), labels_m)
+    if correction.corrected_p is None:
+        return judgement, None
+    checked_p, cheap_p = labels[n : n + v][cheap_v >= 0], cheap_v[cheap_v >= 0]
+    before, after = (int((labels_p != checked_p).sum()) for labels_p in (cheap_p, correction.corrected_p))
+    return judgement, WrongCounts(len(checked_p), before, after)
+
+
+def read_last_layer(run: CheckedRun, outputs_mC: np.ndarray) -> tuple[Tensor, Tensor]:
+    """Return the last layer [C, A] of the run's model and its inputs [m, F]. Without one, take the outputs."""
+    job = run.job
+    models_RD = run.read_final_models()
+    parts = model_outputs.list_parts(job, has_test=len(outputs_mC) > len(job.train_ids) + len(job.val_ids))
+    try:
+        return read_layer(job, models_RD), torch.cat([read_features(job, models_RD, *part) for part in parts])
+    except NoLastLayer:
+        C = outputs_mC.shape[1]
+        return torch.eye(C, C + 1), torch.from_numpy(outputs_mC)
+
+
+def forget_own_labels(outputs_SmC: np.ndarray, labels_m: np.ndarray, is_trained_m: np.ndarray) -> Tensor:
+    """Return the final outputs [m, C] as they would be if each sample were held out."""
+    is_label_mC = labels_m[:, None] == np.arange(outputs_SmC.shape[2])
+    centred_SmC = outputs_SmC - outputs_SmC.mean(2, keepdims=True)
+    return torch.from_numpy(remove_memorization(centred_SmC, is_label_mC, is_trained_m, partial(softmax, axis=1))[-1])
+
+
+def list_cheap_labels(job: Job) -> Tensor:
+    """Return the cheap label [v] of each validation sample, or -1. Once the training labels have been corrected, these
+    no longer show how they err."""
+    data, config = job.dataset, job.config
+    is_changed = config.corrections or config.new_labels or job.corruption.get("flipped")
+    cheap_labels = {} if data.checks is None or is_changed else data.checks.cheap_labels
+    numbers = {name: c for c, name in enumerate(data.task.names)}
+    names = [cheap_labels.get(data.sources[i]) for i in job.val_ids.tolist()]
+    return torch.tensor([-1 if name is None else numbers.get(name, -1) for name in names])
+
+
+def describe_probabilities(true_mC: np.ndarray, predicted_mC: np.ndarray, labels_m: np.ndarray) -> Judgement:
+    """Return the verdict that gives each sample its likeliest class. ``predicted_mC``: by the model alone."""
+    own = np.arange(len(labels_m)), labels_m
+    others_mC = true_mC.copy()
+    others_mC[own] = 0
+    wrong_m = others_mC.sum(1)
+    is_wrong_m = others_mC.max(1) > true_mC[own]
+    return Judgement(
+        suspicion_m=np.log(wrong_m + TINY) - np.log(true_mC[own] + TINY),
+        is_wrong_m=is_wrong_m,
+        suggested_m=np.where(is_wrong_m, others_mC.argmax(1), labels_m),
+        probability_m=predicted_mC[own],
+        expected_m=wrong_m,
+        is_unsure=False,
+        is_contradicted_m=(predicted_mC.argmax(1) != labels_m) & (wrong_m > 0),
+        other_share_m=others_mC.max(1) / (wrong_m + TINY),
+    )
+
+
+def clear_doubts(judgement: Judgement, is_checked_m: np.ndarray, labels_m: np.ndarray) -> Judgement:
+    """Return a verdict of the usual check without its doubts about checked labels."""
+    assert judgement.is_contradicted_m is not None  # the labels are classes
+    return dataclasses.replace(
+        judgement,
+        suspicion_m=np.where(is_checked_m, np.log(TINY), judgement.suspicion_m),
+        is_wrong_m=judgement.is_wrong_m & ~is_checked_m,
+        suggested_m=np.where(is_checked_m, labels_m, judgement.suggested_m),
+        expected_m=np.where(is_checked_m, 0.0, judgement.expected_m),
+        is_contradicted_m=judgement.is_contradicted_m & ~is_checked_m,
+        batches=(),
+    )

@@ -1,0 +1,207 @@
+"""Give the user's data back: cleaned.csv with the corrected labels, and to_check.csv, a sheet for the next checks.
+
+Legend: s training, validation and test samples of the data set, in this order; k some of them.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from functools import cached_property
+from pathlib import Path
+
+import numpy as np
+import torch
+
+from decentralized.data.checked.checked_data import list_given_parts
+from decentralized.data.checked.checked_reading import choose_table_options
+from decentralized.data.checked.checked_rows import LONGEST_SHOWN, SHEET_COLUMNS, is_filled
+from decentralized.data.checked.user_table import UserTable, read_as_typed, read_user_table
+from decentralized.data.columns.label_copies import find_added_columns, name_added_columns
+from decentralized.data.display import describe_inputs
+from decentralized.data.tables.table_files import long_cells, plain_name, read_table
+from decentralized.training.core.data_split import load_data
+from decentralized.training.core.prepared_job import Job
+from decentralized.training.labels.suggested_labels import Suggestions, keep_labels
+from decentralized.utils.errors import UsageError
+from decentralized.utils.random import numpy_rng
+from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.visualization.spreadsheet import write_table
+
+FIRST_CHECKS = 400  # random samples, half for validation and half for testing
+FURTHER_CHECKS = 200  # the least certain samples
+
+
+@dataclass(frozen=True)
+class UserData:
+    """Say what the user knows the samples of a job as."""
+
+    job: Job
+
+    @cached_property
+    def sources(self) -> tuple[str, ...]:
+        """Return the source of each sample [s]."""
+        return (*self.job.dataset.sources, *self.job.dataset.test_sources)
+
+    @cached_property
+    def table(self) -> UserTable | None:
+        """Return the table whose rows the samples are, or None."""
+        config = self.job.config
+        table = read_user_table(config.dataset_name, config.dataset_path, choose_table_options(config))
+        return table if table and self.sources[0] in table.cells.index else None
+
+    @cached_property
+    def checked_parts(self) -> dict[str, str]:
+        """Return the part of each checked sample, by its source."""
+        data = self.job.dataset
+        if data.checks is None:
+            return {}
+        parts = {source: "train" for source in self.sources if source in data.checks.cheap_labels}
+        parts |= {data.sources[i]: "val" for i in self.job.val_ids.tolist()}
+        return parts | dict.fromkeys(data.test_sources, "test")
+
+    @cached_property
+    def labels(self) -> dict[str, str]:
+        """Return the label of each sample in the user's files, by its source. A checked one may have none."""
+        job, data = self.job, self.job.dataset
+        sources, labels_s = self.sources, keep_labels(job).labels_s
+        if job.corruption or job.config.new_labels:
+            read = load_data(job.config)
+            sources = (*read.sources, *read.test_sources)
+            labels_s = torch.cat([read.targets_n, read.test_targets_m]).numpy()
+        elif job.corrections is not None:
+            sources, labels_s = job.corrections.sources, job.corrections.old_labels_s
+        labels = {source: data.task.names[c] for source, c in zip(sources, labels_s.tolist(), strict=True)}
+        cheap_labels = data.checks.cheap_labels if data.checks else {}
+        return labels | {source: cheap_labels.get(source) or "" for source in self.checked_parts}
+
+    def show_samples(self, places_k: np.ndarray) -> dict[str, list[str]]:
+        """Return the columns by which a person recognizes some samples: cells of the table, or paths and texts."""
+        sources, data = [self.sources[place] for place in places_k], self.job.dataset
+        if table := self.table:
+            hidden = {table.label, table.split, *find_added_columns(list(table.cells), table.label or "")}
+            names = [table.text] if table.text else [column["name"] for column in data.reading.get("columns", ())]
+            names = [name for name in names if name in table.cells and name not in hidden]
+            shown = {name: [cell[:LONGEST_SHOWN] for cell in table.cells.loc[sources, name]] for name in names}
+            return {name: cells for name, cells in shown.items() if plain_name(name) not in SHEET_COLUMNS}
+        columns = {}
+        folder = Path(self.job.config.dataset_path or "").expanduser()
+        if self.job.config.dataset_path and (folder / self.sources[0]).is_file():
+            columns["path"] = [str(folder / source) for source in sources]
+        if not data.pictures:
+            contents = describe_inputs(data, torch.cat([data.inputs_n, data.test_inputs_m])[places_k])
+            columns |= {"content": contents} if any(contents) else {}
+        return columns
+
+
+def give_data_back(
+    job: Job, folder: Path, suggestions: Suggestions, removals: Mapping[int, str] | None = None
+) -> list[str]:
+    """Write both files, and return lines that name them. ``removals``: why a pruning has removed each id."""
+    data = UserData(job)
+    write_table(RunFolder(folder).cleaned_path, list_cleaned_rows(data, suggestions, removals))
+    rows = list_sheet_rows(data, suggestions)
+    lines = [f"cleaned data: {RunFolder(folder).cleaned_path}"]
+    if count := sum(not row[1] for row in rows[1:]):
+        kind = "least certain" if data.checked_parts else "random"
+        path = write_sheet(RunFolder(folder).sheet_path, rows)
+        lines.append(
+            f"{count:,} {kind} samples to check: {path} (fill in its column checked, and give it to a new run as "
+            "--checked_labels)"
+        )
+    return lines
+
+
+# ---- cleaned.csv ----------------------------------------------------------------------------------------------------
+
+
+def list_cleaned_rows(
+    data: UserData, suggestions: Suggestions, removals: Mapping[int, str] | None
+) -> Iterator[list[str]]:
+    """Yield the header and the rows of the user's table, each with the added columns."""
+    header, rows = read_user_rows(data)
+    label = data.table.label if data.table and data.table.label else "label"
+    added_names = name_added_columns(header, label)
+    yield [*header, *added_names[: 3 if removals is None else 5]]
+    places = {source: place for place, source in enumerate(data.sources)}
+    typed_labels = data.table.cells[label].to_dict() if data.table and data.table.label else data.labels
+    for source, cells in rows:
+        corrected, probability = typed_labels.get(source, ""), ""
+        if (place := places.get(source)) is not None:
+            suggested = data.job.dataset.task.names[suggestions.labels_s[place]]
+            corrected = corrected if suggested == data.labels[source] else suggested
+            confidence = 1.0 if source in data.checked_parts else suggestions.confidence_s[place]
+            probability = "" if np.isnan(confidence) else f"{confidence:.3f}"
+        added = [corrected, probability, str(source in data.checked_parts)]
+        if removals is not None:
+            added += [str(place in removals), removals.get(-1 if place is None else place, "")]
+        yield [*cells, *added]
+
+
+def read_user_rows(data: UserData) -> tuple[list[str], list[tuple[str, list[str]]]]:
+    """Return the header of the user's data, and the source and the cells of each row. Other data than tables are
+    listed by their sources. Several files get a first column that names the file."""
+    if data.table is None:
+        columns = {"source": list(data.sources), **data.show_samples(np.arange(len(data.sources)))}
+        pairs = zip(data.sources, keep_labels(data.job).labels_s, strict=True)
+        columns["label"] = [data.labels[source] or data.job.dataset.task.names[c] for source, c in pairs]
+        return list(columns), [(cells[0], list(cells)) for cells in zip(*columns.values(), strict=True)]
+    files = [read_as_typed(source) for source in data.table.sources]
+    if len(files) == 1:
+        return files[0][0], list(files[0][1].items())
+    names = list(dict.fromkeys(name for header, _ in files for name in header))
+    rows = []
+    for source, (header, typed_rows) in zip(data.table.sources, files, strict=True):
+        for name, cells in typed_rows.items():
+            by_name = dict(zip(header, cells, strict=True))
+            rows.append((name, [source.place.removesuffix(", line"), *(by_name.get(column, "") for column in names)]))
+    return ["file_of_row" if "file" in names else "file", *names], rows
+
+
+# ---- to_check.csv ---------------------------------------------------------------------------------------------------
+
+
+def list_sheet_rows(data: UserData, suggestions: Suggestions) -> list[list[str]]:
+    """Return the header, the samples to check next, and the earlier checks with their parts."""
+    is_checked_s = np.array([source in data.checked_parts for source in data.sources])
+    if is_checked_s.any():
+        judged_k = np.flatnonzero(~is_checked_s & ~np.isnan(suggestions.confidence_s))
+        open_k = judged_k[np.argsort(suggestions.confidence_s[judged_k], kind="stable")[:FURTHER_CHECKS]]
+        parts = ["train"] * len(open_k)  # they are no random sample, so they must not judge
+    else:
+        free_k = np.flatnonzero(list_given_parts(data.job.dataset) == "")
+        open_k = numpy_rng("samples to check").permutation(free_k)[: min(FIRST_CHECKS, len(free_k) // 2)]
+        parts = [("val", "test")[k % 2] for k in range(len(open_k))]
+    checked_k = np.flatnonzero(is_checked_s)
+    places_k = np.concatenate([open_k, checked_k])
+    sources = [data.sources[place] for place in places_k]
+    names, labels_s = data.job.dataset.task.names, keep_labels(data.job).labels_s
+    columns = {
+        "source": sources,
+        "checked": [""] * len(open_k) + [names[labels_s[place]] for place in checked_k],
+        **data.show_samples(places_k),
+        "label": [data.labels[source] for source in sources],
+        "split": parts + [data.checked_parts[data.sources[place]] for place in checked_k],
+    }
+    return [list(columns), *map(list, zip(*columns.values(), strict=True))]
+
+
+def write_sheet(path: Path, rows: list[list[str]]) -> Path:
+    """Write a sheet, and return its path. That has a number where a file of the name may hold someone's work."""
+    checks = {(source, checked) for source, checked, *_ in rows[1:] if checked}
+    first_path, number = path, 1
+    while path.exists() and has_other_checks(path, checks):
+        number += 1
+        path = first_path.with_stem(f"{first_path.stem}_{number}")
+    write_table(path, rows)
+    return path
+
+
+def has_other_checks(path: Path, checks: set[tuple[str, str]]) -> bool:
+    """Return whether a file has a checked label that is not among these, or is no sheet at all."""
+    with contextlib.suppress(UsageError), long_cells():
+        cells = read_table(path).with_names(SHEET_COLUMNS[:2]).cells
+        pairs = zip(cells["source"].str.removeprefix("'"), cells["checked"].str.removeprefix("'"), strict=True)
+        return any(is_filled(checked) and (source, checked) not in checks for source, checked in pairs)
+    return True
