@@ -33,8 +33,9 @@ CODEBOOK = "codebook.csv"
 OF_FOLDER = ("results_dir", "run_name")  # flags of main.py
 OF_SIMULATION = (*OF_FOLDER, "device", "threads", "deterministic", "quiet")
 OF_OWNER = (
-    "dataset_path", "corrections", *OF_SIMULATION, "checkpoint_every", "plots", "compare_alone", "log", "personal",
-)
+    "dataset_path", "corrections", "checked_labels", *OF_SIMULATION, "checkpoint_every", "plots", "compare_alone",
+    "log", "personal",
+)  # fmt: skip
 OF_PRUNING = ("dataset_path", *OF_SIMULATION, "checkpoint_every", "plots")  # those that --help shows
 OF_TEAM = (  # those that --help shows
     "model pretrained weights trainable protocol mode local_steps epochs batch_size lr optimizer class_weights seed "

@@ -45,6 +45,7 @@ from decentralized.training.protocols import check_differentiable, find_derivati
 from decentralized.training.storage.described_columns import write_columns
 from decentralized.training.trainer import Trainer
 from decentralized.utils.args import Config
+from decentralized.utils.config.from_record import locate_copy
 from decentralized.utils.errors import UsageError, show_text
 from decentralized.utils.files import read_bytes, replaced
 from decentralized.utils.process.notes import NoteKind, get_fact, get_kind
@@ -52,7 +53,7 @@ from decentralized.utils.process.progress import say
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.formats import Rules
 from decentralized.utils.stored.provenance import provenance
-from decentralized.utils.stored.run_files import read_result, write_json
+from decentralized.utils.stored.run_files import read_json, read_result, write_json
 from decentralized.utils.stored.tensor_files import Unfinished
 
 KEPT_CORRECTIONS = "applied_corrections"  # the name of an owner's copy of its --corrections, without the ending
@@ -116,6 +117,8 @@ def join_team(
         kept_corrections = sorted(folder.glob(f"{KEPT_CORRECTIONS}*"))
         if state.data and kept_corrections and not choices.flags.get("corrections"):
             choices = dataclasses.replace(choices, flags=choices.flags | {"corrections": str(kept_corrections[0])})
+        if not is_new and not choices.flags.get("checked_labels"):
+            choices = dataclasses.replace(choices, flags=choices.flags | recall_checked_labels(folder))
         config, own = read_owner(team, choices, key.name, folder)
         check_same_data(state, own, choices, folder)
         state.dataset_path = str(Path(str(choices.dataset_path)).expanduser().resolve())
@@ -181,6 +184,16 @@ def make_versions(team: Team) -> Versions:
     has_changes = revision.endswith("+")
     own = Version(decentralized.__version__, f"{revision[:12]}+" if has_changes else revision[:12])
     return Versions(own, is_binding=Rules(team.terms.format).has_one_version, tell=say)
+
+
+def recall_checked_labels(folder: Path) -> dict[str, str]:
+    """Return the ``--checked_labels`` that an owner has trained with: its column, or the run's copy of its sheet."""
+    stage = RunFolder(folder).stage1
+    name = read_json(stage.config_path).get("config", {}).get("checked_labels")
+    if not name:
+        return {}
+    copy = locate_copy(stage.path, "checked_labels", name)
+    return {"checked_labels": str(copy) if copy.is_file() else name}
 
 
 def keep_choices(own: OwnSamples, folder: Path) -> None:

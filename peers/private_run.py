@@ -54,6 +54,7 @@ from decentralized.utils.wording import count_noun
 
 REFUSED_CHOICES = {
     "corrections": "they come from a label check, in which one person's data change the labels of others",
+    "checked_labels": "they serve a label check, in which one person's data change the labels of others",
     "log": "a private run measures nothing between its rounds",
 }
 

@@ -49,7 +49,7 @@ REFUSED = {  # flags of main.py, and why a team cannot have them
         "bad_data".split(),
         "each owner is one worker, with its data as they are",
     ),
-    "corrections": "each owner adds its own to 'train'",
+    **dict.fromkeys(("corrections", "checked_labels"), "each owner adds its own to 'train'"),
     "scale": "owners agree on one scaling",
     "init": "all owners start from the same model",
 }

@@ -16,27 +16,33 @@ import pandas as pd
 import torch
 from torch import Tensor
 
+from decentralized.data.checked.checked_reading import choose_table_options, read_checked_labels
 from decentralized.data.columns.column_file import list_named_labels, read_column_file
 from decentralized.data.columns.description import Column
 from decentralized.data.columns.row_parts import LabelledRows, label_rows
 from decentralized.data.columns.row_sources import match_sources, read_sources
-from decentralized.data.core.arrays import Arrays, ReadOptions
+from decentralized.data.core.arrays import Arrays
 from decentralized.data.core.file_search import listed
 from decentralized.data.core.holdout import TooFewSamples, validation_split
 from decentralized.data.corrections.corrected_data import remove_left_out
 from decentralized.data.corrections.matching import Corrections
+from decentralized.data.fingerprint import take_fingerprint
 from decentralized.data.labelling.label_targets import encode_findings
 from decentralized.data.labelling.sample_list import OUTCOMES
-from decentralized.data.readers.feature_table import choose_columns, describe_tables, find_label
+from decentralized.data.readers.feature_table import (
+    choose_columns,
+    describe_tables,
+    fill_checked_rows,
+    find_label,
+    leave_out_label_copies,
+)
 from decentralized.data.tables.table_files import Table, plain_name
 from decentralized.peers.agreement.own_corrections import correct_own_labels
 from decentralized.peers.agreement.own_parts import OldParts, divide_samples, draw_validation_set
 from decentralized.training.core.data_split import load_data
 from decentralized.training.core.image_size import choose_image_size, may_choose_size
 from decentralized.utils.args import Config
-from decentralized.utils.config.data_flags import ReaderFlags
 from decentralized.utils.config.defaults import models_language
-from decentralized.utils.config.fields import select_group
 from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.notes import NoteKind, get_kind
@@ -222,14 +228,18 @@ def correct_samples(own: OwnSamples, classes: Sequence[str] | None) -> OwnSample
 def read_own_table(config: Config, column_kinds: Mapping[str, str] | None = None) -> tuple[Arrays, OwnTable, str]:
     """Return the samples of a table without their features, its cells, and their digest."""
     path = Path(str(config.dataset_path)).expanduser()
-    options = ReadOptions(**select_group(config, ReaderFlags), rules=config.rules_in_force)
+    checked = read_checked_labels(config) if config.checked_labels else None
+    options = replace(choose_table_options(config), **(checked.read_options if checked else {}))
     described = read_column_file(options.columns) if options.columns else {}
     sources, notes = read_sources(path, list_named_labels(options, described) or OUTCOMES, options.rules)
-    sources, of_files = match_sources(sources, list_named_labels(options, described) or find_label(sources, OUTCOMES))
+    label_names = list_named_labels(options, described) or find_label(sources, OUTCOMES)
+    sources, of_files = match_sources(sources, label_names)
+    sources = fill_checked_rows(sources, label_names, options)
     tables = [source.table for source in sources]
     options = replace(options, ignore_columns=select_present(options.ignore_columns, tables[0]))
 
     choices = choose_columns(sources, options, described, OUTCOMES, str(path))
+    choices, of_copies = leave_out_label_copies(tables, choices, options)
     stated = frozenset(plain_name(name) for name, choice in choices.items() if choice.kind)
     for name, kind in (column_kinds or {}).items():
         choices[name] = replace(choices[name], kind=kind)
@@ -248,7 +258,7 @@ def read_own_table(config: Config, column_kinds: Mapping[str, str] | None = None
         test_targets_m=rows.targets_R[row_m],
         task=rows.task,
         skipped=rows.skipped,
-        notes=(*notes, *of_files, *of_guesses, *rows.notes),
+        notes=(*notes, *of_files, *of_copies, *of_guesses, *rows.notes),
         sources=tuple(rows.source_R[row_n]),
         test_sources=tuple(rows.source_R[row_m]),
         val_n=is_val_n if is_val_n.any() else None,
@@ -258,7 +268,21 @@ def read_own_table(config: Config, column_kinds: Mapping[str, str] | None = None
     )
     has_persons = rows.group_R is not None and options.rules.has_categories_of_groups
     table = OwnTable(tables, columns, rows, row_n, row_m, fitted_rows=row_n, has_persons=has_persons, stated=stated)
-    return arrays, table, digest_tables(tables)
+    if checked is None:
+        return arrays, table, digest_tables(tables)
+    arrays = checked.apply(arrays)
+    return arrays, follow_checks(table, arrays), digest_json([digest_tables(tables), take_fingerprint(arrays)])
+
+
+def follow_checks(table: OwnTable, arrays: Arrays) -> OwnTable:
+    """Return the table with the rows in the parts that ``--checked_labels`` has given them."""
+    assert arrays.checks is not None and arrays.checks.place_s is not None and arrays.val_n is not None
+    row_s = np.concatenate([table.row_n, table.row_m])[arrays.checks.place_s.numpy()]
+    row_n, row_m = np.split(row_s, [len(arrays.targets_n)])
+    part_R = np.full(len(table.rows.part_R), "train", dtype=object)
+    part_R[row_n[arrays.val_n.numpy()]] = "val"
+    part_R[row_m] = "test"
+    return replace(table, rows=replace(table.rows, part_R=part_R), row_n=row_n, row_m=row_m, fitted_rows=row_n)
 
 
 def select_present(ignored: Sequence[str], table: Table) -> tuple[str, ...]:

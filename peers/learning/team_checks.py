@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
+from typing import Any
 
 import numpy as np
 import torch
@@ -71,9 +72,14 @@ class Network:
 # ---- settings -------------------------------------------------------------------------------------------------------
 
 
+def list_shared_flags(flags: Mapping[str, Any]) -> dict[str, str]:
+    """Return flags as the owners compare them. Which labels an owner has checked is its own affair."""
+    return {name: str(value) for name, value in flags.items() if name != "checked_labels"}
+
+
 def compare_settings(config: Config, pool: Pool) -> None:
     """Raise Disagreement unless all owners have the same version, kind of data and flags."""
-    flags = {name: str(value) for name, value in list_changed_settings(config).items()}
+    flags = list_shared_flags(list_changed_settings(config))
     own_settings = Settings(pool.run, decentralized.__version__, KINDS[config.dataset_name], flags)
     settings = pool.share([own_settings] * len(pool.here))
     runs = {k: record.run[:8] for k, record in settings.items()}  # with other names masks would not cancel
@@ -84,7 +90,7 @@ def compare_settings(config: Config, pool: Pool) -> None:
     own_defaults = {}
     defaults = {k: Defaults({}) for k in settings}
     if pool.rules.has_checked_teams:
-        own_defaults = {name: str(value) for name, value in Config().changing_results().items()}
+        own_defaults = list_shared_flags(Config().changing_results())
         defaults = pool.share([Defaults(own_defaults)] * len(pool.here))
     values = {k: defaults[k].flags | settings[k].flags for k in settings}
     changed_names = {name for record in settings.values() for name in record.flags}
