@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import dataclasses
 import difflib
+import re
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import TypeVar
@@ -33,6 +34,7 @@ from decentralized.utils.wording import count_noun
 A = TypeVar("A", bound=Arrays)
 FEW, ADVISED = 100, 200  # checked validation samples
 FEWEST_OF_NEW_CLASS = 3  # a rarer name that resembles a class is a slip of the pen
+WHOLE_FLOAT = re.compile(r"^(-?\d+)\.0+$")  # pandas writes 3.0 for 3 in a column with empty cells
 OUTDATED_NOTES = (NoteKind.DRAWN_TEST, NoteKind.VALIDATION_AS_TEST, NoteKind.SHARED_COPIES)
 
 
@@ -123,7 +125,7 @@ def add_classes(names: Sequence[str], rows: Sequence[CheckedRow]) -> list[str]:
         if counts[spelling] < FEWEST_OF_NEW_CLASS and (near := difflib.get_close_matches(spelling, spellings, 1, 0.7)):
             meant = shortened(names[spellings.index(near[0])])
             raise UsageError(f"{row.where}: {shortened(row.checked)} is not a class of the data: did you mean {meant}?")
-        new_names.setdefault(spelling, row.checked)
+        new_names.setdefault(spelling, WHOLE_FLOAT.sub(r"\1", row.checked))
     if 2 * sum(counts[spelling] for spelling in new_names) > len(rows):
         unknown = listed(list(new_names.values()), most=3)
         raise UsageError(

@@ -9,7 +9,7 @@ from decentralized.training.core.data_split import load_data
 from decentralized.utils.args import Config
 from decentralized.utils.config.parser import parse
 from decentralized.utils.errors import UsageError
-from tests.data.checked.cheap_tables import check_rows, find_rows, make_animals
+from tests.data.checked.cheap_tables import NAMES, check_rows, find_rows, make_animals
 
 TABLE, TRUE = make_animals(200)
 
@@ -88,6 +88,13 @@ def test_val_declares_the_given_sets_checked(read):
 def test_a_class_that_only_checked_rows_have_is_added(read):
     data = read(check_rows(TABLE.replace("ant", "bee"), TRUE, 60), "expert")
     assert data.task.names[-1] == "ant" and "only checked samples have the class ant" in data.notes
+
+
+def test_a_new_class_that_is_a_whole_number_is_written_like_the_others(read):
+    table = check_rows(TABLE.replace("ant", "bee"), TRUE, 60)
+    numbers = {name: c for c, name in enumerate(NAMES)}
+    table = table.assign(label=table.label.map(numbers), expert=table.expert.map(numbers))
+    assert list(read(table, "expert").task.names) == ["1", "2", "0"]
 
 
 def test_files_are_checked_by_their_paths(tmp_path):
