@@ -1,8 +1,9 @@
-"""The data of the benchmark in which real owners prune."""
+"""The data of the benchmarks in which real owners prune and correct."""
 
 import numpy as np
 import pandas as pd
 
+from decentralized.benchmarks.applications import team_correction
 from decentralized.benchmarks.applications.team_pruning import NAMES, read_owners, write_tables
 
 
@@ -16,3 +17,11 @@ def test_two_owners_confuse_the_same_classes_and_only_in_training(tmp_path):
     assert wrong.groupby(["truth", "label"]).owner.nunique().tolist() == [2, 2, 2]
     for name in NAMES:
         assert pd.read_csv(tmp_path / f"{name}.csv").label.tolist() == pooled.label[pooled.owner == name].tolist()
+
+
+def test_owners_check_the_rows_that_judge_and_two_of_them_confuse_classes(tmp_path):
+    team_correction.write_tables(tmp_path, seed=0)
+    for name in NAMES:
+        cheap, true = pd.read_csv(tmp_path / f"{name}.csv"), pd.read_csv(tmp_path / f"{name}-true.csv")
+        assert cheap.dropna().checked.tolist() == true.label[true.split != "train"].tolist()
+        assert set(true.label[cheap.label != true.label]) == (set() if name == NAMES[-1] else {3, 4, 7})

@@ -218,3 +218,11 @@ def test_a_programs_own_network_is_refitted_where_it_can_be(tmp_path, kind):
     best = run.clean_labels("relabel")
     assert best.folder.name.startswith("refit") == (kind != "no linear layer")
     assert (best.predict(X) == (TRUE == "ant")).mean() > 0.95 > (run.predict(X) == (TRUE == "ant")).mean()
+
+
+@pytest.mark.slow
+def test_a_refitted_model_is_exported(corrected, tmp_path):
+    pytest.importorskip("onnxruntime")
+    for name in ("stage2_relabel", "refit_stage2_relabel"):
+        dl.open(corrected / name).export(tmp_path / f"{name}.onnx")  # which refuses an export that predicts otherwise
+    assert len({path.read_bytes() for path in tmp_path.glob("*.onnx")}) == 2
