@@ -16,7 +16,12 @@ from decentralized.utils.stored.run_files import PathLike, write_atomically
 
 def write_table(path: PathLike, rows: Iterable[Sequence[object]]) -> None:
     """Replace a file by these rows; floats have all their digits."""
+    write_atomically(path, lambda file: file.write(encode_table(rows)))
+
+
+def encode_table(rows: Iterable[Sequence[object]]) -> bytes:
+    """Return these rows as the content of a CSV file."""
     lines = io.StringIO()
     writer = csv.writer(lines, lineterminator="\n")
     writer.writerows([plain(repr(cell) if isinstance(cell, float) else str(cell)) for cell in row] for row in rows)
-    write_atomically(path, lambda file: file.write(lines.getvalue().encode(errors="replace")))
+    return lines.getvalue().encode(errors="replace")

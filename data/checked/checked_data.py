@@ -34,6 +34,8 @@ from decentralized.utils.wording import count_noun
 A = TypeVar("A", bound=Arrays)
 FEW, ADVISED = 100, 200  # checked validation samples
 FEWEST_OF_NEW_CLASS = 3  # a rarer name that resembles a class is a slip of the pen
+ALIKE = 0.65  # two of three letters
+FEWEST_PICKED = 20  # so many checked labels never all differ from the cheap ones by chance
 WHOLE_FLOAT = re.compile(r"^(-?\d+)\.0+$")  # pandas writes 3.0 for 3 in a column with empty cells
 OUTDATED_NOTES = (NoteKind.DRAWN_TEST, NoteKind.VALIDATION_AS_TEST, NoteKind.SHARED_COPIES)
 
@@ -53,6 +55,8 @@ def apply_checked_rows(data: A, rows: Sequence[CheckedRow]) -> A:
         cheap_labels[sources[place]] = None if row.cheap == "" else names[int(labels_s[place])]
         labels_s[place] = classes.find(row.checked)[0]
         part_s[place] = row.part or given_s[place]
+    judges = [place for place, row in rows_by_place.items() if part_s[place] != "train" and row.cheap != ""]
+    refuse_picked_rows([cheap_labels[sources[place]] == names[int(labels_s[place])] for place in judges])
     notes = []
     if new_names := names[len(data.task.names) :]:
         notes.append(f"only checked samples have the class {listed(new_names, most=5)}")
@@ -83,6 +87,15 @@ def check_task(data: Arrays) -> None:
     if not data.task.one_class:
         flag = name_flag("checked_labels")
         raise UsageError(f"{flag} needs one class per sample, but the task is {data.task.kind}: remove it.")
+
+
+def refuse_picked_rows(agreements: Sequence[bool]) -> None:
+    """Refuse checked rows that are to judge, if none of their cheap labels is right."""
+    if len(agreements) >= FEWEST_PICKED and not any(agreements):
+        raise UsageError(
+            f"{name_flag('checked_labels')}: all {len(agreements):,} checked labels differ from the cheap ones, so "
+            "they are no random sample: also fill in the rows whose label is right."
+        )
 
 
 def match_rows(data: Arrays, rows: Sequence[CheckedRow]) -> dict[int, CheckedRow]:
@@ -122,7 +135,8 @@ def add_classes(names: Sequence[str], rows: Sequence[CheckedRow]) -> list[str]:
             raise UsageError(f"{row.where}: {shortened(row.checked)} may be {candidates}: write the exact name.")
         if places:
             continue
-        if counts[spelling] < FEWEST_OF_NEW_CLASS and (near := difflib.get_close_matches(spelling, spellings, 1, 0.7)):
+        near = difflib.get_close_matches(spelling, spellings, 1, ALIKE)
+        if near and counts[spelling] < FEWEST_OF_NEW_CLASS:
             meant = shortened(names[spellings.index(near[0])])
             raise UsageError(f"{row.where}: {shortened(row.checked)} is not a class of the data: did you mean {meant}?")
         new_names.setdefault(spelling, WHOLE_FLOAT.sub(r"\1", row.checked))

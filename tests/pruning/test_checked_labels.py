@@ -114,6 +114,21 @@ def test_two_sheets_go_back_and_a_filled_one_is_never_overwritten(tmp_path, caps
     assert "have changed" in refused(capsys, run_command(main, tmp_path, "fourth", "--checked_labels", path))
 
 
+def test_too_few_checks_get_further_random_rows_and_any_edited_sheet_stays(tmp_path, capsys):
+    check_rows(TABLE, TRUE, 6).to_csv(tmp_path / "t.csv", index=False)
+    assert run_command(main, tmp_path, "few", "--checked_labels", "expert", "--no-compare_alone") == 0
+    words = [str(tmp_path / "few"), "--no-plots", "--quiet"]
+    assert check_labels.main(words) == 0
+    sheet = read_csv(path := tmp_path / "few/to_check.csv")
+    assert set(sheet.split) == {"val", "test"} and sheet.source.is_unique and (sheet.checked != "").sum() == 6
+    sheet.assign(note="hard").to_csv(path, index=False)
+    assert check_labels.main(words) == check_labels.main(words) == 0
+    assert "note" in read_csv(path) and len(list(tmp_path.glob("few/to_check*"))) == 2
+    assert "need a new stage 1" in refused(
+        capsys, main_pruned.main(["--stage1_dir", tmp_path / "few", *RELABEL, "--checked_labels", path])
+    )
+
+
 def test_the_cleaned_table_has_every_cell_as_typed_and_trains_without_its_additions(tmp_path):
     table = check_rows(TABLE, TRUE).assign(note=" a; b ", empty="", is_checked="007").astype(str)
     table.loc[200, "note"], table.loc[201, "label"], table.loc[202, "x"] = 'two\n"lines"', "", "1.50"

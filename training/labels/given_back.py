@@ -5,7 +5,6 @@ Legend: s training, validation and test samples of the data set, in this order; 
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from functools import cached_property
@@ -16,18 +15,18 @@ import torch
 
 from decentralized.data.checked.checked_data import list_given_parts
 from decentralized.data.checked.checked_reading import choose_table_options
-from decentralized.data.checked.checked_rows import LONGEST_SHOWN, SHEET_COLUMNS, is_filled
+from decentralized.data.checked.checked_rows import LONGEST_SHOWN, SHEET_COLUMNS
 from decentralized.data.checked.user_table import UserTable, read_as_typed, read_user_table
 from decentralized.data.columns.label_copies import find_added_columns, name_added_columns
 from decentralized.data.display import describe_inputs
-from decentralized.data.tables.table_files import long_cells, plain_name, read_table
+from decentralized.data.tables.table_files import plain_name
 from decentralized.training.core.data_split import load_data
 from decentralized.training.core.prepared_job import Job
+from decentralized.training.labels.checked_judgement import can_refit
 from decentralized.training.labels.suggested_labels import Suggestions, keep_labels
-from decentralized.utils.errors import UsageError
 from decentralized.utils.random import numpy_rng
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.visualization.spreadsheet import write_table
+from decentralized.visualization.spreadsheet import encode_table, write_table
 
 FIRST_CHECKS = 400  # random samples, half for validation and half for testing
 FURTHER_CHECKS = 200  # the least certain samples
@@ -104,7 +103,7 @@ def give_data_back(
     rows = list_sheet_rows(data, suggestions)
     lines = [f"cleaned data: {RunFolder(folder).cleaned_path}"]
     if count := sum(not row[1] for row in rows[1:]):
-        kind = "least certain" if data.checked_parts else "random"
+        kind = "least certain" if can_refit(job) else "random"
         path = write_sheet(RunFolder(folder).sheet_path, rows)
         lines.append(
             f"{count:,} {kind} samples to check: {path} (fill in its column checked, and give it to a new run as "
@@ -165,12 +164,12 @@ def read_user_rows(data: UserData) -> tuple[list[str], list[tuple[str, list[str]
 def list_sheet_rows(data: UserData, suggestions: Suggestions) -> list[list[str]]:
     """Return the header, the samples to check next, and the earlier checks with their parts."""
     is_checked_s = np.array([source in data.checked_parts for source in data.sources])
-    if is_checked_s.any():
+    if can_refit(data.job):
         judged_k = np.flatnonzero(~is_checked_s & ~np.isnan(suggestions.confidence_s))
         open_k = judged_k[np.argsort(suggestions.confidence_s[judged_k], kind="stable")[:FURTHER_CHECKS]]
         parts = ["train"] * len(open_k)  # they are no random sample, so they must not judge
     else:
-        free_k = np.flatnonzero(list_given_parts(data.job.dataset) == "")
+        free_k = np.flatnonzero((list_given_parts(data.job.dataset) == "") & ~is_checked_s)
         open_k = numpy_rng("samples to check").permutation(free_k)[: min(FIRST_CHECKS, len(free_k) // 2)]
         parts = [("val", "test")[k % 2] for k in range(len(open_k))]
     checked_k = np.flatnonzero(is_checked_s)
@@ -188,20 +187,10 @@ def list_sheet_rows(data: UserData, suggestions: Suggestions) -> list[list[str]]
 
 
 def write_sheet(path: Path, rows: list[list[str]]) -> Path:
-    """Write a sheet, and return its path. That has a number where a file of the name may hold someone's work."""
-    checks = {(source, checked) for source, checked, *_ in rows[1:] if checked}
-    first_path, number = path, 1
-    while path.exists() and has_other_checks(path, checks):
+    """Write a sheet, and return its path. That has a number where another content may be someone's work."""
+    first_path, number, content = path, 1, encode_table(rows)
+    while path.exists() and path.read_bytes() != content:
         number += 1
         path = first_path.with_stem(f"{first_path.stem}_{number}")
     write_table(path, rows)
     return path
-
-
-def has_other_checks(path: Path, checks: set[tuple[str, str]]) -> bool:
-    """Return whether a file has a checked label that is not among these, or is no sheet at all."""
-    with contextlib.suppress(UsageError), long_cells():
-        cells = read_table(path).with_names(SHEET_COLUMNS[:2]).cells
-        pairs = zip(cells["source"].str.removeprefix("'"), cells["checked"].str.removeprefix("'"), strict=True)
-        return any(is_filled(checked) and (source, checked) not in checks for source, checked in pairs)
-    return True

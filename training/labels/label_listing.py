@@ -16,7 +16,7 @@ from scipy.stats import binomtest
 from decentralized.data.core.file_search import listed
 from decentralized.data.display import describe_inputs
 from decentralized.data.tasks.task import Task
-from decentralized.training.labels.checked_judgement import FEWEST_TO_REFIT, WrongCounts, can_refit
+from decentralized.training.labels.checked_judgement import FEWEST_TO_REFIT, WrongCounts, can_refit, find_checked
 from decentralized.training.labels.label_check import PARTS, TEST, LabelCheck, has_rows
 from decentralized.training.labels.misfiled_batches import Batch
 from decentralized.utils.statistics import measure_detection
@@ -135,6 +135,10 @@ def describe_verdict(check: LabelCheck) -> str:
     """Return the result in one sentence, which the report shows at its top."""
     found, m = check.judgement, len(check.ids_m)
     estimate = found.expected_m.sum()
+    if can_refit(check.run.job):
+        unchecked = int((~find_checked(check.run.job, check.run.job.train_ids)).sum())
+        share = estimate / max(1, unchecked)
+        return f"about {estimate:,.0f} of {unchecked:,} unchecked labels are wrong ({100 * share:.1f} %)"
     if has_wrong_labels(check):
         of_parts = round_to_total(np.bincount(check.part_m, found.expected_m))
         shares = ", ".join(f"{count:,.0f} in {part}" for part, count in zip(PARTS, of_parts, strict=True))
@@ -208,7 +212,7 @@ def describe_check(check: LabelCheck) -> list[str]:
     if confused_count := np.count_nonzero(check.confused_class_m >= 0):
         lines.append(
             f"the column 'predicted' marks the {confused_count:,} samples in doubt; to settle it, check a few labels: "
-            "docs/manual/pruning.md#cheap-labels-a-few-checked"
+            "docs/manual/wrong-labels.md#cheap-labels-a-few-checked"
         )
     if found.is_unsure:
         lines.append(

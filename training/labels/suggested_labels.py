@@ -14,6 +14,7 @@ import torch
 
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.labels.label_check import TEST, LabelCheck
+from decentralized.training.labels.label_listing import cannot_tell
 from decentralized.training.scoring.stage1 import FinishedRun, Stage1
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.tensor_files import read_tensors, write_tensors
@@ -33,11 +34,12 @@ def keep_labels(job: Job) -> Suggestions:
 
 
 def list_suggestions(check: LabelCheck) -> Suggestions:
-    """Return what a check suggests."""
+    """Return what a check suggests. One that cannot tell how many labels are wrong gives no probabilities."""
     suggestions = keep_labels(check.run.job)
     places_m = check.ids_m + len(check.run.job.dataset.targets_n) * (check.part_m == TEST)
     suggestions.labels_s[places_m] = check.judgement.suggested_m
-    suggestions.confidence_s[places_m] = check.judgement.confidence_m
+    if not cannot_tell(check):
+        suggestions.confidence_s[places_m] = check.judgement.confidence_m
     return suggestions
 
 

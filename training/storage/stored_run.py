@@ -141,7 +141,13 @@ def read_run_record(run_dir: Path) -> dict[str, Any]:
 
 def compare_settings(config: Config, run_dir: Path, record: dict[str, Any]) -> None:
     """Raises :class:`UsageError` where the recorded run was made with other settings, or other contents of files."""
-    if other := list_other_settings(config, record):
+    other = list_other_settings(config, record)
+    if "checked_labels" in other:
+        raise UsageError(
+            f"the run {run_dir} has a different {name_flag('checked_labels')}. Checked samples leave the training, so "
+            "they need a new stage 1: repeat that run's command with this flag and another --run_name."
+        )
+    if other:
         raise UsageError(
             f"the run {run_dir} has a different {', '.join(map(name_flag, other))}: use the same settings, or "
             "another --run_name."

@@ -124,6 +124,8 @@ def test_files_are_checked_by_their_paths(tmp_path):
     (TABLE, "s.csv", {"source": ["t.csv, line 999"], "checked": ["ant"]}, "line 2: no sample is called"),
     (TABLE, "s.csv", {"source": ["t.csv, line 2"], "checked": ["bea e"]}, "are no classes|did you mean 'bee'"),
     (TABLE, "s.csv", make_sheet(range(9)) | {"checked": ["bees", *TRUE[1:9]]}, "did you mean 'bee'"),
+    (TABLE, "s.csv", make_sheet(range(9)) | {"checked": ["atn", *TRUE[1:9]]}, "did you mean 'ant'"),
+    (TABLE.assign(expert=np.where(TABLE.label != TRUE, TRUE, "")), "expert", None, "no random sample"),
     (TABLE, "s.csv", make_sheet([0, 0], split=["val", "test"]), "differently"),
     (TABLE, "s.csv", make_sheet(range(9), split="tset"), "not train, val or test"),
     (TABLE, "s.csv", make_sheet(range(9), x=TABLE.x[1:10].tolist()), "The data have changed"),
