@@ -48,13 +48,13 @@ def find_checked_columns(cells: pd.DataFrame, label: str) -> list[str]:
     labels = write_cells(cells[label]).unique()
     if 2 * len(labels) > len(cells):  # values, and no classes
         return []
-    classes = set(map(spell_category, labels))
+    classes = {spell_category(str(cell)) for cell in labels}
     checked = []
     for name in cells.columns.drop(label):
         is_filled_R = cells[name].notna() & cells[name].ne("")
         if 0 < is_filled_R.mean() <= MOST_FILLED:
             counts = write_cells(cells[name][is_filled_R]).value_counts()
-            is_class = [spell_category(cell) in classes for cell in counts.index]
+            is_class = [spell_category(str(cell)) in classes for cell in counts.index]
             if sum(is_class) > 1 and counts[is_class].sum() >= LEAST_KNOWN * counts.sum():
                 checked.append(name)
     return checked
