@@ -7,7 +7,7 @@
     python main.py --mode ring all --alpha 0.1 1          several values: all combinations, compared
     torchrun --nproc-per-node 2 main.py ...               the same run in several processes
     python main.py --dataset_name cifar10 --download --model resnet18 --num_workers 16 --epochs 30
-    python -m visualization.plot_utils results/NAME       plot the saved loss curves again
+    python -m visualization.plot_utils results/NAME --loss    plot the saved loss curves again
 
 The run folder, results/NAME, contains an HTML report, the configuration, metrics, checkpoints and the model.
 """
@@ -32,13 +32,14 @@ from decentralized.training.runner import check_same_command, train_seeds
 from decentralized.training.setup.execution import find_device
 from decentralized.training.storage.resolve import resolve_config
 from decentralized.training.storage.run_folder import describe_progress, find_run_folder, lock_run_folder, name_run
-from decentralized.training.train_alone import read_baseline, train_baselines
+from decentralized.training.train_alone import read_baseline, train_baselines, wants_baseline
 from decentralized.utils.args import Config
 from decentralized.utils.config.parser import make_config, read_flags
 from decentralized.utils.stored import sentences
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.owner_results import OwnerGains
 from decentralized.utils.stored.run_result import Result
+from decentralized.utils.stored.stopwatch import time_command
 from decentralized.visualization.reading.alone_comparison import choose_comparison, describe_alone_comparison
 from decentralized.workers.parallel import distributed
 
@@ -52,30 +53,32 @@ def main(argv: list[str]) -> int:
     if has_several_values(argv, Config):
         from decentralized.training.grid_plan import train_experiment
 
-        return train_experiment(argv)
+        with time_command(None, is_quiet="--quiet" in argv):
+            return train_experiment(argv)
     user_flags = read_flags(Config, argv, __doc__)
     config = make_config(Config, user_flags)
 
     config = join_processes(resolve_config(config, user_flags))
     is_lead = distributed.rank() == 0
     folder = find_run_folder(config)
-    with lock_run_folder(folder), explain_interrupt(lambda: describe_progress(folder)):
-        # 2. Train. Each seed loads the data (data/dataset_loader.py), cuts the shards (utils/dirichlet.py), and runs
-        # the workers (workers/worker_vision.py) through the loop of training/trainer.py.
-        summary, run_dirs = train_seeds(config)
-        train_baselines(config, summary, run_dirs)  # each worker alone, for comparison
-        distributed.leave()
+    with time_command(folder if is_lead else None, describe_plan(config), config.quiet or not is_lead):
+        with lock_run_folder(folder), explain_interrupt(lambda: describe_progress(folder)):
+            # 2. Train. Each seed loads the data (data/dataset_loader.py), cuts the shards (utils/dirichlet.py), and
+            # runs the workers (workers/worker_vision.py) through the loop of training/trainer.py.
+            summary, run_dirs = train_seeds(config)
+            train_baselines(config, summary, run_dirs)  # each worker alone, for comparison
+            distributed.leave()
 
-        # 3. Draw.
-        if is_lead and config.plots:
-            from decentralized.visualization.report import draw_run
+            # 3. Draw.
+            if is_lead and config.plots:
+                from decentralized.visualization.report import draw_run
 
-            sentences.announce_drawing(config.quiet)
-            draw_run(run_dirs, folder)
+                sentences.announce_drawing(config.quiet)
+                draw_run(run_dirs, folder)
 
-    # 4. Print.
-    if is_lead:
-        report(config, summary, folder)
+        # 4. Print.
+        if is_lead:
+            report(config, summary, folder)
     return 0
 
 
@@ -86,6 +89,15 @@ def join_processes(config: Config) -> Config:
         return config
     check_same_command(config)  # but each may have its data elsewhere, so the first one names the folder
     return dataclasses.replace(config, run_name=distributed.share_json(name_run(config)))
+
+
+def describe_plan(config: Config) -> str:
+    """Return which trainings the command makes."""
+    trainings = ["stage 1 on all samples"]
+    if wants_baseline(config):
+        condition = "" if config.compare_alone else ", if that is quick"
+        trainings.append(f"each worker alone{condition} (--no-compare_alone skips it)")
+    return sentences.describe_trainings(trainings, config.seeds)
 
 
 def report(config: Config, summary: dict[str, Any], folder: Path) -> None:

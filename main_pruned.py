@@ -7,7 +7,7 @@ loss for data without classes.
     python main_pruned.py --pruning_algorithm if dice delete         compare methods
     python main_pruned.py --wrong_labels drop                        drop wrong labels
     python main_pruned.py --audit                                    test the scores
-    python -m visualization.plot_utils results/NAME                  plot the saved loss curves
+    python -m visualization.plot_utils results/NAME --loss           plot the saved loss curves
 
 For images the defaults are --model cnn_smooth_stem --batch_size 8 --lr 0.004 --wd 0.02 --epochs 20, which make scores
 reliable. None of them applies if you set the network, the length or a setting of the optimizer, or if you prune a
@@ -37,6 +37,7 @@ from decentralized.pruning.retraining import train_and_compare
 from decentralized.pruning.scoring_only import configure_command, join_scores, print_stage1, score_seed
 from decentralized.pruning.small_share import needs_small_share, prune_to_small_share
 from decentralized.pruning.stage2.stage2_record import Origin, Stage2
+from decentralized.pruning.training_plan import describe_plan
 from decentralized.training.grid import has_several_values
 from decentralized.training.runner import each_seed
 from decentralized.training.scoring.audit import print_flipped_labels
@@ -47,6 +48,7 @@ from decentralized.training.storage.run_folder import describe_progress, lock_ru
 from decentralized.utils.config.parser import make_parser, read_flags
 from decentralized.utils.config.pruning_flags import PruningCommand, PruningConfig
 from decentralized.utils.process.pending_results import run_each
+from decentralized.utils.stored.stopwatch import time_command
 
 
 @command
@@ -55,13 +57,16 @@ def main(argv: list[str]) -> int:
     if has_several_values(argv, PruningCommand):
         from decentralized.pruning.experiment.pruning_grid import run_experiment
 
-        return run_experiment(make_parser(PruningCommand, __doc__).spell_flags(argv))
+        with time_command(None, is_quiet="--quiet" in argv):
+            return run_experiment(make_parser(PruningCommand, __doc__).spell_flags(argv))
     user_flags = read_flags(PruningCommand, argv, __doc__)
     requested, methods = configure_command(user_flags)
     config = resolve_command(requested, user_flags)
     folder = find_pruning_folder(config)
-    prune_seed = partial(run, has_small_share=needs_small_share(config, user_flags))
-    with lock_run_folder(folder), explain_interrupt(lambda: describe_progress(folder)):
+    has_small_share = needs_small_share(config, user_flags)
+    prune_seed = partial(run, has_small_share=has_small_share)
+    stopwatch = time_command(folder, describe_plan(config, has_small_share), config.quiet)
+    with stopwatch, lock_run_folder(folder), explain_interrupt(lambda: describe_progress(folder)):
         results = run_each(partial(score_seed, methods=methods) if methods else prune_seed, each_seed(config))
         if len(results) > 1:
             if methods or (config.stage == 2 and (config.prunes_by or config.sweep)):

@@ -27,7 +27,7 @@ from typing import Any
 from decentralized.data.tables.table_files import one_line
 from decentralized.flag_check import read_label_flags
 from decentralized.pruning.cleaned_run import count_suspects, retrain_cleaned
-from decentralized.pruning.publishing import describe_loss_curves, publish_report
+from decentralized.pruning.publishing import describe_loss_curves, describe_new_model, publish_report
 from decentralized.pruning.removal_reasons import publish_checked_data
 from decentralized.training.core.data_split import load_data
 from decentralized.training.labels.checked_judgement import can_refit
@@ -106,10 +106,10 @@ def clean_labels(config: PruningConfig, action: str) -> dict[str, Any]:
     if count_suspects(check) or is_needed or (action == "relabel" and can_refit(stage1.job)):
         results["comparison"] = retrain_cleaned(stage1, check, action)
         print(sentences.describe_comparison(results["comparison"]))
-        if refits := results["comparison"].get("refits"):
-            print(f"model: {stage1.folder / refits['stage2']['folder']}")
+        print(describe_new_model(stage1, results["comparison"]))
     else:
         print("no training label is called wrong, so there is nothing to train again")
+        print(f"model: {stage1.run_dir}")
     for line in publish_checked_data(stage1, check):
         print(line)
     if config.plots:

@@ -302,7 +302,7 @@ def prune_owner(asked: Namespace) -> None:
 
     with join_privately(team, key, run.path, choices) as owner:
         prune_together(owner, pruning)
-        print("\n".join(publish_pruning(owner, pruning)), flush=True)
+        print("\n".join([*publish_pruning(owner, pruning), publish_report(run, owner.job.config)]), flush=True)
 
 
 def clean_owner(asked: Namespace) -> None:

@@ -23,6 +23,7 @@ from decentralized.peers.pruning import own_choice
 from decentralized.peers.pruning.own_choice import Selection
 from decentralized.peers.pruning.pruned_training import prune_job, share_kept_counts, train_pruned
 from decentralized.peers.pruning.pruning_request import Pruning, Request, check_same_flags, exchange_requests
+from decentralized.peers.pruning.stored_prunings import FIGURE
 from decentralized.peers.pruning.team_influence import TeamInfluence
 from decentralized.peers.pruning.team_verdict import PRUNED, Verdict, compare_models, describe_team_verdict
 from decentralized.peers.pruning.validation_folds import (
@@ -52,9 +53,8 @@ REQUEST, CASCADE, INFLUENCE, COUNT, STAGE2, CONTROL, COMPARE = range(7)  # the p
 # In the folder of a pruning:
 TRAININGS = {STAGE2: "pruned", CONTROL: "random"}
 SELECTION = "selection.json"
-VERDICT = "verdict.json"
+VERDICT = RunFolder.verdict_path.name
 REMOVED = "removed.csv"
-FIGURE = "loss.png"
 
 
 def prune_together(owner: OwnerRun, pruning: Pruning) -> None:

@@ -12,6 +12,7 @@ from decentralized.peers.agreement.slips import WARNING
 from decentralized.peers.learning.legacy import find_slips
 from decentralized.peers.learning.own_results import digest_model
 from decentralized.peers.owner_folder import read_warnings
+from decentralized.peers.pruning.stored_prunings import list_pruning_headlines, list_pruning_parts, summarize_prunings
 from decentralized.utils.errors import UsageError, show_text
 from decentralized.utils.stored.checked_json import Count, Estimate, Number, Record, read_json
 from decentralized.utils.stored.folder_reader import RunFolder
@@ -221,7 +222,8 @@ def make_report(folder: Path) -> Report:
     agreed = Record(run.agreed_path, read_json(run.agreed_path))
     (own, team), check = read_results(run), read_label_check(run)
     metric = own.metric
-    headlines = [Headline(f"{metric.words} together", metric.format(own.value), "on your test samples")]
+    headlines = list_pruning_headlines(run)
+    headlines += [Headline(f"{metric.words} together", metric.format(own.value), "on your test samples")]
     comparison, auroc_lines = compare_models(run, own, team)
     alone = comparison.total.values["alone"] if isinstance(comparison, OwnTable) else team.alone
     if alone is not None and np.isfinite(alone):
@@ -229,6 +231,7 @@ def make_report(folder: Path) -> Report:
     headlines += list_owner_headlines(comparison)
     headlines.append(Headline(f"{metric.words} of the team", metric.format(team.value), describe_scope(own, team)))
     summary = [
+        *summarize_prunings(run),
         Text(f"{team.owner} is one of the owners {', '.join(team.owners)}."),
         *describe_owner_gain(comparison),
         *(Text(make_sentence(line)) for line in auroc_lines),
@@ -243,6 +246,7 @@ def make_report(folder: Path) -> Report:
     facts = [line.split(None, 1) for key in ("team", "agreed") for line in agreed.get(key, list[str])]
     leaving = [Text(make_sentence(line.strip(" :"))) for line in agreed.get("leaving", list[str])]
     sections = [
+        Section("Pruning", list_pruning_parts(run)),
         Section("Which model to use", tabulate_own_models(comparison)),
         Section("Training", draw_curves(run, own)),
         Section("Scores", tabulate_scores(run) if has_scores else []),

@@ -5,6 +5,7 @@ The way from the scores to the verdict:
     kept_samples.py    choose the samples, by a selection of rules/; selections.py: which one applies
     retraining.py      train a stage 2 and its controls, and compare them; stage2/ has the steps
     publishing.py      print and draw the result; score_table.py: scores.csv; across_seeds.py: over several seeds
+    training_plan.py   the line that announces the trainings
     removal_reasons.py cleaned.csv, with the reason why a sample went
 
 Those that ask for a stage 2, beside the pruning script:

@@ -88,6 +88,9 @@ def merge_comparisons(folder: Path, records: Sequence[dict[str, Any]]) -> dict[s
             for what in first["saved"]
         },
     }
+    missed = [one.get("missed_classes", []) for one in records]
+    if always_missed := [name for name in missed[0] if all(name in names for names in missed)]:
+        record["missed_classes"] = always_missed
     if all("refits" in one for one in records):
         record["refits"] = merge_refits(records)
     record["verdict"] = sentences.describe_verdict(record, metric)

@@ -13,6 +13,7 @@ from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.stored import sentences
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_result import Result
+from decentralized.utils.stored.stopwatch import AUDITING, count_time
 from decentralized.visualization.reading.alone_comparison import choose_comparison, describe_alone_comparison
 
 
@@ -33,10 +34,12 @@ def inspect_stage1(stage1: Stage1) -> dict[str, Any]:
         if comparison := choose_comparison([RunFolder(stage1.run_dir)]):
             print(describe_alone_comparison(comparison))
     if config.audit:
-        results["audit"] = audit.audit(stage1)
+        with count_time(AUDITING):
+            results["audit"] = audit.audit(stage1)
         print(sentences.describe_audit(results["audit"]))
     elif config.smoothness:
-        print(sentences.describe_metasmoothness(reliability.measure_smoothness(stage1)))
+        with count_time(AUDITING):
+            print(sentences.describe_metasmoothness(reliability.measure_smoothness(stage1)))
     reliability.warn_of_unreliable_scores(stage1)
     if config.sweep:
         results["sweep"] = prune.sweep(stage1)

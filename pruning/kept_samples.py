@@ -26,9 +26,11 @@ from decentralized.training.scoring.stage1 import Stage1, load_pruning_scores
 from decentralized.utils.process.progress import say_once, within
 from decentralized.utils.registry import AUTO, Share, get_selection_entry, import_place
 from decentralized.utils.stored.sentences import format_share
+from decentralized.utils.stored.stopwatch import CHOOSING, count_time
 from decentralized.utils.wording import count_noun
 
 
+@count_time(CHOOSING)
 def select_kept_samples(stage1: Stage1, method: str, ratio: Share, scores_n: Tensor | None = None) -> Tensor:
     """Return the ids of the samples that stage 2 trains on. ``scores_n``: by default the method's own."""
     if method == "noprune" or ratio == 1:

@@ -14,9 +14,16 @@ from decentralized.pruning.removal_reasons import publish_pruned_data
 from decentralized.pruning.score_table import write_score_table
 from decentralized.pruning.stage2.folders import comparison_name
 from decentralized.pruning.stage2.stage_comparison import locate_compared
-from decentralized.training.scoring.stage1 import Stage1, sheet_of
+from decentralized.training.scoring.stage1 import FinishedRun, Stage1, sheet_of
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.sentences import announce_drawing, describe_comparison, describe_old_report
+from decentralized.utils.stored.later_model import locate_new_model
+from decentralized.utils.stored.sentences import (
+    announce_drawing,
+    describe_comparison,
+    describe_doubt,
+    describe_old_report,
+    is_unchanged,
+)
 
 
 def publish_run(stage1: Stage1, results: dict[str, Any]) -> None:
@@ -31,6 +38,8 @@ def publish_run(stage1: Stage1, results: dict[str, Any]) -> None:
     run_dir = None
     if comparison := results.get("comparison"):
         print(describe_comparison(comparison, has_advice(stage1), results.get("small_share")))
+        print_doubt(stage1, comparison)
+        print(describe_new_model(stage1, comparison))
         run_dir = locate_compared(stage1.folder, comparison)
         data_lines = publish_pruned_data(stage1)
         if data_lines and has_advice(stage1) and config.dataset_name in OF_USERS:
@@ -40,6 +49,19 @@ def publish_run(stage1: Stage1, results: dict[str, Any]) -> None:
         if has_advice(stage1):
             print_figures(stage1.folder, results)
     publish_results(stage1)
+
+
+def print_doubt(stage1: Stage1, comparison: dict[str, Any]) -> None:
+    """Print the caveat that the figures of the scores carry, unless the verdict has it."""
+    method = stage1.config.prunes_by
+    doubt = method and stage1.config.plots and RunFolder(stage1.folder).read_score_doubt(stage1.label(method))
+    if doubt and has_advice(stage1) and describe_doubt(doubt) not in (comparison["verdict"] or ""):
+        print(describe_doubt(doubt))
+
+
+def describe_new_model(stage1: Stage1 | FinishedRun, comparison: dict[str, Any]) -> str:
+    """Return the line with the folder that predict, export and dl.open take."""
+    return f"model: {stage1.run_dir if is_unchanged(comparison) else locate_new_model(stage1.folder, comparison)}"
 
 
 def publish_results(stage1: Stage1) -> None:

@@ -27,8 +27,10 @@ from decentralized.utils.digest import digest_tensors
 from decentralized.utils.process.progress import bar, say
 from decentralized.utils.statistics import mean_interval
 from decentralized.utils.stored.sentences import describe_choice
+from decentralized.utils.stored.stopwatch import CHOOSING, count_time
 
 
+@count_time(CHOOSING)
 def choose_ratio(stage1: Stage1, method: str) -> tuple[float, dict[str, Any]]:
     """Return the ratio of ``--choose_ratio`` to keep, and the record of the choice: the one that lowers the loss most
     on parts of the validation set that its scores have not seen, if the 95 % t interval of the change excludes zero;

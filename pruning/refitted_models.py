@@ -20,6 +20,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from decentralized.pruning.stage2.losing_groups import list_missed_classes
 from decentralized.pruning.stage2.stage_comparison import read_sound_predictions, write_comparison
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.labels.checked_correction import refit_last_layer
@@ -81,7 +82,7 @@ def add_refits(stage1: FinishedRun, comparison: dict[str, Any]) -> dict[str, Any
         refits[name]["lead"] = measure_lead(task, final_m, other_m, targets_m)
     refits["stage1"]["folder"] = store_refit(stage1, tested["stage1"]).name
     refits["stage2"]["folder"] = store_refit(stage2, tested["stage2"]).name
-    comparison = comparison | {"refits": refits}
+    comparison = comparison | {"refits": refits, "missed_classes": list_missed_classes(tested["stage2"].results)}
     comparison["verdict"] = describe_verdict(comparison, Metric.of(stage1.summary))
     write_comparison(stage1.folder, stage2.run_dir, comparison)
     return comparison

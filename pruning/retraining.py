@@ -24,6 +24,7 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import within
 from decentralized.utils.random import uniform
 from decentralized.utils.registry import Share
+from decentralized.utils.stored.stopwatch import CONTROLS, count_time
 
 
 class Controls(NamedTuple):
@@ -84,7 +85,10 @@ def train_random_control(stage1: Stage1 | FinishedRun, stage2: Stage2) -> Traine
     """Train on as many samples as stage 2 keeps, drawn at random. Return None where that would show nothing."""
     with within("random control"), explain_refusal("with random pruning"):
         control = draw_random_control(stage1, stage2) if stage1.config.control else None
-        return train_again(stage1, control) if control else None
+        if control is None:
+            return None
+        with count_time(CONTROLS):
+            return train_again(stage1, control)
 
 
 def draw_random_control(stage1: Stage1 | FinishedRun, stage2: Stage2) -> Stage2 | None:
@@ -109,7 +113,7 @@ def train_for_equal_steps(stage1: Stage1 | FinishedRun) -> Trained | None:
         return None
     files = {"keep_samples": list_kept_samples(stage1.job.train_ids, "stage 1")} if config.keep_samples else {}
     plan = Plan(run_dir, {"algorithm": "noprune", "ratio": 1.0, "stage1": stage1.final_state}, files)
-    with within("all samples for as many steps"), explain_refusal("on all samples"):
+    with within("all samples for as many steps"), explain_refusal("on all samples"), count_time(CONTROLS):
         return train_planned(stage1, plan, reuse=True)
 
 

@@ -11,10 +11,10 @@ from decentralized.pruning.stage2.folders import SMALL_SHARE
 from decentralized.training.scoring.stage1 import Stage1
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
-from decentralized.utils.process.progress import say
+from decentralized.utils.process.progress import say, within
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import write_atomically
-from decentralized.utils.stored.sentences import UNSCORED, format_share
+from decentralized.utils.stored.sentences import UNSCORED, describe_kept, format_share
 
 DATA_OR_SHARE = {"dataset_name", "dataset_path", "stage1_dir", "config", "train_ratio", "choose_ratio", "sweep"}
 
@@ -31,7 +31,8 @@ def prune_to_small_share(stage1: Stage1, method: str) -> dict[str, Any]:
     last_path = RunFolder(stage1.folder).last_comparison_path
     asked = last_path.read_bytes() if last_path.is_file() else None
     try:
-        return {"small_share": train_and_compare(careful, select_stage2(careful, method, SMALL_SHARE))}
+        with within(describe_kept(SMALL_SHARE)):
+            return {"small_share": train_and_compare(careful, select_stage2(careful, method, SMALL_SHARE))}
     except UsageError as error:
         say(f"the further pruning to {format_share(SMALL_SHARE)} is left out: {error}")
         return {}

@@ -27,6 +27,7 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.process.command import command, leave
 from decentralized.utils.process.progress import say
 from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.later_model import mention_later_model
 from decentralized.utils.user_code import CODE, allow_all
 
 
@@ -64,6 +65,7 @@ def main(argv: list[str]) -> None:
     if seeds := RunFolder(arguments.run).list_seeds():
         raise UsageError(f"{arguments.run} has a model for each seed: choose one, such as {Path(seeds[0])}.")
     trained = open_model(arguments.run)
+    mention_later_model(arguments.run)
     if arguments.owner is not None:
         trained = personalize_model(trained, arguments.run, arguments.owner)
     if not arguments.quiet:

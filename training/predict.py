@@ -31,6 +31,7 @@ from decentralized.utils.config.parser import Parser
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.command import command, leave
 from decentralized.utils.registry import PREDICTIONS, load as load_entry
+from decentralized.utils.stored.later_model import mention_later_model
 from decentralized.utils.user_code import CODE, allow_all
 
 
@@ -64,6 +65,7 @@ def main(argv: list[str]) -> int:
     if arguments.top < 1:
         raise UsageError(f"--top {arguments.top}: use 1 or more.")
     model = open_model(arguments.model)
+    mention_later_model(arguments.model)
     if arguments.owner is not None:
         model = personalize_model(model, arguments.model, arguments.owner)
     if model.kind not in PREDICTIONS:

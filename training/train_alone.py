@@ -21,6 +21,7 @@ from decentralized.utils.config.conditions import drop_unused_options
 from decentralized.utils.errors import ConstantAnswerWarning, UsageError
 from decentralized.utils.process.progress import say, within
 from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.stopwatch import CONTROLS, count_time
 from decentralized.workers.parallel import distributed
 
 MOST_UNASKED_WORK = 3 * 10**11  # multiplications in the forward passes of a baseline: some 20 seconds on 2 cores
@@ -31,11 +32,9 @@ def train_baselines(config: Config, summary: dict[str, Any], run_dirs: list[Path
     """Train the baseline of each run of a command (one for each seed) where ``--compare_alone`` asks for it or, by
     default, where plots are drawn and the work is small. A baseline that cannot be trained causes a warning.
     ``summary``: of the runs."""
-    if config.compare_alone is False or config.num_workers == 1 or config.protocol in ("local", "ridge"):
+    if not wants_baseline(config):
         return
     if config.compare_alone is None:
-        if not config.plots:
-            return
         if not distributed.run_on_rank_0(partial(is_trained_unasked, run_dirs, summary["epochs"])):
             if not config.quiet and distributed.rank() == 0:
                 say(
@@ -51,8 +50,15 @@ def train_baselines(config: Config, summary: dict[str, Any], run_dirs: list[Path
             epochs=summary["epochs"], max_rounds=None, restarts=tuple(stored["config"].get("restarts", ())),
             rules=Execution(**stored["execution"]).rules,
         )  # fmt: skip
-        with guard_baseline("each worker alone"), within("each worker alone"):
+        with guard_baseline("each worker alone"), within("each worker alone"), count_time(CONTROLS):
             train_run(drop_unused_options(alone), RunFolder(run_dir).parent.alone.path)
+
+
+def wants_baseline(config: Config) -> bool:
+    """Return whether the flags ask for the baseline, or leave it to the size of the work."""
+    if config.num_workers == 1 or config.protocol in ("local", "ridge"):
+        return False
+    return config.plots if config.compare_alone is None else config.compare_alone
 
 
 def is_trained_unasked(run_dirs: list[Path], epochs: float) -> bool:

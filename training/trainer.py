@@ -47,6 +47,7 @@ from decentralized.utils.process.held_signals import HeldSignals
 from decentralized.utils.process.progress import Progress, ignored, say
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_result
+from decentralized.utils.stored.stopwatch import TRAINING, count_time
 from decentralized.workers.evaluation import measure_outputs
 from decentralized.workers.parallel.stages import bytes_a_sample
 from decentralized.workers.worker_vision import Fleet
@@ -442,6 +443,7 @@ class Trainer:
         return summary
 
 
+@count_time(TRAINING)
 def train(
     job: Job,
     run_dir: Path,

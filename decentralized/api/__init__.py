@@ -56,6 +56,7 @@ from decentralized.utils.process.progress import say
 from decentralized.utils.registry import DATASETS, NETWORKS, get_reader_name, knows, spell_dataset
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.formats import FORMAT, Rules
+from decentralized.utils.stored.later_model import mention_later_model
 from decentralized.utils.stored.sentences import DRAWING
 from decentralized.utils.user_code import allow_all, is_own, short
 
@@ -303,13 +304,15 @@ def open_run(
     """
     with enter_call(folder, data):
         folder = Path(folder).expanduser()
+        if folder.name == RunFolder.model_path.name and folder.is_file():  # as a team's commands print it
+            folder = folder.parent
         keywords = data, model, label_column, owners, owner_column, ignore_columns, code or None, ideas or None
         has_keywords = any(value is not None for value in keywords)
         if (record_path := find_experiment(folder)) and not (has_keywords and RunFolder(folder).list_first_stages()):
             if has_keywords:
                 raise UsageError(f"{folder} is an experiment, which opens without keywords: or open one of its runs.")
             return Experiment(record_path)
-        run = Run(folder)
+        run = open_folder(folder)
         for stage in [seed.stage for seed in run.seeds] or [run.stage]:
             reopen_graph(run.config["mode"], stage)
         if is_own(model) and short(model) != short(run.config["model"]):
@@ -323,7 +326,17 @@ def open_run(
             reopen_same_network(run, model)
         elif run.config["model"] not in NETWORKS:
             reopen_original_network(run)
+        mention_later_model(folder)
+        return open_folder(folder, given)
+
+
+def open_folder(folder: Path, given: GivenData | None = None) -> Run:
+    """Return the run in a folder, or the model of a team's pruning."""
+    if not RunFolder(folder).is_team_pruning:
         return Run(folder, given)
+    from decentralized.api.team_pruning import TeamPruning  # loads the modules of real owners
+
+    return TeamPruning(folder)
 
 
 def reopen_data(run: Run, data: Any, owners: Any, columns: dict[str, Any]) -> GivenData | None:

@@ -131,6 +131,10 @@ class Run:
         return next(home for home in self.stage.parents if not is_stage(home))
 
     @property
+    def _model_path(self) -> Path:
+        return RunFolder(self.stage).model_path
+
+    @property
     def _has_ended(self) -> bool:
         return RunFolder(self._stage or self.folder).is_finished
 
@@ -187,7 +191,7 @@ class Run:
     def _trained(self) -> TrainedModel:
         restore_network(self.config["model"], self.stage)
         try:
-            trained = open_model(RunFolder(self.stage).model_path)
+            trained = open_model(self._model_path)
         except UsageError:  # no check beforehand: a continued run.model opens without its object
             self._check_objects(model="model")
             raise

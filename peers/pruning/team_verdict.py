@@ -21,7 +21,12 @@ from decentralized.utils.registry import AUTO
 from decentralized.utils.statistics import FEWEST_TO_COMPARE, paired_interval
 from decentralized.utils.stored.checked_json import Count
 from decentralized.utils.stored.run_result import Metric
-from decentralized.utils.stored.sentences import NOTHING_REMOVED, describe_differences, spell_method
+from decentralized.utils.stored.sentences import (
+    NOTHING_REMOVED,
+    describe_differences,
+    describe_missed_classes,
+    spell_method,
+)
 from decentralized.workers.evaluation import losses_of_each, predictions
 
 ALL, PRUNED, RANDOM = range(3)
@@ -79,6 +84,9 @@ def compare_models(
     models_MD = torch.cat(list(models))
     hits_Mk = (predictions(job.engine, models_MD, job.test_samples, ids_k).cpu() == labels_k).numpy()
     losses_Mk = losses_of_each(job.engine, models_MD, job.test_samples, ids_k).cpu().numpy()
+    if M > 1:
+        missed = [c for c in labels_k.unique().tolist() if not hits_Mk[PRUNED, labels_k.numpy() == c].any()]
+        notes = notes + describe_missed_classes([job.dataset.task.names[c] for c in missed], "test sample of yours")
     own_sizes_M = [len(job.train_ids)] + [kept_counts[pool.post.me]] * (M - 1)
     own = Results(len(ids_k), own_sizes_M, hits_Mk.mean(1).tolist(), losses_Mk.mean(1).tolist())
 
@@ -122,7 +130,12 @@ def name_models(pruning: Pruning) -> list[str]:
 
 def describe_team_verdict(verdict: Verdict, pruning: Pruning) -> list[str]:
     """Return the notes, a table of the models, and what follows from it."""
-    lines = [*verdict.notes, *tabulate_results(verdict, name_models(pruning))]
+    return [*verdict.notes, *tabulate_results(verdict, name_models(pruning)), *conclude_verdict(verdict, pruning)]
+
+
+def conclude_verdict(verdict: Verdict, pruning: Pruning) -> list[str]:
+    """Return how the pruned model compares with the others."""
+    lines = []
     over_stage1, over_random = verdict.over_stage1, verdict.over_random
     if len(verdict.team.losses) == 1:
         lines.append(NOTHING_REMOVED if pruning.share == AUTO else "this share removes nothing, so nothing was trained")

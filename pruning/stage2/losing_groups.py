@@ -57,6 +57,11 @@ def read_classes(summary: Summary) -> Groups | None:
     return None
 
 
+def list_missed_classes(summary: Summary) -> list[str]:
+    """List the classes of which a model gets no test sample right."""
+    return [name for name, recall in (summary.get("test_accuracy_by_class") or {}).items() if recall == 0]
+
+
 def read_workers(summary: Summary) -> Groups | None:
     """Return the result of each worker's own model; None where there are not several."""
     result = Result.of(summary)

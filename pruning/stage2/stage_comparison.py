@@ -17,7 +17,7 @@ import numpy as np
 from decentralized.data.tasks.task import Task
 from decentralized.pruning.rules.stored_harm import explain_missing_harm
 from decentralized.pruning.stage2.folders import comparison_name, find_stage2
-from decentralized.pruning.stage2.losing_groups import find_losers
+from decentralized.pruning.stage2.losing_groups import find_losers, list_missed_classes
 from decentralized.pruning.stage2.stage2_record import count_steps_and_folds, describe_check_failure, describe_selection
 from decentralized.training.measuring.final_result import measure_lead
 from decentralized.training.measuring.guessing import is_guessing
@@ -99,6 +99,8 @@ def compare_stages(
         record |= explain_missing_harm(stage1, method, ratio)
         if doubt := doubt_pruning_scores(stage1, method):
             record["doubt"] = doubt
+    if missed := list_missed_classes(summary):
+        record["missed_classes"] = missed
     if is_guessing(stage1.job.dataset, before):
         record["is_guessing"] = True
     record["verdict"] = describe_verdict(record, Metric.of(before))

@@ -30,6 +30,7 @@ from decentralized.training.labels.label_noise import Judgement, judge_classes, 
 from decentralized.training.labels.value_outliers import judge_values
 from decentralized.training.scoring.stage1 import FinishedRun
 from decentralized.utils.errors import UsageError
+from decentralized.utils.stored.stopwatch import CHOOSING, count_time
 
 PARTS = ("train", "val", "test")
 TRAIN, VAL, TEST = range(3)
@@ -96,6 +97,7 @@ class LabelCheck:
         return torch.stack([of_part[self.part_m[i]][self.ids_m[i]] for i in places_k])
 
 
+@count_time(CHOOSING)
 def check_labels(run: FinishedRun, has_test: bool = True, is_quick: bool = False) -> LabelCheck:
     """Judge every label of a simulated run. ``is_quick``: by three of its models instead of eight."""
     return judge_labels(prepare_check(run, is_quick), has_test)

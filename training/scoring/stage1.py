@@ -59,6 +59,7 @@ from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.formats import NewerFormat
 from decentralized.utils.stored.run_files import read_result, write_sources
 from decentralized.utils.stored.score_files import describe_weights, import_zarr, read_scores, write_scores
+from decentralized.utils.stored.stopwatch import CHOOSING, count_time
 from decentralized.utils.stored.tensor_files import Unfinished
 
 FEW_VALIDATION_SAMPLES = 30
@@ -344,6 +345,7 @@ def describe_missing_steps(method: str, config: PruningConfig) -> str:
 # ---- scores ---------------------------------------------------------------------------------------------------------
 
 
+@count_time(CHOOSING)
 def load_scores(stage1: Stage1, method: str, fold: tuple[int, int] | None = None) -> tuple[Tensor, Path]:
     """Return the scores [n] of a method and the path where they are stored. They are computed unless they were stored
     under the same settings. ``fold`` (f, F): by the f-th of F folds of the validation set."""

@@ -33,6 +33,7 @@ INTERRUPTED = 130  # the exit code after Ctrl-C
 FULL_COLLECTION = 100  # younger collections before a full one; with Python's 10, imports spend a second in them
 
 _loaded_since = time.time()  # modules of this project were loaded later
+_start_time: float | None = None  # of the process, until a command takes it
 _changed_settings: contextlib.ExitStack | None = None  # of the command that is running
 _computed: dict[str, tuple[object, Any]] = {}  # by it: the last arguments and result for each subject
 
@@ -42,6 +43,8 @@ _computed: dict[str, tuple[object, Any]] = {}  # by it: the last arguments and r
 
 def begin() -> None:
     """Prepare the process for a command, before anything heavy is imported."""
+    global _start_time
+    _start_time = time.monotonic()
     if sys.version_info < (3, 11):  # noqa: UP036, this line reports it
         print(f"error: Python {sys.version.split()[0]} is too old: use Python 3.11 or newer.", file=sys.stderr)
         sys.exit(2)
@@ -55,6 +58,13 @@ def begin() -> None:
     signal.signal(signal.SIGINT, _interrupt)
     if hasattr(sys.stdout, "reconfigure"):  # it is None where stdout is closed
         sys.stdout.reconfigure(errors="backslashreplace")  # names of files need not be text in any encoding
+
+
+def take_start_time() -> float:
+    """Return when the running command began: before its imports, if it is the program."""
+    global _start_time
+    start, _start_time = _start_time, None
+    return time.monotonic() if start is None else start
 
 
 def _skip_last_collection() -> None:

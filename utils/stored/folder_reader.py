@@ -24,8 +24,11 @@ DERIVED = (  # what is computed from stage 1 and lies beside it
     "alone", "influence", "jobs", "audit.*", "retrainings-*.json", "queries-*.json", "smoothness*.json",
     "shares-*.json", "sweep.*", "comparison*", "node_view_*", "edges.png", "explain.*", "scores_*.png",
     "extremes_*.png", "report.html", "outdated", "label_check.*", "loss.png", "cleaned.csv", "refit_*",
+    "times.json",
 )  # fmt: skip
-OVER_SEEDS = ("audit.json", "sweep.*", "comparison*.json", "summary.json", "seeds.png", "loss.png", "report.html")
+OVER_SEEDS = (
+    "audit.json", "sweep.*", "comparison*.json", "summary.json", "seeds.png", "loss.png", "report.html", "times.json",
+)  # fmt: skip
 SAMPLE_COLUMNS = ("id", "source", "worker", "label")  # with which the table of a pruning's scores begins
 
 
@@ -85,7 +88,9 @@ class RunFolder:
     copies_path = _Entry("copies.csv")
     columns_path = _Entry("columns.csv")
     report_path = _Entry("report.html")
+    times_path = _Entry("times.json")
     agreed_path = _Entry("agreed.json")  # of a real owner
+    verdict_path = _Entry("verdict.json")  # of a team's pruning
     # above the runs of a grid
     grid_path = _Entry("grid.json")
 
@@ -159,6 +164,15 @@ class RunFolder:
         if not paths and last.is_file() and "runs" not in read_json(last):
             return [last]
         return [path for path in paths if "runs" in read_json(path)]
+
+    def list_team_prunings(self) -> list[RunFolder]:
+        """List the folders of the prunings that an owner has finished with its team."""
+        return [folder for folder in map(RunFolder, sorted(self.path.glob("pruning_*"))) if folder.is_team_pruning]
+
+    @property
+    def is_team_pruning(self) -> bool:
+        """Return whether it holds a finished pruning of a team."""
+        return self.path.name.startswith("pruning_") and self.verdict_path.is_file()
 
     # ---- how far it has come ----------------------------------------------------------------------
 

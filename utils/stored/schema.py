@@ -146,6 +146,7 @@ class Comparison(TypedDict):
     is_reweighted: bool | None
     check_failure: str | None
     no_harm: list[str] | None
+    missed_classes: list[str] | None
     refits: dict[str, Refit] | None
     saved: dict[str, list[Count]] | None
     doubt: str | None

@@ -26,6 +26,7 @@ CLEANINGS = {"drop": "dropping wrong labels", "relabel": "replacing wrong labels
 EQUAL_STEPS = "all samples for as many steps"
 REFITS = {"alone": "the checked samples alone", "stage1": "stage 1, refitted", "stage2": "stage 2, refitted"}
 MOST_LOSERS = 2  # classes, and workers, that a verdict names
+MOST_MISSED = 5  # classes that it names as never right
 DRAWING = "drawing the plots and the report (--no-plots skips this)"
 LONGEST_NAME = 36  # letters of an owner's name that are printed
 
@@ -131,6 +132,11 @@ def describe_length(result: Result) -> str:
     is_best = result.rounds < result.rounds_trained
     best = f" (the best after {result.rounds:.4g} of {result.rounds_trained:.4g} rounds)" if is_best else ""
     return f"{result.epochs:.4g} epoch{'s' * (result.epochs != 1)}{best} in {result.seconds:.0f} s"
+
+
+def describe_trainings(trainings: Sequence[str], seeds: int) -> str:
+    """Return the line that announces the trainings of a command; empty where there are none."""
+    return f"trainings{f' for each of {seeds} seeds' * (seeds > 1)}: {'; '.join(trainings)}" if trainings else ""
 
 
 def compare_forecasts(result: Result) -> tuple[str, bool] | None:
@@ -330,8 +336,10 @@ def _describe_missing_evidence(record: Mapping[str, Any]) -> list[str]:
 
 
 def _list_caveats(record: Mapping[str, Any]) -> list[str]:
-    """Return what else than the pruning may explain its result: a shorter training, and unreliable scores."""
-    caveats = [STILL_ACTING] if record.get("is_distilled") else []
+    """Return what the result hides, and what else than the pruning may explain it."""
+    caveats = describe_missed_classes(record.get("missed_classes") or ())
+    if record.get("is_distilled"):
+        caveats.append(STILL_ACTING)
     caveats += _describe_missing_evidence(record)
     if record.get("is_reweighted"):
         caveats.append(REWEIGHTED)
@@ -343,10 +351,24 @@ def _list_caveats(record: Mapping[str, Any]) -> list[str]:
         caveats.append(caveat)
     entry = get_selection_entry(get_selection(record))
     if (doubt := record.get("doubt")) and not entry.has_harm_test:  # which needs no exact ranks
-        caveats.append(f"the scores may be unreliable: {doubt}")
+        caveats.append(describe_doubt(doubt))
         if entry.reassurance:
             caveats[-1] += f"; {entry.reassurance}"
     return caveats
+
+
+def describe_doubt(doubt: str) -> str:
+    """Return why scores may be unreliable, and what that concerns. Figures and the terminal both say it."""
+    return f"the scores of single samples may be unreliable, but not the measured test results: {doubt}"
+
+
+def describe_missed_classes(names: Sequence[str], samples: str = "test sample") -> list[str]:
+    """Return a line on the classes that a new model never gets right, or none."""
+    shown = [repr(shorten_name(name)) for name in names[:MOST_MISSED]]
+    if len(names) > MOST_MISSED:
+        shown.append(f"{len(names) - MOST_MISSED} more")
+    classes = f"{'classes' if len(names) > 1 else 'class'} {', '.join(shown)}"
+    return [f"the new model gets no {samples} of the {classes} right"] if names else []
 
 
 def describe_causes(selection: str | None) -> str:
@@ -461,11 +483,11 @@ def describe_growing_cost(record: Mapping[str, Any], share: float) -> str:
 
 
 def describe_savings(saved: Mapping[str, Sequence[int]]) -> str:
-    """Return what stage 2 needs less than stage 1, from the samples and rounds of both; empty where it is nothing."""
+    """Return what stage 2 has less than stage 1, from the samples and rounds of both; empty where it is nothing."""
     (samples, kept), (rounds, made) = saved["samples"], saved["rounds"]
     removed = f"removed {samples - kept:,} of {samples:,} samples"
     if made < rounds:
-        time = f"saved {rounds - made:,} of {rounds:,} rounds of training"
+        time = f"stage 2 made {made:,} rounds after the {rounds:,} of stage 1"
         return f"{removed}, and {time}" if kept < samples else time
     steps = "as many steps as stage 1 (--stage2_epochs makes fewer)" if made == rounds else "more steps than stage 1"
     return f"{removed}, but saved no time: stage 2 makes {steps}" if kept < samples else ""
@@ -483,13 +505,16 @@ def describe_comparison(
     record: Mapping[str, Any], has_advice: bool = True, smaller: Mapping[str, Any] | None = None
 ) -> str:
     """Return a table of the trainings of a comparison, of one run or over seeds, and its verdict. ``has_advice``: also
-    suggest what to try next. ``smaller``: the comparison of a further share, which then gives the verdict."""
+    suggest what to try next. ``smaller``: the comparison of a further share."""
     metric = Metric.of(record if "metric" in record else record["stage1"])
     rows = [["training", "samples", f"test {metric.words}", "test loss"], *_tabulate_stages(record, metric)]
     verdict = record["verdict"]
     if smaller:
         rows += [row for row in _tabulate_stages(smaller, metric) if row not in rows]
-        verdict = describe_verdict(smaller, metric, f"keeping {_name_share(smaller)} by {name_pruning(smaller)}")
+        subjects = [(one, f"keeping {_name_share(one)} by {name_pruning(one)}") for one in (record, smaller)]
+        first, second = ((describe_verdict(one, metric, subject) or "").splitlines() for one, subject in subjects)
+        shared = set(_list_caveats(smaller))  # said once, at the end
+        verdict = "\n".join([*(line for line in first if line.strip() not in shared), *second])
     lines = [align_columns(rows), verdict]
     if (saved := record.get("saved")) and saved["rounds"][1] < saved["rounds"][0]:
         lines.append(describe_savings(saved))

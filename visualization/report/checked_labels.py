@@ -10,6 +10,7 @@ from decentralized.utils.stored.schema import LabelCheck, LabelReview, Tally
 from decentralized.visualization.report.html_page import Cell, Commands, Picture, Review, Table, Text, number
 
 NEXT_STEP = "Then add this to the command that trained the run (with another run name, if it has one):"
+CAVEAT = "this is the model's estimate; it misses mistakes that many labels share, unless it learns from checked labels"
 
 
 def summarize_check(check: LabelCheck | None) -> list[Text]:
@@ -22,7 +23,7 @@ def summarize_check(check: LabelCheck | None) -> list[Text]:
         kind = "unknown"
     else:
         kind = "good"
-    return [Text(make_sentence(check["lines"][0]), kind)]
+    return [Text(make_sentence(check["lines"][0]), kind, details=[CAVEAT])]
 
 
 def list_check_parts(check: LabelCheck | None, drawn: Sequence[Picture], next_step: str = NEXT_STEP) -> list[Any]:

@@ -11,7 +11,13 @@ import numpy as np
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_json
 from decentralized.utils.stored.schema import Cause, Explanation
-from decentralized.utils.stored.sentences import has_too_few_seeds, list_sweep_notes, name_swept_method, spell_method
+from decentralized.utils.stored.sentences import (
+    REFITS,
+    has_too_few_seeds,
+    list_sweep_notes,
+    name_swept_method,
+    spell_method,
+)
 from decentralized.visualization.drawing.measures import Measure
 from decentralized.visualization.plots.pruning_plots import prunings
 from decentralized.visualization.reading.run_records import Records
@@ -142,6 +148,10 @@ def pruned(run: Records, metric: Measure, drawn: Sequence[Picture]) -> list[Any]
             over = [_difference(values, metric, has_intervals) for values in (row.over_random, row.over_stage1)]
             figure = Cell(metric.text(row.final.mean), row.final.mean)
             rows.append([add_progress(row.name, row.final.progress), figure, _ends(ends, metric), *over])
+        for record in run.comparisons:
+            for name, refit in (record["refits"] or {}).items():
+                accuracy = refit["test_accuracy"]
+                rows.append([REFITS[name], Cell(metric.text(accuracy), accuracy), "", "", ""])
         head = ["run", f"test {metric.words}", "interval", "against random pruning", "against no pruning"]
         parts.append(Table("Models after pruning and retraining", head, rows))
         if len(paths) == 1 and paths[0].stem != "comparison":  # the sheet of all prunings would repeat the table

@@ -49,7 +49,8 @@ def report_of(folder: Path, stage: Path) -> Report:
     there = [section for section in sections(run) if section.parts]
     final = load_final([run.stage], run.metric) if run.summary else None
     headlines = list_headlines(run, final.interval or _interval(run)) if final else []
-    summary = [*summarize_check(run.label_check), *wrong_labels.say_detected(found), *summarize(run)]
+    summary = [*describe_prunings(run.comparisons), *summarize_check(run.label_check)]
+    summary += [*wrong_labels.say_detected(found), *summarize(run)]
     return Report(folder.resolve().name, summary, there, data(run), headlines)
 
 
@@ -64,7 +65,7 @@ def summarize(run: Records) -> list[Text]:
     if privacy := run.result.privacy:
         guarantee = sentences.describe_privacy(privacy).capitalize()
         found.append(Text(f"{guarantee}; docs/manual/privacy.md explains for whom this holds."))
-    found += [*describe_prunings(run.comparisons), *describe_unfinished_prunings(run.folder)]
+    found += describe_unfinished_prunings(run.folder)
     found += describe_outdated_scores(run)
     found += describe_influence(run.node_views, run.owners, run.bad["bad_workers"], find_supported_sums(run))
     return [*found, *describe_edges(run), describe_audit(run), *describe_smoothness(run)]
@@ -85,6 +86,7 @@ def sections(run: Records) -> list[Section]:
     flipped = wrong_labels.table(wrong_labels.detected(run))
     predictions = "Confusion and per-class accuracy" if run.metric.is_accuracy else "Predictions"
     return [
+        Section("Pruning and retraining", influence.pruned(run, run.metric, take("Pruning and retraining"))),
         Section("Overview", take("Overview")),
         Section("Results by owner", training.tabulate_owners(run.gains, run.alone_comparison)),
         Section("Training", [*training.curves(run), *take("Training")]),
@@ -96,7 +98,6 @@ def sections(run: Records) -> list[Section]:
         Section("Why the model predicted this", [*take("Why the model predicted this"), *influence.explanations(run)]),
         Section("Scores", influence.scores(run, take("Scores"))),
         Section("Scores compared with retraining", influence.belief(run, take("Scores compared with retraining"))),
-        Section("Pruning and retraining", influence.pruned(run, run.metric, take("Pruning and retraining"))),
         *list_added_sections(run.folder, drawn),
         *(Section(title, pictures) for title, pictures in drawn.items()),  # that have a section of their own
         Section("Reproduce", [commands(run)]),

@@ -40,7 +40,7 @@ def report_of_seeds(folder: Path, seeds: Sequence[Path]) -> Report:
     lds = {name: values for name, (_, values) in above.run_folder.read_lds().items()}
     lds = lds if all(len(values) == len(seeds) for values in lds.values()) else {}
     values_S = np.array([run.result.value for run in runs], dtype=float)
-    said = say_detected_over_seeds([detected(run) for run in runs])
+    said = [*summary.describe_prunings(above.comparisons), *say_detected_over_seeds([detected(run) for run in runs])]
     stage_folders = [run.stage_folder for run in runs]
     comparison = choose_comparison(stage_folders)
     said += [summary.describe_training(runs[0]), *summary.describe_owner_gain(comparison)]
@@ -48,7 +48,7 @@ def report_of_seeds(folder: Path, seeds: Sequence[Path]) -> Report:
     for run in runs:
         doubts = (*faults(run), *summary.describe_answers(run), *summary.describe_outdated_scores(run))
         said += [Text(f"{run.folder.name}: {doubt.text}", doubt.kind) for doubt in doubts]
-    said += [*summary.describe_prunings(above.comparisons), *summary.describe_unfinished_prunings(folder)]
+    said += summary.describe_unfinished_prunings(folder)
     if not lds and above.run_folder.audit_path.is_file():
         said.append(Text("The audit belongs to other seeds: run --audit again.", "unknown"))
     for name, one_S in lds.items():
@@ -69,9 +69,9 @@ def report_of_seeds(folder: Path, seeds: Sequence[Path]) -> Report:
     )  # fmt: skip
     drawn = find_pictures(folder)
     sections = [
+        Section("Pruning and retraining", pruned(above, metric, drawn.pop("Pruning and retraining", []))),
         Section("Seeds", [table, *drawn.pop("Seeds", [])]),
         Section("Results by owner", tabulate_owners(read_gains(stage_folders), comparison)),
-        Section("Pruning and retraining", pruned(above, metric, drawn.pop("Pruning and retraining", []))),
         # New sections; beside a single run in the same folder the other figures are of that run.
         *(Section(title, pictures) for title, pictures in drawn.items() if not above.stage.is_dir()),
         Section("Reproduce", [Commands(_commands(folder, seeds))]),
@@ -79,7 +79,8 @@ def report_of_seeds(folder: Path, seeds: Sequence[Path]) -> Report:
     data = {"seeds": [{"folder": run.folder.name, "summary": run.summary} for run in runs], "lds": lds}
     data["comparisons"] = [read_json(path) for path in above.comparison_paths]
     there = [section for section in sections if section.parts]
-    headlines = [*_headlines(metric, values_S, runs[0].result.has_consensus), *summary.list_owner_headlines(comparison)]
+    headlines = [*summary.list_pruning_headlines(above), *_headlines(metric, values_S, runs[0].result.has_consensus)]
+    headlines += [*summary.list_owner_headlines(comparison), *summary.list_time_headlines(folder)]
     return Report(folder.resolve().name, said, there, data, headlines)
 
 

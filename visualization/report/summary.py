@@ -16,10 +16,13 @@ import numpy as np
 from decentralized.utils.registry import get_reader_name, get_selection_entry, is_table_data
 from decentralized.utils.stored import sentences
 from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.later_model import locate_new_model
 from decentralized.utils.stored.owner_results import OwnerGains, describe_gain
 from decentralized.utils.stored.run_result import Commonest, spell_metric
 from decentralized.utils.stored.score_files import EDGES, describe_weights, is_outdated, read_scores
+from decentralized.utils.stored.stopwatch import WHOLE, add_times, describe_shares, format_seconds, read_times
 from decentralized.utils.user_code import is_own
+from decentralized.utils.wording import count_noun
 from decentralized.visualization.drawing.measures import Measure, bytes_text
 from decentralized.visualization.reading.alone_comparison import AloneComparison, Verdict
 from decentralized.visualization.reading.own_table import OwnTable
@@ -41,7 +44,8 @@ def list_headlines(run: Records, interval: tuple[float, float] | None) -> list[H
         return []
     model = "averaged model" if run.result.has_consensus else "mean of the workers' own models"
     ends = f", 95 % interval {metric.text(interval[0])} to {metric.text(interval[1])}" if interval else ""
-    found = [Headline(f"test {metric.words}", metric.format(value), model + ends)]
+    found = list_pruning_headlines(run)
+    found.append(Headline(f"test {metric.words}{' of stage 1' * bool(found)}", metric.format(value), model + ends))
     if "auroc" in run.result.others:
         found.append(Headline("test AUROC", f"{run.result.others['auroc']:.3f}", model))
     owner_headlines = list_owner_headlines(run.alone_comparison)
@@ -60,7 +64,33 @@ def list_headlines(run: Records, interval: tuple[float, float] | None) -> list[H
     if summary.get("bytes"):
         found.append(Headline("sent", bytes_text(summary["bytes"]), f"in {summary['rounds']:,} rounds"))
     epochs = f"{summary['epochs']:g} epoch{'s' * (summary['epochs'] != 1)}"
-    return [*found, Headline("duration", f"{summary['seconds']:.3g} s", epochs)]
+    rounds = Headline("time in the rounds", f"{summary['seconds']:.3g} s", f"{epochs}, without loading and later work")
+    return [*found, *(list_time_headlines(run.folder) or [rounds])]
+
+
+def list_pruning_headlines(run: Records) -> list[Headline]:
+    """Return the result of the last pruning or correction that has made a model, and where that is."""
+    records = [record for record in run.comparisons if not sentences.is_unchanged(record)]
+    if not records:
+        return []
+    last_path = run.run_folder.last_comparison_path
+    last = RunFolder.read_comparison(last_path)["runs"]["stage2"] if last_path.is_file() else None
+    record = next((one for one in records if one["runs"]["stage2"] == last), records[0])
+    metric, refits = record["metric"], record["refits"]
+    value = refits["stage2"]["test_accuracy"] if refits else float(np.asarray(record["figures"]["stage2"]).mean())
+    action = "correcting" if record["algorithm"] == "relabel" else "pruning"
+    note = f"the model is in {locate_new_model(run.folder, record).name}"
+    if record["seeds"] > 1:
+        note = f"mean of {record['seeds']} seeds, whose reports name their models"
+    return [Headline(f"test {metric.words} after {action}", metric.format(value), note)]
+
+
+def list_time_headlines(folder: Path) -> list[Headline]:
+    """Return the whole time of the commands that have trained in a folder, if it was recorded."""
+    if not (times := read_times(folder)):
+        return []
+    note = f"{count_noun(len(times), 'command')}: {describe_shares(times)}"
+    return [Headline("whole time", format_seconds(add_times(times)[WHOLE]), note)]
 
 
 def list_owner_headlines(comparison: AloneComparison) -> list[Headline]:

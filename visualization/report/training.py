@@ -165,7 +165,7 @@ def settings(run: Records) -> list[Table]:
 COSTS = (
     ("rounds", "rounds", lambda v: Cell(f"{v:,}", v)),
     ("epochs", "epochs", lambda v: number(v, "g")),
-    ("duration", "seconds", lambda v: number(v, ".3g", " s")),
+    ("time in the rounds of stage 1", "seconds", lambda v: number(v, ".3g", " s")),
     ("training samples per second", "samples_per_second", lambda v: number(v, ",.0f")),
     ("simulated time", "virtual_seconds", lambda v: number(v, ".4g", " s")),
     ("messages", "messages", lambda v: Cell(f"{v:,}", v)),

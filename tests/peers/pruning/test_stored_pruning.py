@@ -5,12 +5,15 @@ import shutil
 import pandas as pd
 import pytest
 
+import decentralized as dl
 from decentralized.peers.links.owner_keys import read_key
 from decentralized.peers.owner_pruning import prune_together, publish_pruning
 from decentralized.peers.pruning.pruning_request import Pruning
 from decentralized.peers.team_file import read_team
 from decentralized.training.prediction.trained_model import open_model
 from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.later_model import list_later_models
+from decentralized.visualization.report import write_report
 from tests import ROOT
 from tests.command import load
 from tests.peers.memory_links import make_memory_links
@@ -49,6 +52,14 @@ def test_the_owners_get_their_results_again_and_prune_further(stored, tmp_path):
     tests = pd.read_csv(team.paths[2]).assign(predicted=predicted).query("split == 'test'")
     accuracies = load(stored / "lyon/pruning_if_auto/verdict.json")["own"]["accuracies"]
     assert (tests["label"] == tests["predicted"]).mean() == pytest.approx(accuracies[1])
+
+    for path in "lyon/pruning_if_auto", "lyon/pruning_if_auto/model.safetensors":
+        run = dl.open(folder / path)
+        assert run.predict(team.paths[2]).tolist() == predicted and "better than" in repr(run)
+        assert run.summary["test_accuracy"] == accuracies[1]
+    assert list_later_models(team.runs[2]) == [folder / "lyon/pruning_if_auto"]
+    page = write_report(folder / "lyon").read_text()
+    assert "accuracy after pruning" in page and "better than training on all samples" in page
 
     team.finish(lambda owner: prune_together(owner, Pruning("if", "0.6")))
     assert len({(run.path / "pruning_if_0.6/model.safetensors").read_bytes() for run in team.runs}) == 1

@@ -1,0 +1,94 @@
+"""A result names the model to use, and what it cost."""
+
+import re
+
+import pytest
+
+import decentralized as dl
+from decentralized import main, main_pruned
+from decentralized.training import predict
+from decentralized.utils.stored import stopwatch
+from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.later_model import list_later_models
+from decentralized.visualization.report import write_report
+from tests.command import arguments, load, prune, refused
+from tests.data.checked.cheap_tables import FLAGS, check_rows, make_animals
+
+TABLE, TRUE = make_animals()
+
+pytestmark = pytest.mark.filterwarnings("ignore:scores of 'if'")
+
+
+def run_on_table(folder, *flags, table=TABLE):
+    table.to_csv(folder / "t.csv", index=False)
+    words = [*FLAGS, "--dataset_path", folder / "t.csv", "--results_dir", folder, "--run_name", "run", *flags]
+    assert main_pruned.main(words) == 0
+    return folder / "run"
+
+
+def test_a_pruning_announces_its_trainings_and_ends_with_its_model_and_time(tmp_path, capsys):
+    run = run_on_table(tmp_path, "--pruning_algorithm", "if", "--train_ratio", "0.5", "--stage2_epochs", "4")
+    printed, said = capsys.readouterr()
+    plan = "trainings: stage 1 on all samples; stage 2 on 50 % and its random control; all samples for as many steps"
+    assert said.splitlines().count(plan) == 1 and f"model: {run / 'stage2_if_0.5'}\n" in printed
+    assert re.fullmatch(r"time: \d+ s \(training \d+ %; choosing \d+ %; controls \d+ %; .*\)", said.splitlines()[-1])
+    assert "saved" not in printed
+    [times] = load(run / "times.json")["commands"]
+    assert 0 < times["training"] + times["choosing"] + times["controls"] < times["whole"]
+
+    assert main_pruned.main(["--stage1_dir", run, "--pruning_algorithm", "random", "--no-plots"]) == 0
+    assert "trainings: stage 2 on 95 %\n" in capsys.readouterr().err
+    page = write_report(run).read_text()
+    assert "2 commands: training" in page and page.index("after pruning") < page.index("of stage 1")
+    assert page.index("of the samples kept") < page.index("workers trained")
+
+
+@pytest.mark.parametrize("flags, model", [
+    ("--pruning_algorithm if --train_ratio 0.5 --no-control", "stage2_if_0.5"),
+    ("--sweep 0.5 --methods if random", "stage2_if_0.5"),
+    ("--wrong_labels relabel", "refit_stage2_relabel"),
+])  # fmt: skip
+def test_the_folder_of_a_run_stands_for_stage_1_and_names_the_later_model(tmp_path, capsys, flags, model):
+    run = run_on_table(tmp_path, "--checked_labels", "expert", *flags.split(), table=check_rows(TABLE, TRUE))
+    capsys.readouterr()
+    assert dl.open(run).stage == run / "stage1" and predict.main([run, tmp_path / "t.csv"]) == 0
+    assert capsys.readouterr().err.count(f"for the new model, give {run / model}") == 2
+    assert dl.open(run / "stage1").stage == run / "stage1" and predict.main([run / model, tmp_path / "t.csv"]) == 0
+    assert "using stage 1" not in capsys.readouterr().err
+
+
+def test_a_damaged_comparison_does_not_hide_the_later_model(pruned_run, copy_run):
+    run = copy_run(pruned_run)
+    for path in run.glob("comparison*.json"):
+        path.write_text("{")
+    assert list_later_models(RunFolder(run)) == [run / "stage2_random_0.95"]
+
+
+def test_the_verdict_names_a_class_that_the_new_model_never_gets_right(tmp_path, capsys):
+    table = check_rows(TABLE.replace("ant", "bee"), TRUE)
+    run_on_table(tmp_path, "--checked_labels", "expert", "--pruning_algorithm", "random", table=table)
+    assert "the new model gets no test sample of the class 'ant' right" in capsys.readouterr().out
+
+
+def test_a_command_that_trains_nothing_announces_nothing_and_stores_no_time(tmp_path, capsys):
+    words = [word for word in arguments(tmp_path) if word != "--quiet"]
+    assert main.main(words) == 0
+    times = (tmp_path / "run/times.json").read_bytes()
+    capsys.readouterr()
+    assert main.main([*words, "--resume"]) == 0
+    assert "trainings" not in capsys.readouterr().err and (tmp_path / "run/times.json").read_bytes() == times
+    assert "overwrite" in refused(capsys, main.main(words))
+    prune(tmp_path, "--stage", "1", "--overwrite")
+    assert len(load(tmp_path / "run/times.json")["commands"]) == 1
+
+
+def test_the_outermost_part_counts_also_after_an_interruption(tmp_path, monkeypatch):
+    clock = iter([0, 1, 4, 10])
+    monkeypatch.setattr(stopwatch, "take_start_time", clock.__next__)
+    monkeypatch.setattr(stopwatch, "time", type("Clock", (), {"monotonic": clock.__next__}))
+    with pytest.raises(KeyboardInterrupt), stopwatch.time_command(tmp_path):
+        with stopwatch.count_time(stopwatch.CONTROLS), stopwatch.count_time(stopwatch.TRAINING):
+            raise KeyboardInterrupt
+    times = stopwatch.read_times(tmp_path)
+    assert times == [{"whole": 10, "controls": 3}]
+    assert stopwatch.describe_shares(times) == "controls 30 %; loading, drawing and the rest 70 %"

@@ -1,0 +1,41 @@
+"""Find the model that a pruning or a correction has made of a run. A run's own folder stands for stage 1."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+from decentralized.utils.errors import UsageError
+from decentralized.utils.files import PathLike
+from decentralized.utils.process.progress import say
+from decentralized.utils.stored.folder_reader import RunFolder
+
+
+def locate_new_model(folder: Path, comparison: Mapping[str, Any]) -> Path:
+    """Return the folder of the model that a comparison of one seed is about: the refitted one, if there is one."""
+    stage2 = folder / Path(comparison["runs"]["stage2"][0]).name
+    return RunFolder(folder).locate_refit(stage2.name).path if comparison.get("refits") else stage2
+
+
+def list_later_models(run: RunFolder) -> list[Path]:
+    """List the folders of a run's pruned and corrected models. That of the last comparison comes first."""
+    folders = []
+    for path in (run.last_comparison_path, *sorted(run.path.glob(run.locate_comparison("*").name))):
+        with contextlib.suppress(UsageError):  # a missing or damaged comparison must not stop a prediction
+            folders.append(locate_new_model(run.path, run.read_comparison(path)))
+    folders = [folder for folder in folders if not RunFolder(folder).is_stage1]
+    if not folders:  # a sweep has no comparisons
+        stages = [stage.path for stage in run.list_stages() if stage.is_stage2]
+        folders = sorted(stages, key=lambda stage: stage.name.startswith(("stage2_random", "stage2_noprune")))
+    folders += [pruning.path for pruning in run.list_team_prunings()]
+    return [folder for folder in dict.fromkeys(folders) if RunFolder(folder).model_path.is_file()]
+
+
+def mention_later_model(path: PathLike) -> None:
+    """Say that a path stands for stage 1, if it is the folder of a run that has a later model."""
+    run = RunFolder(path)
+    if run.stage1.model_path.is_file() and (models := list_later_models(run)):
+        others = f" (the report compares all {len(models)})" if len(models) > 1 else ""
+        say(f"using stage 1, from before the pruning or correction; for the new model, give {models[0]}{others}")
