@@ -86,7 +86,7 @@ def style_entries(settings: Sequence[Setting]) -> dict[str, Look]:
     methods = {entry.label: entry.method for setting in settings for entry in setting.entries.values()}
     del methods[ALL]
     looks = zip(methods, style_methods(list(methods.values())), strict=True)
-    return {ALL: ALL_SAMPLES | {"linestyle": ":", "zorder": 3}, **dict(looks)}
+    return {ALL: dict(ALL_SAMPLES), **dict(looks)}
 
 
 def name_panel(name: str, setting: Setting, selection: str) -> str:

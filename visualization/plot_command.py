@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 import argparse
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 
 from matplotlib.figure import Figure
@@ -18,13 +18,14 @@ from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import PathLike
 from decentralized.utils.stored.stage_folders import first_stage, is_stage, no_run, seeds_of, stages_of, stages_of_seeds
 from decentralized.visualization.drawing.paper_figure import COLUMN, ONE_COLUMN, fit_figure
+from decentralized.visualization.drawing.redrawing import is_up_to_date
 from decentralized.visualization.drawing.style import FORMATS, save
 from decentralized.visualization.experiment_figures import draw_accuracy, draw_experiment
 from decentralized.visualization.experiment_page import locate_beside
 from decentralized.visualization.plot_utils import LOSS_KINDS, draw_losses, draw_stage_losses
 from decentralized.visualization.plots import several_runs
 from decentralized.visualization.plots.audit_plots import draw_sweep
-from decentralized.visualization.plots.figures import FIGURES, list_figures, plot_folder, plot_run
+from decentralized.visualization.plots.figures import FIGURES, list_figures, plot_folder, plot_run, update_figures
 from decentralized.visualization.plots.several_runs import plot_compare, plot_seeds
 from decentralized.visualization.reading.compared_stages import find_run
 
@@ -36,7 +37,8 @@ EXAMPLES = """
 examples:
   python -m visualization.plot_utils results/NAME             all stages of a run (of all its seeds), each to its
                                                               plots folder; also the plots of prunings, audits
-                                                              and sweeps, and one that compares the seeds
+                                                              and sweeps, and one that compares the seeds; figures that
+                                                              are up to date stay
   python -m visualization.plot_utils results/NAME/stage1      one stage
   python -m visualization.plot_utils results/A results/B      several runs with their prunings on one sheet, in the
                                                               folder that they share: results/compare_A_vs_B.png (a
@@ -85,8 +87,8 @@ def main(argv: Sequence[str] | None = None) -> None:
     parser.add_argument(
         "--loss",
         action="store_true",
-        help="for one run, draw the loss of both stages in one panel (default file: loss.png in the run's folder). For "
-        "several runs, draw the loss instead of the metric",
+        help="for one run, draw only the loss of both stages: loss.png in the run's folder, or one panel for --out. "
+        "For several runs, draw the loss instead of the metric",
     )
     parser.add_argument(
         "--curves",
@@ -154,16 +156,17 @@ def main(argv: Sequence[str] | None = None) -> None:
     is_of_stages = bool(args.curves) or (args.loss and len(args.runs) == 1 and not args.seeds and not args.plot)
     is_sheet = len(args.runs) > 1 and not args.seeds
     if is_of_stages:
-        args.width = args.width or ONE_COLUMN
+        args.width = args.width or (ONE_COLUMN if args.out or args.curves else None)  # else it is the report's loss.png
     elif is_sheet and args.width and args.width <= COLUMN and len(args.title or ()) <= 1:
         args.panels = args.panels or [several_runs.EPOCHS_PANEL]  # all of them would be higher than a page
 
     def write(figure: Figure, path: Path) -> Path:
         """Fit a figure into the paper, if there is one, and write it."""
-        if given or is_of_stages:
+        if given or args.width:
             fit_figure(figure, args.width, args.height, args.panels or (), args.title)
         return save(figure, path)
 
+    paths: Iterable[Path]
     if is_of_stages:
         paths = [_draw_losses(args, write)]
     elif args.plot or (args.out and len(args.runs) == 1 and not args.seeds and not seeds_of(args.runs[0])):
@@ -172,10 +175,12 @@ def main(argv: Sequence[str] | None = None) -> None:
         raise UsageError(f"{given[0]} needs --out FILE: the plots of a run and its report stay as they are")
     elif args.names and (args.seeds or len(args.runs) == 1):
         raise UsageError("--names is for a sheet of several runs, or for the stages of one with --loss")
+    elif len(args.runs) == 1 and not args.seeds and not args.out:
+        paths = _update_run(Path(args.runs[0]))
     else:
         paths = draw(args.runs, args.seeds, args.out, args.loss, args.names, write)
     for path in paths:
-        print(str(path).encode(errors="backslashreplace").decode())  # a path need not be UTF-8
+        print(str(path).encode(errors="backslashreplace").decode(), flush=True)  # a path need not be UTF-8
 
 
 def draw(
@@ -206,6 +211,18 @@ def draw(
         figure = several_runs.draw_runs_of_seeds(stages_of_seeds(folders))
         pictures.append(write(figure, out or Path(folder, "seeds.png")))
     return pictures
+
+
+def _update_run(folder: Path) -> Iterator[Path]:
+    """Yield the figures of a run as they are ready."""
+    if not stages_of(folder) and not seeds_of(folder):
+        raise no_run(folder)
+    yield from update_figures(folder)
+    if seeds_of(folder):
+        stages, picture = stages_of_seeds([folder]), folder / "seeds.png"
+        if not is_up_to_date(picture, [path for stage in stages for path in stage.glob("*.json*")]):
+            save(several_runs.draw_runs_of_seeds(stages), picture)
+        yield picture
 
 
 def _redraw_experiment(args: argparse.Namespace, record_path: Path) -> Path:

@@ -27,7 +27,7 @@ from decentralized.visualization.drawing import style
 from decentralized.visualization.drawing.curve_ends import magnify_ends
 from decentralized.visualization.drawing.measures import Measure
 from decentralized.visualization.drawing.method_looks import Look
-from decentralized.visualization.drawing.panel_grid import add_panels, finish_panels
+from decentralized.visualization.drawing.panel_grid import add_panels, finish_panels, share_scales
 from decentralized.visualization.drawing.style import Lines, styled
 from decentralized.visualization.plots import several_runs
 from decentralized.visualization.reading import compared_stages
@@ -39,6 +39,7 @@ if TYPE_CHECKING:
 LOSS_KINDS = ("test", "validation", "workers", "training")  # the values of --curves
 SIZE = (4.25, 3.0)  # inches of a panel with its legend, on a screen
 LONGEST_LINE = 24  # letters along the height of the panel
+LETTERS_A_PANEL = 68  # of a legend along its width
 TEST_LOSS = "consensus_test_loss"
 
 
@@ -59,7 +60,7 @@ def draw_both_losses(groups: dict[str, StageGroup], notes: Sequence[str] = ()) -
     held_out = choose_loss_kind([lines for group in groups.values() for lines in group.read_curves()])
     figure = draw_losses(groups, [held_out, "training"], is_one_run=True, notes=notes)
     figure.suptitle("Loss before and after pruning" if len(groups) > 1 else "Loss over the epochs")
-    figure.set_size_inches(10, 4.2 + 0.2 * len(groups))
+    figure.set_size_inches(10, 4.2 + 0.07 * len(groups))
     return figure
 
 
@@ -98,6 +99,7 @@ def draw_loss_curves(curves: Sequence[Curve], loss: Measure, kinds: Sequence[str
     figure = Figure(figsize=(SIZE[0] * len(kinds), SIZE[1]))
     panels = figure.subplots(1, len(kinds), squeeze=False)[0]
     models = [_draw_panel(axes, curves, loss, kind) for axes, kind in zip(panels, kinds, strict=True)]
+    _scale_panels(figure, [loss] * len(kinds), kinds)
     heading = _describe_seeds(curves)
     if len(kinds) == 1:
         heading = f"{models[0]}: {heading}"
@@ -105,7 +107,10 @@ def draw_loss_curves(curves: Sequence[Curve], loss: Measure, kinds: Sequence[str
         for axes, model in zip(panels, models, strict=True):
             axes.set_title(model.capitalize())
     title = "\n".join([heading, *notes])
-    figure.legend(*panels[0].get_legend_handles_labels(), loc="outside lower center", title=title, title_fontsize=9)
+    handles, labels = panels[0].get_legend_handles_labels()
+    longest = max((len(line) for label in labels for line in label.splitlines()), default=0)
+    columns = max(1, LETTERS_A_PANEL * len(kinds) // (longest + 8))
+    figure.legend(handles, labels, loc="outside lower center", ncols=columns, title=title, title_fontsize=9)
     return figure
 
 
@@ -129,11 +134,17 @@ def _draw_panel(axes: Axes, curves: Sequence[Curve], loss: Measure, kind: str, l
     samples = "validation" if kind == "workers" else kind
     axes.set(xlabel="epoch", ylabel=textwrap.fill(f"{samples} loss{loss.units}", LONGEST_LINE))
     style.round_ticks(axes)
-    style.loss_scale(axes)
-    if kind == "test":
-        magnify_ends(axes)
     style.note_if_empty(axes)
     return model
+
+
+def _scale_panels(figure: Figure, losses: Sequence[Measure], kinds: Sequence[str]) -> None:
+    """Give the panels of one loss the same scale, and magnify the ends of the test losses."""
+    for axes in share_scales(figure.axes, [loss.units for loss in losses]).values():
+        style.loss_scale(axes)
+    for axes, kind in zip(figure.axes, kinds, strict=True):
+        if kind == "test":
+            magnify_ends(axes)
 
 
 def _draw_curve(axes: Axes, curve: Curve, key: str, linewidth: float) -> None:
@@ -165,6 +176,7 @@ def draw_setting_panels(panels: Sequence[Panel], width: float, notes: Sequence[s
             axes.scatter(curve.seeds[0][-1]["epoch"], test_loss, marker="x", s=16, color=curve.look["color"], zorder=4)
         models.append(_draw_panel(axes, panel.curves, panel.loss, panel.kind, linewidth=1.1))
         style.round_ticks(axes, most=4)
+    _scale_panels(figure, [panel.loss for panel in panels], [panel.kind for panel in panels])
     heading = _describe_seeds([curve for panel in panels for curve in panel.curves])
     if len(set(models)) == 1:
         heading = f"{models[0]}: {heading}"

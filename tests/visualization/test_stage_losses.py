@@ -103,7 +103,7 @@ def list_stages(run: Path) -> list[Path]:
 
 
 def test_both_stages_are_two_means_with_bands_in_a_column(run, draw):
-    figure = draw(run, "--loss", "--names", "before", "after")
+    figure = draw(run, "--loss", "--width", 3.4, "--names", "before", "after")
     assert_two_means(figure)
     assert_fits(figure)
     assert figure.get_figwidth() == 3.4 and figure.axes[0].get_ylabel().startswith("test loss")
@@ -115,7 +115,7 @@ def test_both_stages_are_two_means_with_bands_in_a_column(run, draw):
 
 @pytest.mark.pixels
 def test_the_picture_goes_into_the_folder_of_the_run(run, capsys):
-    assert plot_utils.main([str(run), "--loss"]) == 0
+    assert plot_utils.main([str(run), "--loss", "--width", "3.4"]) == 0
     assert capsys.readouterr().out == f"{run / 'loss.png'}\n"
     assert imread(run / "loss.png").shape[:2] == (405, 510)
 

@@ -6,6 +6,7 @@ import textwrap
 
 from matplotlib.figure import Figure
 
+from decentralized.utils.stored.sentences import describe_doubt
 from decentralized.visualization.drawing import style
 
 LETTERS_AN_INCH = 13
@@ -19,7 +20,8 @@ def add_caveat(figure: Figure, doubt: str | None) -> Figure:
     if not doubt:
         return figure
     width, height = figure.get_size_inches()
-    lines = textwrap.wrap(f"These scores may be unreliable: {style.plain(doubt, 400)}.", int(LETTERS_AN_INCH * width))
+    caveat = describe_doubt(style.plain(doubt, 400))
+    lines = textwrap.wrap(f"{caveat[0].upper()}{caveat[1:]}.", int(LETTERS_AN_INCH * width))
     taller = height + LINE * (len(lines) + 0.5)
     figure.set_size_inches(width, taller)
     if not figure.get_constrained_layout():  # a sheet whose parts were placed by hand

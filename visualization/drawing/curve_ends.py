@@ -32,7 +32,10 @@ def magnify_ends(axes: Axes) -> None:
     inset = axes.inset_axes(INSET)
     for line, curve in zip(lines, curves, strict=True):
         end = curve[curve[:, 0] >= min(END * curve[-1, 0], curve[-2, 0])]
-        inset.plot(*end.T, color=line.get_color(), linestyle=line.get_linestyle(), linewidth=1.1, zorder=line.zorder)
+        inset.plot(
+            *end.T, color=line.get_color(), linestyle=line.get_linestyle(), linewidth=1.1, zorder=line.zorder,
+            marker=line.get_marker(), fillstyle=line.get_fillstyle(), markersize=4, markevery=[-1],
+        )  # fmt: skip
     inset.xaxis.set_major_locator(MaxNLocator(2))
     inset.yaxis.set_major_locator(MaxNLocator(3))
     inset.ticklabel_format(useOffset=False)

@@ -1,4 +1,7 @@
-"""One colour for each method of pruning, the same in every figure. Curves of one colour differ in dashes and marks."""
+"""A colour and dashes for each method of pruning, the same in every figure.
+
+Where a figure has several shares of a method, marks name the shares. Where it has several runs, dashes name the runs.
+"""
 
 from __future__ import annotations
 
@@ -10,13 +13,14 @@ from decentralized.visualization.drawing.style import BLACK, DASHES, MARKS, METH
 
 Look = dict[str, Any]  # arguments of a line
 
-ALL_SAMPLES: Look = {"color": BLACK, "marker": "o"}
+ALL_SAMPLES: Look = {"color": BLACK, "marker": "o", "linestyle": ":", "zorder": 3}  # visible on other curves
 UNSCORED: dict[str, Look] = {
     "noprune": {"color": SKY, "marker": "D"},
     "drop": OTHER,
     "relabel": {"color": "#8C510A", "marker": "P"},
 }
 OWN_COLOURS = ("#332288", "#999933", "#882255", "#44AA99", "#AA4499")  # of Tol's muted palette, for users' methods
+FILLS = ("full", "left", "none")
 MARK_SPACING = 0.2  # between the marks on a curve, in diagonals of the panel
 
 
@@ -45,29 +49,53 @@ def style_methods(methods: Sequence[str]) -> list[Look]:
     return looks
 
 
-def style_stages(methods: Sequence[str | None], runs: Sequence[object]) -> list[Look]:
-    """Return a look for the curve of each stage, given its method (None for a stage 1) and the run that it belongs to.
+def style_curve(method: str | None) -> Look:
+    """Return the look of a method's curve over the epochs."""
+    return {"linestyle": "-"} | {name: value for name, value in style_method(method).items() if name != "marker"}
+
+
+def style_stages_of_run(methods: Sequence[str | None], shares: Sequence[float]) -> list[Look]:
+    """Return a look for each stage of one run. Curves that would look alike get the mark of their share."""
+    looks = [style_curve(method) for method in methods]
+    colours = [look["color"] for look in looks]
+    taken = set()
+    for place, (look, share) in enumerate(zip(looks, shares, strict=True)):
+        if colours.count(look["color"]) > 1:
+            number = round(20 * share)  # each multiple of 5 % has its own mark
+            while (look["color"], number) in taken:  # another selection, or nearly the same share
+                number += 1
+            taken.add((look["color"], number))
+            fill, mark = divmod(number, len(MARKS))
+            look |= {"marker": MARKS[mark], "fillstyle": FILLS[fill % len(FILLS)]} | _space_marks(place, len(looks))
+    return looks
+
+
+def style_stages(methods: Sequence[str | None], runs: Sequence[object], shares: Sequence[float] = ()) -> list[Look]:
+    """Return a look for the curve of each stage, given its method (None for a stage 1), its run and its share.
 
     The colour names the method; dashes and marks name the run. Without any pruning the colour names the run.
     """
     if all(method is None for method in methods):
         return [category(k) for k in range(len(methods))]
+    if len(set(runs)) == 1:
+        return style_stages_of_run(methods, shares or [1.0] * len(methods))
     colours = [style_method(method)["color"] for method in methods]
     repeats = _count_repeats(list(zip(colours, runs, strict=True)))
     kinds = list(zip(repeats, runs, strict=True))
     distinct_kinds = sorted(dict.fromkeys(kinds), key=lambda kind: kind[0])
     looks = []
-    for place, (method, colour, kind) in enumerate(zip(methods, colours, kinds, strict=True)):
+    for place, (colour, kind) in enumerate(zip(colours, kinds, strict=True)):
         number = distinct_kinds.index(kind)
         look: Look = {"color": colour, "linestyle": DASHES[number % len(DASHES)]}
-        if len(distinct_kinds) > 1:  # dashes alone vanish on top of a solid line of the same colour
-            first_mark = MARK_SPACING * (place + 1) / (len(methods) + 1)
-            look |= {"marker": MARKS[number % len(MARKS)], "markevery": (first_mark, MARK_SPACING), "markersize": 5}
-            look["markerfacecolor"] = "white" if number % 2 else colour
-        elif method is None:  # it stays visible where stage 2 runs alike
-            look |= {"linestyle": "--", "zorder": 3}
-        looks.append(look)
+        look["marker"] = MARKS[number % len(MARKS)]  # dashes alone vanish on top of a solid line of the same colour
+        look["markerfacecolor"] = "white" if number % 2 else colour
+        looks.append(look | _space_marks(place, len(methods)))
     return looks
+
+
+def _space_marks(place: int, curves: int) -> Look:
+    """Return where one of several curves has its marks, so that they do not hide those of the others."""
+    return {"markevery": (MARK_SPACING * (place + 1) / (curves + 1), MARK_SPACING), "markersize": 5}
 
 
 def _count_repeats(keys: Sequence[object]) -> list[int]:

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import math
 import textwrap
-from collections.abc import Mapping, Sequence
+from collections.abc import Hashable, Mapping, Sequence
 
+from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 from matplotlib.lines import Line2D
 
@@ -41,6 +42,16 @@ def add_panels(titles: Sequence[str], width: float) -> Figure:
     return figure
 
 
+def share_scales(panels: Sequence[Axes], quantities: Sequence[Hashable]) -> dict[Hashable, Axes]:
+    """Give panels of the same quantity one y axis. Return the first panel of each quantity."""
+    first_panels: dict[Hashable, Axes] = {}
+    for axes, quantity in zip(panels, quantities, strict=True):
+        if (first := first_panels.setdefault(quantity, axes)) is not axes:
+            axes.sharey(first)
+            first.autoscale_view(scalex=False)
+    return first_panels
+
+
 def finish_panels(figure: Figure, notes: Sequence[str]) -> Figure:
     """Remove repeated labels, and add the legend with these lines above it. Return the figure."""
     width = figure.get_figwidth()
@@ -57,6 +68,8 @@ def finish_panels(figure: Figure, notes: Sequence[str]) -> Figure:
     letters = int(120 / points * width)  # that fit into a line
     labels = [style.plain(label, max(12, letters - 9)) for label in handles]
     entries_a_line = max(1, letters // (8 + max(map(len, labels))))
+    if sum(8 + len(label) for label in labels) <= letters:
+        entries_a_line = len(labels)
     lines = [line for note in notes if note for line in textwrap.wrap(style.plain(note, 200), letters)]
     figure.legend(
         handles.values(), labels, loc="outside lower center", ncols=entries_a_line, fontsize=points,

@@ -117,10 +117,20 @@ def styled(draw: Callable[P, Figure]) -> Callable[P, Figure]:
                 text.set_wrap(text.get_wrap() or text.get_text() == figure.get_suptitle())
             for axes in figure.axes:  # a factor such as 1e7 stands above the numbers, clear of the title
                 axes.yaxis.get_offset_text().set_horizontalalignment("right")
+                name_log_scales(axes)
             add_fonts(figure)
             return figure
 
     return wrapper
+
+
+def name_log_scales(axes: Axes) -> None:
+    """Add to the label of a logarithmic axis that it is one."""
+    for axis in axes.xaxis, axes.yaxis:
+        label = axis.get_label_text()
+        if axis.get_scale() != "linear" and label and "log scale" not in label and "symlog" not in label:
+            gap = "\n" if axis is axes.yaxis and len(label) > 12 else " "  # a panel may be low
+            axis.label.set_text(f"{label},{gap}log scale")
 
 
 def save(figure: Figure, path: PathLike) -> Path:
@@ -220,8 +230,10 @@ def worker_lines(axes: Axes, lines: Lines, x: str, key: str, label: str = "") ->
 
 
 def loss_scale(axes: Axes) -> None:
-    """Fit the y axis to the curves, and make it logarithmic where they span more than a factor of 10."""
-    values = np.concatenate([np.asarray(curve.get_ydata(), float) for curve in axes.lines] or [np.empty(0)])
+    """Fit the y axis to the curves, also of the panels that share it. Make it logarithmic where they span more than a
+    factor of 10."""
+    curves = [curve for panel in axes.get_shared_y_axes().get_siblings(axes) for curve in panel.lines]
+    values = np.concatenate([np.asarray(curve.get_ydata(), float) for curve in curves] or [np.empty(0)])
     values = values[np.isfinite(values)]
     if len(values) and values.min() > 0 and values.max() > 10 * values.min():
         axes.set_yscale("log")

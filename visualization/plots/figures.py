@@ -18,7 +18,7 @@ from decentralized.utils.registry import PLOTS, load
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import PathLike, read_confusion
 from decentralized.utils.stored.sentences import spell_method
-from decentralized.utils.stored.stage_folders import is_stage, stages_of
+from decentralized.utils.stored.stage_folders import is_stage, seeds_of, stages_of
 from decentralized.visualization.drawing.picture import Picture
 from decentralized.visualization.drawing.redrawing import is_up_to_date, pause_garbage_collection
 from decentralized.visualization.drawing.style import add_owner_key, save
@@ -46,6 +46,7 @@ class Plot:
     draw: makes the figure from the records of a run, or returns None where they have nothing to show. Without it a
         command draws the figure, which knows more than the records.
     of: 'stage' has a figure for every training, in its folder plots; 'run' has one in the folder of the run
+    has_all_stages: it also reads the stages 2, and is out of date when one of them changes
     """
 
     section: str = ""
@@ -53,6 +54,7 @@ class Plot:
     needs: tuple[str, ...] = ()
     draw: Callable[..., Figure | None] | None = None
     of: Literal["stage", "run"] = "stage"
+    has_all_stages: bool = False
 
 
 # By the name of the PNG file, in the order of the report. A star in the name makes a figure of each file that the star
@@ -161,6 +163,7 @@ FIGURES: dict[str, Plot] = {
         needs=("comparison*.json",),
         draw=lambda run: draw_all_comparisons(prunings(run.comparisons)) if run.comparisons else None,
         of="run",
+        has_all_stages=True,
     ),
     "comparison_*": Plot(
         section="Pruning and retraining",
@@ -175,6 +178,7 @@ FIGURES: dict[str, Plot] = {
         needs=("comparison*.json|sweep.json",),
         draw=draw_run_losses,
         of="run",
+        has_all_stages=True,
     ),
     "sweep": Plot(
         section="Pruning and retraining",
@@ -223,6 +227,18 @@ def update_plots(run_dir: PathLike) -> None:
     _update("stage", Records(stage.parent, stage), stage / "plots")
 
 
+def update_figures(folder: PathLike) -> Iterator[Path]:
+    """Yield the figures of a run, of its stages and of its seeds, the loss first. Draw those that are out of date."""
+    runs = [Path(folder), *seeds_of(folder)]
+    stages = [stage for run in runs for stage in stages_of(run)]
+    of_runs = [partial(_update, "run", Records(run), run) for run in runs]
+    of_stages = [partial(_update, "stage", Records(stage.parent, stage), stage / "plots") for stage in stages]
+    first = of_runs[0](only="loss") or of_stages[0](only="training")
+    yield from first
+    for update in (*of_stages, *of_runs):
+        yield from (picture for picture in update() if picture not in first)
+
+
 def plot_folder(folder: PathLike, stage: PathLike | None = None, written: Collection[Path] | None = None) -> list[Path]:
     """Write the figures of what was computed of a run, or of its seeds, into its folder and return their paths.
 
@@ -236,15 +252,20 @@ def plot_folder(folder: PathLike, stage: PathLike | None = None, written: Collec
         return [save(figure, run.folder / f"{name}.png") for name, figure in _draw("run", run)]
 
 
-def _update(of: str, run: Records, folder: Path, written: Collection[Path] | None = None) -> list[Path]:
-    """Write the figures that are not up to date into a folder. Return their paths, and those of the others."""
+def _update(of: str, run: Records, folder: Path, written: Collection[Path] | None = None, only: str = "") -> list[Path]:
+    """Write the figures that are not up to date into a folder. Return their paths, and those of the others. ``only``:
+    the name of a single figure."""
     of_training = [path for path in run.stage.glob("*") if path.is_file()]
     of_training.append(run.run_folder.alone.summary_path)
+    stages = [RunFolder(stage) for one in (run.folder, *seeds_of(run.folder)) for stage in stages_of(one)]
+    of_stages = [path for stage in stages for path in (stage.metrics_path, stage.summary_path)]
     pictures = []
     with pause_garbage_collection():
         for name, records, draw in _find(of, run):
-            if written is not None and set(written).isdisjoint(records):
+            if only not in ("", name) or (written is not None and set(written).isdisjoint(records)):
                 continue
+            if name in FIGURES and FIGURES[name].has_all_stages:
+                records = [*records, *of_stages]
             picture = folder / f"{name}.png"
             if _is_built_in(name) and is_up_to_date(picture, [*records, *of_training]):
                 pictures.append(picture)

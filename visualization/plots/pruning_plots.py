@@ -119,7 +119,7 @@ def draw_comparison(
 def _draw_curves(axes: Axes, stage: Stage, name: str) -> None:
     """Draw a validation metric of a stage: the averaged model as a thick line, and of a single seed the workers' mean
     as a thin one with a band of their range (none for the random control)."""
-    look = {"color": stage.look["color"], "linestyle": "--" if stage.look["color"] == style.GREY else "-"}
+    look = {"color": stage.look["color"], "linestyle": stage.look.get("linestyle", "-")}
     alpha = 0.1 if look["color"] == style.BLACK else 0.2
     if len(stage.runs) == 1:
         style.line(axes, *style.series(stage.runs[0], "epoch", f"val_{name}"), linewidth=0.9, **look)

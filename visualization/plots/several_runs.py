@@ -86,8 +86,9 @@ def find_compared_stages(runs: Sequence[PathLike], names: Sequence[str] | None) 
 
 def style_groups(groups: Sequence[StageGroup], is_one_run: bool = False) -> list[Look]:
     """Return the look of each stage: the colour of its method, and the dashes of its run."""
-    methods = [read_pruning(group).get("algorithm") for group in groups]
-    return style_stages(methods, [None if is_one_run else identify_run(group) for group in groups])
+    prunings = [read_pruning(group) for group in groups]
+    runs = [None if is_one_run else identify_run(group) for group in groups]
+    return style_stages([one.get("algorithm") for one in prunings], runs, [one.get("ratio", 1) for one in prunings])
 
 
 def was_pruned(stage: PathLike) -> bool:

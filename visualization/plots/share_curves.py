@@ -17,7 +17,7 @@ from numpy.typing import ArrayLike
 
 from decentralized.visualization.drawing.measures import Measure, metric_scale
 from decentralized.visualization.drawing.method_looks import Look
-from decentralized.visualization.drawing.panel_grid import Names, add_panels, finish_panels, rename_curves
+from decentralized.visualization.drawing.panel_grid import Names, add_panels, finish_panels, rename_curves, share_scales
 from decentralized.visualization.drawing.style import BLACK, note, styled
 
 
@@ -66,7 +66,8 @@ def draw_share_panels(
             draw_curve(axes, curve, labels[curve.label])
         axes.set(xlabel="samples kept", ylabel=panel.metric.label("test"))
         mark_shares(axes, sorted({share for curve in panel.curves for share in np.ravel(curve.shares_R)}))
-        metric_scale(axes, panel.metric)
+    for axes in share_scales(figure.axes, [panel.metric.label("test") for panel in panels]).values():
+        metric_scale(axes, panels[figure.axes.index(axes)].metric)
     return finish_panels(figure, [f"mean ± standard deviation of {seeds} seeds" if seeds > 1 else "one seed", *notes])
 
 

@@ -53,7 +53,12 @@ def choose_stages(folder: Path) -> list[StageGroup]:
 def list_prunings(run: Path) -> list[StageGroup]:
     """Return the stages 2 in the folder of a run. Controls are left out unless there is nothing else."""
     groups = [group for name, group in group_stages(run).items() if RunFolder(name).is_stage2]
-    return [group for group in groups if not all(map(_is_control, group.stages))] or groups
+    return [group for group in groups if not all(map(_is_control, _list_own_stages(group)))] or groups
+
+
+def _list_own_stages(group: StageGroup) -> list[Path]:
+    """Return the stages 2 of a group. Under auto, stage 1 stands in for the seeds that lose nothing."""
+    return [stage for stage in group.stages if not RunFolder(stage).is_stage1]
 
 
 def add_random_controls(groups: Sequence[StageGroup]) -> list[StageGroup]:
@@ -62,7 +67,7 @@ def add_random_controls(groups: Sequence[StageGroup]) -> list[StageGroup]:
     if not prunings:
         return [stage1]
     shares = {read_pruning(group).get("ratio") for group in prunings}
-    names = {group.stages[0].name for group in prunings}
+    names = {stage.name for group in prunings for stage in group.stages}
     controls = []
     for name, group in group_stages(identify_run(prunings[0])).items():
         pruning = read_pruning(group)

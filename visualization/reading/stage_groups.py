@@ -13,6 +13,7 @@ from pathlib import Path
 from decentralized.utils.files import PathLike
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.schema import Evaluation
+from decentralized.utils.stored.sentences import is_unchanged
 from decentralized.utils.stored.stage_folders import is_stage, seeds_of, seeds_or_stage, stages_of
 
 UNFINISHED = "unfinished"
@@ -67,7 +68,19 @@ def group_stages(folder: PathLike) -> dict[str, StageGroup]:
     found: dict[str, list[Path]] = {}
     for stage in (stage for run in runs for stage in stages_of(run)):
         found.setdefault(stage.name, []).append(stage)
+    for name in [name for name in found if "_auto" in name and len(runs) > 1]:
+        found[name] += [RunFolder(run).stage1.path for run in runs if is_left_unchanged(RunFolder(run), name)]
     return {name: StageGroup(found[name], len(runs) - len(found[name])) for name in sorted(found)}
+
+
+def is_left_unchanged(run: RunFolder, stage: str) -> bool:
+    """Return whether ``auto`` has removed nothing in a run, so that stage 1 stands for this stage 2 or control."""
+    if is_stage(run.path / stage):
+        return False
+    paths = [run.locate_comparison(stage.removeprefix("stage2_"))]
+    if stage.startswith("stage2_random_auto"):
+        paths = run.list_comparisons()
+    return any(path.is_file() and is_unchanged(run.read_comparison(path)) for path in paths)
 
 
 def group_named_folders(folders: Sequence[PathLike], is_merged: bool = True) -> dict[Path, StageGroup]:

@@ -1,0 +1,61 @@
+"""Figures keep their styles and scales, and the command draws only what is out of date."""
+
+import os
+import shutil
+
+from decentralized.utils.stored.run_files import read_json, write_json
+from decentralized.visualization import plot_command
+from decentralized.visualization.drawing.measures import Shown
+from decentralized.visualization.drawing.method_looks import style_curve, style_methods, style_stages
+from decentralized.visualization.plot_utils import TEST_LOSS, Curve, draw_loss_curves
+from decentralized.visualization.reading.compared_stages import choose_stages
+
+
+def test_a_method_and_a_share_look_the_same_whatever_else_a_figure_has():
+    alone = style_stages([None, "random", "if"], [0] * 3, [1, 0.2, 0.2])
+    both = style_stages([None, "random", "random", "if", "if"], [0] * 5, [1, 0.95, 0.2, 0.95, 0.2])
+    others = style_stages(["if", "if"], [0, 0], [0.2, 0.5])
+    for look, other in zip(alone, both[::2], strict=True):
+        assert look.items() <= other.items()
+    marks = [(look["marker"], look["fillstyle"]) for look in (*both[1:], *others)]
+    assert marks[1] == marks[3] == marks[4] and len({marks[2], marks[3], marks[5]}) == 3
+    assert [look["linestyle"] for look in style_methods(["random", "if"])] == [look["linestyle"] for look in alone[1:]]
+
+
+def test_panels_share_their_scale_and_say_that_it_is_logarithmic():
+    lines = [{"epoch": epoch, TEST_LOSS: 2 - 0.1 * epoch, "train_loss": 2 / 10**epoch} for epoch in range(4)]
+    figure = draw_loss_curves([Curve("IF", [lines], style_curve("if"))], Shown().loss, ["test", "training"])
+    test, training = figure.axes
+    assert test.get_ylim() == training.get_ylim() and test.get_ylim()[0] < 0.002
+    assert all(axes.get_yscale() == "log" and axes.get_ylabel().endswith("log scale") for axes in figure.axes)
+
+
+def test_the_loss_comes_first_and_only_figures_that_are_out_of_date_are_drawn_again(pruned_run, copy_run, capsys):
+    run = copy_run(pruned_run)
+    assert plot_command.main([run]) == 0
+    names = capsys.readouterr().out.splitlines()
+    assert names[0] == str(run / "loss.png") and len(set(names)) == len(names) > 10
+    for path in run.rglob("*"):
+        os.utime(path, (2, 2) if path.suffix == ".png" else (1, 1))
+    os.utime(run / "stage2_random_0.95/metrics.jsonl", (3, 3))
+    assert plot_command.main([run]) == 0 and capsys.readouterr().out.splitlines() == names
+    drawn = {path.relative_to(run).parts[0] for path in run.rglob("*.png") if path.stat().st_mtime > 2}
+    assert {"loss.png", "stage2_random_0.95"} <= drawn and "stage1" not in drawn
+
+
+def test_loss_draws_the_one_figure_that_the_report_has(pruned_run, copy_run, monkeypatch):
+    run, figures = copy_run(pruned_run), []
+    monkeypatch.setattr(plot_command, "save", lambda figure, path: figures.append(figure) or path)
+    assert plot_command.main([run, "--loss"]) == 0
+    assert [(len(figure.axes), figure.get_figwidth()) for figure in figures] == [(2, 10)]
+
+
+def test_a_seed_in_which_auto_has_removed_nothing_counts_with_its_stage_1(pruned_run, tmp_path):
+    pruned, unchanged = (shutil.copytree(pruned_run, tmp_path / f"seed-{seed}") for seed in (1, 0))
+    (pruned / "stage2_random_0.95").rename(pruned / "stage2_if_auto")
+    shutil.rmtree(unchanged / "stage2_random_0.95")
+    record = read_json(unchanged / "comparison.json")
+    runs = record["runs"] | {"stage2": ["stage1"]}
+    write_json(unchanged / "comparison_if_auto.json", record | {"is_auto": True, "runs": runs})
+    _, stage2 = choose_stages(tmp_path)
+    assert stage2.stages == [pruned / "stage2_if_auto", unchanged / "stage1"] and not stage2.describe_progress()
