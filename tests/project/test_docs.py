@@ -168,9 +168,9 @@ BUDGETS = {  # words, as wc -w counts them
     "docs/manual/homogeneous.md": 800,
     "docs/manual/troubleshooting.md": 1200,
     "docs/manual/glossary.md": 800,
-    "docs/details/files.md": 2800,
-    "docs/details/reading.md": 2000,
-    "docs/details/methods.md": 3100,
+    "docs/details/files.md": 2900,
+    "docs/details/reading.md": 1900,
+    "docs/details/methods.md": 3200,
 }
 
 

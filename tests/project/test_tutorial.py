@@ -24,8 +24,8 @@ def read_commands():
 
 def run_command(words, monkeypatch):
     """Run a command in this process."""
-    if words[0] == "main.py":
-        words = ["-m", "decentralized", "train", *words[1:]]
+    if command := {"main.py": "train", "main_pruned.py": "prune"}.get(words[0]):
+        words = ["-m", "decentralized", command, *words[1:]]
     if words[0] == "-m":
         module = importlib.import_module(f"decentralized.{COMMANDS[words[2]][0]}")
         assert module.main(words[3:]) == 0
@@ -47,6 +47,7 @@ def test_a_messy_folder_becomes_a_corrected_and_exported_model(tmp_path, monkeyp
     assert capsys.readouterr().out.splitlines()[-1].split()[:2] == ["IMAGES/7/seven_0007.png", "7"]
 
     first, corrected = tmp_path / "results" / "first", tmp_path / "results" / "corrected"
+    assert load(first / "comparison.json")["over_stage1"][0] > 0
     copies = pd.read_csv(first / "copies.csv").groupby("group")
     assert len(copies) == 24
     assert (copies.part.nunique() == 1).all()
