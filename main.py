@@ -97,7 +97,7 @@ def describe_plan(config: Config) -> str:
     if wants_baseline(config):
         condition = "" if config.compare_alone else ", if that is quick"
         trainings.append(f"each worker alone{condition} (--no-compare_alone skips it)")
-    return sentences.describe_trainings(trainings, config.seeds)
+    return sentences.describe_trainings(trainings, config.seeds, config.resume)
 
 
 def report(config: Config, summary: dict[str, Any], folder: Path) -> None:

@@ -39,7 +39,8 @@ def publish_run(stage1: Stage1, results: dict[str, Any]) -> None:
     if comparison := results.get("comparison"):
         print(describe_comparison(comparison, has_advice(stage1), results.get("small_share")))
         print_doubt(stage1, comparison)
-        print(describe_new_model(stage1, comparison))
+        for record in filter(None, (comparison, results.get("small_share"))):
+            print(describe_new_model(stage1, record))
         run_dir = locate_compared(stage1.folder, comparison)
         data_lines = publish_pruned_data(stage1)
         if data_lines and has_advice(stage1) and config.dataset_name in OF_USERS:

@@ -21,7 +21,7 @@ def describe_plan(config: PruningConfig, has_small_share: bool) -> str:
         trainings.append("each worker alone")
     if config.stage == 2:
         trainings += list_later_trainings(config, has_small_share)
-    return describe_trainings(trainings, config.seeds)
+    return describe_trainings(trainings, config.seeds, config.resume)
 
 
 def list_later_trainings(config: PruningConfig, has_small_share: bool) -> list[str]:

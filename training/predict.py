@@ -31,6 +31,7 @@ from decentralized.utils.config.parser import Parser
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.command import command, leave
 from decentralized.utils.registry import PREDICTIONS, load as load_entry
+from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.later_model import mention_later_model
 from decentralized.utils.user_code import CODE, allow_all
 
@@ -64,6 +65,8 @@ def main(argv: list[str]) -> int:
     allow_all(arguments.code)
     if arguments.top < 1:
         raise UsageError(f"--top {arguments.top}: use 1 or more.")
+    if not model_file(arguments.model).is_file() and (seeds := RunFolder(arguments.model).list_seeds()):
+        raise UsageError(f"{arguments.model} has a model for each seed: choose one, such as {seeds[0]}.")
     model = open_model(arguments.model)
     mention_later_model(arguments.model)
     if arguments.owner is not None:

@@ -10,6 +10,7 @@ from decentralized.training import predict
 from decentralized.utils.stored import stopwatch
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.later_model import list_later_models
+from decentralized.visualization.reading.run_rows import find_runs
 from decentralized.visualization.report import write_report
 from tests.command import arguments, load, prune, refused
 from tests.data.checked.cheap_tables import FLAGS, check_rows, make_animals
@@ -55,6 +56,7 @@ def test_the_folder_of_a_run_stands_for_stage_1_and_names_the_later_model(tmp_pa
     assert capsys.readouterr().err.count(f"for the new model, give {run / model}") == 2
     assert dl.open(run / "stage1").stage == run / "stage1" and predict.main([run / model, tmp_path / "t.csv"]) == 0
     assert "using stage 1" not in capsys.readouterr().err
+    assert len(names := [row.name for row in find_runs(run)]) == len(set(names))
 
 
 def test_a_damaged_comparison_does_not_hide_the_later_model(pruned_run, copy_run):
@@ -92,3 +94,12 @@ def test_the_outermost_part_counts_also_after_an_interruption(tmp_path, monkeypa
     times = stopwatch.read_times(tmp_path)
     assert times == [{"whole": 10, "controls": 3}]
     assert stopwatch.describe_shares(times) == "controls 30 %; loading, drawing and the rest 70 %"
+
+
+@pytest.mark.slow
+def test_several_seeds_are_listed_and_each_has_its_model(tmp_path, capsys):
+    run = prune(tmp_path, "--pruning_algorithm", "random", "--seeds", "2")
+    assert capsys.readouterr().out.count("/stage2_random_0.95\n") == 2
+    assert "random, 95 % kept</" in write_report(run).read_text().partition("Results by seed")[2]
+    assert dl.open(run).seeds and f"give {run / 'seed-0/stage2_random_0.95'}" in capsys.readouterr().err
+    assert "a model for each seed" in refused(capsys, predict.main([run, "new.npy"]))

@@ -9,6 +9,7 @@ from decentralized.visualization.drawing.measures import Shown
 from decentralized.visualization.drawing.method_looks import style_curve, style_methods, style_stages
 from decentralized.visualization.plot_utils import TEST_LOSS, Curve, draw_loss_curves
 from decentralized.visualization.reading.compared_stages import choose_stages
+from decentralized.visualization.reading.run_rows import find_runs
 
 
 def test_a_method_and_a_share_look_the_same_whatever_else_a_figure_has():
@@ -59,3 +60,4 @@ def test_a_seed_in_which_auto_has_removed_nothing_counts_with_its_stage_1(pruned
     write_json(unchanged / "comparison_if_auto.json", record | {"is_auto": True, "runs": runs})
     _, stage2 = choose_stages(tmp_path)
     assert stage2.stages == [pruned / "stage2_if_auto", unchanged / "stage1"] and not stage2.describe_progress()
+    assert [row.config["seeds"] for row in find_runs(tmp_path)] == [2, 2]

@@ -35,7 +35,7 @@ def list_later_models(run: RunFolder) -> list[Path]:
 
 def mention_later_model(path: PathLike) -> None:
     """Say that a path stands for stage 1, if it is the folder of a run that has a later model."""
-    run = RunFolder(path)
-    if run.stage1.model_path.is_file() and (models := list_later_models(run)):
-        others = f" (the report compares all {len(models)})" if len(models) > 1 else ""
+    runs = [run for run in (RunFolder(path), *RunFolder(path).list_seeds()) if run.stage1.model_path.is_file()]
+    if models := [model for run in runs for model in list_later_models(run)]:
+        others = f" (one of {len(models)})" if len(models) > 1 else ""
         say(f"using stage 1, from before the pruning or correction; for the new model, give {models[0]}{others}")

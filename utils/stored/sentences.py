@@ -134,9 +134,10 @@ def describe_length(result: Result) -> str:
     return f"{result.epochs:.4g} epoch{'s' * (result.epochs != 1)}{best} in {result.seconds:.0f} s"
 
 
-def describe_trainings(trainings: Sequence[str], seeds: int) -> str:
+def describe_trainings(trainings: Sequence[str], seeds: int, is_resumed: bool) -> str:
     """Return the line that announces the trainings of a command; empty where there are none."""
-    return f"trainings{f' for each of {seeds} seeds' * (seeds > 1)}: {'; '.join(trainings)}" if trainings else ""
+    heading = f"trainings{f' for each of {seeds} seeds' * (seeds > 1)}{', unless finished' * is_resumed}"
+    return f"{heading}: {'; '.join(trainings)}" if trainings else ""
 
 
 def compare_forecasts(result: Result) -> tuple[str, bool] | None:

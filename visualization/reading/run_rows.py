@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-import glob
 import math
 import os
 import re
@@ -14,13 +13,14 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from decentralized.former_names import forward_names
 from decentralized.utils.config.conditions import name_option
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import PathLike, read_json
 from decentralized.utils.stored.run_result import Metric
-from decentralized.utils.stored.sentences import get_selection, is_unchanged
+from decentralized.utils.stored.sentences import get_selection
 from decentralized.utils.stored.stage_folders import seeds_of, stages_of
 from decentralized.utils.user_code import parse_options
 from decentralized.visualization.drawing.measures import setting_text
@@ -107,6 +107,7 @@ def _find_run_folders(folder: Path, depth: int) -> list[Path]:
     if seeds_and_stages:
         output_names.append("alone")
     other_folders = [path for path in subfolders if path not in seeds_and_stages and path.name not in output_names]
+    other_folders = [path for path in other_folders if not RunFolder(path).is_refit]
 
     inner_runs = _search_subfolders(other_folders, depth)
     if stages_of(folder) or (seeds_of(folder) and not inner_runs):
@@ -135,8 +136,6 @@ def rows_of(folder: Path, root: Path) -> list[Row]:
         stages = list(map(RunFolder, group.stages))
         label = folder.resolve().name if folder in (root, root.parent) else os.path.relpath(folder, root)
         is_auto = (stages[0].read_setup()["pruning"] or {}).get("is_auto")
-        if is_auto:
-            stages += list_unpruned_seeds(folder, name)
         row = read_row(label if stages[0].is_stage1 else f"{label} {name}", folder, stages)
         if is_auto:
             shares = [read_settings(stage)[0]["kept"] or 1.0 for stage in stages]
@@ -146,19 +145,6 @@ def rows_of(folder: Path, root: Path) -> list[Row]:
             row.unfinished, row.progress = len(group.unfinished), group.describe_progress()
         rows.append(row)
     return rows
-
-
-def list_unpruned_seeds(folder: Path, stage_name: str) -> list[RunFolder]:
-    """Return stage 1 of the seeds in which ``auto`` has removed nothing, so that it stands for this stage 2."""
-    pruning = glob.escape(stage_name.removeprefix("stage2_"))
-    if pruning.startswith("random_auto"):  # a control has no comparison of its own
-        pruning = "*_auto*"
-    stages = []
-    for seed in seeds_of(folder):
-        comparisons = map(read_json, seed.glob(f"comparison_{pruning}.json"))
-        if not (seed / stage_name).exists() and any(map(is_unchanged, comparisons)):
-            stages.append(RunFolder(seed).stage1)
-    return stages
 
 
 def read_row(label: str, folder: Path, stages: Sequence[RunFolder]) -> Row:
@@ -256,3 +242,6 @@ def find_best(rows: Sequence[Row]) -> list[Row]:
         mean = choose(row.mean for row in group)
         best += [row for row in group if row.mean == mean and len(group) > 1]
     return best
+
+
+forward_names(__name__)

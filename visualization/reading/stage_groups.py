@@ -6,12 +6,14 @@ where no seed has finished.
 
 from __future__ import annotations
 
+import glob
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
 from decentralized.utils.files import PathLike
 from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.run_files import read_json
 from decentralized.utils.stored.schema import Evaluation
 from decentralized.utils.stored.sentences import is_unchanged
 from decentralized.utils.stored.stage_folders import is_stage, seeds_of, seeds_or_stage, stages_of
@@ -68,19 +70,22 @@ def group_stages(folder: PathLike) -> dict[str, StageGroup]:
     found: dict[str, list[Path]] = {}
     for stage in (stage for run in runs for stage in stages_of(run)):
         found.setdefault(stage.name, []).append(stage)
-    for name in [name for name in found if "_auto" in name and len(runs) > 1]:
-        found[name] += [RunFolder(run).stage1.path for run in runs if is_left_unchanged(RunFolder(run), name)]
+    for name in [name for name in found if "_auto" in name]:
+        found[name] += [stage.path for stage in list_unpruned_seeds(Path(folder), name)]
     return {name: StageGroup(found[name], len(runs) - len(found[name])) for name in sorted(found)}
 
 
-def is_left_unchanged(run: RunFolder, stage: str) -> bool:
-    """Return whether ``auto`` has removed nothing in a run, so that stage 1 stands for this stage 2 or control."""
-    if is_stage(run.path / stage):
-        return False
-    paths = [run.locate_comparison(stage.removeprefix("stage2_"))]
-    if stage.startswith("stage2_random_auto"):
-        paths = run.list_comparisons()
-    return any(path.is_file() and is_unchanged(run.read_comparison(path)) for path in paths)
+def list_unpruned_seeds(folder: Path, stage_name: str) -> list[RunFolder]:
+    """Return stage 1 of the seeds in which ``auto`` has removed nothing, so that it stands for this stage 2."""
+    pruning = glob.escape(stage_name.removeprefix("stage2_"))
+    if pruning.startswith("random_auto"):  # a control has no comparison of its own
+        pruning = "*_auto*"
+    stages = []
+    for seed in seeds_of(folder):
+        comparisons = map(read_json, seed.glob(f"comparison_{pruning}.json"))
+        if not (seed / stage_name).exists() and any(map(is_unchanged, comparisons)):
+            stages.append(RunFolder(seed).stage1)
+    return stages
 
 
 def group_named_folders(folders: Sequence[PathLike], is_merged: bool = True) -> dict[Path, StageGroup]:

@@ -152,7 +152,8 @@ def pruned(run: Records, metric: Measure, drawn: Sequence[Picture]) -> list[Any]
             for name, refit in (record["refits"] or {}).items():
                 accuracy = refit["test_accuracy"]
                 rows.append([REFITS[name], Cell(metric.text(accuracy), accuracy), "", "", ""])
-        head = ["run", f"test {metric.words}", "interval", "against random pruning", "against no pruning"]
+        spread = "interval" if run.comparisons[0]["seeds"] == 1 else "mean ± standard deviation"
+        head = ["run", f"test {metric.words}", spread, "against random pruning", "against no pruning"]
         parts.append(Table("Models after pruning and retraining", head, rows))
         if len(paths) == 1 and paths[0].stem != "comparison":  # the sheet of all prunings would repeat the table
             drawn = [picture for picture in drawn if picture.path.stem != "comparison"]

@@ -11,11 +11,12 @@ from pathlib import Path
 
 import numpy as np
 
+from decentralized.utils.registry import AUTO
 from decentralized.utils.statistics import mean_interval
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.owner_results import read_gains
 from decentralized.utils.stored.run_files import read_json
-from decentralized.utils.stored.sentences import spell_method
+from decentralized.utils.stored.sentences import describe_kept, name_pruning, spell_method
 from decentralized.utils.stored.stage_folders import first_stage
 from decentralized.visualization.drawing.measures import Measure
 from decentralized.visualization.plots.figures import find_pictures
@@ -54,13 +55,18 @@ def report_of_seeds(folder: Path, seeds: Sequence[Path]) -> Report:
     for name, one_S in lds.items():
         if name != "random":
             said.append(Text(f"LDS of {spell_method(name)}: {_mean(one_S, '.2f')} over {len(seeds)} seeds."))
+    prunings = tabulate_prunings(above, metric, len(seeds))
     table = Table(
         "Results by seed",
-        ["seed", f"test {metric.words}", "rounds", "seconds", *(f"LDS of {spell_method(name)}" for name in lds)],
+        [
+            "seed", f"test {metric.words}", *prunings, "rounds", "seconds",
+            *(f"LDS of {spell_method(name)}" for name in lds),
+        ],
         [
             [
                 Cell(run.folder.name, href=f"{run.folder.name}/{RunFolder.report_path}"),
                 Cell(metric.text(value), value) if np.isfinite(value) else Cell("–" if run.summary else UNFINISHED),
+                *(cells_S[s] for cells_S in prunings.values()),
                 number(run.result.rounds, "g"), number(run.result.seconds, ".3g"),
                 *(number(one_S[s], ".3f") for one_S in lds.values()),
             ]
@@ -82,6 +88,20 @@ def report_of_seeds(folder: Path, seeds: Sequence[Path]) -> Report:
     headlines = [*summary.list_pruning_headlines(above), *_headlines(metric, values_S, runs[0].result.has_consensus)]
     headlines += [*summary.list_owner_headlines(comparison), *summary.list_time_headlines(folder)]
     return Report(folder.resolve().name, said, there, data, headlines)
+
+
+def tabulate_prunings(above: Records, metric: Measure, seeds: int) -> dict[str, list[Cell]]:
+    """Return the test result of each seed after each pruning that all seeds have."""
+    columns = {}
+    for record in above.comparisons:
+        stages, values_S = record["runs"]["stage2"], record["figures"]["stage2"]
+        if stages and values_S is not None and len(stages) == seeds:
+            name = f"{name_pruning(record)}, {describe_kept(AUTO if record['is_auto'] else record['ratio'])}"
+            columns[name] = [
+                Cell(metric.text(value) + " (nothing removed)" * RunFolder(stage).is_stage1, value)
+                for stage, value in zip(stages, values_S.tolist(), strict=True)
+            ]
+    return columns
 
 
 def _commands(folder: Path, seeds: Sequence[Path]) -> list[tuple[str, str]]:
