@@ -102,6 +102,7 @@ def test_a_module_gives_the_names_that_left_it():
         "visualization.report.rooms": "report_of_walks", "training.comparison": "measure_difference",
         "training.scoring.prune": "prune select_best choose_ratio find_stage2 write_comparison",
         "visualization.grid": "spell_flag", "visualization.paper_columns": "has_effect",
+        "decentralized.visualization.reading.run_rows": "list_unpruned_seeds",
         "visualization.runs": "rows_of name_data spell_column",
         "decentralized.attribution.dice": "score_by_dice", "decentralized.attribution.last_layer": "score_with_pydvl",
         "data.dataset_loader": "data_differences", "data.readers.image_folders": "tinyimagenet",

@@ -193,7 +193,7 @@ def test_a_pruned_run_is_replayed(copied, tmp_path, name, stage):
 def test_a_run_is_scored(copied, name):
     """By what reads states from the middle of it, too; where the version left scores, they come out the same."""
     run, words = copied(name)
-    words += ["--stage1_dir", str(run / "stage1"), "--train_ratio", "0.6", "--no-control"]
+    words += ["--stage1_dir", str(run / "stage1"), "--train_ratio", "0.6", "--no-control", "--stage", "2"]
     methods = ["cascade"] if name.endswith(("series", "ridge")) else ["cascade", "if"]
     for method in methods:
         assert main_pruned.main([*words, "--pruning_algorithm", method, "--resume"]) == 0

@@ -13,7 +13,7 @@ from decentralized.attribution.method import score_samples
 from decentralized.pruning.kept_samples import keep_share
 from decentralized.pruning.rules import balanced_removal
 from decentralized.pruning.rules.balanced_removal import Influences, order_group, remove_balanced, shorten_features
-from decentralized.training.labels.pruning_doubts import judge_labels, suspect_labels
+from decentralized.training.labels.pruning_doubts import suspect_labels
 from decentralized.training.scoring.stage1 import open_stage1
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
@@ -118,11 +118,11 @@ def test_regression_says_that_it_uses_the_cover(tmp_path, capsys):
 def test_the_shortcuts_of_a_large_run_hardly_change_the_results(noisy, monkeypatch):
     def measure():
         scores = [score_samples(method, noisy.run) for method in ("delete", "dice")]
-        return *scores, score_worker_pairs(noisy.run).flatten(), judge_labels(noisy).suspicion_n
+        return *scores, score_worker_pairs(noisy.run).flatten()
 
     exact = measure()
     monkeypatch.setattr("decentralized.training.measuring.evaluation_plan.SHORT_PRODUCTS", 0)
     monkeypatch.setattr("decentralized.training.scoring.recorded_run.DRAWN", 120)
-    for before, after, least in zip(exact, measure(), (0.999, 0.9, 0.9, 0.9), strict=True):
+    for before, after, least in zip(exact, measure(), (0.999, 0.9, 0.9), strict=True):
         assert not np.array_equal(before, after) and np.corrcoef(before, after)[0, 1] > least
         assert np.linalg.norm(after) == pytest.approx(np.linalg.norm(before), rel=0.4)

@@ -219,6 +219,7 @@ def test_other_runs_are_corrected_too(tmp_path, capsys, flags):
 
 
 @pytest.mark.slow
+@pytest.mark.filterwarnings("ignore:the model always gives the same prediction")
 @pytest.mark.parametrize("kind", ["one logit", "no bias", "no linear layer"])
 def test_a_programs_own_network_is_refitted_where_it_can_be(tmp_path, kind):
     X, y = TABLE[list("xyz")].to_numpy(), (TABLE.label == "ant").to_numpy(int)

@@ -113,7 +113,8 @@ def test_wrong_labels_go_first_and_test_labels_have_no_say(tmp_path):
     stage1 = open_stage1(parse(PruningConfig, arguments(tmp_path, *NOISY), "", varied=True))
     suspicion = suspect_labels(stage1)
     assert not suspicion[list(kept)].any()
-    stage1.job.test_samples = None
+    tests = stage1.job.test_samples
+    stage1.job.test_samples = dataclasses.replace(tests, targets_n=tests.targets_n * 0)
     stage1.job.dataset = dataclasses.replace(stage1.job.dataset, test_targets_m=stage1.job.dataset.test_targets_m * 0)
     assert (judge_labels(stage1).suspicion_n == suspicion).all() and (suspicion > 0).sum() > 0.7 * len(flipped)
 
@@ -206,7 +207,7 @@ def test_a_shorter_stage_2_is_compared_with_all_samples_for_as_many_steps(tmp_pa
     assert summary(shorter)["rounds"] == record["stage2"]["rounds"] == record["stage1"]["rounds"] / 2
     gain = record["stage2"]["test_accuracy"] - summary(shorter)["test_accuracy"]
     assert record["over_equal_steps"][0] == pytest.approx(gain)
-    assert "and saved 3 of 6 rounds of training" in said
+    assert "and stage 2 made 3 rounds after the 6 of stage 1" in said
     for one in (folder, above):
         assert "all samples for as many steps" in load(one / "comparison.json")["verdict"]
         assert "all samples for as many steps" in (one / "report.html").read_text()

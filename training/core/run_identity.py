@@ -59,7 +59,7 @@ def list_changed_settings(config: Config) -> dict[str, Any]:
     contents."""
     default, files = Config().changing_results(), set(marked(Config, "file"))
     if not config.has_checked_sheet:
-        files.remove("checked_labels")
+        files.discard("checked_labels")
     values = {k: short(v) if is_own(v) else v for k, v in config.changing_results().items()}
     return {k: v for k, v in values.items() if v != default[k] and k not in files}
 

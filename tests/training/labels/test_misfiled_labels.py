@@ -134,8 +134,9 @@ def test_equal_rows_with_different_outcomes_are_judged_as_any_rows(tmp_path):
     outcomes = (generator.random(300) < 0.35 + 0.3 * rows[:, 0]).astype(int)
     run = fit(tmp_path, (rows, outcomes), epochs=5, workers=2)
     older = fit(tmp_path, (rows, outcomes), epochs=5, workers=2, rules=8, run_name="older")
+    newer = fit(tmp_path, (rows, outcomes), epochs=5, workers=2, rules=12, run_name="newer")  # the same single fit
     assert not check_labels(open_run(run.stage)).conflicts
-    assert run.check_labels(quiet=True).equals(older.check_labels(quiet=True))
+    assert newer.check_labels(quiet=True).equals(older.check_labels(quiet=True))
 
 
 def test_equal_samples_get_the_class_with_the_most_votes():

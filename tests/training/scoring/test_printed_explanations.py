@@ -28,7 +28,7 @@ def test_three_mistakes_are_printed_with_their_files_and_the_report_has_all(tmp_
     for query in queries:
         assert query["source"].startswith(f"{query['truth']}/noise") and query["source"] in report
         assert query["harmed"][0]["source"] in report
-    assert printed.err.count("drawing") == 1
+    assert printed.err.count("drawing the plots") == 1
 
     assert main_pruned.main([*command, "--explain", *"01234", "--no-quiet"]) == 0  # what is asked for is printed
     printed = capsys.readouterr()
@@ -39,4 +39,4 @@ def test_three_mistakes_are_printed_with_their_files_and_the_report_has_all(tmp_
 def test_a_training_says_that_it_draws(tmp_path, capsys, monkeypatch, flag, lines):
     monkeypatch.setattr("decentralized.visualization.report.draw_run", lambda *_: None)  # takes seconds
     assert main.main(arguments(tmp_path, "--plots", "--no-compare_alone", flag)) == 0
-    assert capsys.readouterr().err.count("drawing") == lines
+    assert capsys.readouterr().err.count("drawing the plots") == lines

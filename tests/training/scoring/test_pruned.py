@@ -120,7 +120,7 @@ def test_a_run_of_main_serves_as_stage_1(tmp_path, copy_run, finished_run):
 def test_stage_1_alone(tmp_path, capsys):
     prune(tmp_path, "--stage", "1")
     assert "stage 1" in capsys.readouterr().out
-    assert [p.name for p in (tmp_path / "run").iterdir()] == ["stage1"]
+    assert {p.name for p in (tmp_path / "run").iterdir()} == {"stage1", "times.json"}
     assert list((tmp_path / "run" / "stage1" / "trajectory").glob("*.safetensors"))
     line = refused(capsys, main_pruned.main(arguments(tmp_path, "--stage", "1")))
     assert "--resume" in line and "--overwrite" in line

@@ -116,7 +116,7 @@ def test_overwriting_seeds_removes_what_was_summed_up(tmp_path):
     run = prune(tmp_path, *words, "--audit", "--audit_groups", "3", "--sweep", "0.5")
     assert {"audit.json", "sweep.json"} <= {p.name for p in run.iterdir()}
     train(tmp_path, "--seeds", "2", "--epochs", "1", "--overwrite")
-    assert {p.name for p in run.iterdir()} == {"seed-0", "seed-1", "summary.json"}
+    assert {p.name for p in run.iterdir()} == {"seed-0", "seed-1", "summary.json", "times.json"}
 
 
 def test_a_loss_that_is_not_finite_is_summed_up_as_unknown(tmp_path, monkeypatch):

@@ -272,7 +272,7 @@ def test_overwriting_stage_1_removes_what_stood_on_it(tmp_path):
     run = prune(tmp_path, *words)
     assert {"audit.json", "influence"} <= {p.name for p in run.iterdir()}
     prune(tmp_path, "--stage", "1", "--overwrite")
-    assert [p.name for p in run.iterdir()] == ["stage1"]
+    assert {p.name for p in run.iterdir()} == {"stage1", "times.json"}
 
 
 @pytest.mark.slow

@@ -158,4 +158,5 @@ def test_the_command_draws_them_all_again_and_passes_over_old_records(folder, ca
     write_json(folder / "comparison_delete_0.5.json", old)
     assert plot_utils.main([str(folder)]) == 0
     said = capsys.readouterr().out.splitlines()
-    assert [line.rpartition("/")[2] for line in said][-3:] == ["comparison.png", "comparison_if_0.8.png", "loss.png"]
+    names = [line.rpartition("/")[2] for line in said]
+    assert names[0] == "loss.png" and names[-2:] == ["comparison.png", "comparison_if_0.8.png"]

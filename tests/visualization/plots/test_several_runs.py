@@ -19,7 +19,7 @@ def test_comparison_has_one_colour_a_run_and_only_the_panels_that_were_logged():
     figure = compare({name: [lines] for name, lines in several.items()}, 0.9)
     assert_legible(figure)
     final, *panels = figure.axes
-    assert [axes.get_xlabel() for axes in panels] == ["epoch", "simulated time (s)", "bytes sent"]
+    assert [axes.get_xlabel() for axes in panels] == ["epoch", "simulated time (s)", "bytes sent, log scale"]
     assert final.get_xlabel().startswith("test accuracy at the end")
     assert [tick.get_text() for tick in final.get_yticklabels()] == list(several)
     for k, name in enumerate(several):

@@ -109,7 +109,7 @@ def test_a_pruning_says_what_helped_and_whether_to_believe_it(pruned):
 
 
 @pytest.mark.slow
-def test_the_wrong_labels_that_were_found_are_the_first_result(pruned):
+def test_the_wrong_labels_that_were_found_stand_before_the_training(pruned):
     """Of the scores themselves, so that a report needs no audit."""
     from decentralized.utils.stored.score_files import read_scores
     from tests.command import load
@@ -118,7 +118,7 @@ def test_the_wrong_labels_that_were_found_are_the_first_result(pruned):
     scores = read_scores(pruned / "influence" / "cascade.zarr")
     lowest = scores["sample_id"][np.argsort(scores["scores"], kind="stable")][: len(flipped)]
     share = len(set(lowest.tolist()) & set(flipped)) / len(flipped)
-    first = page.text[page.text.index("Summary") :].split(".")[0]
+    first = page.text[page.text.index("Summary") : page.text.index("workers trained")]
     assert f"{100 * share:.0f} % of the lowest-scored samples by cascade have a wrong label" in first
     assert page.text.index("Flipped labels among the lowest scores") < page.text.index("repeats this run")
 
