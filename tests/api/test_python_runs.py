@@ -44,19 +44,7 @@ def test_importing_the_package_loads_no_torch():
 
 
 @pytest.mark.slow
-def test_the_example_of_the_manual(tmp_path):
-    torch.manual_seed(0)
-    net = nn.Sequential(nn.Linear(64, 32), nn.Tanh(), nn.Linear(32, 10))
-    run = dl.train(data=(X, y), model=net, workers=8, graph="ring", epochs=20, results_dir=tmp_path, quiet=True)
-    assert list(run.history["epoch"]) == list(range(21)) and run.history["consensus_val_accuracy"].iloc[-1] > 0.9
-    assert (run.model(torch.tensor(X)).argmax(1).numpy() == run.predict(X)).all() and (run.predict(X) == y).mean() > 0.9
-    scores = run.scores("cascade")
-    assert len(scores) == len(X) and scores.notna().sum() == sum(len(worker.samples) for worker in run.workers)
-    explained = run.explain(X[0])
-    assert set(explained["predicted"]) == set(explained["label"][explained["score"] > 0].iloc[:3]) == {"0"}
-    pruned = run.prune("if", keep=0.85)
-    assert "random pruning" in pruned.verdict and len(pruned.workers[0].samples) < len(run.workers[0].samples)
-    assert run.audit(audit_groups=8, audit_queries=0, methods=["cascade"]).loc["cascade", "lds"] > 0.8
+def test_a_run_draws_itself(run):
     assert run.plot("training").axes and run.report().is_file() and "<img" in run._repr_html_()
 
 

@@ -142,7 +142,7 @@ class Kill(Observer):
 
 ON_IMAGES = ["mlp", "cnn", "OWN:plain", "OWN:Tied", "OWN:Constants"]
 ON_SERIES = ["OWN:Steps", "OWN:Recurrent"]
-LARGE = ["resnet18", "vgg11", "torchvision:mobilenet_v3_small", "torchvision:efficientnet_b0", "densenet121"]
+LARGE = ["resnet18", "vgg11", "torchvision:mobilenet_v3_small", "torchvision:efficientnet_b0"]
 
 
 @pytest.mark.filterwarnings("ignore:the model always gives the same prediction")

@@ -109,13 +109,14 @@ def exported(tmp_path_factory):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", "images ridge resized crop pad rows findings forecast texts language".split())
 @pytest.mark.filterwarnings("ignore:the model always gives the same prediction")
-def test_another_program_gets_the_answers_of_the_run(exported, name):
+def test_another_program_gets_the_answers_of_the_run(exported):
     _, found, expected = exported
-    for answers, outputs in zip(found[name]["answers"], expected[name], strict=True):
-        share = 0.02 if name == "resized" else 1e-4  # bytes are rounded after they are resized
-        np.testing.assert_allclose(next(iter(answers.values())), outputs, rtol=0, atol=share * abs(outputs).max())
+    for name in expected:
+        for answers, outputs in zip(found[name]["answers"], expected[name], strict=True):
+            share = 0.02 if name == "resized" else 1e-4  # bytes are rounded after they are resized
+            tolerance = share * abs(outputs).max()
+            np.testing.assert_allclose(next(iter(answers.values())), outputs, rtol=0, atol=tolerance, err_msg=name)
 
 
 @pytest.mark.slow
