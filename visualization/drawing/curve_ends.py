@@ -12,6 +12,7 @@ END = 0.6  # the share of the training after which the inset begins
 APART = 0.3  # of a panel's height: curves that end further apart need no inset
 INSET = (0.52, 0.58, 0.46, 0.4)  # left, bottom, width and height, as shares of the panel
 CLEARED = (0.3, 0.45)  # to the right of the first, the curves stay below the second
+MOST_GROWTH = 0.35  # of a scale that other panels share, whose curves it would flatten too
 
 
 def magnify_ends(axes: Axes) -> None:
@@ -27,6 +28,8 @@ def magnify_ends(axes: Axes) -> None:
         return
     highest = scale.transform(losses[epochs >= CLEARED[0] * epochs.max()]).max()
     top = max(high, low + (highest - low) / CLEARED[1])
+    if len(axes.get_shared_y_axes().get_siblings(axes)) > 1 and top - high > MOST_GROWTH * (high - low):
+        return
     axes.set_ylim(*scale.inverted().transform(np.array([low, top])))
 
     inset = axes.inset_axes(INSET)
