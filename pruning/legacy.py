@@ -1,4 +1,4 @@
-"""What prunings of older formats did otherwise: their default selection, their records and their lists."""
+"""Serve the prunings of older formats: their default selection, their records and their lists."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What main_pruned.py writes, prints and draws at its end. matplotlib is loaded only if there is something to draw."""
+"""Write, print and draw the results of main_pruned.py. matplotlib is loaded only if there is something to draw."""
 
 from __future__ import annotations
 

@@ -114,7 +114,9 @@ def refit_model(run: FinishedRun, is_alone: bool = False) -> Tested:
 
 def measure_model(job: Job, model_1D: Tensor) -> Tested:
     """Return a model with its results on the test samples."""
-    task, samples, targets_m = job.dataset.task, job.test_samples, job.dataset.test_targets_m.numpy()
+    task = job.dataset.task
+    samples = job.test_samples
+    targets_m = job.dataset.test_targets_m.numpy()
     outputs_1mC = compute_outputs(job.engine, model_1D, samples, torch.arange(len(targets_m)))
     predicted_m = outputs_1mC[0].argmax(1).cpu().numpy()
     loss = float(samples.task.losses(outputs_1mC, samples.targets_n[None]).mean())
@@ -124,7 +126,9 @@ def measure_model(job: Job, model_1D: Tensor) -> Tested:
 
 def store_refit(run: FinishedRun, refit: Tested) -> Path:
     """Write a refitted model beside its stage, and return its folder."""
-    job, stage, folder = run.job, RunFolder(run.run_dir), RunFolder(run.folder).locate_refit(run.run_dir.name)
+    job = run.job
+    stage = RunFolder(run.run_dir)
+    folder = RunFolder(run.folder).locate_refit(run.run_dir.name)
     task, targets_m = job.dataset.task, job.dataset.test_targets_m.numpy()
     folder.path.mkdir(exist_ok=True)
     write_model(job, job.make_fleet(), refit.model_1D, folder.model_path)

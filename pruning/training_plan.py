@@ -20,12 +20,12 @@ def describe_plan(config: PruningConfig, has_small_share: bool) -> str:
     if config.compare_alone:
         trainings.append("each worker alone")
     if config.stage == 2:
-        trainings += list_later_trainings(config, has_small_share)
+        trainings += list_inspections(config) + list_second_stages(config, has_small_share)
     return describe_trainings(trainings, config.seeds, config.resume)
 
 
-def list_later_trainings(config: PruningConfig, has_small_share: bool) -> list[str]:
-    """Return the trainings that follow stage 1."""
+def list_inspections(config: PruningConfig) -> list[str]:
+    """Return the trainings of an audit and of a sweep."""
     trainings = []
     if config.audit:
         trainings.append(f"{count_noun(config.audit_groups, 'retraining')} for the audit")
@@ -33,24 +33,38 @@ def list_later_trainings(config: PruningConfig, has_small_share: bool) -> list[s
         trainings.append("retrainings for the metasmoothness")
     if config.sweep:
         trainings.append(f"{count_noun(len(config.methods) * len(config.sweep), 'pruning')} for the sweep")
-    if config.wrong_labels:
-        has_control = config.control and config.wrong_labels == "drop"
-        stage2 = "without the wrong labels" if config.wrong_labels == "drop" else "on the corrected labels"
-        trainings.append(f"stage 2 {stage2}{' and its random control' * has_control}")
+    return trainings
+
+
+def list_second_stages(config: PruningConfig, has_small_share: bool) -> list[str]:
+    """Return each stage 2 with its controls."""
+    trainings = []
+    if config.wrong_labels == "relabel":
+        trainings.append("stage 2 on the corrected labels")
+    elif config.wrong_labels:
+        trainings.append(add_control("stage 2 without the wrong labels", config.control))
     elif config.prunes_by:
         if config.chooses or config.prune_steps > 1 or get_selection_entry(config.selection).count_trainings:
             trainings.append("those that choose the samples")
-        shares: list[Share] = [config.train_ratio, SMALL_SHARE] if has_small_share else [config.train_ratio]
-        trainings += [describe_stage2(config, share) for share in shares]
+        trainings.append(describe_stage2(config, config.train_ratio))
+        if has_small_share:
+            trainings.append(describe_stage2(config, SMALL_SHARE))
     if config.control and config.stage2_epochs and (config.prunes_by != "noprune" or config.sweep):
         trainings.append(EQUAL_STEPS)
     return trainings
 
 
 def describe_stage2(config: PruningConfig, share: Share) -> str:
-    """Return a stage 2 with its random control."""
-    if config.prunes_by == "noprune" or (share == 1 and not config.chooses):
+    """Return a pruned stage 2 with its random control."""
+    if config.chooses:
+        kept = "the chosen share"
+    elif config.prunes_by == "noprune" or share == 1:
         return "stage 2 on all samples"
-    kept = "the chosen share" if config.chooses else "what does not harm" if share == AUTO else format_share(share)
-    has_control = config.control and config.prunes_by not in UNSCORED
-    return f"stage 2 on {kept}{' and its random control' * has_control}"
+    else:
+        kept = "what does not harm" if share == AUTO else format_share(share)
+    return add_control(f"stage 2 on {kept}", config.control and config.prunes_by not in UNSCORED)
+
+
+def add_control(training: str, has_control: bool) -> str:
+    """Name the random control beside a training, if it has one."""
+    return f"{training} and its random control" if has_control else training

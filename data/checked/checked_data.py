@@ -154,7 +154,8 @@ def list_given_parts(data: Arrays) -> np.ndarray:
     kinds = set(map(get_kind, data.notes))
     is_of_program = data.given_inputs is not None  # whose drawn test set has no note
     is_drawn = NoteKind.DRAWN_TEST in kinds or (is_of_program and not data.has_given_test)
-    test_part = "" if is_drawn else "val" if NoteKind.VALIDATION_AS_TEST in kinds else "test"
+    given_part = "val" if NoteKind.VALIDATION_AS_TEST in kinds else "test"
+    test_part = "" if is_drawn else given_part
     is_val_n = np.zeros(len(data.targets_n), bool) if data.val_n is None else data.val_n.numpy()
     return np.concatenate([np.where(is_val_n, "val", ""), np.full(len(data.test_targets_m), test_part)]).astype(object)
 

@@ -57,7 +57,8 @@ def read_user_table(dataset_name: str, path: str | None, options: ReadOptions) -
         return None
     described = read_column_file(options.columns) if options.columns else {}
     label_names = list_named_labels(options, described) or OUTCOMES
-    text_names = [] if dataset_name == "table" else [options.text_column] if options.text_column else TEXT_COLUMNS
+    text_columns = [options.text_column] if options.text_column else TEXT_COLUMNS
+    text_names = text_columns if dataset_name == "text" else []
     with long_cells():
         sources, _ = read_sources(location, text_names or label_names, options.rules)
     names = max((list(source.table.cells) for source in sources), key=len)

@@ -119,7 +119,7 @@ class Run:
 
     @cached_property
     def _data(self) -> GivenData | None:
-        """What the program calls the samples, in the order of the run."""
+        """Return the program's names of the samples, in the order of the run."""
         path = RunFolder(self._stage or self.seeds[0].stage).places_path
         if self._given is None or not path.is_file():
             return self._given

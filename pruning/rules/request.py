@@ -1,4 +1,4 @@
-"""What a selection gets. A selection is a function ``(Request) -> ids`` with a line in utils/registry.py.
+"""Define the input of a selection, which is a function ``(Request) -> ids`` with a line in utils/registry.py.
 
 Legend: n samples of the data set, N workers.
 """

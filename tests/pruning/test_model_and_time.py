@@ -6,10 +6,15 @@ import pytest
 
 import decentralized as dl
 from decentralized import main, main_pruned
-from decentralized.training import predict
+from decentralized.pruning.training_plan import describe_plan
+from decentralized.training import export, predict
+from decentralized.utils.config.parser import parse
+from decentralized.utils.config.pruning_flags import PruningConfig
+from decentralized.utils.process.progress import LogBar
 from decentralized.utils.stored import stopwatch
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.later_model import list_later_models
+from decentralized.utils.stored.sentences import describe_doubt
 from decentralized.visualization.reading.run_rows import find_runs
 from decentralized.visualization.report import write_report
 from tests.command import arguments, load, prune, refused
@@ -103,3 +108,26 @@ def test_several_seeds_are_listed_and_each_has_its_model(tmp_path, capsys):
     assert "random, 95 % kept</" in write_report(run).read_text().partition("Results by seed")[2]
     assert dl.open(run).seeds and f"give {run / 'seed-0/stage2_random_0.95'}" in capsys.readouterr().err
     assert "a model for each seed" in refused(capsys, predict.main([run, "new.npy"]))
+
+
+@pytest.mark.parametrize("flags, trainings", [
+    ("--wrong_labels drop --seeds 2", " for each of 2 seeds: stage 2 without the wrong labels and its random control"),
+    ("--wrong_labels relabel --resume", ", unless finished: stage 2 on the corrected labels"),
+    ("--train_ratio auto --no-control", ": stage 2 on what does not harm"),
+    ("--sweep 0.5 0.2 --methods if", ": 2 prunings for the sweep"),
+])  # fmt: skip
+def test_the_plan_follows_the_flags(tmp_path, flags, trainings):
+    config = parse(PruningConfig, arguments(tmp_path, *flags.split()), "", varied=True)
+    assert describe_plan(config, False).replace("stage 1 on all samples; ", "") == f"trainings{trainings}"
+
+
+@pytest.mark.slow
+def test_bars_differ_and_the_terminal_has_the_caveat_of_the_figures(tmp_path, capsys, monkeypatch):
+    pytest.importorskip("onnxruntime")
+    names, begin = [], LogBar.__init__
+    monkeypatch.setattr(LogBar, "__init__", lambda bar, **given: names.append(given["desc"]) or begin(bar, **given))
+    run = prune(tmp_path, "--model", "cnn", "--pruning_algorithm", "if", "--plots", "--no-quiet")
+    trainings = [name for name in names if "gossip" in name]
+    assert len(set(trainings)) == len(trainings) == 5
+    assert describe_doubt(load(run / "node_view_if.json")["doubt"]) in capsys.readouterr().out
+    assert export.main([run, tmp_path / "model.onnx"]) == 0 and "using stage 1" in capsys.readouterr().err

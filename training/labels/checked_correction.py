@@ -144,7 +144,9 @@ def fit_path(
 ) -> Iterator[tuple[float, Tensor, Tensor]]:
     """Fit a change of the logits ``start_vC`` under each penalty. Yield its summed held-out loss, its coefficients
     [R, C], and the held-out logits [v, C]. All folds are fitted at once, by preconditioned Nesterov steps."""
-    (v, C), R, B = start_vC.shape, design_vR.shape[1], FOLDS + 1
+    v, C = start_vC.shape
+    R = design_vR.shape[1]
+    B = FOLDS + 1
     fold_v = torch.arange(v) % FOLDS
     counted_vB1 = ((fold_v[:, None] != torch.arange(B)) * weights_v[:, None])[:, :, None]  # the last fit has all
     targets_v1C = one_hot(labels_v, C)[:, None].float()

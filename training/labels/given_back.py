@@ -187,8 +187,10 @@ def list_sheet_rows(data: UserData, suggestions: Suggestions) -> list[list[str]]
 
 
 def write_sheet(path: Path, rows: list[list[str]]) -> Path:
-    """Write a sheet, and return its path. That has a number where another content may be someone's work."""
-    first_path, number, content = path, 1, encode_table(rows)
+    """Write a sheet, and return its path. A file with other content may be someone's work, and stays."""
+    first_path = path
+    number = 1
+    content = encode_table(rows)
     while path.exists() and path.read_bytes() != content:
         number += 1
         path = first_path.with_stem(f"{first_path.stem}_{number}")

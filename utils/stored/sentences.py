@@ -136,7 +136,9 @@ def describe_length(result: Result) -> str:
 
 def describe_trainings(trainings: Sequence[str], seeds: int, is_resumed: bool) -> str:
     """Return the line that announces the trainings of a command; empty where there are none."""
-    heading = f"trainings{f' for each of {seeds} seeds' * (seeds > 1)}{', unless finished' * is_resumed}"
+    heading = f"trainings for each of {seeds} seeds" if seeds > 1 else "trainings"
+    if is_resumed:
+        heading += ", unless finished"
     return f"{heading}: {'; '.join(trainings)}" if trainings else ""
 
 
