@@ -271,6 +271,10 @@ class Rules(int):
     has_one_label_check = Since(13)
     # --wrong_labels relabel of a run with --keep_samples trains on these; before, on all samples
     has_kept_samples_in_relabel = Since(13)
+    # a sentence encoder that is built on a decoder embeds texts; before, it was trained as a language model
+    has_decoders_as_encoders = Since(13)
+    # a sentence encoder reads as many tokens as it states, unless --context is given; before, 256
+    has_stated_length = Since(13)
 
 
 def record_rules(rules: int) -> dict[str, int]:
