@@ -271,6 +271,14 @@ class Rules(int):
     has_one_label_check = Since(13)
     # --wrong_labels relabel of a run with --keep_samples trains on these; before, on all samples
     has_kept_samples_in_relabel = Since(13)
+    # lists, objects and bytes in cells are vectors, labels and files; before, they were read as printed
+    has_nested_cells = Since(13)
+    # names such as noisy_train are parts; before, only the whole name counted, or the first word of some tables
+    has_longer_part_names = Since(13)
+    # annotators vote, rejected labels and abstentions are missing, and held-out labels get the spelling of training
+    has_annotations = Since(13)
+    # JSON and Arrow files are tables, and a list of paths and classes may have commas and blanks in both
+    has_record_files = Since(13)
     # a sentence encoder that is built on a decoder embeds texts; before, it was trained as a language model
     has_decoders_as_encoders = Since(13)
     # a sentence encoder reads as many tokens as it states, unless --context is given; before, 256
