@@ -22,26 +22,33 @@ from decentralized.data.labelling.manifest_table import MANIFEST
 from decentralized.data.labelling.sample_list import OUTCOMES, PARTS, Kind, get_stem
 from decentralized.data.readers.audio import AUDIO
 from decentralized.data.readers.image_folders import IMAGES
+from decentralized.data.readers.media_table import find_media_columns
+from decentralized.data.readers.saved_texts import is_saved_dataset
 from decentralized.data.readers.text_files import DESCRIPTION, FILES, TABLES, is_in_words, text_column_of
 from decentralized.data.readers.time_series.series_files import is_measured
 from decentralized.data.readers.time_series.windows import POSITIONS
 from decentralized.data.tables.cell_values import numbers
 from decentralized.data.tables.earlier_runs import leave_out_runs
-from decentralized.data.tables.headers import name_table
+from decentralized.data.tables.headers import MOSTLY, name_table
+from decentralized.data.tables.nested_cells import has_nested_cells
+from decentralized.data.tables.nested_columns import unpack_cells, unpack_vectors
 from decentralized.data.tables.notation import parse_amounts
 from decentralized.data.tables.plain_numbers import remove_units
 from decentralized.data.tables.table_files import (
     RARE_SUFFIXES,
     SAMPLE,
     SUFFIXES,
+    Table,
     choose_tables,
     is_table,
+    long_cells,
     plain_name,
     read_table,
     suffix_of,
     text_of,
 )
 from decentralized.data.tables.time_columns import TIME_NAMES, Timed, with_times
+from decentralized.data.tables.unread_files import FORMATS, is_data_table
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say_once
 from decentralized.utils.stored.formats import FORMAT, Rules
@@ -67,7 +74,7 @@ MOST_TABLES = 3  # that are looked into
 SURE_LABELS = {"label", "labels", "class", "outcome", "diagnosis"}  # no series are called so
 TABLES_OF = {
     "imagefolder": "images in a table", "timeseries": "tables of time series", "text": "tables of texts",
-    "table": "a table to learn from",
+    "table": "a table to learn from", "audiofolder": "audio clips in a table",
 }  # fmt: skip
 DIGITS = 0.05  # of what a line of measurements says, at least
 
@@ -106,8 +113,8 @@ def _published(place: Path) -> dict[str, str]:
 def _kinds(place: Path, text_column: str | None, label_column: str | None, rules: Rules) -> dict[str, str]:
     """Return the data sets for own files that could read these, each with what it would read. Raises UsageError
     where there are none."""
-    if (place / "dataset_dict.json").is_file() or (place / "state.json").is_file():
-        return {"text": "a data set of Hugging Face datasets"}
+    if is_saved_dataset(place):
+        return {_find_saved_kind(place, text_column, rules): "a data set of Hugging Face datasets"}
     files = [str(place)] if place.is_file() else sorted(file for file in files_under(place) if not is_about(file))
     if rules.has_separate_rows:
         files, _ = leave_out_runs(place, files)
@@ -123,7 +130,10 @@ def _kinds(place: Path, text_column: str | None, label_column: str | None, rules
         )
     if media and os.path.lexists(place / MANIFEST):
         return _counted(media)
-    tables = choose_tables(map(Path, files), {*SUFFIXES, *TABLES} - {*RARE_SUFFIXES})
+    tables = choose_tables(map(Path, files), {*SUFFIXES, *TABLES} - {*RARE_SUFFIXES, ".json"})
+    if rules.has_record_files and not found.keys() - {FILES} and all(suffix_of(file) == ".txt" for file in tables):
+        records = [file for file in map(Path, files) if suffix_of(file) in (".json", ".arrow")]
+        tables += [file for file in records if file == place or is_data_table(file)]
     if found:  # beside images, say, such files may be anything
         tables = [file for file in tables if suffix_of(file) not in RARE_SUFFIXES]
     tables = [file for file in tables if file.name.partition(".")[0] != POSITIONS]
@@ -139,6 +149,8 @@ def _kinds(place: Path, text_column: str | None, label_column: str | None, rules
         if "timeseries" in kinds and place not in (file, file.parent):  # no series are looked for there
             kinds.remove("timeseries")
             deeper = deeper or file.parent
+        if place.is_file() and "table" in kinds:
+            _refuse_list_of_files(file, rules)
         of_tables |= {name: TABLES_OF[name] for name in kinds}
         if "timeseries" in kinds and suffix_of(file) == ".txt":  # so do those beside it
             texts = [text for text in found.pop(FILES, []) if os.path.dirname(text) != str(file.parent)]
@@ -159,6 +171,40 @@ def _kinds(place: Path, text_column: str | None, label_column: str | None, rules
         if any(len(own) > FEW * len(tables) for own in labelled.values()):
             of_tables = {}
     return {**of_tables, **_counted(found)}
+
+
+def _find_saved_kind(place: Path, text_column: str | None, rules: Rules) -> str:
+    """Return the data set that reads what ``save_to_disk`` wrote: texts, unless it has images, clips or vectors."""
+    files = sorted(place.glob("**/data-*.arrow")) if rules.has_nested_cells else []
+    with contextlib.suppress(UsageError, IndexError):  # the reader of texts says what is wrong
+        return _find_nested_kind(read_table(files[0], beginning=True), text_column, rules) or "text"
+    return "text"
+
+
+def _find_nested_kind(table: Table, text_column: str | None, rules: Rules) -> str | None:
+    """Return the data set for a table whose samples are images, clips or vectors; None for others, and beside texts."""
+    if not rules.has_nested_cells or not any(has_nested_cells(column.iloc[1:]) for _, column in table.cells.items()):
+        return None
+    try:
+        named = unpack_cells(name_table(table, rules=rules), kept=OUTCOMES)
+        texts = text_column_of(table, text_column, rules)
+    except UsageError:  # its reader says what is wrong
+        return None
+    if texts is not None and (text_column is not None or is_in_words(texts)):
+        return None
+    if readers := find_media_columns(named):
+        return next(iter(readers.values()))
+    return "table" if unpack_vectors(named) is not named and texts is None else None
+
+
+def _refuse_list_of_files(file: Path, rules: Rules) -> None:
+    """Refuse a table that only gives the labels of images or clips: their folder is the data."""
+    cells = read_table(file, beginning=True, rules=rules).cells
+    for kind in (IMAGES, AUDIO) if rules.has_record_files and cells.shape[1] == 2 else ():
+        if any(column.map(_ending).isin(kind.suffixes).mean() > MOSTLY for _, column in cells.items()):
+            raise UsageError(
+                f"--dataset_path {file} lists {kind.many}: put it into their folder, and give that as --dataset_path"
+            )
 
 
 def _leave_out_side_files(files: list[str]) -> list[str]:
@@ -184,11 +230,8 @@ def _unknown(place: Path, tables: Sequence[Path], files: list[str]) -> UsageErro
             "add --dataset_name timeseries, --dataset_name text and --text_column, or --label_column for a table of "
             "features"
         )
-    there = f", but {count_endings(files)}: unpack or convert them" if files else ": check the path"
-    return UsageError(
-        f"--dataset_path {place} contains no readable images, audio, texts or tables{there}, or choose the data set "
-        "with --dataset_name"
-    )
+    there = f", but {count_endings(files)}: unpack or convert them; {FORMATS}" if files else ": check the path"
+    return UsageError(f"--dataset_path {place} contains no readable images, audio, texts or tables{there}")
 
 
 def _ending(file: str) -> str:
@@ -210,9 +253,12 @@ def _kinds_of_table(
     """Return what a table holds: time series, texts, or rows with a column to predict."""
     if suffix_of(file) == ".txt" and _is_prose(file):
         return []
-    table = read_table(file, beginning=True, rules=rules)
+    with long_cells():
+        table = read_table(file, beginning=True, rules=rules)
     if any(_names_files(column, stems) for _, column in table.cells.items()):
         return []
+    if nested_kind := _find_nested_kind(table, text_column, rules):
+        return [nested_kind]
     body = table.cells.iloc[1:].set_axis(table.cells.iloc[0], axis=1) if len(table.cells) else table.cells
     if rules.has_one_table_path:
         with contextlib.suppress(UsageError):  # its reader says what is wrong
@@ -226,7 +272,11 @@ def _kinds_of_table(
         texts = text_column_of(table, text_column, rules) if suffix_of(file) in TABLES else None
     except UsageError as error:
         unknown = error if text_column else None
-    has_texts = any(is_in_words(column) for _, column in table.cells.items())
+    columns = [column for _, column in table.cells.items()]
+    if rules.has_nested_cells:  # a printed list is no text, but a list of tokens is
+        columns = [column for column in columns if not has_nested_cells(column.iloc[1:])]
+        columns += [] if texts is None else [texts]
+    has_texts = any(map(is_in_words, columns))
     if rules.has_one_table_path:
         if text_column is not None and texts is not None:
             return ["text"]
@@ -243,7 +293,8 @@ def _kinds_of_table(
         kinds.append("text")
     if unknown and not kinds:
         raise unknown
-    has_features = suffix_of(file) in (*TABLES, *RARE_SUFFIXES) and min(table.cells.shape) > 1 and not has_texts
+    is_of_samples = suffix_of(file) in (*TABLES, *RARE_SUFFIXES, ".arrow")
+    has_features = is_of_samples and min(table.cells.shape) > 1 and not has_texts
     return ["table"] if not kinds and has_features else kinds
 
 

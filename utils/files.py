@@ -124,8 +124,8 @@ def check_text(what: str, text: str) -> None:
         raise UsageError(f"{spell_flags(what)} is {reprlib.repr(text)}: remove NUL characters and lone surrogates.")
 
 
-def parse_json(data: str | bytes) -> Any:
-    """Strict JSON: no NaN or Infinity, and no key twice. Raises ValueError for anything else."""
+def parse_json(data: str | bytes, allows_nan: bool = False) -> Any:
+    """Strict JSON: no key twice, and no NaN or Infinity unless these are allowed. Raises ValueError otherwise."""
 
     def refuse(literal: str) -> None:
         raise ValueError(f"{literal} is not JSON")
@@ -138,7 +138,7 @@ def parse_json(data: str | bytes) -> Any:
         return record
 
     try:
-        return json.loads(data, parse_constant=refuse, object_pairs_hook=object_of)
+        return json.loads(data, parse_constant=float if allows_nan else refuse, object_pairs_hook=object_of)
     except RecursionError as error:
         raise ValueError("it is nested too deeply") from error
 

@@ -5,34 +5,40 @@ from __future__ import annotations
 import csv
 import io
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
 from pathlib import Path
 
 import pandas as pd
 
+from decentralized.data.columns.annotated_tables import find_name
 from decentralized.data.columns.column_file import list_named_labels, read_column_file
-from decentralized.data.columns.row_sources import Source, read_sources, rename_columns
+from decentralized.data.columns.row_sources import Source, annotate_sources, read_sources, rename_columns
 from decentralized.data.core.arrays import ReadOptions
 from decentralized.data.core.file_search import find_files
 from decentralized.data.labelling.sample_list import OUTCOMES, PART_COLUMNS, PARTS
+from decentralized.data.readers.feature_table import name_roles
 from decentralized.data.readers.text_files import TABLES, TEXT_COLUMNS
+from decentralized.data.tables.nested_cells import NestedCell, write_json
 from decentralized.data.tables.notation import write_cells
 from decentralized.data.tables.table_files import Table, long_cells, plain_name, suffix_of, text_of
+from decentralized.data.tables.unread_files import is_data_table
 
 
 @dataclass(frozen=True)
 class UserTable:
-    """Hold the files of a table, and the names of its label column and, for texts, of its text column."""
+    """Hold the files of a table, and the names of its label column and, for texts, of its text column. ``annotated``:
+    the same tables with plain columns and one label for each sample, as the readers get them."""
 
     sources: Sequence[Source]
+    annotated: Sequence[Source]
     label: str | None
     text: str | None
 
     @cached_property
     def cells(self) -> pd.DataFrame:
         """Return the trimmed cells of all files as text. The index is the source of each row."""
-        parts = [source.table.cells.apply(write_cells).set_axis(source.name_rows()) for source in self.sources]
+        parts = [source.table.cells.apply(write_cells).set_axis(source.name_rows()) for source in self.annotated]
         return pd.concat(parts).fillna("")
 
     @cached_property
@@ -56,31 +62,27 @@ def read_user_table(dataset_name: str, path: str | None, options: ReadOptions) -
     if not location.exists() or (dataset_name == "text" and not has_text_tables(location)):
         return None
     described = read_column_file(options.columns) if options.columns else {}
-    label_names = list_named_labels(options, described) or OUTCOMES
+    named_labels = list_named_labels(options, described)
+    label_names = named_labels or OUTCOMES
     text_columns = [options.text_column] if options.text_column else TEXT_COLUMNS
     text_names = text_columns if dataset_name == "text" else []
     with long_cells():
         sources, _ = read_sources(location, text_names or label_names, options.rules)
     names = max((list(source.table.cells) for source in sources), key=len)
     sources = [Source(rename_columns(source.table, names), source.place, source.part) for source in sources]
-    return UserTable(sources, find_name(names, label_names), find_name(names, text_names))
+    roles = replace(name_roles(options, named_labels, OUTCOMES), contents=text_names)
+    annotated, _ = annotate_sources(sources, roles, options)
+    names = max((list(source.table.cells) for source in annotated), key=len)
+    return UserTable(sources, annotated, find_name(names, label_names), find_name(names, text_names))
 
 
 def has_text_tables(path: Path) -> bool:
     """Return whether texts lie in tables, and not each in a file of its own."""
     if path.is_file():
-        return suffix_of(path) in TABLES
+        return suffix_of(path) in (*TABLES, ".json")
     tables, others = find_files(path, frozenset(TABLES))
+    tables += [file for file in others if suffix_of(Path(file)) == ".json" and is_data_table(Path(file))]
     return len(tables) > sum(file.endswith(".txt") for file in others)
-
-
-def find_name(names: Sequence[str], wanted: Sequence[str]) -> str | None:
-    """Return the first of the ``wanted`` names that a table has, as it spells it."""
-    spellings = {plain_name(name): name for name in names}
-    for name in wanted:
-        if name in names or plain_name(name) in spellings:
-            return name if name in names else spellings[plain_name(name)]
-    return None
 
 
 def read_as_typed(source: Source) -> tuple[list[str], dict[str, list[str]]]:
@@ -88,7 +90,7 @@ def read_as_typed(source: Source) -> tuple[list[str], dict[str, list[str]]]:
     columns and rows of totals. A file that is no plain CSV gives the cells as they were read."""
     table = source.table
     header = list(table.cells)
-    read_rows = dict(zip(table.line_R.tolist(), table.cells.apply(write_cells).to_numpy().tolist(), strict=True))
+    read_rows = dict(zip(table.line_R.tolist(), _write_in_full(table.cells), strict=True))
     typed_rows = split_lines(table)
     header_line = max((line for line in typed_rows if line < min(read_rows, default=0)), default=0)
     expected = {header_line: header} | read_rows
@@ -98,6 +100,12 @@ def read_as_typed(source: Source) -> tuple[list[str], dict[str, list[str]]]:
     width = max(map(len, [header, *read_rows.values()]))
     rows = {f"{source.place} {line}": cells + [""] * (width - len(cells)) for line, cells in read_rows.items()}
     return header + [""] * (width - len(header)), rows
+
+
+def _write_in_full(cells: pd.DataFrame) -> list[list[str]]:
+    """Return the rows as texts, with all numbers of their vectors."""
+    rows = zip(*(write_cells(column).tolist() for _, column in cells.items()), strict=True)
+    return [[write_json(cell.value) if isinstance(cell, NestedCell) else cell for cell in row] for row in rows]
 
 
 def split_lines(table: Table) -> dict[int, list[str]]:

@@ -9,6 +9,7 @@ from dataclasses import replace
 from decentralized.data.columns.cell_counts import FEW, CellCounts
 from decentralized.data.columns.description import FEATURES, LEFT_OUT, Choice, Column
 from decentralized.data.tables.headers import MOSTLY
+from decentralized.data.tables.nested_columns import ANNOTATION, BINARY, NESTED
 from decentralized.data.tables.notation import CURRENCY, UNKNOWN, NumberCounts, choose_marks
 from decentralized.data.tables.table_files import plain_name, shortened
 from decentralized.utils.errors import UsageError
@@ -23,6 +24,7 @@ OWNER_NAME = "constant at each owner"
 IDENTIFIER = "an identifier"
 ROW_NUMBER = "row numbers"
 EMPTY = "almost empty"
+OF_TYPES = {NESTED: "lists or objects", BINARY: "files", ANNOTATION: "about the labelling"}
 
 PERSONS = "patient subject person participant customer client user member employee student case pat animal speaker"
 THINGS = "order record row serial sample account ticket invoice policy transaction"
@@ -151,6 +153,9 @@ def choose_kind(name: str, counts: CellCounts, choice: Choice) -> Column:
         return choose_label_kind(column, counts)
     if choice.kind:
         return replace(column, remark="as you said" if choice.kind == LEFT_OUT else "")
+    for declared, reason in OF_TYPES.items():
+        if counts.types[declared]:
+            return replace(column, kind=LEFT_OUT, remark=reason)
     filled = counts.known + sum(count for word, count in counts.words.items() if word.lower() not in UNKNOWN)
     if filled < min(2, counts.rows):
         return replace(column, kind=LEFT_OUT, remark=EMPTY)

@@ -18,7 +18,7 @@ from decentralized.data.columns.encoding import Values, spell_absent
 from decentralized.data.columns.leaks import count_shared, number_groups
 from decentralized.data.columns.row_digests import digest_groups, digest_rows, read_as_categories
 from decentralized.data.columns.row_sources import Source, join_cells
-from decentralized.data.columns.targets import encode_targets, read_labels
+from decentralized.data.columns.targets import encode_targets, match_held_out_classes, read_labels
 from decentralized.data.core import holdout
 from decentralized.data.core.arrays import Owners
 from decentralized.data.core.file_search import displayable, listed, say_skipped
@@ -102,6 +102,9 @@ def label_rows(
     part_R = read_parts(sources, split=[column for column in columns if column.kind == "split"])[kept_R]
     if "train" not in part_R:
         raise UsageError(f"table: no row of {where} with a label is for training: add such rows")
+    if Rules(rules).has_annotations and label_columns[0].kind == "classes":
+        labels_R, spelling_notes = match_held_out_classes(labels_R, part_R)
+        notes += spelling_notes
     has_given_test = "test" in part_R
     if not has_given_test:
         targets_R, task, _ = encode_targets(labels_R, label_columns, part_R != "test", is_in_text_order)

@@ -13,15 +13,20 @@ from pathlib import Path
 import numpy as np
 import pandas as pd
 
+from decentralized.data.columns.annotated_tables import Roles, read_annotations
 from decentralized.data.columns.description import Column
+from decentralized.data.core.arrays import ReadOptions
 from decentralized.data.core.file_search import displayable, find_files, is_about, listed
 from decentralized.data.labelling.sample_list import PARTS
+from decentralized.data.labelling.table_parts import find_table_parts, leave_out_other_splits
 from decentralized.data.tables import table_files
 from decentralized.data.tables.earlier_runs import leave_out_runs
 from decentralized.data.tables.folder_columns import add_folder_columns, read_folder_columns
 from decentralized.data.tables.headers import name_table
+from decentralized.data.tables.nested_cells import hold_cells
 from decentralized.data.tables.notation import write_cells
 from decentralized.data.tables.table_files import Table
+from decentralized.data.tables.unread_files import is_data_table, say_unread
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.notes import NoteKind, get_kind
 from decentralized.utils.stored.formats import FORMAT, Rules
@@ -49,6 +54,9 @@ def read_sources(path: Path, labels: Collection[str], rules: int = FORMAT) -> tu
     """Return the tables of a file or a folder, and notes. ``labels``: what the column to predict may be called."""
     files, notes = ([path], []) if path.is_file() else _find_tables(path, Rules(rules))
     files, side_files = _list_data_files(path, files)
+    if Rules(rules).has_longer_part_names and path.is_dir():
+        files, split_notes = leave_out_other_splits(path, files)
+        notes += split_notes
     has_only_txt = all(file.suffix.lower() == ".txt" for file in files)
     sources = []
     for file in files:
@@ -62,13 +70,28 @@ def read_sources(path: Path, labels: Collection[str], rules: int = FORMAT) -> tu
             sources.append(_make_source(table, file, path, rules))
     if side_files:
         notes.append(f"files beside the tables are left out: {listed([file.name for file in side_files], most=3)}")
+    if Rules(rules).has_longer_part_names:
+        parts, part_notes = find_table_parts(path, [source.table for source in sources])
+        sources = [replace(source, part=part) for source, part in zip(sources, parts, strict=True)]
+        notes += part_notes
     return sources, notes
+
+
+def annotate_sources(sources: Sequence[Source], roles: Roles, options: ReadOptions) -> tuple[list[Source], list[str]]:
+    """Return the tables as :func:`read_annotations` gives them, and its notes."""
+    parts = [source.part for source in sources]
+    tables, notes = read_annotations([source.table for source in sources], parts, roles, options)
+    annotated = []
+    for source, table in zip(sources, tables, strict=True):
+        names = None if source.names is None else source.names[np.isin(source.table.line_R, table.line_R)]
+        annotated.append(replace(source, table=table, names=names))
+    return annotated, notes
 
 
 def _list_data_files(path: Path, files: list[Path]) -> tuple[list[Path], list[Path]]:
     """Return the files that may hold samples, and those that their names show to be descriptions or submissions."""
     if not files:
-        raise UsageError(f"table: {path} contains no tables: give a CSV, Excel or Parquet file, or a folder of them")
+        raise UsageError(f"table: {path} contains no tables: give CSV, JSON, Excel or Parquet files")
     side_files = [file for file in files if SUBMISSION.search(file.name) or is_about(file.name)]
     data_files = [file for file in files if file not in side_files]
     return (data_files, side_files) if data_files else (files, [])
@@ -85,11 +108,19 @@ def _make_source(table: Table, file: Path, path: Path, rules: int) -> Source:
 
 
 def _find_tables(folder: Path, rules: Rules) -> tuple[list[Path], list[str]]:
-    """Return the tables of a folder with the texts about them, and notes. ARFF and .data count without others."""
-    files = find_files(folder, frozenset((*table_files.SUFFIXES, *table_files.RARE_SUFFIXES)))[0]
-    files, notes = leave_out_runs(folder, files) if rules.has_separate_rows else (files, [])
-    tables = table_files.choose_tables(Path(file) for file in files if not is_about(file))
-    return tables + list(map(Path, filter(is_about, files))), notes
+    """Return the tables of a folder with the texts about them, and notes. ARFF and .data count without others, and so
+    do JSON, Arrow and packed files."""
+    files, others = find_files(folder, frozenset((*table_files.SUFFIXES, *table_files.RARE_SUFFIXES)))
+    names = files + others if rules.has_record_files else files
+    names, notes = leave_out_runs(folder, names) if rules.has_separate_rows else (names, [])
+    usual = set(files)
+    candidates = [Path(name) for name in names if not is_about(name)]
+    tables = table_files.choose_tables(file for file in candidates if str(file) in usual)
+    if all(file.suffix.lower() == ".txt" for file in tables):
+        tables = [file for file in candidates if str(file) not in usual and is_data_table(file)] or tables
+    if rules.has_record_files:
+        notes += say_unread(sorted(set(candidates) - set(tables)), tables)
+    return tables + list(map(Path, filter(is_about, names))), notes
 
 
 def match_sources(sources: Sequence[Source], labels: Collection[str]) -> tuple[list[Source], list[str]]:
@@ -170,7 +201,7 @@ def join_cells(tables: Sequence[Table], column: Column) -> pd.Series:
     return pd.concat(map(write_cells, parts) if len({part.dtype for part in parts}) > 1 else parts, ignore_index=True)
 
 
-def tabulate_frame(frame: pd.DataFrame) -> Table:
+def tabulate_frame(frame: pd.DataFrame, rules: int = FORMAT) -> Table:
     """Return a DataFrame as a table with names and declared types: numbers stay floats, and all else becomes text.
     Raises UsageError where two columns have one name."""
     names = [table_files.one_line(str(name)) or f"column {k + 1}" for k, name in enumerate(frame.columns)]
@@ -178,11 +209,11 @@ def tabulate_frame(frame: pd.DataFrame) -> Table:
         twice = next(name for name in names if names.count(name) > 1)
         raise UsageError(f"the column {twice!r} of the DataFrame is duplicated: rename or delete one.")
     frame = frame.set_axis(names, axis=1).reset_index(drop=True)
-    cells = pd.DataFrame({name: _convert_column(frame[name]) for name in names}, index=frame.index)
+    cells = pd.DataFrame({name: _convert_column(frame[name], Rules(rules)) for name in names}, index=frame.index)
     return Table(Path("the DataFrame"), cells, np.arange(len(frame)), "", types=table_files.find_types(frame))
 
 
-def _convert_column(column: pd.Series) -> pd.Series:
+def _convert_column(column: pd.Series, rules: Rules) -> pd.Series:
     kind = column.dtype.kind
     if kind == "m":
         return column.dt.total_seconds()
@@ -190,6 +221,8 @@ def _convert_column(column: pd.Series) -> pd.Series:
         return pd.Series(column.to_numpy(np.float32, na_value=np.nan))
     if kind == "f" or kind in "iu" and not (column.abs() > EXACT).any():
         return pd.Series(column.to_numpy(np.float64, na_value=np.nan))
+    if kind in "OS" and table_files.has_nested_values(column, rules):
+        return pd.Series(hold_cells(column), dtype=object)
     try:
         codes_R, values_D = pd.factorize(column)
     except TypeError:  # lists and the like

@@ -17,7 +17,9 @@ from decentralized.data.columns.cell_counts import FEW
 from decentralized.data.columns.description import Column
 from decentralized.data.columns.encoding import read_values, spell_absent
 from decentralized.data.core.file_search import displayable
+from decentralized.data.labelling.class_names import check_shared_classes, match_spellings
 from decentralized.data.labelling.folder_layouts import say_alike
+from decentralized.data.labelling.label_lists import list_label_sets
 from decentralized.data.labelling.label_targets import encode_findings, read_findings
 from decentralized.data.tables.notation import parse_amounts, read_categories, write_cells
 from decentralized.data.tables.table_files import Table, shortened
@@ -31,6 +33,9 @@ def read_labels(tables: Sequence[Table], columns: Sequence[Column]) -> tuple[np.
     """Return the label of each row [R], None or NaN where it has none, and notes on cells that are not taken as they
     are written."""
     column, notes = columns[0], []
+    if column.kind == "finding" and len(columns) == 1:
+        label_sets = list_label_sets(cell for table in tables for cell in write_cells(table.cells[column.name]))
+        return pd.Series(label_sets, dtype=object).to_numpy(), []
     if column.kind == "finding":
         cells = pd.concat([table.cells[[one.name for one in columns]].apply(write_cells) for table in tables])
         cells = pd.DataFrame({one.name: read_categories(cells[one.name], spell_absent(one)) for one in columns})
@@ -62,6 +67,16 @@ def name_classes(cells_R: pd.Series, column: Column, is_text: bool) -> np.ndarra
         names = {key: cell for key, cell in commonest.sort_values(kind="stable").index}
         keys_R = keys_R.map(names | {"": ""})
     return keys_R.mask(keys_R == "").to_numpy(dtype=object)
+
+
+def match_held_out_classes(labels_R: np.ndarray, part_R: np.ndarray) -> tuple[np.ndarray, list[str]]:
+    """Return the classes in the spelling of the training rows, and a note. Refuse a part that has only other ones."""
+    trained = set(labels_R[part_R == "train"])
+    matches, notes = match_spellings(trained, set(labels_R))
+    labels_R = np.array([matches.get(label, label) for label in labels_R], dtype=object)
+    for part in ("val", "test"):
+        check_shared_classes(trained, set(labels_R[part_R == part]), part)
+    return labels_R, notes
 
 
 def encode_targets(

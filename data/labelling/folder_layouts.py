@@ -19,9 +19,16 @@ from pathlib import Path
 import numpy as np
 
 from decentralized.data.core.file_search import displayable, find_files, listed, say_skipped, visible
+from decentralized.data.labelling.class_names import check_shared_classes, match_spellings
 from decentralized.data.labelling.file_index import find_parts
 from decentralized.data.labelling.legacy import draw_by_place
-from decentralized.data.labelling.part_names import VALIDATION_AS_TEST
+from decentralized.data.labelling.part_names import (
+    VALIDATION_AS_TEST,
+    name_all_parts,
+    name_part_by_first_word,
+    name_parts,
+    say_parts,
+)
 from decentralized.data.labelling.sample_list import PARTS, Found, Kind, Sample, get_stem
 from decentralized.data.tables.earlier_runs import leave_out_runs
 from decentralized.utils.errors import UsageError
@@ -39,6 +46,8 @@ def labelled_files(
     """The files of ``path`` with their labels and parts: those for training (and validation) first, then those for
     testing, each by label and path. ``label_column``: of a table that names them. Raises UsageError where that is not
     clear, with what to do."""
+    if path.is_file():
+        raise UsageError(f"{kind.dataset}: {path} is a file without {kind.many}: give the folder that contains them")
     if not path.is_dir():
         raise UsageError(f"{kind.dataset}: the folder {path} does not exist; {_expected(path, kind)}")
     found = _walk(path, kind, rules)
@@ -55,14 +64,22 @@ def labelled_files(
     folders = {sample.label for sample in found.samples if sample.label}
     alike = len({re.sub(r"\d+$", "", name) for name in folders}) == 1  # fold1, fold2: a table may know the classes
     alike |= Rules(rules).has_labels_by_folder and all(map(find_parts, folders))  # train_images, test_images
-    if (folders and not alike and label_column is None) or not _label_by_tables(path, found, kind, rules, label_column):
-        if folders:
-            loose = [sample.file for sample in found.samples if not sample.label]
-            found.skipped += say_skipped(loose, "not in a class folder", f"{kind.many} outside class folders")
-            found.samples = [sample for sample in found.samples if sample.label]
-        else:
-            _label_by_name(found, path, kind, may_have_one_class)
+    has_parts = any(sample.part for sample in found.samples)
+    folder_parts = name_all_parts(folders) if Rules(rules).has_longer_part_names and not has_parts else {}
+    if folder_parts:
+        found.samples = [replace(one, part=folder_parts.get(one.label, "")) for one in found.samples]
+    may_use_tables = not folders or alike or bool(folder_parts) or label_column is not None
+    is_labelled = (
+        (may_use_tables and _label_by_tables(path, found, kind, rules, label_column))
+        or _label_without_tables(found, kind, folder_parts)
+        or (may_have_one_class and _label_by_only_folder(found, path, kind))
+    )
+    if not is_labelled:
+        raise _no_labels(found, path, kind, rules)
     divide(path, found, kind, rules=rules)
+    reasons = _explain_tables(found, kind, rules)
+    found.skipped += [f"{displayable(os.path.relpath(file, path))} ({reason})" for file, reason in reasons.items()]
+    found.others = [file for file in found.others if file not in reasons]
     found.skipped += kind.say_others(found.others)
     found.samples.sort(key=lambda sample: (sample.part == "test", sample.label, sample.file.replace(os.sep, "/")))
     return found
@@ -88,13 +105,16 @@ def _walk(path: Path, kind: Kind, rules: int) -> Found:
     """All files, with the labels and parts that folders name."""
     folders, others = entries(path)
     parts = [(folder, PARTS[folder.name.lower()]) for folder in folders if folder.name.lower() in PARTS]
+    longer = _find_longer_parts(folders) if Rules(rules).has_longer_part_names else {}
+    parts += longer.items()
     if all(part != "train" for _, part in parts):
-        return _classes(path, "", kind)
+        return _classes(path, "", kind, rules)
     if not Rules(rules).has_further_parts:
         parts = [(folder, part) for folder, part in parts if folder.name in ("train", "test")]
-    found = Found([], others)
+    found = Found([], others, notes=say_parts({folder.name: part for folder, part in parts}))
     for folder, part in parts:
-        inner = _classes(folder, part, kind)
+        unpacked = _skip_repeated_name(folder) if Rules(rules).has_longer_part_names else folder
+        inner = _classes(unpacked, part, kind, rules)
         found.samples += inner.samples
         found.others += inner.others
         found.skipped += inner.skipped
@@ -110,7 +130,30 @@ def _walk(path: Path, kind: Kind, rules: int) -> Found:
     return found
 
 
-def _classes(path: Path, part: str, kind: Kind) -> Found:
+def _find_longer_parts(folders: list[Path]) -> dict[Path, str]:
+    """Return the folders such as clean_val that are parts: they share class folders with another part. So bullet_train
+    stays a class. A folder that is just called train or test wins against a longer name for the same part."""
+    named = name_parts([folder.name for folder in folders])
+    parts = {folder: named[folder.name] for folder in folders if folder.name in named}
+    exact = {part for folder, part in parts.items() if folder.name.lower() in PARTS}
+    longer = {folder: part for folder, part in parts.items() if part not in exact}
+    if not longer:
+        return {}
+    classes = {folder: {one.name.casefold() for one in entries(_skip_repeated_name(folder))[0]} for folder in parts}
+
+    def shares_classes(folder: Path) -> bool:
+        return any(len(classes[folder] & classes[other]) > 1 for other in parts if parts[other] != parts[folder])
+
+    return {folder: part for folder, part in longer.items() if shares_classes(folder)}
+
+
+def _skip_repeated_name(folder: Path) -> Path:
+    """Return train/train where an archive has been unpacked into a folder of its own name; else the folder."""
+    inner_folders, _ = entries(folder)
+    return inner_folders[0] if [one.name for one in inner_folders] == [folder.name] else folder
+
+
+def _classes(path: Path, part: str, kind: Kind, rules: int) -> Found:
     """The files in the class folders of ``path``, and those beside them. A single folder that holds all files is no
     class but what an archive was packed in: its folders are looked at instead."""
     folders, beside = entries(path)
@@ -120,7 +163,7 @@ def _classes(path: Path, part: str, kind: Kind) -> Found:
     others = [file for file in beside if file not in loose]
     notes = _say_without(within, kind)
     if not part and len(holding) == 1 and not loose:
-        inner = _walk(holding[0], kind, FORMAT)
+        inner = _walk(holding[0], kind, max(rules, Rules.before("has_longer_part_names")))
         rest = [file for folder, (_, rest) in within.items() if folder != holding[0] for file in rest]
         notes = [f"{note}; only {displayable(holding[0].name)} is read" for note in notes]
         return replace(inner, others=inner.others + others + rest, notes=notes + inner.notes)
@@ -166,24 +209,67 @@ def _label_by_tables(path: Path, found: Found, kind: Kind, rules: int, label_col
     return label_by_tables(path, found, kind, rules, label_column)
 
 
-def _label_by_name(found: Found, path: Path, kind: Kind, may_have_one_class: bool) -> None:
-    """Labels are what the names of files begin with: 7_anna_2.wav, cat.12.jpg, dog-3.png. Or else, where that is
-    allowed, the name of the one folder that holds them."""
+def _explain_tables(found: Found, kind: Kind, rules: int) -> dict[str, str]:
+    """Say of each table among the other files why it gives no labels."""
+    if not found.others or not Rules(rules).has_record_files:
+        return {}
+    from decentralized.data.labelling.label_tables import explain_unused_tables  # loads pandas
+
+    return explain_unused_tables(found, kind, rules)
+
+
+def _label_without_tables(found: Found, kind: Kind, folder_parts: Mapping[str, str]) -> bool:
+    """Label the files by their folders, or else by their names, and return whether these give labels. ``folder_parts``:
+    the part of each folder, if all have names such as train_images."""
+    has_folders = any(sample.label for sample in found.samples)
+    if (folder_parts or not has_folders) and _label_by_name(found, kind):
+        found.notes += say_parts(folder_parts)
+        return True
+    if not has_folders:
+        return False
+    loose = [sample.file for sample in found.samples if not sample.label]
+    found.skipped += say_skipped(loose, "not in a class folder", f"{kind.many} outside class folders")
+    found.samples = [sample for sample in found.samples if sample.label]
+    if folder_parts:
+        found.samples = [replace(sample, part="") for sample in found.samples]
+        found.notes.append(
+            f"the folders {listed(sorted(folder_parts), most=3)} are the classes: if they are parts, give them the "
+            "same class folders, or rename them to train, val and test"
+        )
+    return True
+
+
+def _label_by_name(found: Found, kind: Kind) -> bool:
+    """Label the files by what their names begin with, as 7_anna_2.wav or cat.12.jpg do. Return whether all do."""
     names = [re.match(r"\d+(?=[\W_])|[^\W\d_]+", get_stem(sample.file)) for sample in found.samples]
     counts = Counter(name.group() if name else "" for name in names)
     if "" in counts or not 2 <= len(counts) <= len(found.samples) / 2 or min(counts.values()) < 2:
-        folder, *others = {Path(sample.file).parent for sample in found.samples}
-        if may_have_one_class and not others and folder != path and folder.name.lower() not in PARTS:
-            label = unicodedata.normalize("NFC", folder.name)
-            found.samples = [replace(sample, label=label) for sample in found.samples]
-            found.notes.append(f"all {kind.many} lie in one folder, so their class is {displayable(label)}")
-            return
-        raise UsageError(
-            f"{kind.dataset}: no labels found for the {kind.many} in {path}: there are no folders of two or more "
-            f"classes, no table of labels and no labels in the file names; {kind.advice}"
-        )
+        return False
     found.samples = [replace(s, label=name.group()) for s, name in zip(found.samples, names, strict=True) if name]
     found.notes.append(f"labels are taken from the beginnings of the file names ({listed(sorted(counts), most=3)})")
+    return True
+
+
+def _label_by_only_folder(found: Found, path: Path, kind: Kind) -> bool:
+    """Label the files by the one folder that holds them all. Return whether there is one."""
+    folder, *others = {Path(sample.file).parent for sample in found.samples}
+    if others or folder == path or folder.name.lower() in PARTS:
+        return False
+    label = unicodedata.normalize("NFC", folder.name)
+    found.samples = [replace(sample, label=label) for sample in found.samples]
+    found.notes.append(f"all {kind.many} lie in one folder, so their class is {displayable(label)}")
+    return True
+
+
+def _no_labels(found: Found, path: Path, kind: Kind, rules: int) -> UsageError:
+    """Return the refusal of files without labels, which says why a table beside them gives none."""
+    start = f"{kind.dataset}: no labels found for the {kind.many} in {path}"
+    for file, reason in _explain_tables(found, kind, rules).items():
+        return UsageError(f"{start}: {displayable(os.path.relpath(file, path))} is not used ({reason})")
+    return UsageError(
+        f"{start}: there are no folders of two or more classes, no table of labels and no labels in the file names; "
+        f"{kind.advice}"
+    )
 
 
 # ---- parts -------------------------------------------------------------------------------------------------------
@@ -196,10 +282,12 @@ def divide(
     ``by_hand``: parts are folders that people fill, so that other classes in one of them may be a slip. ``in_order``:
     older formats draw a test set by the order of the samples and not by their names. Today's draw needs their content:
     where ``found.needs_test`` is true, the reader calls :func:`draw_test_samples`."""
-    found.notes += say_alike({sample.label for sample in found.samples})
     tested = any(sample.part == "test" for sample in found.samples)
     if not any(sample.part for sample in found.samples):
         _part_by_lists(found, rules)
+    if Rules(rules).has_annotations and not any(sample.findings for sample in found.samples):
+        _match_held_out_classes(found)
+    found.notes += say_alike({sample.label for sample in found.samples})
     parts = {sample.part for sample in found.samples}
     found.is_test_drawn = not parts & {"val", "test"}
     if "test" not in parts and "val" in parts:
@@ -214,12 +302,25 @@ def divide(
     _check_classes(path, found, kind, tested and by_hand)
 
 
+def _match_held_out_classes(found: Found) -> None:
+    """Give validation and test samples the spelling of the training labels. Refuse a part that has only other ones."""
+    trained = {sample.label for sample in found.samples if sample.part not in ("val", "test")}
+    matches, notes = match_spellings(trained, {sample.label for sample in found.samples})
+    if matches:
+        found.samples = [replace(sample, label=matches.get(sample.label, sample.label)) for sample in found.samples]
+        found.notes += notes
+    for part, fewest in (("val", 2), ("test", 1)):  # samples of untrained classes are left out, and tests are needed
+        check_shared_classes(trained, {sample.label for sample in found.samples if sample.part == part}, part, fewest)
+
+
 def _part_by_lists(found: Found, rules: int) -> None:
     """Give the samples the parts that text files beside the classes list, as testing_list.txt does."""
     parts: dict[str, str] = {}
     lists = []
-    for file in [file for file in found.others if file.lower().endswith(".txt")]:
-        part = PARTS.get(re.split(r"[\W_]", os.path.basename(file).lower())[0])
+    stems = {file: get_stem(file) for file in found.others if file.lower().endswith(".txt")}
+    longer = name_parts(set(stems.values())) if Rules(rules).has_longer_part_names else {}
+    for file, stem in stems.items():
+        part = name_part_by_first_word(stem) or longer.get(stem)
         if part in ("val", "test"):
             lists.append(file)
             lines = read_bytes(file).decode("utf-8-sig", "replace").splitlines()

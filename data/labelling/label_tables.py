@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-import re
+import shlex
 import unicodedata
 from collections.abc import Callable, Sequence
 from dataclasses import replace
@@ -14,16 +14,39 @@ import pandas as pd
 
 from decentralized.data.core.file_search import displayable, listed, say_skipped
 from decentralized.data.labelling import label_targets, sample_list
+from decentralized.data.labelling.annotation_columns import (
+    OF_EACH_ANNOTATOR,
+    find_annotation_columns,
+    find_columns,
+    join_label_columns,
+    remove_rejected,
+)
 from decentralized.data.labelling.file_index import FileIndex
 from decentralized.data.labelling.label_columns import find_label_columns, normalize_labels, read_classes
-from decentralized.data.labelling.part_names import MistypedPart, check_part_cells
+from decentralized.data.labelling.label_lists import has_label_sets, list_label_sets
+from decentralized.data.labelling.part_names import (
+    MistypedPart,
+    check_part_cells,
+    name_all_parts,
+    name_part_by_first_word,
+    name_parts,
+    say_parts,
+)
+from decentralized.data.labelling.path_lists import read_path_list
 from decentralized.data.labelling.sample_list import Findings, Found, Kind, Sample
+from decentralized.data.labelling.voting import LabelRows, LabelRules, settle_labels
 from decentralized.data.tables.cell_values import numbers
-from decentralized.data.tables.headers import find_header
+from decentralized.data.tables.headers import find_header, name_table
+from decentralized.data.tables.nested_columns import unpack_cells
 from decentralized.data.tables.notation import read_categories
 from decentralized.data.tables.table_files import LINES, SAMPLE, Table, is_table, plain_name, read_table, suffix_of
 from decentralized.utils.errors import UsageError
+from decentralized.utils.process.notes import get_fact
 from decentralized.utils.stored.formats import Rules
+from decentralized.utils.wording import count_noun
+
+NEW_SUFFIXES = (".json", ".lst", ".list")  # of tables that count since format 13, and often are something else
+MOST_EXPLAINED = 20  # tables; among more, each describes one file
 
 
 def label_by_tables(path: Path, found: Found, kind: Kind, rules: int, label_column: str | None) -> bool:
@@ -39,26 +62,31 @@ def label_by_tables(path: Path, found: Found, kind: Kind, rules: int, label_colu
     found.others = [file for file in found.others if file not in submissions]
     tables: dict[str, dict[str, Sample]] = {}
     notes, errors = [], []
-    for file in found.others:
-        if not is_table(Path(file)) and suffix_of(Path(file)) not in LINES:
-            continue
+    for file in list_label_tables(found.others, rules):
         table = None
+        table_notes: list[str] = []
         try:
-            table = read_table(Path(file), rules=rules)
-            of_table = read_rows_of_files(table, stems, rules, label_column, index)
+            table = read_label_table(Path(file), stems, rules)
+            of_table = read_rows_of_files(table, stems, rules, label_column, index, table_notes)
         except MistypedPart:
             raise
         except UsageError as error:
             is_meant = Rules(rules).has_one_table_path and "label" in os.path.basename(file).lower()
-            errors += [error] if table or is_meant else []  # else it may be about anything
+            is_new_kind = suffix_of(Path(file)) in NEW_SUFFIXES and label_column is None  # names may have the labels
+            errors += [error] if (table or is_meant) and not is_new_kind else []  # else it may be about anything
             continue
         if of_table:
             tables[file] = of_table
             place = displayable(os.path.relpath(file, path))
-            notes += [f"{place}: {note}" for note in table.notes if not table.separator]
+            file_notes = () if table.separator else table.notes
+            notes += [f"{place}: {note}" for note in (*file_notes, *table_notes)]
+    if Rules(rules).has_longer_part_names:
+        tables = _add_table_parts(tables, notes)
+        notes += _say_disagreement(tables)
     named = [pair for table in tables.values() for pair in table.items() if pair[0]]
     rows = dict(sorted(named, key=lambda pair: bool(pair[1].label)))  # an empty label replaces none
-    if 2 * len(rows) < len(stems) or (len(stems) < len(found.samples) and not index):
+    is_asked = bool(rows) and label_column is not None and Rules(rules).has_record_files
+    if (2 * len(rows) < len(stems) and not is_asked) or (len(stems) < len(found.samples) and not index):
         if errors and (label_column is not None or not any(sample.label for sample in found.samples)):
             raise errors[0]
         return False
@@ -83,11 +111,93 @@ def label_by_tables(path: Path, found: Found, kind: Kind, rules: int, label_colu
     return True
 
 
+def list_label_tables(files: Sequence[str], rules: int) -> list[str]:
+    """Return the files that may be tables of labels."""
+    suffixes = {file: suffix_of(Path(file)) for file in files}
+    further = [file for file, suffix in suffixes.items() if suffix in NEW_SUFFIXES]
+    further = further if Rules(rules).has_record_files and len(further) <= MOST_EXPLAINED else []
+    return [file for file, suffix in suffixes.items() if is_table(Path(file)) or suffix in LINES or file in further]
+
+
+def read_label_table(file: Path, stems: set[str], rules: int) -> Table:
+    """Return the cells of a table, with its header if it has one. The keys of its objects are columns."""
+    if Rules(rules).has_record_files and suffix_of(file) in (".txt", ".lst", ".list"):
+        if path_list := read_path_list(file, stems):
+            return path_list
+    table = read_table(file, rules=rules)
+    if not Rules(rules).has_nested_cells or not table.types or not len(table.cells):
+        return table
+    named = unpack_cells(name_table(table, rules=rules), kept=sample_list.LABEL_COLUMNS)
+    rows = np.concatenate([np.array([list(named.cells)], dtype=object), named.cells.to_numpy(dtype=object)])
+    return replace(table, cells=pd.DataFrame(rows, dtype=object), line_R=np.array([0, *named.line_R]))
+
+
+def explain_unused_tables(found: Found, kind: Kind, rules: int) -> dict[str, str]:
+    """Say of each table among the other files why it gives no labels. A text that names no file is no table."""
+    files = list_label_tables(found.others, rules)
+    stems = {sample_list.get_stem(sample.file) for sample in found.samples}
+    reasons = {}
+    for file in files if len(files) <= MOST_EXPLAINED else ():
+        is_text = suffix_of(Path(file)) == ".txt"
+        try:
+            table = read_label_table(Path(file), stems, rules)
+            if any(find_stems(column, stems).isin(stems).any() for _, column in table.cells.items()):
+                reasons[file] = _explain_table(table, stems, kind, rules)
+            elif not is_text:
+                reasons[file] = f"none of its cells names one of the {kind.many}: add a column of file names"
+        except UsageError as error:
+            if not is_text:
+                reasons[file] = str(error).removeprefix(file).strip(" :,")
+    return reasons
+
+
+def _explain_table(table: Table, stems: set[str], kind: Kind, rules: int) -> str:
+    """Say why a table that names files gives no labels, and how it would."""
+    first_row = table.cells.iloc[0]
+    has_names = not find_stems(first_row, stems).isin(stems).any()
+    names = first_row.tolist() if has_names else [f"column {k + 1}" for k in range(len(first_row))]
+    usual = [name for name in names if plain_name(name) in sample_list.LABEL_COLUMNS]
+    flag = f"--label_column {shlex.quote([*usual, names[-1]][0])}"
+    if len(names) < 2:
+        return "it has no column beside the file names: add one with the labels"
+    rows = read_rows_of_files(table, stems, rules, None)
+    if not rows:
+        return f"no column looks like labels: choose one, as with {flag}"
+    if 2 * len(rows) < len(stems):
+        return f"it names only {len(rows):,} of {len(stems):,} {kind.many}: {flag} uses just these"
+    return f"the labels are not taken from it: {flag} does that"
+
+
+def _add_table_parts(tables: dict[str, dict[str, Sample]], notes: list[str]) -> dict[str, dict[str, Sample]]:
+    """Give the part that a table's name mentions to its rows, unless they name their own."""
+    stems = {file: sample_list.get_stem(file) for file in tables}
+    parts = name_parts(set(stems.values()))
+    renamed = {}
+    for file, rows in tables.items():
+        part = "" if any(row.part for row in rows.values()) else parts.get(stems[file], "")
+        renamed[file] = {key: replace(row, part=part) for key, row in rows.items()} if part else rows
+    notes += say_parts(parts)
+    return renamed
+
+
+def _say_disagreement(tables: dict[str, dict[str, Sample]]) -> list[str]:
+    """Say that tables give some files different labels."""
+    first_labels: dict[str, str] = {}
+    labels = ((key, row.label) for rows in tables.values() for key, row in rows.items() if key and row.label)
+    disputed = {key for key, label in labels if first_labels.setdefault(key, label) != label}
+    note = f"the tables disagree on {count_noun(len(disputed), 'file')}: the last one in the alphabet decides"
+    return [note] if disputed else []
+
+
 def normalize_rows(rows: dict[str, Sample], rules: int) -> tuple[dict[str, Sample], list[str]]:
     """Return the rows that have a label, with labels that compare as values, and notes."""
     single = [stem for stem, row in rows.items() if row.findings is None]
     written = [rows[stem].label for stem in single]
-    classes, notes = read_classes(written) if Rules(rules).has_one_table_path else (normalize_labels(written), [])
+    is_minus_missing = not Rules(rules).has_annotations or "-2" not in written  # a whole table may have only -1
+    if Rules(rules).has_one_table_path:
+        classes, notes = read_classes(written, is_minus_missing)
+    else:
+        classes, notes = normalize_labels(written), []
     labels = dict(zip(single, classes, strict=True))
     normal = {stem: replace(row, label=labels.get(stem, row.label)) for stem, row in rows.items()}
     return {stem: row for stem, row in normal.items() if row.label}, notes
@@ -123,10 +233,12 @@ def choose_parts_of_files(
 
 
 def read_rows_of_files(
-    table: Table, stems: set[str], rules: int, label_column: str | None, index: FileIndex | None = None
-) -> dict[str, Sample]:
+    table: Table, stems: set[str], rules: int, label_column: str | None, index: FileIndex | None = None,
+    notes: list[str] | None = None,
+) -> dict[str, Sample]:  # fmt: skip
     """Return the label and the part ('': none) of each file that a table names, by its stem, or with an ``index`` by
-    its path; nothing where it names none, or one with several labels. Raises UsageError where that is not clear."""
+    its path; nothing where it names none. Add to the ``notes``. Raises UsageError where the labels are not clear."""
+    notes = [] if notes is None else notes
     cells, is_one_path = table.cells, Rules(rules).has_one_table_path
     stems_of = {k: find_stems(cells[k], stems) if is_one_path else cells[k].map(sample_list.get_stem) for k in cells}
     order = list(cells)
@@ -152,12 +264,15 @@ def read_rows_of_files(
         keys = [index.find_file(stem, cell, row, table.file) for stem, cell, row in mentions]
     parts = next((cells.columns[plain.index(name)] for name in sample_list.PART_COLUMNS if name in plain), None)
     others = [k for k in cells if k != parts and not files.equals(stems_of[k])]
-    part = sample_list.PARTS.get(re.split(r"[\W_]", table.file.name.lower())[0], "")  # train.csv
+    part = name_part_by_first_word(table.file.name)  # train.csv
     part_R = [part] * len(named) if parts is None else named[parts].tolist()
     titled = named[others].set_axis([header[k] for k in others], axis=1)
     if is_one_path:
         part_R = read_categories(pd.Series(part_R, dtype=object)).tolist()
         titled = titled.apply(read_categories, is_cased=True)
+    if Rules(rules).has_longer_part_names and (longer := name_all_parts(set(part_R) - {""})):
+        part_R = [longer.get(cell, "") for cell in part_R]
+        notes += say_parts(longer)
     if parts is not None and Rules(rules).has_checked_parts:
         places = (f"{displayable(table.file.name)}, line {line}" for line in table.line_R[is_named_R.to_numpy()])
         check_part_cells(header[parts], part_R, places)
@@ -167,6 +282,16 @@ def read_rows_of_files(
     else:
         asked = []
         labels = next((cells.columns[plain.index(name)] for name in sample_list.LABEL_COLUMNS if name in plain), None)
+    is_annotated = Rules(rules).has_annotations and len(set(header)) == len(header)
+    if is_annotated:
+        written = named[others].set_axis(titled.columns, axis=1)
+        of_annotators = asked or find_columns(written, OF_EACH_ANNOTATOR)
+        joined = join_label_columns(written, of_annotators) if labels is None and len(of_annotators) > 1 else None
+        if joined is not None:
+            return _settle_rows(keys, "the labels", joined, part_R, notes)
+        about = find_annotation_columns(written)
+        others = [k for k in others if header[k] not in about]
+        titled = titled.drop(columns=[name for name in about if name not in asked])
     if labels is None and Rules(rules).has_labels_as_values:
         if found := read_label_columns(titled, asked):
             pairs = zip(keys, found, part_R, strict=True)
@@ -175,12 +300,35 @@ def read_rows_of_files(
         labels = find_fitting_column(named[others], header if Rules(rules).has_labels_as_values else None, table.file)
     if labels is None:
         return {}
+    if is_annotated:
+        answers, _, verdict_notes = remove_rejected(named.set_axis(header, axis=1), header[labels], but=())
+        notes += [get_fact(note) for note in verdict_notes]
+        return _settle_rows(keys, header[labels], answers, part_R, notes)
     rows: dict[str, Sample] = {}
     for stem, label, of in zip(keys, named[labels], part_R, strict=True):
         sample = Sample("", label, of)
         if stem and label and rows.setdefault(stem, sample) != sample:
             return {}
     return dict.fromkeys(keys, Sample("")) | rows if is_one_path and rows else rows
+
+
+def _settle_rows(
+    keys: list[str], column: str, cell_R: list[str], part_R: list[str], notes: list[str]
+) -> dict[str, Sample]:
+    """Return the label and the part of each file, where all rows of a file vote. Add to the ``notes``."""
+    known_part_R = [sample_list.PARTS.get(part.lower(), "train") for part in part_R]
+    rows = LabelRows(column, cell_R, known_part_R, [key or None for key in keys], lambda row: keys[row])
+    label_R, is_first_R, label_notes = settle_labels(rows, LabelRules())
+    notes += map(get_fact, label_notes)  # files have no flags for these guesses
+    samples = list_samples(label_R)
+    if not any(label_R):
+        return {}
+    return {keys[row]: replace(samples[row], part=part_R[row]) for row in np.flatnonzero(is_first_R)}
+
+
+def list_samples(cells: Sequence[str]) -> list[Sample]:
+    """Return a sample for each settled label. If any cell has several labels, all samples are multi-label."""
+    return name_samples(list_label_sets(cells)) if has_label_sets(cells) else [Sample("", cell) for cell in cells]
 
 
 def find_stems(column: pd.Series, stems: set[str]) -> pd.Series:

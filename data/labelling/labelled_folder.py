@@ -16,12 +16,13 @@ import torch
 from decentralized.data.core.arrays import Arrays, ReadOptions
 from decentralized.data.core.decoded import Decoded
 from decentralized.data.core.file_search import displayable
+from decentralized.data.core.held_files import HeldFile
 from decentralized.data.core.near_copies import group_if_images
 from decentralized.data.labelling.folder_layouts import draw_test_samples, labelled_files
 from decentralized.data.labelling.label_targets import encode_labels
 from decentralized.data.labelling.manifest import read_manifest
 from decentralized.data.labelling.manifest_table import MANIFEST
-from decentralized.data.labelling.sample_list import Kind, Sample
+from decentralized.data.labelling.sample_list import Found, Kind, Sample
 from decentralized.utils.errors import UsageError
 
 
@@ -31,6 +32,11 @@ def read_folder(path: Path, options: ReadOptions, kind: Kind) -> Arrays:
     if os.path.lexists(path / MANIFEST):
         return read_manifest(path, options, kind)
     found = labelled_files(path, kind, options.rules, options.label_column, options.may_have_one_class)
+    return decode_samples(path, found, options, kind)
+
+
+def decode_samples(path: Path, found: Found, options: ReadOptions, kind: Kind) -> Arrays:
+    """Decode files with their labels and parts, those for testing last, and draw a test set if there is none."""
     files = [sample.file for sample in found.samples]
     decoded = kind.read(files, options)
     samples, names = decoded.kept(found.samples), sorted({sample.label for sample in found.samples})
@@ -39,7 +45,8 @@ def read_folder(path: Path, options: ReadOptions, kind: Kind) -> Arrays:
         if lost := before - after:
             error = next(iter(decoded.damaged.values()))
             raise UsageError(f"no {kind.many} of class {displayable(min(lost))!r} are left for the {part} set: {error}")
-    skipped = (*found.skipped, *kind.say_damaged(path, files, decoded))
+    folder = Path.cwd() if isinstance(files[0], HeldFile) else path  # the name of a held file is relative already
+    skipped = (*found.skipped, *kind.say_damaged(folder, files, decoded))
     shown_names = {name: displayable(name) for name in names}
     if not options.rules.has_draw_by_content:
         return arrays_of(path, samples, shown_names, decoded, skipped, found.notes)

@@ -29,6 +29,7 @@ from decentralized.data.core.held_files import HeldFile
 from decentralized.data.core.kinds import Sequences
 from decentralized.data.labelling.labelled_folder import read_folder
 from decentralized.data.labelling.sample_list import Kind
+from decentralized.data.readers.media_table import read_media_tables
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.machine import memory
 from decentralized.utils.process.progress import bar
@@ -59,7 +60,7 @@ class Clip:
 
 def audiofolder(path: Path, options: ReadOptions) -> Arrays:
     """Audio files in class folders, or labelled by a table or their names (:mod:`data.labelling.folder_layouts`)."""
-    return read_folder(path, options, AUDIO)
+    return read_media_tables(path, options, AUDIO) or read_folder(path, options, AUDIO)
 
 
 def read_clips(files: list[str], options: ReadOptions) -> Decoded:

@@ -21,6 +21,7 @@ import torch
 from torch import Tensor
 
 from decentralized.data.columns import encoding, guesses, label_copies
+from decentralized.data.columns.annotated_tables import Roles
 from decentralized.data.columns.cell_counts import FEW, add_summaries, summarize_table
 from decentralized.data.columns.column_file import collect_choices, list_named_labels, read_column_file, tabulate_column
 from decentralized.data.columns.description import FEATURES, LABELS, LEFT_OUT, Choice, Column, read_column
@@ -30,6 +31,7 @@ from decentralized.data.columns.misleading_values import add_missing_codes, is_c
 from decentralized.data.columns.row_parts import LabelledRows, check_split, find_split, label_rows
 from decentralized.data.columns.row_sources import (
     Source,
+    annotate_sources,
     join_cells,
     match_sources,
     read_sources,
@@ -40,11 +42,13 @@ from decentralized.data.columns.targets import read_labels
 from decentralized.data.core.arrays import Arrays, ReadOptions
 from decentralized.data.core.file_search import displayable, listed
 from decentralized.data.core.kinds import SampleKind
+from decentralized.data.labelling.label_lists import has_label_sets
 from decentralized.data.labelling.sample_list import OUTCOMES
 from decentralized.data.readers import legacy
 from decentralized.data.tables.cell_values import MARKS
 from decentralized.data.tables.folder_columns import add_folder_columns, read_folder_columns
 from decentralized.data.tables.headers import name_table
+from decentralized.data.tables.nested_columns import ANNOTATION, BINARY, NESTED, unpack_cells, unpack_vectors
 from decentralized.data.tables.notation import read_categories
 from decentralized.data.tables.table_files import Table, plain_name, read_table
 from decentralized.utils.errors import UsageError
@@ -57,6 +61,9 @@ WHY_LEFT_OUT = {
     guesses.IDENTIFIER: "that look like identifiers", guesses.ROW_NUMBER: "that count the rows",
     NOT_KNOWN: "that the model does not know",
     guesses.OWNER_NAME: "that are constant at each owner (--category_columns or --columns keeps them)",
+    guesses.OF_TYPES[NESTED]: "of objects, of lists of names, or of lists that differ in length",
+    guesses.OF_TYPES[BINARY]: "of images or other files (--dataset_name imagefolder or audiofolder reads them)",
+    guesses.OF_TYPES[ANNOTATION]: "about the labelling",
 }  # fmt: skip
 
 
@@ -86,9 +93,8 @@ def make_samples(
     """Turn tables whose columns have names into training and test samples. ``where`` names the tables in errors."""
     # 1. Decide the kind and the notation of each column.
     described = read_column_file(options.columns) if options.columns else {}
-    label_names = list_named_labels(options, described) or find_label(sources, usual_labels)
-    sources, source_notes = match_sources(sources, label_names)
-    sources = fill_checked_rows(sources, label_names, options)
+    given_sources = sources
+    sources, source_notes = prepare_sources(sources, options, described, usual_labels)
     tables = [source.table for source in sources]
     known_columns = match_known(list(tables[0].cells), options.known_columns)
     choices = choose_columns(sources, options, described, usual_labels, where)
@@ -133,7 +139,37 @@ def make_samples(
         reading=_record_reading(tables[0], columns, features, rows.label, options.rules),
         description=_tabulate_columns(tables, columns, all_values),
     )
-    return TableData(arrays, rows_n=rows.kept_R[~is_test_R], rows_m=rows.kept_R[is_test_R])
+    given_R = _find_given_rows(given_sources, sources)[rows.kept_R]
+    return TableData(arrays, rows_n=given_R[~is_test_R], rows_m=given_R[is_test_R])
+
+
+def prepare_sources(
+    sources: Sequence[Source], options: ReadOptions, described: dict[str, Choice], usual_labels: Sequence[str]
+) -> tuple[list[Source], list[str]]:
+    """Return the tables with the same plain columns and with a row for each sample, and notes."""
+    named_labels = list_named_labels(options, described)
+    sources, notes = annotate_sources(sources, name_roles(options, named_labels, usual_labels), options)
+    label_names = named_labels or find_label(sources, usual_labels)
+    if options.rules.has_nested_cells:
+        left_out = [name for name, choice in described.items() if choice.kind == LEFT_OUT]
+        left_out += [name for word in options.ignore_columns for name in (word, *word.split(","))]
+        sources = [replace(source, table=unpack_vectors(source.table, left_out)) for source in sources]
+    sources, match_notes = match_sources(sources, label_names)
+    return fill_checked_rows(sources, label_names, options), match_notes + notes
+
+
+def name_roles(options: ReadOptions, named_labels: Sequence[str], usual_labels: Sequence[str]) -> Roles:
+    """Return what the label column may be called. The several columns that --columns may name are left as they are."""
+    if options.label_column is not None:
+        return Roles([options.label_column])
+    return Roles(() if len(named_labels) > 1 else named_labels or usual_labels)
+
+
+def _find_given_rows(given: Sequence[Source], prepared: Sequence[Source]) -> np.ndarray:
+    """Return the place of each prepared row among the given ones, of which annotators may have had several."""
+    lines = {(source.place, source.part): source.table.line_R for source in prepared}
+    used = [source for source in given if (source.place, source.part) in lines]
+    return np.flatnonzero(np.concatenate([np.isin(one.table.line_R, lines[one.place, one.part]) for one in used]))
 
 
 def fill_checked_rows(sources: Sequence[Source], label_names: Sequence[str], options: ReadOptions) -> list[Source]:
@@ -299,6 +335,8 @@ def choose_columns(
         raise UsageError(f"table: {where} has the columns {names}: choose the one to predict with --label_column")
     if sources[0].names is not None and choices[labels[0]].absent is None and len(labels) == 1:
         choices[labels[0]] = replace(choices[labels[0]], absent=("?",))  # a DataFrame has NaN, so NA is meant
+    if len(labels) == 1 and any(has_label_sets(table.cells[labels[0]]) for table in tables):
+        choices[labels[0]] = replace(choices[labels[0]], kind="finding")
     if not any(choice.kind == "split" for choice in choices.values()):
         split_names = find_split(tables)
         if not split_names and options.rules.has_checked_parts:
@@ -453,6 +491,9 @@ def encode_rows(found: Table, reading: Mapping[str, Any]) -> tuple[Tensor, list[
     """Return the inputs [R, 1, F] of a table with names, by the description that a model keeps, and notes on what the
     model does not know. Raises UsageError where columns are missing."""
     columns = [read_column(one) for one in reading["columns"]]
+    if recall_rules(reading).has_nested_cells:
+        names = [column.name for column in columns]
+        found = unpack_vectors(unpack_cells(found, kept=[reading["label"]]), kept=names)
     found = rename_columns(found, [one.name for one in columns])
     if missing := [one.name for one in columns if one.name not in found.cells]:
         raise UsageError(f"{found.file} has no column {listed(missing, most=5)}, which the model needs")

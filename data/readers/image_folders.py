@@ -21,6 +21,7 @@ from decentralized.data.labelling.labelled_folder import arrays_of, read_folder
 from decentralized.data.labelling.sample_list import Kind, Sample
 from decentralized.data.readers.file_digests import digest_image_files
 from decentralized.data.readers.image_files import find_pictures, picture_suffixes, read_pictures
+from decentralized.data.readers.media_table import read_media_tables
 from decentralized.data.readers.pixel_table import read_pixel_tables
 from decentralized.former_names import forward_names
 from decentralized.utils.errors import UsageError
@@ -32,6 +33,8 @@ TINY_IMAGENET_MD5 = "90528d7ca1a48142e341f4ef8d21d0de"
 def imagefolder(path: Path, options: ReadOptions) -> Arrays:
     """Images in class folders, or labelled by ``path``/manifest.csv, a table or their names
     (:mod:`data.labelling.folder_layouts`)."""
+    if in_tables := read_media_tables(path, options, IMAGES):
+        return in_tables
     has_tables = False
     with contextlib.suppress(UsageError):  # of a folder that cannot be read, which is said below
         has_tables = path.is_file() or (path.is_dir() and not find_files(path, IMAGES.suffixes)[0])
@@ -46,6 +49,8 @@ def read_exported(
     be fetched, or if there are no images."""
     if options.download or any(file.exists() for file, _ in files):
         return None
+    if from_hub := _read_hub_copy(name, num_classes, path, options):
+        return from_hub
     if not any(Path(file).suffix.lower() in IMAGES.suffixes for file in files_under(path)):
         return None
     fact = f"{name}: {path} contains images instead of the published files ({files[0][0].name}, ...)"
@@ -56,6 +61,17 @@ def read_exported(
         raise UsageError(f"{fact}, and not in {num_classes} classes: use --dataset_name imagefolder, or --download")
     arrays = read_folder(path, options, IMAGES)
     return replace(arrays, notes=(f"{fact}: they are read as with --dataset_name imagefolder", *arrays.notes))
+
+
+def _read_hub_copy(name: str, num_classes: int, path: Path, options: ReadOptions) -> Arrays | None:
+    """Read a published data set from the tables in which the Hugging Face hub serves it; None if there are none."""
+    arrays = read_media_tables(path, options, IMAGES)
+    if arrays is not None and arrays.task.num_outputs != num_classes:
+        raise UsageError(
+            f"{name}: the tables in {path} have {arrays.task.num_outputs} classes and not {num_classes}: use "
+            "--dataset_name imagefolder"
+        )
+    return arrays
 
 
 def read_tinyimagenet(path: Path, options: ReadOptions) -> Arrays:
@@ -70,6 +86,8 @@ def read_tinyimagenet(path: Path, options: ReadOptions) -> Arrays:
         )
 
     if not (root / "wnids.txt").is_file():
+        if from_hub := _read_hub_copy("tinyimagenet", 200, path, options):
+            return from_hub
         raise incomplete(root / "wnids.txt")
     classes = sorted(row[0] for row in _rows(root / "wnids.txt", 1))
     if len(set(classes)) < max(1, len(classes)):

@@ -7,16 +7,18 @@ from __future__ import annotations
 
 import math
 import re
+from dataclasses import replace
 from pathlib import Path
 
 import numpy as np
 import pandas as pd
 import torch
 
+from decentralized.data.columns.annotated_tables import Roles
 from decentralized.data.columns.description import Column
 from decentralized.data.columns.row_parts import check_split, draw_test_rows, find_split, read_parts
-from decentralized.data.columns.row_sources import match_sources, read_sources
-from decentralized.data.columns.targets import encode_targets
+from decentralized.data.columns.row_sources import annotate_sources, match_sources, read_sources
+from decentralized.data.columns.targets import encode_targets, match_held_out_classes
 from decentralized.data.core.arrays import Arrays, ReadOptions
 from decentralized.data.core.digests import digest_samples
 from decentralized.data.core.file_search import displayable, files_under, say_skipped
@@ -46,7 +48,7 @@ def read_pixel_tables(path: Path, options: ReadOptions) -> Arrays | None:
         return None
     is_one_path = options.rules.has_one_table_path
     if is_one_path:
-        cells, source_R, part_R, notes = _read_rows(path, options.label_column, options.rules)
+        cells, source_R, part_R, notes = _read_rows(path, options)
     else:
         rows = legacy.read_rows(path)
         cells, source_R, part_R, notes = rows.cells, rows.source_R, rows.part_R, []
@@ -90,6 +92,9 @@ def read_pixel_tables(path: Path, options: ReadOptions) -> Arrays | None:
     has_given_validation = "val" in part_R and options.rules.has_checked_parts
     has_given_test = "test" in part_R
     digest_R = digest_samples(images) if options.rules.has_draw_by_content else None
+    if options.rules.has_annotations:
+        labels_R, spelling_notes = match_held_out_classes(labels_R, part_R)
+        notes += spelling_notes
     if is_one_path:
         targets_R, task, of_classes = encode_targets(labels_R, [Column(label, "classes")], part_R != "test")
         notes += of_labels + of_classes
@@ -112,10 +117,11 @@ def read_pixel_tables(path: Path, options: ReadOptions) -> Arrays | None:
     )  # fmt: skip
 
 
-def _read_rows(path: Path, label: str | None, rules: int) -> tuple[pd.DataFrame, np.ndarray, np.ndarray, list[str]]:
+def _read_rows(path: Path, options: ReadOptions) -> tuple[pd.DataFrame, np.ndarray, np.ndarray, list[str]]:
     """Return the cells of all tables, the place and the part of each row, and notes."""
-    labels = [label] if label else LABELS
+    labels, rules = [options.label_column] if options.label_column else LABELS, options.rules
     sources, beside = read_sources(path, labels, rules)
+    sources, of_labels = annotate_sources(sources, Roles(labels), replace(options, label_kind="classes"))
     sources, notes = match_sources(sources, labels)
     tables = [source.table for source in sources]
     source_R = np.array([row for source in sources for row in source.name_rows()], dtype=object)
@@ -123,7 +129,7 @@ def _read_rows(path: Path, label: str | None, rules: int) -> tuple[pd.DataFrame,
     if not split_names and Rules(rules).has_checked_parts:
         check_split(sources, tables[0].cells)
     part_R = read_parts(sources, [Column(name, "split") for name in split_names])
-    return pd.concat([table.cells for table in tables], ignore_index=True), source_R, part_R, beside + notes
+    return pd.concat([table.cells for table in tables], ignore_index=True), source_R, part_R, beside + notes + of_labels
 
 
 def read_usage(cells: pd.DataFrame, part_R: np.ndarray, source_R: np.ndarray, rules: Rules) -> np.ndarray:

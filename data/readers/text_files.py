@@ -10,12 +10,12 @@ import warnings
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any
 
 import numpy as np
 import pandas as pd
 
 from decentralized.data.columns import guesses, label_copies
+from decentralized.data.columns.annotated_tables import Roles, find_name, read_annotations
 from decentralized.data.columns.cell_counts import add_summaries, summarize_table
 from decentralized.data.columns.description import Choice
 from decentralized.data.columns.targets import read_labels
@@ -23,20 +23,24 @@ from decentralized.data.core.arrays import ReadOptions
 from decentralized.data.core.file_search import ABOUT, displayable, find_files, listed, say_skipped
 from decentralized.data.labelling import label_columns
 from decentralized.data.labelling.folder_layouts import divide, draw_test_samples, labelled_files
-from decentralized.data.labelling.label_tables import read_label_columns
+from decentralized.data.labelling.label_lists import has_label_sets
+from decentralized.data.labelling.label_tables import list_samples, read_label_columns
 from decentralized.data.labelling.label_targets import read_flags
+from decentralized.data.labelling.part_names import name_part_by_first_word, name_part_folders
 from decentralized.data.labelling.sample_list import LABEL_COLUMNS, PARTS, SUBMISSION, Found, Kind, Sample
+from decentralized.data.labelling.table_parts import find_table_parts, leave_out_other_splits
 from decentralized.data.readers.file_digests import digest_wording
+from decentralized.data.readers.saved_texts import is_saved_dataset, read_saved_splits
 from decentralized.data.tables.earlier_runs import leave_out_runs
 from decentralized.data.tables.folder_columns import add_folder_columns, read_folder_columns
 from decentralized.data.tables.headers import name_table
+from decentralized.data.tables.nested_columns import BINARY, NESTED, join_texts, unpack_cells
 from decentralized.data.tables.notation import read_categories
 from decentralized.data.tables.table_files import (
     LINES,
     SAMPLE,
     SHEETS,
     Table,
-    class_names,
     long_cells,
     plain_name,
     read_table,
@@ -44,12 +48,12 @@ from decentralized.data.tables.table_files import (
     suffix_of,
     text_of,
 )
-from decentralized.utils.errors import UsageError, advise_extra, in_short
-from decentralized.utils.files import parse_json, read_bytes
+from decentralized.data.tables.unread_files import is_data_table, say_unread
+from decentralized.utils.errors import UsageError
 from decentralized.utils.process.notes import NoteKind, get_fact, get_kind
 from decentralized.utils.stored.formats import FORMAT, Rules
 
-TABLES = (".csv", ".tsv", ".parquet", ".arff", *LINES, *SHEETS)
+TABLES = (".csv", ".tsv", ".parquet", ".arff", ".json", *LINES, *SHEETS)
 TEXT_COLUMNS = (
     "text", "sentence", "content", "document", "review", "body", "comment", "message", "tweet", "post", "article",
     "abstract", "description", "question", "comment text", "review text", "tweet text", "full text", "review body",
@@ -59,8 +63,8 @@ WRAPPED = re.compile(r"""(b|[{\[]\s*)(['"]).*['"][\]}]?""", re.DOTALL)  # bytes,
 DESCRIPTION = re.compile(r"(?:data[ _-]?)?(?:description|dictionary|codebook)\.txt", re.IGNORECASE)  # of tables
 WORDS = 3  # of a text: names of columns are shorter
 EXPECTED = (
-    "expected are .txt files in folders, or tables (CSV, JSON Lines, Parquet) with a text column (--dataset_path sets "
-    "the folder; there is no download)"
+    "expected are .txt files in folders, or tables (CSV, JSON, JSON Lines, Parquet) with a text column (--dataset_path "
+    "sets the folder; there is no download)"
 )
 FILES = Kind(
     "text", "text file", "text files", frozenset({".txt"}), None,
@@ -84,41 +88,37 @@ class Text(Sample):
 def read_texts(path: Path, options: ReadOptions) -> Found:
     """The texts of a folder or a file: with labels and parts for classification; for language with owners, and with
     parts where people have them. Raises UsageError where there are none, or where it is not clear what they are."""
-    if (path / "dataset_dict.json").is_file() or (path / "state.json").is_file():
-        saved, skipped = _saved(path)
+    if is_saved_dataset(path):
+        saved, skipped = read_saved_splits(path, options.rules)
         found = read_rows(path, saved, options)
         found.skipped += skipped
         return found
     files, others = ([str(path)], []) if path.is_file() else find_files(path, FILES.suffixes)
-    if path.is_file() and suffix_of(path) in TABLES:
+    if path.is_file() and is_text_table(path, options.rules, is_alone=not options.language):
         files, others = [], files
     run_notes: list[str] = []
     if options.rules.has_separate_rows:
         files, _ = leave_out_runs(path, files)
         others, run_notes = leave_out_runs(path, others)
-    usual = set(TABLES) - {".arff"}
-    tables = [Path(file) for file in others if suffix_of(Path(file)) in usual]
-    if not tables and options.rules.has_one_table_path:
-        tables = [Path(file) for file in others if suffix_of(Path(file)) == ".arff"]
+    tables = [Path(file) for file in others if path.is_file() or is_text_table(Path(file), options.rules)]
+    usual = [file for file in tables if suffix_of(file) not in (".arff", ".json")]
+    tables = usual or (tables if options.rules.has_one_table_path else [])
     about = [file for file in files if options.rules.has_one_table_path and DESCRIPTION.fullmatch(Path(file).name)]
     if tables and all(ABOUT.match(os.path.basename(file)) or file in about for file in files):
         files = []
     if not files and not tables:
         raise UsageError(f"text: there are no texts in {path}; {EXPECTED}")
     if not files:
-        parts = ((file, PARTS.get(re.split(r"[\W_]", file.name.lower())[0], "")) for file in tables)
-        with long_cells():
-            read = [(read_table(file, rules=options.rules), part) for file, part in parts]
-        named = [(_named(table, options.text_column, options.rules), part) for table, part in read]
-        if options.rules.has_folder_columns and path.is_dir():
-            named = [(add_folder_columns(table, read_folder_columns(table.file.relative_to(path))), part)
-                     for table, part in named]  # fmt: skip
-        found = read_rows(path, named, options)
+        found = _read_tables(path, tables, options)
         found.notes += run_notes
+        if options.rules.has_record_files:
+            found.notes += say_unread(sorted(set(map(Path, others)) - set(tables)), tables)
         found.skipped += say_skipped(about, "a description of the tables", "descriptions of the tables")
         return found
+    if path.is_file() and not options.language:
+        raise UsageError(f"text: {path} is one text without a label; {EXPECTED}")
     if options.language:
-        found = _of_owners(path, files)
+        found = _of_owners(path, files, options.rules)
         found.skipped += FILES.say_others(others)
     else:
         found = labelled_files(path, FILES, options.rules, may_have_one_class=options.may_have_one_class)
@@ -127,6 +127,34 @@ def read_texts(path: Path, options: ReadOptions) -> Found:
         labels = pd.DataFrame({"label": [one.label for one in found.samples]}, dtype=object)
         _take_scores(found, [Table(path, labels, np.arange(len(labels)), "")], options.label_kind)
     _draw_test_texts(found, FILES)
+    return found
+
+
+def is_text_table(file: Path, rules: Rules, is_alone: bool = False) -> bool:
+    """Return whether a file may be a table of texts. A .json file must have records, unless it ``is_alone``: then its
+    reader says what is wrong."""
+    if suffix_of(file) == ".json":
+        return rules.has_record_files and (is_alone or is_data_table(file))
+    return suffix_of(file) in TABLES
+
+
+def _read_tables(path: Path, files: list[Path], options: ReadOptions) -> Found:
+    """Return the texts in some tables, with the parts that the names of the files give."""
+    notes: list[str] = []
+    if options.rules.has_longer_part_names and path.is_dir():
+        files, notes = leave_out_other_splits(path, files)
+    with long_cells():
+        tables = [read_table(file, rules=options.rules) for file in files]
+    tables = [_named(table, options.text_column, options.rules) for table in tables]
+    if options.rules.has_folder_columns and path.is_dir():
+        tables = [add_folder_columns(table, read_folder_columns(table.file.relative_to(path))) for table in tables]
+    if options.rules.has_longer_part_names:
+        parts, part_notes = find_table_parts(path, tables)
+        notes += part_notes
+    else:
+        parts = [name_part_by_first_word(file.name) for file in files]
+    found = read_rows(path, zip(tables, parts, strict=True), options)
+    found.notes += notes
     return found
 
 
@@ -146,7 +174,7 @@ def _draw_test_texts(found: Found, kind: Kind) -> None:
 # ---- files -------------------------------------------------------------------------------------------------------
 
 
-def _of_owners(path: Path, files: list[str]) -> Found:
+def _of_owners(path: Path, files: list[str], rules: Rules) -> Found:
     """Files whose owners are the folders that they lie in, or the files themselves; below train and test, where there
     is a folder of that name."""
     places = [os.path.relpath(file, path).split(os.sep) if path.is_dir() else [path.name] for file in files]
@@ -154,10 +182,11 @@ def _of_owners(path: Path, files: list[str]) -> Found:
         if places[0][0].lower() in PARTS:
             break
         places = [place[1:] for place in places]  # the folder that an archive was packed in
-    in_parts = any(PARTS.get(place[0].lower()) == "train" for place in places if len(place) > 1)
+    parts = name_part_folders({place[0] for place in places if len(place) > 1}, rules)
+    in_parts = "train" in parts.values()
     samples, beside = [], []
     for file, place in zip(files, places, strict=True):
-        part = PARTS.get(place[0].lower(), "") if in_parts and len(place) > 1 else ""
+        part = parts.get(place[0], "") if in_parts and len(place) > 1 else ""
         if in_parts and not part:
             beside.append(file)
             continue
@@ -200,6 +229,8 @@ def read_rows(
     made_up = [table.file for table, _ in tables if SUBMISSION.match(table.file.name)]
     found.skipped += say_skipped(list(map(str, made_up)), "its labels are examples", "tables with examples of labels")
     tables = [(table, part) for table, part in tables if table.file not in made_up]
+    tables, notes = _annotate(tables, options)
+    found.notes += notes
     labelled = [table.file for table, _ in tables if _has_labels(table, options.label_column)]
     if labelled and not options.language:
         others = [str(table.file) for table, _ in tables if table.file not in labelled]
@@ -237,12 +268,15 @@ def read_rows(
         place = displayable(os.path.relpath(table.file, path) if path.is_dir() else path.name)
         found.notes += [f"{place}: {note}" for note in table.notes if get_kind(note) != NoteKind.SEPARATOR]
         upper = table.cells.iloc[:SAMPLE]
-        unread = [name for name in names if name not in (text, owner, *labels) and is_in_words(upper[name])]
+        unused = [name for name in names if name not in (text, owner, *labels)]
+        unread = [name for name in unused if table.types.get(name) in (NESTED, BINARY) or is_in_words(upper[name])]
         if unread:
             found.notes.append(
                 f"{place}: texts are read from the column {text!r}, not from {listed(unread, most=3)}; --text_column "
                 "chooses another"
             )
+        if options.rules.has_nested_cells:
+            table = join_texts(table, text)
         filled = table.cells[text][table.cells[text] != ""].iloc[:SAMPLE]
         if 2 * filled.str.fullmatch(WRAPPED).sum() > len(filled):
             found.notes.append(
@@ -271,7 +305,12 @@ def read_rows(
         owners, notes = label_columns.read_owners([one.owner for one in texts])
         found.samples = [replace(one, owner=owner) for one, owner in zip(texts, owners, strict=True)]
         found.notes += notes
-    if not options.language:
+    label_cells = [cell for table in of_labels for cell in table.cells.iloc[:, 0]]
+    if not options.language and len(of_labels) == len(tables) and has_label_sets(label_cells):
+        pairs = zip(found.samples, list_samples(label_cells), strict=True)
+        found.samples = [replace(sample, label=row.label, findings=row.findings) for sample, row in pairs]
+        _leave_out_unlabelled(found)
+    elif not options.language:
         if is_one_path and found.samples and len(of_labels) == len(tables):
             _take_scores(found, of_labels, options.label_kind)
         if found.target is None:
@@ -284,6 +323,15 @@ def read_rows(
         _draw_test_texts(found, ROWS)
         found.samples.sort(key=lambda sample: (sample.part == "test", order[sample.file]))
     return found
+
+
+def _annotate(tables: list[tuple[Table, str]], options: ReadOptions) -> tuple[list[tuple[Table, str]], list[str]]:
+    """Return the tables with plain columns and one label for each text, and notes."""
+    labels = [options.label_column] if options.label_column else LABEL_COLUMNS
+    roles = Roles(() if options.language else labels, [options.text_column] if options.text_column else TEXT_COLUMNS)
+    parts = [part for _, part in tables]
+    annotated, notes = read_annotations([table for table, _ in tables], parts, roles, options)
+    return list(zip(annotated, parts, strict=True)), notes
 
 
 def _take_scores(found: Found, tables: list[Table], kind: str | None) -> None:
@@ -317,7 +365,7 @@ def _take_classes(found: Found, rules: Rules) -> None:
     """Give the texts labels that compare as values."""
     written = labels = [sample.label for sample in found.samples]
     if rules.has_one_table_path and not any(sample.findings for sample in found.samples):
-        labels, notes = label_columns.read_classes(written)
+        labels, notes = label_columns.read_classes(written, is_minus_missing=not rules.has_annotations)
         found.notes += notes
     elif rules.has_labels_as_values:
         labels = label_columns.normalize_labels(written)
@@ -348,18 +396,34 @@ def _has_labels(table: Table, asked: str | None) -> bool:
 
 def text_column_of(table: Table, asked: str | None, rules: int = FORMAT) -> pd.Series | None:
     """The cells of the column that holds the texts; None where no column is called so."""
-    named = _named(table, asked, rules)
+    named = _unpack(_named(table, asked, rules), asked, rules)
     column = label_columns.find_column(named.cells, asked, TEXT_COLUMNS, "text_column")
     return None if column is None else named.cells[column]
+
+
+def _unpack(table: Table, asked: str | None, rules: int) -> Table:
+    """Return a table whose texts are plain, also where they lie in lists or objects."""
+    if not Rules(rules).has_nested_cells:
+        return table
+    names = [asked] if asked else TEXT_COLUMNS
+    table = unpack_cells(table, kept=names)
+    column = find_name(list(table.cells), names)
+    return table if column is None else join_texts(table, column)
 
 
 def rows_of_text(file: Path, known: str | None = None, rules: int = FORMAT) -> list[tuple[str, str]]:
     """The texts of a new table, each with its place. ``known``: their column in the training. Raises UsageError where
     no column is called so, or as theirs usually are."""
+    if not is_text_table(file, Rules(rules)) and suffix_of(file) == ".json":
+        return [(displayable(str(file)), text_of(file)[0])]
     with long_cells():
         whole = read_table(file, rules=rules)
-        has_known = known and plain_name(known) in map(plain_name, whole.cells.iloc[:SAMPLE].to_numpy().flat)
+        upper_cells = whole.cells.iloc[:SAMPLE].to_numpy().flat
+        has_known = bool(known) and plain_name(str(known)) in map(plain_name, upper_cells)
         table = _named(whole, known if has_known else None, rules)
+    if known and not has_known and Rules(rules).has_nested_cells:  # it may be a key of an object
+        has_known = find_name(list(unpack_cells(table).cells), [known]) is not None
+    table = _unpack(table, known if has_known else None, rules)
     column = label_columns.find_column(table.cells, known if has_known else None, TEXT_COLUMNS, "text_column")
     if column is None:
         names = listed(list(table.cells), most=6)
@@ -390,55 +454,3 @@ def _named(table: Table, asked: str | None, rules: int = FORMAT) -> Table:
 
 def _cells(table: Table, column: str | None) -> list[str]:
     return [""] * len(table.cells) if column is None else table.cells[column].tolist()
-
-
-# ---- what Hugging Face datasets saved ----------------------------------------------------------------------------
-
-
-def _saved(path: Path) -> tuple[list[tuple[Table, str]], list[str]]:
-    """The splits of a folder that ``save_to_disk`` wrote: Arrow files, which the package pyarrow reads; and a note on
-    those that are no part. Raises UsageError where all are none."""
-    try:
-        import pyarrow as pa
-    except ImportError as error:
-        raise UsageError(f"{path}: reading this file needs the package 'pyarrow': {advise_extra('text')}.") from error
-    whole, found = path / "dataset_dict.json", []
-    try:
-        splits = parse_json(read_bytes(whole))["splits"] if whole.is_file() else [""]
-        others = [split for split in splits if split and split.lower() not in PARTS]  # 'unsupervised', say
-        for split in splits:
-            if split in others:
-                continue
-            folder = path / split
-            state = parse_json(read_bytes(folder / "state.json"))
-            files = [folder / Path(one["filename"]).name for one in state["_data_files"]]
-            if split and not files:
-                continue  # it is empty
-            arrow = pa.concat_tables([pa.ipc.open_stream(read_bytes(file)).read_all() for file in files])
-            found.append((_of_arrow(folder, arrow), PARTS.get(split.lower(), "")))
-    except (pa.ArrowException, KeyError, TypeError, ValueError, AttributeError) as error:
-        what = in_short(error, 200)
-        raise UsageError(
-            f"{path} is not a complete data set of Hugging Face datasets ({what}): save it again"
-        ) from error
-    if others and not found:
-        raise UsageError(
-            f"text: {path} has the splits {listed(others, most=3)}, but none for training: give the folder of one "
-            "split with --dataset_path, or rename it to train"
-        )
-    return found, list(
-        say_skipped(others, "not a train, validation or test split", "splits other than train, validation and test")
-    )
-
-
-def _of_arrow(folder: Path, arrow: Any) -> Table:
-    """Its columns of words and numbers as text; classes by their names."""
-    cells, named = {}, class_names(arrow.schema.metadata)
-    for name in arrow.column_names:
-        values = arrow.column(name).to_pylist() if arrow.schema.field(name).type.num_fields == 0 else []
-        if not values or any(isinstance(value, bytes) for value in values[:SAMPLE]):
-            continue  # pictures, lists
-        if classes := named.get(name):
-            values = [classes[value] if value is not None and 0 <= value < len(classes) else None for value in values]
-        cells[name] = ["" if value is None else str(value).strip() for value in values]
-    return Table(folder, pd.DataFrame(cells, dtype=object), np.arange(arrow.num_rows), "")

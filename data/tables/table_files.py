@@ -1,8 +1,8 @@
 """Tables as people, spreadsheets and programs save them: every reader of the project gets its cells from here, as text.
 
 A CSV file may be in UTF-8, UTF-16 or Windows-1252, separated by commas, semicolons, tabs, bars or blanks, with or
-without a byte-order mark, and packed (.gz, .xz); JSON Lines and ARFF are read too. Spreadsheets and Parquet files are
-read where pandas finds the package that it needs. What rows and cells mean is for :mod:`data.tables.headers` and
+without a byte-order mark, and packed (.gz, .xz); JSON and ARFF are read too. Spreadsheets, Parquet and Arrow
+files need a further package. What rows and cells mean is for :mod:`data.tables.headers` and
 :mod:`data.tables.notation`.
 
 Legend: R rows, K columns.
@@ -32,6 +32,9 @@ import numpy as np
 import pandas as pd
 
 from decentralized.data.tables.arff_files import parse_arff
+from decentralized.data.tables.arrow_files import class_names as class_names, open_parquet, read_arrow, read_parquet
+from decentralized.data.tables.json_files import parse_lines, parse_records
+from decentralized.data.tables.nested_cells import HALVES as HALVES, hold_cells, is_nested, write_cell as write_cell
 from decentralized.data.tables.separated_text import (
     PLAIN_QUOTE,
     SAMPLE as SAMPLE,
@@ -42,7 +45,7 @@ from decentralized.data.tables.separated_text import (
     split_cells,
 )
 from decentralized.utils.errors import UsageError, in_short
-from decentralized.utils.files import LARGEST_FILE, parse_json, read_bytes
+from decentralized.utils.files import LARGEST_FILE, read_bytes
 from decentralized.utils.process.machine import free_memory
 from decentralized.utils.process.notes import Note, NoteKind
 from decentralized.utils.stored.formats import FORMAT, Rules
@@ -55,8 +58,8 @@ PACKED: dict[str, Callable[..., Any]] = {".gz": gzip.open, ".xz": lzma.open}
 LINES = (".jsonl", ".ndjson")  # an object in each
 SHEETS = (".xlsx", ".xlsm", ".xls", ".ods")
 SUFFIXES = (".csv", ".tsv", ".txt", ".parquet", *SHEETS)
+RECORDS = (*LINES, ".json", ".arrow")  # tables of annotation tools and data hubs; a .json file may be anything else
 RARE_SUFFIXES = (".arff", ".data")  # of tables where a folder has no others
-HALVES = re.compile("[\ud800-\udfff]")  # of letters that programs cut in two, such as emojis: no text can hold them
 NAMED = {"\t": "tabs", ";": "semicolons", "|": "bars", " ": "blanks"}
 
 
@@ -185,10 +188,10 @@ def read_table(file: Path, whole: bool = False, rules: int = FORMAT, beginning: 
 
 def _read_cells(file: Path, whole: bool, rules: int, beginning: bool) -> Table:
     suffix, rows = suffix_of(file), SAMPLE if beginning else None
-    if suffix == ".parquet" or suffix in SHEETS:
-        return _typed(file, partial(_parquet if suffix == ".parquet" else _sheet, rules, rows))
-    if suffix in LINES:
-        return _objects(file, beginning)
+    if suffix in (".parquet", ".arrow", *SHEETS):
+        return _typed(file, partial(_sheet if suffix in SHEETS else _columns, rules, rows), Rules(rules))
+    if suffix in LINES or (suffix == ".json" and Rules(rules).has_record_files):
+        return _objects(file, beginning, Rules(rules))
     text, encoding = text_of(file, beginning)
     notes: list[str] = [Note(f"in {encoding}", NoteKind.ENCODING)] if encoding != "UTF-8" else []
     if suffix == ".arff" and Rules(rules).has_one_table_path:
@@ -310,13 +313,12 @@ def _decoded(file: Path, data: bytes) -> tuple[str, str]:
 # ---- files with types --------------------------------------------------------------------------------------------
 
 
-def _typed(file: Path, read: Callable[[Path, bytes], tuple[pd.DataFrame, int, tuple[str, ...]]]) -> Table:
+def _typed(file: Path, read: Callable[[Path], tuple[pd.DataFrame, int, tuple[str, ...]]], rules: Rules) -> Table:
     """A file whose cells have types, as text all the same: a table has one way to be read."""
-    data = read_bytes(file)
     try:
-        cells, first, notes = read(file, data)
+        cells, first, notes = read(file)
     except ImportError as error:
-        package = "pyarrow" if suffix_of(file) == ".parquet" else str(error.name or "openpyxl")
+        package = str(error.name or "openpyxl") if suffix_of(file) in SHEETS else "pyarrow"
         package = next((p for p in ("openpyxl", "xlrd", "odfpy", "pyarrow") if p in str(error)), package)
         raise UsageError(
             f"{file}: reading this file needs a package: pip install {package}; or save the table as CSV"
@@ -328,9 +330,21 @@ def _typed(file: Path, read: Callable[[Path, bytes], tuple[pd.DataFrame, int, tu
         raise UsageError(f"{file} cannot be read ({what}): save the table as CSV in UTF-8") from error
     types, cells.attrs = cells.attrs.get("types", {}), {}
     is_number_RK = None if types else np.vectorize(_is_number, otypes=[bool])(cells.to_numpy(dtype=object))
-    cells = cells.apply(lambda column: column.astype(object).map(write_cell)) if len(cells) else cells.astype(object)
-    cells = cells.set_axis(range(cells.shape[1]), axis=1).astype(object)
-    return _trimmed(Table(file, cells, np.arange(len(cells)) + first, "", notes, None, types, is_number_RK))
+    texts = _write_columns((column.tolist() for _, column in cells.astype(object).items()), rules)
+    return _trimmed(Table(file, texts, np.arange(len(texts)) + first, "", notes, None, types, is_number_RK))
+
+
+def _write_columns(columns: Iterable[list[Any]], rules: Rules) -> pd.DataFrame:
+    """Return columns of values as cells."""
+    cells = {}
+    for k, values in enumerate(columns):
+        cells[k] = hold_cells(values) if has_nested_values(values, rules) else list(map(write_cell, values))
+    return pd.DataFrame(cells, dtype=object)
+
+
+def has_nested_values(values: Iterable[Any], rules: Rules) -> bool:
+    """Return whether any value is a list, an object or a file, and is not to be read as printed."""
+    return rules.has_nested_cells and any(map(is_nested, {type(value): value for value in values}.values()))
 
 
 def _is_number(value: Any) -> bool:
@@ -349,38 +363,27 @@ def find_types(frame: pd.DataFrame) -> dict[str, str]:
     return {one_line(str(name)): find_type(column) for name, column in frame.items()}
 
 
-def _objects(file: Path, beginning: bool) -> Table:
-    """JSON Lines: an object in each line, whose keys are the columns."""
-    rows, line_R = [], [0]
-    for number, line in enumerate(text_of(file, beginning)[0].split("\n"), start=1):
-        if line.strip():
-            try:
-                rows.append(dict(parse_json(line)))
-            except (TypeError, ValueError) as error:
-                raise UsageError(f"{file}, line {number} is not a JSON object ({error})") from error
-            line_R.append(number)
+def _objects(file: Path, beginning: bool, rules: Rules) -> Table:
+    """JSON: objects whose keys are the columns. The rows of an array are numbered from 1."""
+    if suffix_of(file) in LINES:
+        rows, line_numbers = parse_lines(file, text_of(file, beginning)[0], is_strict=not rules.has_record_files)
+    else:
+        rows, line_numbers = parse_records(file, text_of(file)[0])
+    if beginning and suffix_of(file) not in LINES:
+        rows, line_numbers = rows[:SAMPLE], line_numbers[:SAMPLE]
     names = list(dict.fromkeys(name for row in rows for name in row))
-    cells = pd.DataFrame([names, *([write_cell(row.get(name)) for name in names] for row in rows)], dtype=object)
+    _check_room(file, len(rows) * len(names))
+    cells = _write_columns(([name, *(row.get(name) for row in rows)] for name in names), rules)
+    if not names:
+        return Table(file, cells, np.zeros(0, int), "")
+    cells.iloc[0] = names
     types = find_types(pd.DataFrame(rows, dtype=object))
-    return _trimmed(Table(file, cells, np.array(line_R), "", types=types))
+    return _trimmed(Table(file, cells, np.array([0, *line_numbers]), "", types=types))
 
 
-def write_cell(value: Any) -> str:
-    if isinstance(value, np.ndarray):  # a list of Parquet's
-        value = value.tolist()
-    if isinstance(value, bytes):
-        value = value.decode(errors="replace")
-    if value is None or value is pd.NaT or value is pd.NA or value != value:
-        return ""
-    if isinstance(value, float | np.floating) and float(value).is_integer() and abs(float(value)) < 1e15:
-        return str(int(value))
-    if hasattr(value, "isoformat"):
-        return value.isoformat().removesuffix("T00:00:00")
-    return HALVES.sub("\ufffd", str(value)).strip()
-
-
-def _sheet(rules: int, rows: int | None, file: Path, data: bytes) -> tuple[pd.DataFrame, int, tuple[str, ...]]:
+def _sheet(rules: int, rows: int | None, file: Path) -> tuple[pd.DataFrame, int, tuple[str, ...]]:
     """The sheet with the most filled cells, and a note where there are others."""
+    data = read_bytes(file)
     if zipfile.is_zipfile(io.BytesIO(data)):
         with zipfile.ZipFile(io.BytesIO(data)) as parts:
             if sum(part.file_size for part in parts.infolist()) > LARGEST_FILE:
@@ -389,7 +392,7 @@ def _sheet(rules: int, rows: int | None, file: Path, data: bytes) -> tuple[pd.Da
         io.BytesIO(data), sheet_name=None, header=None, dtype=object, keep_default_na=False, nrows=rows
     )
     if rows is not None and sum(map(len, sheets.values())) > max(map(len, sheets.values())):
-        return _sheet(rules, None, file, data)  # which one is the fullest is seen at the end
+        return _sheet(rules, None, file)  # which one is the fullest is seen at the end
     if not Rules(rules).has_filled_cells:  # pandas reads empty cells as '', so the largest rectangle was taken
         filled = {str(name): int(sheet.notna().sum().sum()) for name, sheet in sheets.items()}
     else:
@@ -422,53 +425,20 @@ def _count_filled(sheet: pd.DataFrame) -> int:
     return sum(int((column.map(write_cell) != "").sum()) for _, column in sheet.items())
 
 
-def class_names(metadata: dict[bytes, bytes] | None) -> dict[str, list[str]]:
-    """What Hugging Face datasets note in Arrow and Parquet files: the names of the classes that a column numbers."""
-    features = parse_json((metadata or {}).get(b"huggingface", b"{}")).get("info", {}).get("features", {})
-    return {name: about["names"] for name, about in features.items() if isinstance(about, dict) and about.get("names")}
-
-
-def _parquet(rules: int, rows: int | None, file: Path, data: bytes) -> tuple[pd.DataFrame, int, tuple[str, ...]]:
-    from pyarrow import parquet
-
-    found = parquet.ParquetFile(io.BytesIO(data))
-    if found.metadata.num_rows > MOST_ROWS:
-        raise _too_long(file, found.metadata.num_rows)
-    if rows is not None and found.metadata.num_rows > rows:
-        table = next(found.iter_batches(rows)).to_pandas()
+def _columns(rules: int, rows: int | None, file: Path) -> tuple[pd.DataFrame, int, tuple[str, ...]]:
+    """Parquet or Arrow, below a row of names."""
+    if not file.is_file():
+        read_bytes(file)  # says why
+    if suffix_of(file) == ".arrow":
+        table = read_arrow(file, rows, Rules(rules))
     else:
-        _check_room(file, found.metadata.num_rows * found.metadata.num_columns)
-        table = pd.read_parquet(io.BytesIO(data))
-    for name, classes in class_names(parquet.read_schema(io.BytesIO(data)).metadata).items():
-        if name in table:
-            table[name] = table[name].map(dict(enumerate(classes)))
-    if table.index.name is not None or isinstance(table.index, pd.DatetimeIndex | pd.MultiIndex):
-        table = _move_index_to_columns(table)
-    if Rules(rules).has_exact_cells:
-        _restore_whole_numbers(table, found)
+        with open_parquet(file) as opened:
+            row_count, column_count = opened.metadata.num_rows, opened.metadata.num_columns
+        if row_count > MOST_ROWS:
+            raise _too_long(file, row_count)
+        _check_room(file, min(row_count, rows or row_count) * column_count)
+        table = read_parquet(file, rows, Rules(rules))
     names = pd.DataFrame([list(map(str, table.columns))], columns=table.columns, dtype=object)
     cells = pd.concat([names, table.astype(object)])
     cells.attrs = {"types": find_types(table)}
     return cells, 0, ()
-
-
-def _move_index_to_columns(table: pd.DataFrame) -> pd.DataFrame:
-    """Return a table with its index as columns. A level that repeats a column is dropped, and one that only shares its
-    name is called 'NAME (index)'."""
-    shared = [name for name in table.index.names if name is not None and name in table]
-    repeated = [name for name in shared if table.index.get_level_values(name).equals(pd.Index(table[name]))]
-    renamed = table.rename_axis([f"{name} (index)" if name in shared else name for name in table.index.names])
-    return renamed.reset_index().drop(columns=[f"{name} (index)" for name in repeated])
-
-
-def _restore_whole_numbers(table: pd.DataFrame, parquet_file: Any) -> None:
-    """Read those columns of whole numbers again that pandas has made floats because a cell is empty: floats do not
-    tell long ids apart."""
-    from pyarrow import types
-
-    whole = [column.name for column in parquet_file.schema_arrow if types.is_integer(column.type)]
-    rounded = [name for name in whole if name in table and table[name].dtype.kind == "f"]
-    for name in rounded:
-        values = parquet_file.read([name]).column(name)[: len(table)].to_pylist()
-        table[name] = pd.Series(values, index=table.index, dtype=object)
-

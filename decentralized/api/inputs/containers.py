@@ -44,8 +44,8 @@ from decentralized.data.columns.row_sources import match_sources, read_sources
 from decentralized.data.core.file_search import listed
 from decentralized.data.labelling.folder_layouts import labelled_files
 from decentralized.data.labelling.manifest_table import MANIFEST
-from decentralized.data.labelling.part_names import VALIDATION_AS_TEST
-from decentralized.data.labelling.sample_list import OUTCOMES, PARTS, Kind
+from decentralized.data.labelling.part_names import VALIDATION_AS_TEST, name_part_keys, say_parts
+from decentralized.data.labelling.sample_list import OUTCOMES, Kind
 from decentralized.data.readers.audio import AUDIO
 from decentralized.data.readers.image_folders import IMAGES
 from decentralized.data.readers.text_files import TEXT_COLUMNS
@@ -204,7 +204,7 @@ def _read_dictionary(data: Mapping[Any, Any], flags: Flags, notes: list[str]) ->
             raise UsageError(f"the column {odd[0]} is {describe_object(data[odd[0]])}: give it a value a sample.")
         fields = {key: list_objects(one) or convert_array(make_plain(one), key) for key, one in data.items()}
         return {"train": choose_fields(fields, flags, notes)}
-    if any(PARTS.get(key.lower()) == "train" for key in data):
+    if "train" in name_part_keys(data, flags.get("rules") or FORMAT).values():
         return _read_parts(data, flags, notes)
     return _read_owners(of_owners, flags, notes)
 
@@ -217,8 +217,10 @@ def _is_column(value: Any) -> bool:
 def _read_parts(data: Mapping[str, Any], flags: Flags, notes: list[str]) -> Splits:
     """Return the parts that a dictionary names."""
     splits: Splits = {}
+    parts = name_part_keys(data, flags.get("rules") or FORMAT)
+    notes += say_parts(parts)
     for name, value in data.items():
-        split = PARTS.get(name.lower())
+        split = parts.get(name)
         if split is None or split in splits:
             notes.append(f"the part {name} is left out: train, validation and test are read")
             continue

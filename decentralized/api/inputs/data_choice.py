@@ -16,7 +16,11 @@ from decentralized.api.inputs.user_frames import collect_frames
 from decentralized.api.inputs.user_media import Clips, Media, Pictures, find_media
 from decentralized.api.inputs.user_series import TimeSeries, has_series
 from decentralized.api.inputs.user_texts import Texts, has_texts
+from decentralized.data.core.held_files import HeldFile
 from decentralized.data.readers.audio import RATE
+from decentralized.data.tables.nested_cells import simplify
+from decentralized.utils.errors import UsageError
+from decentralized.utils.stored.formats import FORMAT, Rules
 
 READERS = ("table", "text", "imagefolder", "audiofolder", "timeseries")
 
@@ -69,6 +73,9 @@ def unpack_column(gathered: Gathered, flags: Mapping[str, Any]) -> Gathered:
     notes = list(gathered.notes)
     for part in gathered.parts:
         fields: dict[str, Any] = {str(name): list(column) for name, column in part.inputs.items()}
+        for name in map(str, input_names):
+            if _is_file(fields[name][0]):
+                fields[name] = [_hold_file(cell, f"{name} {k}") for k, cell in enumerate(fields[name])]
         if part.labels is not None:
             fields["label"] = part.labels
         chosen = choose_fields(fields, flags, notes, large=list(map(str, input_names)))
@@ -83,9 +90,23 @@ def _find_input_columns(frame: pd.DataFrame, flags: Mapping[str, Any]) -> list[A
     reserved_names = {*LABELS, str(flags.get("label_column")).lower(), str(flags.get("owner_column")).lower()}
     columns = {name: column for name, column in frame.items() if str(name).lower() not in reserved_names}
     image_names = [name for name, column in columns.items() if isinstance(column.iloc[0], Image.Image)]
+    if Rules(flags.get("rules") or FORMAT).has_nested_cells:
+        image_names += [name for name, column in columns.items() if _is_file(column.iloc[0])]
     if len(columns) == 1:
         [only_column] = columns.values()
         items = list_objects(only_column)
         if items and (get_shape(items[0]) or find_media(items)):
             return list(columns)
     return image_names
+
+
+def _is_file(cell: Any) -> bool:
+    """Return whether a cell has the bytes of a file, as pandas reads an image from the Parquet of Hugging Face."""
+    return isinstance(cell, bytes | Mapping) and isinstance(simplify(cell), HeldFile)
+
+
+def _hold_file(cell: Any, name: str) -> HeldFile:
+    file = simplify(cell)
+    if not isinstance(file, HeldFile):
+        raise UsageError(f"{name} is missing in the DataFrame: remove its row.")
+    return file.rename(name)

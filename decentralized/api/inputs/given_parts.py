@@ -15,6 +15,7 @@ from scipy import sparse
 from torch import Tensor
 
 from decentralized.data.core.file_search import listed
+from decentralized.data.labelling.label_lists import are_probabilities
 from decentralized.data.tables.table_files import Table
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.machine import memory
@@ -29,6 +30,7 @@ JOIN = (
     "a sample is one array, so join them, as with np.concatenate([a.reshape(len(a), -1), b.reshape(len(b), -1)], 1), "
     "and split them in the module's forward"
 )
+ARGMAX = "to train a classifier, pass y.argmax(1)"
 MOST_WHOLE = 20  # distinct whole numbers, stored as floats, that are classes and not values
 COPIES = 8  # of the inputs in float32 that reading and training may hold at once
 Numbers = dict[str, int]  # of classes, by their names
@@ -315,8 +317,8 @@ def _join_arrays(parts: dict[str, Any], what: str) -> Any:
         if what == "X" and array.ndim == first.ndim > 2:  # images or sequences of each owner's own size
             return [sample for samples in arrays for sample in samples]
         raise UsageError(
-            f"{what} of {names[0]} has samples of shape {first.shape[1:]}, but that of {name} {array.shape[1:]}: pass "
-            "equal shapes."
+            f"{what} of {names[0]} has samples of shape {first.shape[1:]}, but that of {name} {array.shape[1:]}: "
+            f"{advise_on_shapes(arrays, 'pass equal shapes')}."
         )
     if len({array.dtype == np.uint8 for array in arrays}) > 1 and first.ndim > 2:
         raise UsageError(f"{what} has bytes for only some of {listed(names, 4)}: give all images one scale.")
@@ -324,6 +326,14 @@ def _join_arrays(parts: dict[str, Any], what: str) -> Any:
         raise UsageError(f"{what} has dates for only some of {listed(names, 4)}: pass all in the same form.")
     joined = np.concatenate(arrays)
     return torch.from_numpy(joined) if all(isinstance(values, Tensor) for values in parts.values()) else joined
+
+
+def advise_on_shapes(arrays: Sequence[np.ndarray], advice: str) -> str:
+    """Return the advice for parts of different shapes. It is another if one has probabilities and one has classes."""
+    has_probabilities = any(one.ndim == 2 and one.dtype.kind == "f" and are_probabilities(one) for one in arrays)
+    if has_probabilities and any(one.ndim == 1 for one in arrays):
+        return f"its rows sum to 1 like probabilities; {ARGMAX}"
+    return advice
 
 
 def convert_array(values: Any, name: str = "y") -> np.ndarray:

@@ -18,7 +18,8 @@ from decentralized.api.inputs.user_data import GivenData, order_owners
 from decentralized.data.columns.cell_counts import FEW
 from decentralized.data.core.arrays import ReadOptions
 from decentralized.data.readers.feature_table import TableData
-from decentralized.data.tables.table_files import Table, plain_name
+from decentralized.data.tables.notation import spell_value
+from decentralized.data.tables.table_files import Table, plain_name, write_cell
 from decentralized.utils.files import read_bytes
 from decentralized.utils.registry import DATASETS
 
@@ -94,7 +95,11 @@ def spell_classes(data: TableData, labels: Sequence[Any] | pd.Series) -> str | l
     """Return the type of the labels; or the label of each class, where its name and a type do not give it."""
     arrays = data.arrays
     used = pd.Series(list(labels), dtype=object).iloc[np.concatenate([data.rows_n, data.rows_m])]
-    firsts = used.groupby(np.concatenate([arrays.targets_n, arrays.test_targets_m])).first().tolist()
+    spelled = {}  # a row may have another label than its class: annotators vote, and lists are unpacked
+    for label, c in zip(used, np.concatenate([arrays.targets_n, arrays.test_targets_m]).tolist(), strict=True):
+        if c not in spelled and spell_value(write_cell(label)) == spell_value(arrays.task.names[c]):
+            spelled[c] = label
+    firsts = [spelled.get(c, name) for c, name in enumerate(arrays.task.names)]
     firsts = [one.item() if isinstance(one, np.generic) else one for one in firsts]
     if all(isinstance(one, bool) for one in firsts):
         return "bool"

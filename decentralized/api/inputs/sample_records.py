@@ -214,6 +214,8 @@ def _read_hub_data(data: Any) -> Fields:
         if kinds.get(name) == "ClassLabel":
             classes = dict(enumerate(features[name].names))
             fields[name] = [classes.get(one) for one in convert_array(values).tolist()]
+        elif names := getattr(getattr(features.get(name), "feature", None), "names", None):  # lists of classes
+            fields[name] = [[names[int(number)] for number in numbers] for numbers in values]
         elif kinds.get(name) in ("Image", "Audio") and values and isinstance(values[0], dict):
             fields[name] = [_hold_file(one, f"{name} {k}") for k, one in enumerate(values)]
     return fields
@@ -235,8 +237,10 @@ def choose_fields(
     _check_lengths(fields)
     large = large or [name for name, values in fields.items() if not _is_cell(next(iter(values)))]
     is_tuple = _are_positions(fields)
+    label = flags.get("label_column") or _guess_label(fields, list(fields), is_tuple)
+    if not is_tuple and list(large) == [label] and isinstance(fields[large[0]][0], list):  # only labels are lists
+        return make_part(pd.DataFrame({name: pd.Series(list(values)) for name, values in fields.items()}))
     if not is_tuple and (not large or flags.get("text_column")):
-        label = flags.get("label_column") or _guess_label(fields, list(fields), is_tuple)
         is_column = isinstance(label, str) and label in fields and label not in large
         return replace(_tabulate_cells(fields, large, notes), label_column=label if is_column else None)
 

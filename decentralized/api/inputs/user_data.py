@@ -18,6 +18,7 @@ import torch
 from torch import Tensor
 
 from decentralized.api.inputs.containers import gather_data
+from decentralized.api.inputs.given_labels import NO_LABEL, settle_classes
 from decentralized.api.inputs.given_parts import (
     COPIES,
     FORMS,
@@ -26,6 +27,7 @@ from decentralized.api.inputs.given_parts import (
     Gathered,
     Part,
     UnfitInputs,
+    advise_on_shapes,
     convert_array,
     describe_object,
     get_shape,
@@ -56,7 +58,7 @@ from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.machine import memory
 from decentralized.utils.registry import DATASETS
-from decentralized.utils.stored.formats import FORMAT, Rules
+from decentralized.utils.stored.formats import FORMAT, Rules, recall_rules
 
 TEST_SHARE = 0.2  # of the samples, where no test samples are given
 RAW_SAMPLES = 8  # test samples that are also kept as they were given
@@ -139,11 +141,18 @@ def _read(data: Any, label_column: str | None) -> tuple[Arrays, pd.Index, np.nda
     unchanged = [part.float() if part.dim() == 4 and part.is_floating_point() else part for part in inputs]
     inputs, reading = _scale_images(inputs)
     targets, task, label_type = read_labels(labels, gathered.rules)
+    targets, task, label_notes = settle_classes(targets, task, gathered)
     rows, test_rows = np.arange(len(index)), len(index) + np.arange(len(test_index))
+    if task.one_class and any(bool((part == NO_LABEL).any()) for part in targets):
+        kept = [np.flatnonzero(part.numpy() != NO_LABEL) for part in targets]
+        inputs, unchanged, targets = (_select_rows(parts, kept) for parts in (inputs, unchanged, targets))
+        rows, test_rows = kept[0], len(index) + kept[-1]
+        test_index, raw_inputs = test_index[kept[-1]], raw_inputs[kept[-1]]
     if len(inputs) == 1:
         train_ids, test_ids = split_validation(task.strata(shape_targets(targets[0], task)), TEST_SHARE, seed=0)
         inputs, targets = [inputs[0][train_ids], inputs[0][test_ids]], [targets[0][train_ids], targets[0][test_ids]]
-        rows, test_rows, test_index = train_ids.numpy(), test_ids.numpy(), index[test_ids.numpy()]
+        rows, test_rows = rows[train_ids.numpy()], rows[test_ids.numpy()]
+        test_index = index[test_rows]
         unchanged = [unchanged[0][train_ids], unchanged[0][test_ids]] if reading else inputs
         test_sources, raw_inputs = tuple(f"row {label}" for label in test_index), raw_inputs[test_ids[:RAW_SAMPLES]]
     else:
@@ -152,8 +161,9 @@ def _read(data: Any, label_column: str | None) -> tuple[Arrays, pd.Index, np.nda
     reading, val_count = {**reading, **columns, "labels": label_type}, gathered.parts[0].val_count
     arrays = Arrays(
         inputs[0], targets[0], inputs[1], targets[1], task, sources=sources, reading=reading, test_sources=test_sources,
-        raw_test_inputs=raw_inputs[:RAW_SAMPLES].clone(), notes=(*gathered.notes, *notes, *_say_row_numbers(tables[0])),
-        val_n=torch.from_numpy(rows >= len(rows) - val_count) if val_count else None,
+        raw_test_inputs=raw_inputs[:RAW_SAMPLES].clone(),
+        notes=(*gathered.notes, *notes, *label_notes, *_say_row_numbers(tables[0])),
+        val_n=torch.from_numpy(rows >= len(index) - val_count) if val_count else None,
         given_inputs=(unchanged[0], unchanged[1]), has_given_test=len(gathered.parts) > 1,
     )  # fmt: skip
     if gathered.has_owners:
@@ -162,6 +172,10 @@ def _read(data: Any, label_column: str | None) -> tuple[Arrays, pd.Index, np.nda
             arrays, owners=find_owners(owner_k[rows], owner_k[test_rows]), test_owners=tuple(owner_k[test_rows])
         )
     return order_owners(arrays, gathered.owner_order), index, rows, test_index
+
+
+def _select_rows(parts: Sequence[Tensor], kept: Sequence[np.ndarray]) -> list[Tensor]:
+    return [part[rows] for part, rows in zip(parts, kept, strict=True)]
 
 
 def check_shape(data: GivenData) -> None:
@@ -351,7 +365,7 @@ def encode_frame(frame: pd.DataFrame, reading: Mapping[str, Any]) -> Tensor:
     """Return the inputs of new rows for the model of a table. Warn of cells that the model does not know."""
     if frame.columns.dtype.kind in "iu" and (names := list_unnamed(reading, frame.shape[1])):
         frame = frame.set_axis(names, axis=1)
-    inputs_RF, notes = encode_rows(tabulate_frame(frame), reading)
+    inputs_RF, notes = encode_rows(tabulate_frame(frame, recall_rules(reading)), reading)
     for note in notes:
         warnings.warn(note, stacklevel=5)
     return inputs_RF
@@ -410,7 +424,8 @@ def _check_labels(parts: Sequence[Any], arrays: Sequence[np.ndarray]) -> None:
             )
     first, last = arrays[0], arrays[-1]
     if first[:1].size != last[:1].size or (first.dtype.kind == "M") != (last.dtype.kind == "M"):
-        raise UsageError(f"y is {describe_object(first)}, but y_test {describe_object(last)}: pass them alike.")
+        advice = advise_on_shapes(arrays, "pass them alike")
+        raise UsageError(f"y is {describe_object(first)}, but y_test {describe_object(last)}: {advice}.")
 
 
 def _find_type(classes: Sequence[Any]) -> str:

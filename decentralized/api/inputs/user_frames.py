@@ -18,6 +18,7 @@ from decentralized.data.labelling.sample_list import OUTCOMES
 from decentralized.data.readers.feature_table import TableData, make_samples
 from decentralized.data.tables.table_files import Table, one_line, plain_name
 from decentralized.utils.errors import UsageError
+from decentralized.utils.stored.formats import FORMAT
 
 
 class Frames(HeldData):
@@ -74,13 +75,13 @@ def list_sources(gathered: Gathered, frames: list[pd.DataFrame]) -> list[Source]
     for part, frame, (place, split) in zip(gathered.parts, frames, places, strict=True):
         end = len(frame) - part.val_count
         for rows, name in ((slice(end), split), (slice(end, None), "val"))[: 1 + bool(part.val_count)]:
-            sources.append(Source(tabulate_part(part, frame.iloc[rows]), place, name, part.names[rows]))
+            sources.append(Source(tabulate_part(part, frame.iloc[rows], gathered.rules), place, name, part.names[rows]))
     return sources
 
 
-def tabulate_part(part: Part, frame: pd.DataFrame) -> Table:
+def tabulate_part(part: Part, frame: pd.DataFrame, rules: int = FORMAT) -> Table:
     """Return a DataFrame as a table; cells that come from a file keep what that says of them."""
-    table = tabulate_frame(frame)
+    table = tabulate_frame(frame, rules)
     return (
         table if part.file is None else dataclasses.replace(table, types=part.file.types, separator=part.file.separator)
     )

@@ -14,6 +14,7 @@ import numpy as np
 import torch
 from PIL import Image, ImageOps
 
+from decentralized.api.inputs.given_labels import NO_LABEL, settle_classes
 from decentralized.api.inputs.given_parts import Gathered, convert_array, describe_object, list_objects, measure_shapes
 from decentralized.api.inputs.held_data import HeldData
 from decentralized.api.inputs.user_data import find_owners, read_labels, shape_targets
@@ -48,6 +49,7 @@ class Media(HeldData):
         self._names = gathered.name_samples()
         self._files = hold_files(items, self._names, self.kind, rate)
         targets, self._task, self._label_type = read_labels([part.labels for part in gathered.parts], gathered.rules)
+        targets, self._task, self._label_notes = settle_classes(targets, self._task, gathered)
         self._targets_k = torch.cat(targets)
 
     def list_content(self) -> Iterable[bytes]:
@@ -103,7 +105,7 @@ class Media(HeldData):
             targets_k[rows_m],
             task,
             skipped=self.kind.say_damaged(Path.cwd(), files, decoded),
-            notes=(*notes, *decoded.notes),
+            notes=(*notes, *self._label_notes, *decoded.notes),
             sources=tuple(names[k] for k in rows_n),
             test_sources=tuple(names[k] for k in rows_m),
             val_n=is_val_n if is_val_n.any() else None,
@@ -123,7 +125,8 @@ class Media(HeldData):
         targets_k = torch.from_numpy(alphabetical_ranks)[self._targets_k]
         if not self.gathered.has_owners:
             order_k = np.argsort(targets_k.numpy(), kind="stable")
-        return Classification(sorted(self._task.names)), targets_k, order_k
+        is_labelled_k = (self._targets_k != NO_LABEL).numpy()
+        return Classification(sorted(self._task.names)), targets_k, order_k[is_labelled_k[order_k]]
 
     def _describe_drawn_test(self, split_k: np.ndarray) -> str:
         """Return the note that says how many test samples were drawn."""

@@ -23,7 +23,8 @@ from decentralized.data.labelling.sample_list import LABEL_COLUMNS, PART_COLUMNS
 from decentralized.data.readers.feature_table import TableData
 from decentralized.data.readers.text_dataset import make_samples
 from decentralized.data.readers.text_files import OWNER_COLUMNS, TEXT_COLUMNS, Text, is_in_words, read_rows
-from decentralized.data.tables.table_files import SAMPLE, plain_name, write_cell
+from decentralized.data.tables.nested_cells import hold_cells
+from decentralized.data.tables.table_files import SAMPLE, plain_name
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.notes import Note, get_fact, get_kind
 
@@ -46,8 +47,8 @@ class Texts(HeldData):
         self._tables = []
         splits = gathered.list_splits()
         for k, (part, frame) in enumerate(zip(parts, self._frames, strict=True)):
-            table, start = tabulate_part(part, frame), k * len(parts[0].names)
-            cells = table.cells.map(write_cell).astype(object)
+            table, start = tabulate_part(part, frame, gathered.rules), k * len(parts[0].names)
+            cells = pd.DataFrame({name: hold_cells(column) for name, column in table.cells.items()}, dtype=object)
             table = replace(table, file=Path("the data"), cells=cells, line_R=table.line_R + start)
             for split in dict.fromkeys(own := splits[start : start + len(frame)]):
                 self._tables.append((table.select([row for row, one in enumerate(own) if one == split]), split))

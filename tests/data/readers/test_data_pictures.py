@@ -244,7 +244,8 @@ def test_what_is_left_out_is_said_at_every_start(tmp_path, load):
         data = load("imagefolder", root)
         assert data.skipped == (
             "0.png (not in a class folder)",
-            "3 files that are not images (broken.png, pipe.png, ...)",
+            "train/ant/a.csv (none of its cells names one of the images: add a column of file names)",
+            "2 files that are not images (broken.png, pipe.png)",
         )
         assert len(data.targets_n) == len(data.test_targets_m) == 6
 

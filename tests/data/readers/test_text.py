@@ -209,11 +209,12 @@ def test_cells_of_every_type_are_read(tmp_path):
     assert {words_of(arrays, i) for i in range(len(arrays.inputs_n))} == {"so \ufffd", "\U0001f600"}
 
 
-@pytest.mark.parametrize("cell", [["one", "two"], {"en": "one"}, "b'one'"])
-def test_texts_that_are_printed_values_are_said(tmp_path, cell):
+@pytest.mark.parametrize("cell", [["one", "two"], {"en": "one", "de": "two"}, "b'one two'", "['one' 'two']"])
+def test_texts_in_lists_objects_and_bytes_are_unpacked(tmp_path, cell):
     lines = [json.dumps({"text": cell, "label": i % 2}) for i in range(4)]
     (tmp_path / "all.jsonl").write_text("\n".join(lines))
-    assert "'text' contains bytes, lists or objects" in read_texts(tmp_path, ReadOptions()).notes[0]
+    assert {sample.text for sample in read_texts(tmp_path, ReadOptions()).samples} == {"one two"}
+    assert "'text' contains bytes, lists or objects" in read_texts(tmp_path, ReadOptions(rules=12)).notes[0]
 
 
 def test_splits_that_are_no_parts_are_said(tmp_path):

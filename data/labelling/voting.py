@@ -1,0 +1,154 @@
+"""Settle one label for each item: abstentions do not count, and the other answers vote. A tie gives no label.
+
+Legend: R rows.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Callable, Collection, Hashable, Sequence
+from dataclasses import dataclass
+from statistics import fmean
+
+import numpy as np
+
+from decentralized.data.core.file_search import listed
+from decentralized.data.labelling.class_names import MARKS, find_abstentions
+from decentralized.data.labelling.label_lists import Answer, Answers, read_answers, write_answer
+from decentralized.data.labelling.label_targets import NONE
+from decentralized.data.tables.cell_values import MISSING
+from decentralized.data.tables.notation import UNKNOWN, spell_category, spell_value
+from decentralized.utils.process.notes import Note
+from decentralized.utils.wording import count_noun
+
+MOST_CLASSES = 21  # distinct whole numbers that are classes unasked, -1 among them
+
+
+@dataclass(frozen=True)
+class LabelRows:
+    """Hold the cells of a label ``column``. ``part_R``: train, val or test. ``item_R``: rows with equal items vote,
+    unless the item is None. ``name_row``: for messages."""
+
+    column: str
+    cell_R: Sequence[str]
+    part_R: Sequence[str]
+    item_R: Sequence[Hashable]
+    name_row: Callable[[int], str]
+
+
+@dataclass(frozen=True)
+class LabelRules:
+    """Say how labels are meant. ``kind``: the value of --label_kind. ``is_minus_usual``: see ``find_abstentions``.
+    ``missing``: the user's own words for no label, which replace the guess. ``checked``: labels that a person chose."""
+
+    kind: str | None = None
+    is_minus_usual: bool = True
+    missing: Collection[str] = ()
+    checked: Sequence[str] = ()
+
+
+def settle_labels(rows: LabelRows, rules: LabelRules) -> tuple[list[str], np.ndarray, list[str]]:
+    """Return the label of each row ('': none), which rows [R] stand for their items, and notes."""
+    # 1. Read the answers in each distinct cell, without those that say "no label".
+    answers, notes = read_answers(dict.fromkeys(rows.cell_R), rows.column)
+    names = {name for own in answers.values() for answer in own for name in answer}
+    are_values = rules.kind == "value" or (rules.kind is None and _are_measurements(names))
+    abstentions, abstention_notes = _find_abstentions(rows, answers, names, rules, are_values)
+    notes += abstention_notes
+    answers = {cell: [one for one in own if abstentions.isdisjoint(one)] for cell, own in answers.items()}
+
+    # 2. Give the first row of each item the answers of all its rows.
+    answers_R = [answers[cell] for cell in rows.cell_R]
+    is_first_R = np.ones(len(answers_R), bool)
+    first_rows: dict[Hashable, int] = {}
+    for row, item in enumerate(rows.item_R):
+        first = row if item is None else first_rows.setdefault(item, row)
+        if first != row:
+            answers_R[first] = answers_R[first] + answers_R[row]
+            is_first_R[row] = False
+
+    # 3. Let them vote.
+    is_multilabel = any(len(answer) != 1 for own in answers.values() for answer in own)
+    vote = _vote_on_each_name if is_multilabel else _vote_on_class
+    vote = _average if are_values else vote
+    winners = [vote(own) if len(own) > 1 else next(iter(own), None) for own in answers_R]
+    voted_rows = [row for row, own in enumerate(answers_R) if len(own) > 1 and is_first_R[row]]
+    if voted_rows:
+        ties = [rows.name_row(row) for row in voted_rows if winners[row] is None]
+        notes.append(_say_votes(len(voted_rows), ties, are_values))
+    cells = {winner: _write_label(winner, rules.kind) for winner in set(winners)}
+    if is_multilabel and rules.kind != "classes":
+        fact = "a sample may have several labels"
+        notes.append(Note(f"{fact}; with --label_kind classes, each combination is a class", fact=fact))
+    return [cells[winner] for winner in winners], is_first_R, notes
+
+
+def _are_measurements(names: Collection[str]) -> bool:
+    """Return whether labels are numbers, and have fractions."""
+    try:
+        values = [float(name) for name in names if name.lower() not in MISSING]
+    except ValueError:
+        return False
+    return not all(value.is_integer() for value in values)
+
+
+def _find_abstentions(
+    rows: LabelRows, answers: Answers, names: Collection[str], rules: LabelRules, are_values: bool
+) -> tuple[set[str], list[str]]:
+    """Return the names that mean "no label", as the cells write them, and notes."""
+    marks = {name for name in names if name.lower().removesuffix(".0") in MARKS}
+    if rules.missing:
+        return {name for name in marks if spell_category(name) in map(spell_category, rules.missing)}, []
+    may_be_values = rules.kind is None and not rules.is_minus_usual and sum(map(str.isdecimal, names)) >= MOST_CLASSES
+    if not marks or are_values or may_be_values:
+        return set(), []
+    counts: dict[str, Counter[str]] = defaultdict(Counter, checked=Counter(map(spell_value, rules.checked)))
+    for (part, cell), count in Counter(zip(rows.part_R, rows.cell_R, strict=True)).items():
+        for name in (name for answer in answers[cell] for name in answer if name.lower() not in UNKNOWN):
+            counts[part][spell_value(name)] += count
+    abstentions, notes = find_abstentions(counts, rules.is_minus_usual)
+    return {name for name in marks if spell_value(name) in abstentions}, notes
+
+
+def _vote_on_class(answers: Sequence[Answer]) -> Answer | None:
+    """Return the commonest answer; None where two are as common. Spellings such as Cat and cat count as one."""
+    names = [name for (name,) in answers if name.lower() not in UNKNOWN]
+    ranking = Counter(map(spell_category, names)).most_common(2)
+    if not ranking or (len(ranking) == 2 and ranking[0][1] == ranking[1][1]):
+        return None
+    return (next(name for name in names if spell_category(name) == ranking[0][0]),)
+
+
+def _vote_on_each_name(answers: Sequence[Answer]) -> Answer | None:
+    """Return the names that most answers have; None where exactly half of them have one."""
+    counts = Counter(name for answer in answers for name in answer)
+    if len(answers) in (2 * count for count in counts.values()):
+        return None
+    return tuple(sorted(name for name, count in counts.items() if 2 * count > len(answers)))
+
+
+def _average(answers: Sequence[Answer]) -> Answer | None:
+    """Return the mean of answers that are numbers."""
+    try:
+        return (repr(fmean(float(spell_value(name)) for (name,) in answers if name.lower() not in MISSING)),)
+    except ValueError:
+        return None
+
+
+def _say_votes(count: int, ties: list[str], are_values: bool) -> str:
+    """Say how many items have several answers, and which of them tie."""
+    samples = f"{count_noun(count, 'sample')} with several answers"
+    if are_values:
+        return f"{samples}: the label is their mean"
+    if not ties:
+        return f"{samples}: the majority decides, and there is no tie"
+    names = listed(ties, most=3, separator="; ")
+    return f"{samples}: the majority decides; a tie leaves {len(ties):,} without a label ({names})"
+
+
+def _write_label(answer: Answer | None, kind: str | None) -> str:
+    if answer is None:
+        return ""
+    if kind == "classes":
+        return "|".join(answer) or NONE
+    return write_answer(answer)

@@ -1,0 +1,163 @@
+"""Images or audio clips whose bytes lie in the cells of a table, as the Hugging Face hub serves them in Parquet.
+
+They are decoded as the files of a folder are. Legend: R rows.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import io
+from collections.abc import Sequence
+from dataclasses import replace
+from pathlib import Path
+
+import numpy as np
+import pandas as pd
+from PIL import Image
+
+from decentralized.data.columns.annotated_tables import Roles
+from decentralized.data.columns.cell_counts import FEW
+from decentralized.data.columns.description import Column
+from decentralized.data.columns.row_parts import read_owners
+from decentralized.data.columns.row_sources import Source, annotate_sources, match_sources, read_sources
+from decentralized.data.core.arrays import Arrays, ReadOptions
+from decentralized.data.core.file_search import files_under, listed, say_skipped
+from decentralized.data.core.held_files import HeldFile
+from decentralized.data.labelling import label_columns
+from decentralized.data.labelling.folder_layouts import divide
+from decentralized.data.labelling.label_tables import list_samples, read_label_columns
+from decentralized.data.labelling.labelled_folder import decode_samples
+from decentralized.data.labelling.sample_list import OUTCOMES, PART_COLUMNS, Found, Kind, Sample
+from decentralized.data.readers.image_files import PICTURE_FORMATS
+from decentralized.data.tables.headers import name_table
+from decentralized.data.tables.nested_cells import FEW_CELLS, read_cell
+from decentralized.data.tables.table_files import Table, long_cells, plain_name, read_table
+from decentralized.data.tables.unread_files import is_data_table
+from decentralized.utils.errors import UsageError
+
+LABELS = (*OUTCOMES, "fine label")  # CIFAR-100 has a coarse label too
+SOUND = (b"RIFF", b"fLaC", b"OggS", b"ID3", b"\xff\xfb", b"\xff\xf3", b"FORM", b".snd", b"caff")  # how clips begin
+MOST_TABLES = 3  # that are looked into
+
+
+def find_media_columns(table: Table) -> dict[str, str]:
+    """Return the columns of a table with names that hold images or clips, each with the data set that reads them."""
+    readers = {}
+    for name, column in table.cells.items():
+        files = [file for file in map(read_cell, column[column != ""].iloc[:FEW_CELLS]) if isinstance(file, HeldFile)]
+        if any(map(_is_image, files)):
+            readers[name] = "imagefolder"
+        elif any(file.content.startswith(SOUND) for file in files):
+            readers[name] = "audiofolder"
+    return readers
+
+
+def _is_image(file: HeldFile) -> bool:
+    try:
+        with Image.open(io.BytesIO(file.content), formats=PICTURE_FORMATS):
+            return True
+    except Exception:  # PIL raises many kinds of errors for other bytes
+        return False
+
+
+def list_media_columns(path: Path, kind: Kind, options: ReadOptions) -> list[str]:
+    """Return the columns with files of this kind in the first table at a path that has any."""
+    if not options.rules.has_nested_cells:
+        return []
+    files = [path] if path.is_file() else sorted(map(Path, files_under(path)))
+    if any(file.suffix.lower() in kind.suffixes for file in files if file.parent != path):
+        return []
+    tables = [file for file in files if file.suffix.lower() != ".txt" and is_data_table(file)]
+    for file in tables[:MOST_TABLES]:
+        with contextlib.suppress(UsageError), long_cells():  # the reader of folders says what is wrong
+            readers = find_media_columns(name_table(read_table(file, beginning=True)))
+            if names := [name for name, reader in readers.items() if reader == kind.dataset]:
+                return names
+    return []
+
+
+def read_media_tables(path: Path, options: ReadOptions, kind: Kind) -> Arrays | None:
+    """Read the files in the tables at a path; None where these have none of this kind."""
+    names = [name for name in list_media_columns(path, kind, options) if name not in options.ignore_columns]
+    if not names:
+        return None
+    kind = replace(kind, test_advice="to choose them, add a table test, or a column split")
+
+    # 1. Read the tables. Their files wait on the disk.
+    label_names = [options.label_column, *options.label_column.split(",")] if options.label_column else list(LABELS)
+    with long_cells():
+        sources, notes = read_sources(path, label_names, options.rules)
+    roles = Roles(label_names[:1] if options.label_column else LABELS, contents=names[:1])
+    sources, annotation_notes = annotate_sources(sources, roles, options)
+    sources, match_notes = match_sources(sources, label_names)
+    cells = pd.concat([source.table.cells for source in sources], ignore_index=True)
+    if names[0] not in cells:
+        raise UsageError(f"{kind.dataset}: not all tables in {path} have the column {names[0]!r}: remove the others")
+
+    # 2. Give each row its label and its part.
+    labels = label_columns.find_label_columns(cells, options.label_column, LABELS)
+    if not labels:
+        raise UsageError(
+            f"{kind.dataset}: {path} has the columns {listed(list(cells), most=8)}: choose the labels with "
+            "--label_column"
+        )
+    owner = label_columns.find_column(cells, options.owner_column, (), "owner_column")
+    found = Found([], [], notes=[_say_columns(cells, names[0], labels, owner, kind), *notes, *match_notes])
+    found.notes += annotation_notes
+    _add_samples(found, sources, cells[names[0]], _read_labels(cells, labels, found.notes), kind)
+    if not found.samples:
+        raise UsageError(f"{kind.dataset}: no row of {path} has both an {kind.one} and a label in {labels[0]!r}")
+    divide(path, found, kind, by_hand=False, rules=options.rules)
+    found.samples.sort(key=lambda sample: sample.part == "test")
+
+    # 3. Decode the files.
+    arrays = decode_samples(path, found, options, kind)
+    return arrays if owner is None else _add_owners(arrays, sources, owner)
+
+
+def _say_columns(cells: pd.DataFrame, name: str, labels: Sequence[str], owner: str | None, kind: Kind) -> str:
+    """Say which columns are read, and which are not."""
+    note = f"{kind.many} are read from the column {name}, and their labels from {listed(list(labels), most=5)}"
+    unused = [one for one in cells if one not in (name, owner, *labels) and plain_name(one) not in PART_COLUMNS]
+    return f"{note}; left out: {listed(unused, most=5)}" if unused else note
+
+
+def _read_labels(cells: pd.DataFrame, labels: Sequence[str], notes: list[str]) -> list[Sample]:
+    """Return the label of each row, '' where it has none. Refuse a column in which most rows differ."""
+    if len(labels) > 1:
+        return read_label_columns(cells, labels)
+    samples = list_samples(cells[labels[0]].tolist())
+    if any(sample.findings for sample in samples):
+        return samples
+    classes, class_notes = label_columns.read_classes([sample.label for sample in samples], is_minus_missing=False)
+    if 2 * len(set(classes)) > max(len(classes), 2 * FEW):
+        raise UsageError(f"the column {labels[0]!r} has too many values for classes: set another with --label_column")
+    notes += class_notes
+    return [Sample("", name) for name in classes]
+
+
+def _add_samples(found: Found, sources: list[Source], column: pd.Series, rows: list[Sample], kind: Kind) -> None:
+    """Add the rows that have a file and a label, each called by its place, and name the others."""
+    place_R = [place for source in sources for place in source.name_rows()]
+    part_R: list[str] = []
+    for source in sources:
+        part_R += label_columns.read_checked_parts(source.table.cells, source.part, source.name_rows())
+    without_file, without_label = [], []
+    for place, part, file, row in zip(place_R, part_R, map(read_cell, column), rows, strict=True):
+        if not isinstance(file, HeldFile):
+            without_file.append(place)
+        elif not row.label:
+            without_label.append(place)
+        else:
+            found.samples.append(replace(row, file=file.rename(place), part=part))
+    found.skipped += say_skipped(without_file, f"without an {kind.one}", f"rows without an {kind.one}")
+    found.skipped += say_skipped(without_label, "without a label", "rows without a label")
+
+
+def _add_owners(arrays: Arrays, sources: Sequence[Source], name: str) -> Arrays:
+    """Return the data with the owners that a column names."""
+    owner_R = pd.concat([source.table.cells[name].set_axis(source.name_rows()) for source in sources])
+    places = [*arrays.sources, *arrays.test_sources]
+    is_test = np.arange(len(places)) >= len(arrays.sources)
+    owners, test_owners, notes = read_owners(Column(name, "owner"), owner_R[places].reset_index(drop=True), is_test)
+    return replace(arrays, owners=owners, test_owners=test_owners, notes=(*arrays.notes, *notes))

@@ -1,0 +1,121 @@
+"""Lists, objects and bytes in cells are read for what they are, in every format of tables."""
+
+import json
+
+import numpy as np
+import pandas as pd
+import pytest
+import torch
+
+from decentralized.data.readers.feature_table import encode_table
+from decentralized.data.readers.text_files import rows_of_text
+from decentralized.utils.errors import UsageError
+from tests.data.exports import COUNT, LABELS, PETS, TEXTS, make_features, order_labels, read, said, save, save_records
+
+FILES = ["rows.csv", "rows.jsonl", "rows.json", "rows.parquet"]
+VECTORS = np.random.default_rng(1).normal(size=(COUNT, 40)).round(4).astype(np.float32)
+
+
+@pytest.mark.parametrize("name", FILES)
+@pytest.mark.parametrize("write", [list, np.ndarray.tolist], ids=["arrays", "lists"])
+def test_a_list_of_numbers_is_a_vector(tmp_path, name, write):
+    file = save(tmp_path / name, pd.DataFrame({"id": range(COUNT), "vector": write(VECTORS), "label": LABELS}))
+    data = read(file)
+    assert [column["name"] for column in data.reading["columns"]] == [f"vector[{f}]" for f in range(40)]
+    table, inputs, _ = encode_table(file, data.reading)
+    np.testing.assert_allclose(inputs[:, 0], VECTORS, rtol=1e-6)
+    assert list(table.cells) == ["id", "vector", "label"]
+    assert {tuple(row) for row in data.inputs_n[:, 0].tolist()} < {tuple(row) for row in inputs[:, 0].tolist()}
+
+
+def test_a_vector_may_be_missing_or_ignored(tmp_path):
+    frame = make_features().assign(point=[None if k == 5 else [k, k % 7] for k in range(COUNT)], label=LABELS)
+    file = save(tmp_path / "rows.parquet", frame)
+    assert torch.isnan(encode_table(file, read(file).reading)[1][5, 0, 3])
+    assert read(file, ignore_columns=("point",)).inputs_n.shape[2] == 3
+
+
+@pytest.mark.parametrize("name", FILES)
+def test_other_lists_are_left_out_for_what_they_are(tmp_path, name):
+    lists = {"tags": [["a", "b"], ["c"]] * 30, "steps": [[1, 2, 3], [4, 5]] * 30, "only": [["x"], ["y"], []] * 20}
+    data = read(save(tmp_path / name, make_features().assign(**lists, label=LABELS)))
+    assert "lists that differ in length are left out: tags, steps" in said(data)
+    assert data.reading["columns"][-1]["values"] == ["x", "y"]
+
+
+@pytest.mark.parametrize("name", FILES)
+def test_the_keys_of_an_object_are_columns(tmp_path, name):
+    sizes = make_features().to_dict("records")
+    data = read(save(tmp_path / name, pd.DataFrame({"size": sizes, "label": LABELS})))
+    assert {column["name"] for column in data.reading["columns"]} == {"size.width", "size.height", "size.weight"}
+
+
+@pytest.mark.parametrize("name", FILES)
+@pytest.mark.parametrize("inputs", [make_features(), pd.DataFrame({"text": TEXTS})], ids=["features", "texts"])
+def test_one_name_is_a_class_several_are_multi_label_and_none_is_no_label(tmp_path, name, inputs):
+    lists = [[label] for label in LABELS[:-3]] + [[]] * 3
+    single = read(save(tmp_path / name, inputs.assign(label=lists)))
+    assert order_labels(single) == LABELS[:-3] and "3 " in single.skipped[0]
+
+    lists[:20] = [[label, "wild"] for label in LABELS[:20]]
+    several = read(save(tmp_path / name, inputs.assign(label=lists)))
+    assert several.task.kind == "multilabel" and order_labels(several) == list(map(set, lists[:-3]))
+    assert "cat|wild" in read(tmp_path / name, label_kind="classes").task.names
+
+
+@pytest.mark.parametrize("both, expected", [
+    ("cat#dog", {"cat", "dog"}), ("cat | dog", {"cat", "dog"}), ('{"choices": ["cat", "dog"]}', {"cat", "dog"}),
+    ("['cat' 'dog']", {"cat", "dog"}), ("C#", "C#"), ("FOOD#PRICE", "FOOD#PRICE"), ("[deleted]", "[deleted]"),
+    ("[0,10]", "[0,10]"),
+])  # fmt: skip
+def test_printed_lists_are_told_from_names(tmp_path, both, expected):
+    frame = pd.DataFrame({"text": TEXTS, "label": [both] * 10 + LABELS[10:]})
+    assert order_labels(read(save(tmp_path / "rows.csv", frame)))[0] == expected
+
+
+@pytest.mark.parametrize("write, expected", [
+    (lambda c: np.eye(3, dtype=int)[c].tolist(), ["0", "1", "2"]),
+    (lambda c: (0.1 + 0.7 * np.eye(3)[c]).tolist(), ["0", "1", "2"]),
+    (lambda c: {pet: 0.8 if pet == PETS[c] else 0.1 for pet in PETS}, PETS),
+    (lambda c: {pet: pet == PETS[c] for pet in PETS}, PETS),
+    (lambda c: [PETS[c], "eel", PETS[c]], PETS),
+    (lambda c: [c + 30], ["30", "31", "32"]),
+], ids=["one-hot", "probabilities", "named probabilities", "named flags", "votes", "ids"])  # fmt: skip
+def test_numbers_and_votes_in_a_cell_give_a_class(tmp_path, write, expected):
+    frame = make_features().assign(label=[write(k % 3) for k in range(COUNT)])
+    assert order_labels(read(save(tmp_path / "rows.jsonl", frame))) == expected * 20
+
+
+def test_other_numbers_in_a_label_are_refused(tmp_path):
+    with pytest.raises(UsageError, match="neither classes nor probabilities"):
+        read(save(tmp_path / "rows.jsonl", make_features().assign(label=VECTORS[:, :4].tolist())))
+
+
+def test_lists_of_class_numbers_get_the_names_that_the_hub_notes(tmp_path):
+    pa = pytest.importorskip("pyarrow")
+    from pyarrow import parquet
+
+    features = {"labels": {"feature": {"names": PETS, "_type": "ClassLabel"}, "_type": "Sequence"}}
+    table = pa.table({"text": TEXTS, "labels": [[0, 2], [1], [2]] * 20})
+    metadata = {"huggingface": json.dumps({"info": {"features": features}})}
+    parquet.write_table(table.replace_schema_metadata(metadata), tmp_path / "rows.parquet")
+    assert order_labels(read(tmp_path / "rows.parquet"))[:3] == [{"cat", "eel"}, {"dog"}, {"eel"}]
+
+
+def test_the_full_export_of_label_studio_is_read(tmp_path):
+    def annotate(label, is_cancelled=False):
+        return {"completed_by": 1, "was_cancelled": is_cancelled, "result": [{"value": {"choices": [label]}}]}
+
+    tasks = [
+        {"id": k, "data": {"text": text}, "annotations": [annotate(label), annotate("fox", is_cancelled=True)]}
+        for k, (text, label) in enumerate(zip(TEXTS, LABELS, strict=True))
+    ]
+    file = save_records(tmp_path / "project-1.json", tasks)
+    assert order_labels(read(file, label_column="annotations")) == LABELS
+    assert [text for _, text in rows_of_text(file)] == TEXTS
+
+
+def test_format_12_reads_cells_as_printed(tmp_path):
+    file = save(tmp_path / "rows.parquet", make_features().assign(vector=list(VECTORS), label=[["a"], []] * 30))
+    data = read(file, rules=12, label_column="label")
+    assert data.task.names == ("['a']", "[]") and data.inputs_n.shape[2] == 3
