@@ -16,6 +16,7 @@ memory, and what CUDA's own kernels round differently; autocast is refused.
 from __future__ import annotations
 
 import contextlib
+import os
 import sys
 import threading
 from collections.abc import Iterator
@@ -378,6 +379,13 @@ _library: list[torch.library.Library] = []  # registered once a process
 _inside: list[bool] = []
 
 
+def skip_outside_ci(reason: str) -> None:
+    """Skip the test, or fail it in CI: no other tests run the code for CUDA."""
+    if os.environ.get("CI"):
+        pytest.fail(f"CI must run the tests of the simulated GPU, but {reason}")
+    pytest.skip(reason)
+
+
 @contextlib.contextmanager
 def stand_in() -> Iterator[Log]:
     """The device is there, and its log is empty. In a process of its own, please. Inside another one it is that."""
@@ -386,12 +394,12 @@ def stand_in() -> Iterator[Log]:
         yield LOG
         return
     if torch.version.cuda is not None:
-        pytest.skip("the stand-in accelerator is for a PyTorch that was built without CUDA")
+        skip_outside_ci("the stand-in accelerator is for a PyTorch that was built without CUDA")
     if not _library:
         try:
             _library.extend(_register())
         except (AttributeError, RuntimeError) as error:  # names of PyTorch's that are not promised
-            pytest.skip(f"this PyTorch has no place for a stand-in accelerator: {error}")
+            skip_outside_ci(f"this PyTorch has no place for a stand-in accelerator: {error}")
     from decentralized.workers.engines import engine as workers_engine
 
     LOG.clear()

@@ -44,6 +44,7 @@ from decentralized.training.setup.execution import (
     find_device,
     make_engine,
     make_optimizer,
+    warn_of_emulated_amp,
 )
 from decentralized.training.setup.privacy import by_chance, make_private, privacy_of
 from decentralized.training.setup.stage_plan import record_of, stages_of
@@ -93,6 +94,8 @@ def build_on_split(
 ) -> Job:
     """Build a run as :func:`build` does, of data that are read and split already. Without ``may_pad_rows`` the rows are
     the same on every device, so that they can be sent as they lie in memory."""
+    device = find_device(execution.device if execution else config.device)
+    warn_of_emulated_amp(config, device)
     rules, scaling = config.rules_in_force, None
     if (start := find_start(config)) is not None:
         adapted, *scaling = adapt_data(config, split.dataset, start)
@@ -103,6 +106,12 @@ def build_on_split(
     if config.finetune and not task.one_class:
         raise UsageError(
             "--finetune measures each worker on its own class mix, which needs one class per sample: remove the flag."
+        )
+    if config.trainable == "head" and task.kind == "language":
+        flag = "--protocol ridge" if find_built_in(config.protocol) == "ridge" else "--trainable head"
+        raise UsageError(
+            f"{flag} needs one label for each text, but {config.model} is a language model: remove the flag, or choose "
+            "an encoder."
         )
     identity = identify_run(config, dataset.fingerprint, shards)
     distributed.check_same_on_all_ranks(identity, "data or settings")
@@ -140,9 +149,8 @@ def build_on_split(
         threads, used_ids = config.threads or cores(), torch.cat([*split.shards, split.val_ids]).unique()
         all_tests = restore_left_out_tests(test_samples, split)
         frozen, samples, test_features = freeze_network(
-            models[0], samples, all_tests, used_ids, threads, config.quiet,
-            find_device(execution.device if execution else config.device), rules, split.measure_features,
-        )  # fmt: skip
+            models[0], samples, all_tests, used_ids, threads, config.quiet, device, rules, split.measure_features
+        )
         if split.corrections is not None and all_tests is not test_samples:
             kept_mF = test_features.inputs_n[torch.from_numpy(split.corrections.kept_tests)]
             test_features = dataclasses.replace(test_features, inputs_n=kept_mF, targets_n=test_samples.targets_n)
@@ -164,7 +172,7 @@ def build_on_split(
     check_batch_norm(config, models[0], samples.shape, batches)
 
     execution = execution or choose_new_execution(config, models[0], samples, batches)
-    engine, device = make_engine(config, models[0], execution, may_pad_rows), find_device(execution.device)
+    engine = make_engine(config, models[0], execution, may_pad_rows)
     samples, test_samples = (
         dataclasses.replace(part, channels_last=execution.channels_last).to(device) for part in (samples, test_samples)
     )

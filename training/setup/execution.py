@@ -25,6 +25,8 @@ from decentralized.workers.optimizers import Optimizer
 from decentralized.workers.parallel import distributed
 from decentralized.workers.tuning import adapt_engine, batch_parts, choose_execution, splits
 
+OLD_GPU_ADVICE = "An old card or driver needs a PyTorch that is built for an older CUDA"
+
 
 def configure_torch(config: Config) -> None:
     """Set what PyTorch keeps for the whole process. A command restores it at its end."""
@@ -42,9 +44,9 @@ def configure_torch(config: Config) -> None:
 
 
 def find_device(name: str) -> torch.device:
-    """'auto', 'cpu', 'cuda' or 'cuda:K' as a device that is there; under torchrun 'cuda' is the process's own."""
+    """'auto', 'cpu', 'cuda' or 'cuda:K' as a device that works; under torchrun 'cuda' is the process's own."""
     if name == "auto":
-        name = "cuda" if torch.cuda.is_available() else "cpu"
+        name = choose_device_type()
     if name == "cuda" and "LOCAL_RANK" in os.environ:
         name = f"cuda:{os.environ['LOCAL_RANK']}"
     try:
@@ -60,7 +62,47 @@ def find_device(name: str) -> torch.device:
             f"device '{name}' does not exist: {torch.cuda.device_count()} CUDA devices were found. Use --device cpu or "
             "auto."
         )
+    if device.type == "cuda" and (fault := find_gpu_fault(device)):
+        raise UsageError(f"PyTorch cannot use the GPU '{name}' ({fault}): use --device cpu. {OLD_GPU_ADVICE}.")
     return device
+
+
+def choose_device_type() -> str:
+    """Return 'cuda' if there is a GPU that PyTorch can use, and else 'cpu'. Warn of a GPU that it cannot use."""
+    count = torch.cuda.device_count()  # unlike is_available, this also finds a card whose driver is too old
+    if count == 0:
+        return "cpu"
+    device = torch.device("cuda")
+    if "LOCAL_RANK" in os.environ:  # a CPU may have more processes than the machine has GPUs
+        device = torch.device("cuda", min(int(os.environ["LOCAL_RANK"]), count - 1))
+    if fault := find_gpu_fault(device):
+        warnings.warn(f"using the CPU, because PyTorch cannot use the GPU ({fault}). {OLD_GPU_ADVICE}", stacklevel=2)
+        return "cpu"
+    return "cuda"
+
+
+def find_gpu_fault(device: torch.device) -> str | None:
+    """Return why a small computation fails on a GPU, or None if it works. A card may be listed although this build of
+    PyTorch has no kernels for it."""
+    try:
+        with warnings.catch_warnings():
+            warnings.simplefilter("ignore")  # PyTorch says the same in a dozen lines
+            torch.ones(1, device=device).add(1).item()
+    except Exception as error:  # PyTorch raises RuntimeError, AssertionError, or an error of a deferred call
+        first_line = str(error).strip().partition("\n")[0]
+        return first_line.partition(". ")[0].rstrip(".") or type(error).__name__
+    return None
+
+
+def warn_of_emulated_amp(config: Config, device: torch.device) -> None:
+    """Warn of ``--amp`` on a GPU that only emulates bfloat16. Its convolutions then go without cuDNN."""
+    if not config.amp or device.type != "cuda":
+        return
+    with torch.cuda.device(device):
+        is_native = torch.cuda.is_bf16_supported(including_emulation=False)
+    if not is_native:
+        reason = "this GPU only emulates bfloat16 (its compute capability is below 8)"
+        warnings.warn(f"--amp probably slows the run down, because {reason}: remove it", stacklevel=2)
 
 
 def choose_layout(config: Config, model: nn.Module) -> bool | None:

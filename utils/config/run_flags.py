@@ -111,7 +111,7 @@ class MachineFlags:
     """Where and how steps are computed."""
 
     device: str = flag(
-        "auto", help="where to train: cpu, cuda (a GPU), cuda:K (GPU number K), or auto (a GPU if there is one; "
+        "auto", help="where to train: cpu, cuda (a GPU), cuda:K (GPU number K), or auto (a GPU if one works; "
         "a stored run keeps its device if that is there)",
         changes_results=False, marks="own", common=True,
     )

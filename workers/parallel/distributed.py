@@ -55,6 +55,17 @@ def join(device: torch.device) -> None:
         dist.init_process_group(backend, store=store, rank=rank, world_size=world, timeout=JOIN)
         set_timeout = getattr(dist, "set_timeout", None) or dist.distributed_c10d._set_pg_timeout  # before 2.14
         set_timeout(WAIT)
+        check_same_device_type(device)
+
+
+def check_same_device_type(device: torch.device) -> None:
+    """Raise :class:`UsageError` on every process if only some have a GPU. They would wait for each other for ever."""
+    has_gpu = [bool(answer) for answer in gather_tensors(torch.tensor([int(device.type == "cuda")]))]
+    if any(has_gpu) and not all(has_gpu):
+        raise UsageError(
+            f"process {has_gpu.index(True)} uses a GPU, but process {has_gpu.index(False)} does not: start all "
+            "processes with --device cpu, or only on GPUs that work."
+        )
 
 
 def leave() -> None:

@@ -241,6 +241,7 @@ def test_every_process_takes_a_gpu_of_its_own(monkeypatch, has_public_timeout):
     for name, value in {"WORLD_SIZE": "2", "RANK": "1", "LOCAL_RANK": "1"}.items():
         monkeypatch.setenv(name, value)
     monkeypatch.setattr(torch.cuda, "device_count", lambda: 2)
+    monkeypatch.setattr("decentralized.training.setup.execution.find_gpu_fault", lambda device: None)
     monkeypatch.setattr(torch.cuda, "set_device", lambda device: done.append(("set_device", str(device))))
     monkeypatch.setattr(torch.distributed, "rendezvous", lambda url, timeout: iter([(None, 1, 2)]))
     monkeypatch.setattr(torch.distributed, "init_process_group", lambda backend, **_: done.append(("init", backend)))
