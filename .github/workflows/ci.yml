@@ -26,8 +26,8 @@ jobs:
         include:
           - {lane: one_core, python: "3.14"}
     env:
-      # Set this variable of the repository to an index with CPU builds of PyTorch, which saves 3 GB of downloads.
-      PIP_EXTRA_INDEX_URL: ${{ vars.PIP_EXTRA_INDEX_URL }}
+      # The simulated GPU needs a CPU build of PyTorch. A variable of the repository may name another index of these.
+      PIP_EXTRA_INDEX_URL: ${{ vars.PIP_EXTRA_INDEX_URL || 'https://download.pytorch.org/whl/cpu' }}
     steps:
       - uses: actions/checkout@v5
         with:
@@ -38,7 +38,7 @@ jobs:
       - run: bash .ci/run ${{ matrix.lane }}
       - name: Keep the durations of the tests
         if: ${{ !cancelled() }}
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v6
         with:
           name: durations-${{ matrix.lane }}
           path: build/test-all.xml

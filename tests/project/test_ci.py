@@ -73,3 +73,7 @@ def test_a_bare_make_lists_its_targets_and_clean_keeps_the_runs(tmp_path):
     assert set(re.findall(r"(?m)^make (\S+)", listing)) == set(re.search(r"\.PHONY: (.*)", makefile)[1].split())
     subprocess.run(["make", "clean"], cwd=tmp_path, check=True, capture_output=True)
     assert {path.name for path in tmp_path.iterdir()} == {"Makefile", "results", "datasets"}
+
+
+def test_the_workflow_installs_the_build_that_the_simulated_gpu_needs():
+    assert "vars.PIP_EXTRA_INDEX_URL || 'https://download.pytorch.org/whl/cpu'" in WORKFLOW
