@@ -15,10 +15,11 @@ statistics, B batch, L longest shard.
 
 from __future__ import annotations
 
+import contextlib
 import copy
 import functools
 import warnings
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any, TypeVar
 
 import torch
@@ -59,6 +60,22 @@ def piece_size(samples: Samples, model: nn.Module | None = None) -> int:
     each = samples.inputs_n[0].numel() * (TOKEN if len(samples.shape) == 1 else 1)
     size = max(1, min(LARGEST_PIECE, PIECE // each))
     return size if model is None else limit_batch(model, size)
+
+
+@contextlib.contextmanager
+def enter_dual_level() -> Iterator[None]:
+    """Allow forward-mode derivatives in the block, for all threads."""
+    with forward_ad.dual_level():
+        _load_forward_rules()
+        yield
+
+
+@functools.cache
+def _load_forward_rules() -> None:
+    """Make the first dual tensor. PyTorch then scripts some functions of its own, and warns the user of scripting."""
+    with warnings.catch_warnings():
+        warnings.filterwarnings("ignore", r"`torch\.jit\.script` is ")
+        forward_ad.make_dual(torch.zeros(1, device="cpu"), torch.zeros(1, device="cpu"))
 
 
 def _with_differentiable_kernels(method: Callable[..., R]) -> Callable[..., R]:
@@ -260,7 +277,7 @@ class Derivatives:
 
         # One dual level entered outside the pool serves all threads; each thread entering its own does not.
         try:
-            with torch.no_grad(), forward_ad.dual_level():
+            with torch.no_grad(), enter_dual_level():
                 devices.halve_until_fit(lambda size: self.engine.map(run, chunks, [size] * len(chunks)), size)
         except RuntimeError as error:
             if isinstance(error, DEVICE_ERRORS) or not self._has_forward_mode:
@@ -373,7 +390,7 @@ class Derivatives:
             products_NB[part, : products_nB.shape[1]] = products_nB.to(products_NB.dtype)
             stepped_N[chunk] = True
 
-        with forward_ad.dual_level():
+        with enter_dual_level():
             self.engine.map(run, chunks)
         ids_NB = ids_NB.masked_fill(~stepped_N[:, None], PADDING)
         return result_ND, products_NB, send(ids_NB, rows_ND.device)
@@ -573,7 +590,7 @@ class Derivatives:
         few = Batch(inputs_1B, targets_1B, weights_1B, weights_1B.sum(1) + 1, ids_1B, keys_1)
         results = []
         try:
-            with forward_ad.dual_level():
+            with enter_dual_level():
                 for way in (self._by_forward_mode, self._by_double_backward):
                     down, products_1B = way(row_1D, *random_1D.tensor_split([self.layout.P], 1), few)
                     results.append(torch.cat([t.flatten() for t in (*down, products_1B)]))
@@ -632,7 +649,7 @@ class AdjointGraph:
         self._batch = FixedBatch(derivatives.fleet.row_sizes, batch)
         self._rows_ND.copy_(rows_ND)
         self._is_checked = False
-        with forward_ad.dual_level():
+        with enter_dual_level():
             self._replay = record(rows_ND.device, len(rows_ND), self._row, self._row)
 
     def __call__(
@@ -642,7 +659,7 @@ class AdjointGraph:
         self._rho_NP.copy_(rho_NP)
         self._statistics_NS.copy_(statistics_NS)
         self._batch.put(batch)
-        with forward_ad.dual_level():
+        with enter_dual_level():
             self._replay()
             if not self._is_checked:
                 self._check()

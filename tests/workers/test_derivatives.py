@@ -181,3 +181,18 @@ def test_what_a_backward_pass_needs_is_held_for_so_many_samples_as_fit(engine, m
         found.append(run.derivatives.validation_gradient(rows_ND, samples, run.val_ids)[1])
     assert run.derivatives._differentiated_at_once(samples, 1) == 3
     torch.testing.assert_close(*found, rtol=1e-9, atol=1e-12)
+
+
+@pytest.mark.parametrize("advice", ["is deprecated", "is not supported in Python 3.14+ and may break"])
+def test_pytorch_does_not_warn_of_its_own_scripts(monkeypatch, recwarn, advice):
+    """Since PyTorch 2.14 the first dual tensor gives a FutureWarning. Other warnings still reach the user."""
+
+    def make_dual(*_):
+        warnings.warn(f"`torch.jit.script` {advice}. Please switch to `torch.compile`.", FutureWarning, stacklevel=1)
+        warnings.warn("something else", FutureWarning, stacklevel=1)
+
+    monkeypatch.setattr(forward_ad, "make_dual", make_dual)
+    derivatives._load_forward_rules.cache_clear()
+    with derivatives.enter_dual_level():
+        derivatives._load_forward_rules.cache_clear()  # since the real rules were not loaded
+    assert [str(warning.message) for warning in recwarn] == ["something else"]
