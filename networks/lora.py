@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import importlib
 import warnings
 from typing import Any
 
@@ -12,7 +11,7 @@ from torch import nn
 
 from decentralized.networks.trial_pass import find_head
 from decentralized.utils.errors import UsageError
-from decentralized.utils.hub import PACKAGES
+from decentralized.utils.hub import import_library
 
 LINEAR = ("Linear", "Conv1D")  # transformers calls the layers of GPT-2 so
 
@@ -22,12 +21,7 @@ def add_lora(model: nn.Module, rank: int, seed: int | None = None) -> nn.Module:
     matrices already keeps them."""
     if any("lora_" in name for name, _ in model.named_parameters()):
         return model
-    from decentralized.utils.torchvision_shim import torchvision  # noqa: F401, peft imports it
-
-    try:
-        peft: Any = importlib.import_module("peft")
-    except ImportError as error:
-        raise UsageError(f"--trainable lora needs packages: {PACKAGES}.") from error
+    peft = import_library("peft", "--trainable lora")
     place, last = find_head(model)
     targets = [name for name, layer in model.named_modules() if type(layer).__name__ in LINEAR and layer is not last]
     if not targets:

@@ -7,6 +7,7 @@ import importlib
 import json
 import os
 import sys
+import warnings
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -16,7 +17,7 @@ from decentralized.utils.files import read_bytes
 
 PACKAGES = advise_extra("pretrained")
 CONFIG, WEIGHTS = "config.json", "model.safetensors"  # the files of a network
-SENTENCE_SETTINGS = "sentence_bert_config.json"
+MODULES, SENTENCE_SETTINGS = "modules.json", "sentence_bert_config.json"  # the files of a sentence encoder
 OFFLINE = "HF_HUB_OFFLINE"  # the variable, and the constant into which huggingface_hub reads it when it is imported
 
 
@@ -55,13 +56,18 @@ def _set_offline_constant(value: bool) -> None:
 
 
 def import_library(library: str, user: str) -> Any:
-    """Return transformers or peft. Raises UsageError, which names the ``user``, where it is not installed."""
+    """Return transformers or peft. Raises UsageError, which names the ``user``, where it cannot be imported."""
     from decentralized.utils.torchvision_shim import torchvision  # noqa: F401, they import it
 
     try:
         return importlib.import_module(library)
     except ImportError as error:
-        raise UsageError(f"{user} needs packages: {PACKAGES}.") from error
+        if isinstance(error, ModuleNotFoundError) and error.name == library:
+            raise UsageError(f"{user} needs packages: {PACKAGES}.") from error
+        raise UsageError(
+            f"{user} needs {library}, which is installed but cannot be imported ({in_short(error)}): run pip install "
+            f"--upgrade {library}."
+        ) from error
 
 
 def ask_hub(name: str, load: Callable[[], Any]) -> Any:
@@ -99,7 +105,29 @@ def find_file(name: str, file: str, is_needed: bool = False) -> Path | None:
     except UsageError as error:
         if is_needed or not isinstance(error.__cause__, hub.errors.EntryNotFoundError):
             raise
+        # The library raises this kind of error also where it is offline, or where the server fails.
+        is_absent = isinstance(error.__cause__, hub.errors.RemoteEntryNotFoundError)
+        if file in (MODULES, SENTENCE_SETTINGS) and not is_absent and not is_cached_as_absent(hub, name, file):
+            warnings.warn(
+                f"hf:{name} may be a sentence encoder, but {MODULES} or {SENTENCE_SETTINGS} is not on this machine "
+                "and cannot be fetched, so embeddings may differ from the publisher's: run "
+                f"'hf download {name}' with a connection",
+                stacklevel=2,
+            )
         return None
+
+
+def is_cached_as_absent(hub: Any, name: str, file: str) -> bool:
+    """Return whether the cache knows that a network has no such file: from an earlier request for it, or from the list
+    of files that 'hf download' keeps."""
+    if hub.try_to_load_from_cache(name, file) is hub._CACHED_NO_EXIST:
+        return True
+    if not hasattr(hub, "get_cached_repo_tree"):  # older versions keep no list
+        return False
+    try:
+        return all(entry.path != file for entry in hub.get_cached_repo_tree(name))
+    except hub.errors.CachedRepoTreeNotFoundError:
+        return False
 
 
 def read_settings(name: str, file: str, is_needed: bool = False) -> Any:

@@ -117,10 +117,12 @@ def _classes(texts: list[Text], tokenizer: Tokenizer, options: ReadOptions, targ
     notes = []
     if cut := int((lengths_k > options.context).sum()):
         lost = 1 - np.minimum(lengths_k, options.context).sum() / lengths_k.sum()
+        remark = f"--context {lengths_k.max()} keeps all of them"
+        if options.tokenizer not in (BYTES, LEARNED):  # a published network may be made for no more
+            remark = f"the longest text has {lengths_k.max():,}, and --context sets the limit"
         notes = [
             f"{cut:,} of {len(texts):,} texts are cut after {options.context:,} tokens, which removes {100 * lost:.0f} "
-            f"% of the tokens; --context {lengths_k.max()} keeps all of them"
-            + ("" if options.tokenizer in (BYTES, LEARNED) else ", if the network reads so many")
+            f"% of the tokens; {remark}"
         ]
     task, targets_k, of_labels = (
         encode_labels(texts, {name: name for name in names}) if target is None else _encode_scores(texts, *target)

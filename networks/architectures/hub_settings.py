@@ -13,14 +13,15 @@ from PIL import Image
 from torch import Tensor
 
 from decentralized.networks.architectures.hub_wrappers import ACTIVATIONS, POOLINGS, Processor
-from decentralized.utils.errors import UsageError
-from decentralized.utils.hub import CONFIG, read_settings, read_tokenizer
+from decentralized.utils.errors import UsageError, show_text
+from decentralized.utils.hub import CONFIG, MODULES, SENTENCE_SETTINGS, read_settings, read_tokenizer
 from decentralized.utils.stored.formats import FORMAT, Rules
 
 BILINEAR = 2  # as Pillow numbers interpolations
 WARPED_FROM = 384  # pixels, from which on the processor of ConvNeXt and ResNet does not crop
 OTHER_CROP = 0.015  # of white: the mean difference in a ramp that no interpolation explains
 EMBEDDING = "sentence_embedding"  # what sentence-transformers calls the pooled tokens
+UNLIMITED = 10**9  # a tokenizer without a limit states a length above this
 POOLING_FLAGS = {"cls": "cls_token", "max": "max_tokens", "mean": "mean_tokens", "weightedmean": "weightedmean_tokens"}
 
 
@@ -169,12 +170,47 @@ def scale_to_fit(shape: Sequence[int], height: int, width: int) -> tuple[int, in
     return max(1, round(shape[-2] / ratio)), max(1, round(shape[-1] / ratio))
 
 
+def is_sentence_encoder(name: str) -> bool:
+    """Return whether a network lists a module that pools its tokens."""
+    modules = read_settings(name, MODULES) or []
+    return any(module["type"].rpartition(".")[2] == "Pooling" for module in modules)
+
+
+def read_stated_length(name: str, config: Any) -> int | None:
+    """Return after how many tokens, with the special ones, the publisher of a sentence encoder cuts a text. Return None
+    if it states no length."""
+    length = (read_settings(name, SENTENCE_SETTINGS) or {}).get("max_seq_length")
+    if length is None:  # newer versions of sentence-transformers leave it to the tokenizer
+        length = (read_settings(name, "tokenizer_config.json") or {}).get("model_max_length")
+    if length is None or length > UNLIMITED:
+        return None
+    positions = getattr(config, "max_position_embeddings", None) or 0
+    return int(min(length, positions) if positions > 0 else length)
+
+
+def warn_of_ignored_settings(name: str, config: Any) -> None:
+    """Warn of what the publisher of a sentence encoder does to a text or to its embedding, and a run does not."""
+    settings = read_settings(name, "config_sentence_transformers.json") or {}
+    inputs = (read_settings(name, SENTENCE_SETTINGS) or {}).get("modality_config") or {}
+    reasons = []
+    if prompt := (settings.get("prompts") or {}).get(settings.get("default_prompt_name")):
+        reasons.append(f"puts {show_text(prompt)!r} before each text (add it to your texts)")
+    if "message" in inputs:
+        reasons.append("puts each text into a chat template")
+    if width := settings.get("truncate_dim"):
+        reasons.append(f"keeps only the first {width} features")
+    if "AutoModel" in (getattr(config, "auto_map", None) or {}):
+        reasons.append("runs code of its own")
+    if reasons:
+        warnings.warn(f"hf:{name}: embeddings differ from the publisher's, who {' and '.join(reasons)}", stacklevel=2)
+
+
 def read_pooling(name: str, rules: int = FORMAT) -> tuple[list[str], list[dict[str, Any]], list[str]] | None:
     """Read how a sentence encoder turns its tokens into one embedding. Return None for any other network.
 
     Return the names of its poolings, the steps after them, and the folder of each step. Raise UsageError for a module
     that is not supported."""
-    modules = read_settings(name, "modules.json")
+    modules = read_settings(name, MODULES)
     if not modules:
         return None
     poolings: list[str] = []

@@ -148,7 +148,10 @@ class Source:
         if file := find_file(name, f"{stem}.safetensors"):
             return dict(ask_hub(name, lambda: safetensors.torch.load_file(file)))
         if not (former := find_file(name, f"{former_stem or stem}.bin")):
-            raise UsageError(f"hf:{name} has no file {stem}.safetensors: choose another network.")
+            remedy = "choose another network"
+            if not Path(name).is_dir():
+                remedy = f"run 'hf download {name}' with a connection, or {remedy}"
+            raise UsageError(f"hf:{name} has no file {stem}.safetensors: {remedy}.")
         return dict(ask_hub(name, lambda: torch.load(former, map_location="cpu", weights_only=True)))
 
     def identify(self, settings: Mapping[str, Any]) -> dict[str, str | None]:

@@ -224,7 +224,8 @@ class PooledClassifier(TextClassifier):
     def forward(self, tokens_BT: Tensor) -> Tensor:
         """Return the logits [B, outputs]."""
         tokens_BT, is_read_BT = self.enclose_texts(tokens_BT)
-        encoder = self.network.encoder if self.network.config.is_encoder_decoder else self.network
+        has_both_halves = hasattr(self.network, "encoder") and hasattr(self.network, "decoder")
+        encoder = self.network.encoder if has_both_halves else self.network  # a saved T5 encoder denies its decoder
         states_BTF = encoder(input_ids=tokens_BT, attention_mask=is_read_BT.long()).last_hidden_state
         return self.head(self.layers(torch.cat([POOLINGS[name](states_BTF, is_read_BT) for name in self.pooling], -1)))
 

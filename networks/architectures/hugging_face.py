@@ -25,11 +25,14 @@ from decentralized.networks.architectures.hub_settings import (
     check_length,
     check_tokens as check_tokens,
     follow_processor,
+    is_sentence_encoder,
     list_tokens,
     read_image_size as read_image_size,
     read_pooling,
     read_processor,
+    read_stated_length,
     read_text_ends as read_text_ends,
+    warn_of_ignored_settings,
 )
 from decentralized.networks.architectures.hub_weights import Source, clean_config
 from decentralized.networks.architectures.hub_wrappers import (
@@ -46,7 +49,7 @@ from decentralized.networks.architectures.hub_wrappers import (
 from decentralized.networks.architectures.legacy import list_former_builders
 from decentralized.networks.architectures.states import load_state
 from decentralized.utils.errors import UsageError, in_short
-from decentralized.utils.hub import ask_hub, import_library
+from decentralized.utils.hub import MODULES, ask_hub, import_library
 from decentralized.utils.stored.formats import FORMAT, Rules
 
 DECODERS = ("LMHeadModel", "ForCausalLM")  # how the names of language models end
@@ -67,14 +70,11 @@ def load_network(name: str) -> Callable[..., nn.Module]:
     """Return the function that makes a network of the hub, or of a folder."""
     source = Source.open(name)
     config = source.config
-    if hasattr(config, "image_size") or hasattr(config, "num_channels") or config.model_type == "timm_wrapper":
-        kind = "images"
-    else:
-        kind = "language" if source.architecture.endswith(DECODERS) else "texts"
 
     def build(
         num_outputs: int, shape: tuple[int, ...], vocabulary: int = 0, pretrained: bool = False, rules: int = FORMAT
     ) -> nn.Module:
+        kind = find_kind(source, rules)
         sizes = (num_outputs, shape) if kind == "images" else (num_outputs, shape, vocabulary)
         if kind != "images" and not vocabulary:
             raise UsageError(f"hf:{name} needs the number of tokens: give sizes={{'vocabulary': N}}.")
@@ -89,11 +89,62 @@ def load_network(name: str) -> Callable[..., nn.Module]:
         warn_of_random_layers(model, own)
         return model
 
-    if kind != "images":
+    todays_kind = find_kind(source, FORMAT)
+    if todays_kind != "images":
         build.takes = "texts"  # type: ignore[attr-defined]
-    if kind == "language":
+    if todays_kind == "language":
         build.learns = "language"  # type: ignore[attr-defined]
+    build.find_kind = partial(find_kind, source)  # type: ignore[attr-defined]
+    build.find_text_length = partial(find_text_length, source)  # type: ignore[attr-defined]
     return build
+
+
+def find_kind(source: Source, rules: int) -> str:
+    """Return what a network is for: 'images', 'texts' with labels, or 'language'."""
+    config = source.config
+    if hasattr(config, "image_size") or hasattr(config, "num_channels") or config.model_type == "timm_wrapper":
+        return "images"
+    if not source.architecture.endswith(DECODERS):
+        return "texts"
+    if Rules(rules).has_decoders_as_encoders and find_sentence_encoder(source):
+        return "texts"
+    return "language"
+
+
+def find_sentence_encoder(source: Source) -> str | None:
+    """Return the name of the sentence encoder that a network is or adapts. Return None for any other network."""
+    if source.architecture.endswith("ForSequenceClassification"):  # it has a head in the place of the pooling
+        return None
+    owner = source.find_owner(MODULES)
+    return owner if ask_hub(owner, partial(is_sentence_encoder, owner)) else None
+
+
+def find_text_length(source: Source) -> int | None:
+    """Return how many tokens of a text a sentence encoder is made for, without the special ones around them. Return
+    None for any other network, and for one that does not say."""
+    owner = find_sentence_encoder(source)
+    if owner is None:
+        return None
+    length = ask_hub(owner, partial(read_stated_length, owner, source.config))
+    if length is None:
+        return None
+    before, after = read_text_ends(source.name)
+    return max(1, length - len(before) - len(after))
+
+
+def warn_of_other_embeddings(source: Source, token_count: int) -> None:
+    """Warn where a sentence encoder will not give its publisher's embeddings of texts with so many tokens."""
+    owner = find_sentence_encoder(source)
+    if owner is None:
+        return
+    ask_hub(owner, partial(warn_of_ignored_settings, owner, source.config))
+    length = find_text_length(source) if Rules(source.rules).has_stated_length else None
+    if length is not None and token_count > length:
+        warnings.warn(
+            f"hf:{source.name} is made for {length:,} tokens of a text, but gets up to {token_count:,}, so embeddings "
+            f"of long texts differ from the publisher's: use --context {length}",
+            stacklevel=2,
+        )
 
 
 def get_maker(wrapper: type[nn.Module]) -> Any:
@@ -127,7 +178,8 @@ def build_text_classifier(
     if is_tuned:
         wrapper = DecoderClassifier if hasattr(network, "score") else TextClassifier
         return fit_head(wrapper(network, vocabulary, before, after), source, num_outputs)
-    owner = source.find_owner("modules.json")
+    warn_of_other_embeddings(source, shape[0])
+    owner = source.find_owner(MODULES)
     pooling, steps, folders = ask_hub(owner, partial(read_pooling, owner, source.rules)) or (["mean"], [], [])
     model: Any = PooledClassifier(network, vocabulary, before, after, pooling, steps, num_outputs)
     for step, folder, layer in zip(steps, folders, model.layers, strict=True):

@@ -44,6 +44,7 @@ from decentralized.utils.process.command import compute_once
 from decentralized.utils.process.progress import say_once
 from decentralized.utils.random import derive_seed
 from decentralized.utils.registry import NETWORKS, get_reader_name
+from decentralized.utils.stored.formats import Rules
 from decentralized.utils.wording import count_noun
 
 C = TypeVar("C", bound=Config)
@@ -77,7 +78,7 @@ def load_data(config: Config, **more: Any) -> Dataset:
     if name in ("imagefolder", "audiofolder") and not rules.has_labels_as_values:
         options["label_column"] = None
     if get_reader_name(name) == "text":
-        options |= {"language": defaults.models_language(config.model), "tokenizer": rules_of(config.tokenizer, rules)}
+        options |= {"language": is_language_run(config), "tokenizer": rules_of(config.tokenizer, rules)}
     if (start := find_start(config)) is not None:
         options |= choose_read_options(config, start)
     if options["image_size"] and is_enlarged_by_network(config):
@@ -89,6 +90,17 @@ def load_data(config: Config, **more: Any) -> Dataset:
         options["unscaled"] = Unscaled(takes_any_shape, getattr(torch, config.dtype))
     read = partial(read_checked_data if config.checked_labels else read_data, config, options)
     return compute_once("data set", (name, config.dataset_path, options, config.checked_labels), read)
+
+
+def is_language_run(config: Config) -> bool:
+    """Return whether a run on texts models their language. A network of the hub that starts from the weights of an
+    earlier run is built by the rules of that run."""
+    rules = config.rules_in_force
+    start = find_start(config)
+    if start is not None and start.blueprint.get("model", "").startswith("hf:"):
+        rules = Rules(start.blueprint["rules"])
+    rules = max(rules, Rules.before("has_decoders_as_encoders"))  # older formats read texts alike
+    return defaults.models_language(config.model, rules)
 
 
 def read_data(config: Config, options: dict[str, Any]) -> Dataset:

@@ -137,7 +137,7 @@ class TextFlags:
     )
     context: int = flag(
         256, help="for texts: number of tokens per sample. A longer text is cut off or, with --model gpt, divided into "
-        "several samples", check=POSITIVE,
+        "several samples. A sentence encoder's default is the length that it states, up to 512", check=POSITIVE,
     )
     text_column: str | None = flag(
         None, help="for texts: column that holds the texts (default: a column with a name such as text)",

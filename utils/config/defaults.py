@@ -51,6 +51,7 @@ WIDE_COLUMNS = 40  # a wide table has at least so many,
 WIDE_ROWS = 10  # and at most so many training rows for each
 TAKE_ADAMW = set(BUILT_IN) - {"qg", "fedprox", "scaffold"}  # algorithms; nothing is known of a user's own
 LORA = {"optimizer": "adamw", "lr": 0.01, "eps": 0.01}  # with which scores predict retraining
+LONGEST_CONTEXT = 512  # of a default: some encoders state 32,768 tokens, and every text is padded to the longest
 RIDGE = {"trainable": "head", "mode": "base", "epochs": 1}  # one pass over the data, and averages that are exact
 RECIPES: dict[str, dict[str, Any]] = {  # measured in docs/measurements/algorithms-results.md
     "skewed": {
@@ -100,6 +101,8 @@ def find_defaults(given: Mapping[str, Any]) -> tuple[dict[str, Any], dict[str, A
         suitable |= {"pretrained": True, "trainable": "head"}
         if name == "text":
             suitable |= {"trainable": "lora", "tokenizer": model}
+        if name == "text" and rules.has_stated_length and "context" not in given:
+            suitable |= choose_context(model)
     is_frozen = {**needed, **given}.get("trainable", "all") != "all"
     if model.startswith("timm:") and is_frozen and not given.get("weights") and rules.has_published_use:
         suitable["pretrained"] = True
@@ -119,6 +122,15 @@ def choose_concentration(given: Mapping[str, Any], recorded: Mapping[str, Any]) 
     if is_preference and "alpha" in given and Rules(flags.get("rules") or FORMAT).has_alpha_for_preference:
         return {"concentration": given["alpha"]}
     return {}
+
+
+def choose_context(model: str) -> dict[str, Any]:
+    """Return the length at which the publisher of a sentence encoder cuts texts, and nothing for other networks."""
+    try:
+        length = load(NETWORKS, model, "model").find_text_length()
+    except UsageError:  # said where the network is built
+        return {}
+    return {} if length is None else {"context": min(length, LONGEST_CONTEXT)}
 
 
 def choose_recipe(given: Mapping[str, Any]) -> dict[str, Any]:
@@ -237,7 +249,10 @@ def models_language(model: str, rules: int = FORMAT) -> bool:
     ``gpt`` alone.)"""
     if not Rules(rules).has_declared_language or not knows(NETWORKS, model):  # an unknown one is refused later
         return model == "gpt"
-    return getattr(load(NETWORKS, model, "model"), "learns", "") == "language"
+    build = load(NETWORKS, model, "model")
+    if model.startswith("hf:") and not Rules(rules).has_decoders_as_encoders:
+        return bool(build.find_kind(rules) == "language")
+    return getattr(build, "learns", "") == "language"
 
 
 def may_weigh_owners(flags: Mapping[str, Any]) -> bool:
