@@ -185,6 +185,7 @@ def _entries(layout: str, listing: Listing, left_out: LeftOut, column: str | Non
 
 def read_class_folders(listing: Listing, left_out: LeftOut) -> list[Entry]:
     """<class>/..., or <part>/<class>/... where one of the folders is called train."""
+    from decentralized.data.labelling.part_names import name_all_parts
     from decentralized.data.labelling.sample_list import PARTS
     from decentralized.data.preparation.chest_xrays import Entry
 
@@ -193,10 +194,13 @@ def read_class_folders(listing: Listing, left_out: LeftOut) -> list[Entry]:
         if places[0][0].lower() in PARTS:
             break
         places = [place[1:] for place in places]  # the folder that an archive was packed in
-    in_parts = any(place and PARTS.get(place[0].lower()) == "train" for place in places)
+    tops = {place[0] for place in places if place}
+    parts = {name: PARTS[name.lower()] for name in tops if name.lower() in PARTS}
+    parts |= name_all_parts(tops) if all(len(place) != 1 for place in places) else {}
+    in_parts = "train" in parts.values()
     entries = []
     for file, folders in zip(listing.pictures, places, strict=True):
-        part = PARTS.get(folders.pop(0).lower()) if in_parts and folders else None
+        part = parts.get(folders.pop(0)) if in_parts and folders else None
         if not folders or (in_parts and part is None):
             left_out.add("not in a class folder", file)
         else:

@@ -60,7 +60,7 @@ def find_table_parts(folder: Path, tables: Sequence[Table]) -> tuple[list[str], 
             continue
         if len(set(list_row_parts(rename_part_cells(table)[0], ""))) > 1:  # its own column is more exact
             del parts[place]
-        else:
+        elif SHARD.split(place.name)[0] not in PARTS:
             longer[str(place)] = parts[place]
     notes = say_parts(longer | {part: part for part in parts.values()})
     return [parts.get(place, "") for place in places], notes

@@ -76,6 +76,15 @@ def list_media_columns(path: Path, kind: Kind, options: ReadOptions) -> list[str
     return []
 
 
+def list_files_in_table(path: str) -> list[HeldFile]:
+    """Return the images or clips in a table of new samples, each called by its place."""
+    table = name_table(read_table(Path(path)))
+    for name in find_media_columns(table):
+        rows = zip(table.line_R.tolist(), map(read_cell, table.cells[name]), strict=True)
+        return [file.rename(f"{path}, line {line}") for line, file in rows if isinstance(file, HeldFile)]
+    raise UsageError(f"{path} has no column of images or clips: give their files or their folder.")
+
+
 def read_media_tables(path: Path, options: ReadOptions, kind: Kind) -> Arrays | None:
     """Read the files in the tables at a path; None where these have none of this kind."""
     names = [name for name in list_media_columns(path, kind, options) if name not in options.ignore_columns]

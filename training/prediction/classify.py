@@ -10,13 +10,14 @@ import torch
 from torch import Tensor
 
 from decentralized.data.core.file_search import displayable, find_files
+from decentralized.data.core.held_files import HeldFile
 from decentralized.data.readers.image_files import picture_suffixes
 from decentralized.training.prediction.trained_model import BATCH, TrainedModel
 from decentralized.utils.errors import UsageError, refusal
 
 
 def files_of(paths: list[str], kind: str) -> Iterator[str]:
-    """The files that are named, and those of the kind in the folders that are named."""
+    """The files that are named, and those of the kind in the folders and tables that are named."""
     suffixes, many = picture_suffixes(), "images"
     if kind == "audio":
         from decentralized.data.readers.audio import AUDIO
@@ -27,6 +28,11 @@ def files_of(paths: list[str], kind: str) -> Iterator[str]:
 
         suffixes, many = FILES.suffixes, FILES.many
     for path in paths:
+        if kind != "text" and os.path.splitext(path)[1].lower() in (".parquet", ".arrow"):
+            from decentralized.data.readers.media_table import list_files_in_table  # loads pandas
+
+            yield from list_files_in_table(path)
+            continue
         if not os.path.isdir(path):
             yield path
             continue
@@ -39,7 +45,8 @@ def files_of(paths: list[str], kind: str) -> Iterator[str]:
 def decoded(model: TrainedModel, files: list[str], refused: list[UsageError]) -> Iterator[tuple[str, Tensor]]:
     """Each file that can be read, with its sample; what is wrong with the others goes into ``refused``."""
     try:
-        if missing := next((file for file in files if not os.path.isfile(file)), None):
+        paths = (file for file in files if not isinstance(file, HeldFile))
+        if missing := next((path for path in paths if not os.path.isfile(path)), None):
             raise UsageError(f"the file {displayable(missing)} does not exist: check the path.")
         yield from zip(files, model.decode(files), strict=True)
     except UsageError as error:

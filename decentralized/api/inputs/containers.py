@@ -42,7 +42,7 @@ from decentralized.api.inputs.sample_records import (
 )
 from decentralized.data.columns.row_sources import match_sources, read_sources
 from decentralized.data.core.file_search import listed
-from decentralized.data.labelling.folder_layouts import labelled_files
+from decentralized.data.labelling.folder_layouts import divide, labelled_files
 from decentralized.data.labelling.manifest_table import MANIFEST
 from decentralized.data.labelling.part_names import VALIDATION_AS_TEST, name_part_keys, say_parts
 from decentralized.data.labelling.sample_list import OUTCOMES, Kind
@@ -292,7 +292,7 @@ def _read_path(path: Path, flags: Flags, notes: list[str]) -> Splits:
     kind = {IMAGES.dataset: IMAGES, AUDIO.dataset: AUDIO}.get(reader)
     splits: Splits = {}
     if kind is not None and path.is_dir() and not (path / MANIFEST).exists():
-        splits = _read_class_folders(path, kind, label, notes)
+        splits = _read_class_folders(path, kind, label, Rules(rules), notes)
     elif reader in ("table", "timeseries") or (reader == "text" and not _has_text_files(path)):
         splits = _read_tables(path, label, rules, notes)
     if "train" not in splits:
@@ -300,10 +300,13 @@ def _read_path(path: Path, flags: Flags, notes: list[str]) -> Splits:
     return splits
 
 
-def _read_class_folders(path: Path, kind: Kind, label: str | None, notes: list[str]) -> Splits:
+def _read_class_folders(path: Path, kind: Kind, label: str | None, rules: Rules, notes: list[str]) -> Splits:
     """Return the paths of the images or clips in class folders, with their labels."""
     # A stored run finds its data by a name that includes this draw. Newer rules draw again, by content.
-    found = labelled_files(path, kind, Rules.before("has_draw_by_content"), label)
+    by_place = Rules.before("has_draw_by_content")
+    found = labelled_files(path, kind, rules if rules.has_longer_part_names else by_place, label)
+    if found.needs_test:
+        divide(path, found, kind, rules=by_place)
     notes += found.notes
     notes += [f"left out of {path}: {reason}" for reason in found.skipped]
     splits = {}
