@@ -108,7 +108,7 @@ def _settle(
         part_R += row_parts
         item_R += [None] * len(cells) if items is None else list(zip(repeat(k), items.tolist(), row_parts))
         checked += _list_checked_labels(table, label, cells)
-        notes += verdict_notes
+        notes += [f"{displayable(table.file.name)}: {note}" if len(tables) > 1 else note for note in verdict_notes]
         marked.append(_mark_annotations(table, [*verdicts, *of_answers]))
 
     # 2. Settle them together, so that a label means the same in all tables.

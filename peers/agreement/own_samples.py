@@ -20,7 +20,7 @@ from decentralized.data.checked.checked_reading import choose_table_options, rea
 from decentralized.data.columns.column_file import list_named_labels, read_column_file
 from decentralized.data.columns.description import Column
 from decentralized.data.columns.row_parts import LabelledRows, label_rows
-from decentralized.data.columns.row_sources import match_sources, read_sources
+from decentralized.data.columns.row_sources import read_sources
 from decentralized.data.core.arrays import Arrays
 from decentralized.data.core.file_search import listed
 from decentralized.data.core.holdout import TooFewSamples, validation_split
@@ -32,9 +32,8 @@ from decentralized.data.labelling.sample_list import OUTCOMES
 from decentralized.data.readers.feature_table import (
     choose_columns,
     describe_tables,
-    fill_checked_rows,
-    find_label,
     leave_out_label_copies,
+    prepare_sources,
 )
 from decentralized.data.tables.table_files import Table, plain_name
 from decentralized.peers.agreement.own_corrections import correct_own_labels
@@ -141,7 +140,7 @@ def read_own_data(config: Config, column_kinds: Mapping[str, str] | None = None)
             f"{config.dataset_path} is read as {config.dataset_name}, but teams train on folders of images, tables and "
             "texts: give one of these, or name its kind with --dataset_name in the team file."
         )
-    if config.dataset_name == "text" and models_language(config.model):
+    if config.dataset_name == "text" and models_language(config.model, config.rules_in_force):
         raise UsageError("teams train on texts with labels, but --model is a language model: choose a classifier.")
     table = None
     if config.dataset_name == "table":
@@ -232,9 +231,7 @@ def read_own_table(config: Config, column_kinds: Mapping[str, str] | None = None
     options = replace(choose_table_options(config), **(checked.read_options if checked else {}))
     described = read_column_file(options.columns) if options.columns else {}
     sources, notes = read_sources(path, list_named_labels(options, described) or OUTCOMES, options.rules)
-    label_names = list_named_labels(options, described) or find_label(sources, OUTCOMES)
-    sources, of_files = match_sources(sources, label_names)
-    sources = fill_checked_rows(sources, label_names, options)
+    sources, of_files = prepare_sources(sources, options, described, OUTCOMES)
     tables = [source.table for source in sources]
     options = replace(options, ignore_columns=select_present(options.ignore_columns, tables[0]))
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import csv
 import datetime
+import json
 import os
 import shutil
 import subprocess
@@ -152,6 +153,34 @@ def hub(folder: Path) -> list[str]:
     return f"--dataset_name text --model hf:{network} --context 8 --lora_rank 2 --min_shard 2".split()
 
 
+def checked(folder: Path) -> list[str]:
+    """Write cheap labels, and a sheet with checked ones."""
+    from tests.data.checked.cheap_tables import make_animals
+
+    folder.mkdir(parents=True)
+    animals, true = make_animals(300)
+    animals.to_csv(folder / "animals.csv", index=False)
+    rows = [f"animals.csv, line {row + 2}" for row in range(120)]
+    with open(folder.with_name("sheet.csv"), "w", newline="") as file:
+        csv.writer(file).writerows([("source", "checked"), *zip(rows, true, strict=False)])
+    flags = "--model linear --optimizer sgd --lr 0.1 --epochs 8 --pruning_algorithm if --train_ratio auto --no-control"
+    return [*flags.split(), "--checked_labels", str(folder.with_name("sheet.csv"))]
+
+
+def export(folder: Path) -> list[str]:
+    """Write parts with longer names as JSON: vectors, lists of labels, two annotators, and rejected labels."""
+    folder.mkdir(parents=True)
+    draw = np.random.default_rng(0)
+    for name, count in (("weak_train", 60), ("gold_test", 20)):
+        vectors = (draw.normal(size=(count, 4)) + 3 * np.eye(4)[np.arange(count) % 2]).round(2).tolist()
+        records = [
+            {"vector": vector, "label": ["ab"[k % 2]], "annotator": who, "answer": "accept" if k % 9 else "reject"}
+            for k, vector in enumerate(vectors) for who in ("ann", "bob")
+        ]  # fmt: skip
+        (folder / f"{name}.json").write_text(json.dumps(records))
+    return "--model linear --batch_size 8 --min_shard 2 --epochs 4 --lr 0.1".split()
+
+
 def run(words: list[str]) -> None:
     """A command of the checkout."""
     print(" ".join(words), flush=True)
@@ -240,6 +269,14 @@ def main() -> None:
             flags = [*make(data), "--dataset_path", str(data), "--stage", "1"]
             flags += ["--model", "mlp_table"] * (make is table and Path("peers").is_dir())
             run(["main_pruned.py", *SCORED, *flags, *place, make.__name__])
+    for make in (checked, export):
+        if make.__name__ in asked or (not asked and Path("data/checked").is_dir()):
+            data = folder / "data" / make.__name__
+            command = ["main_pruned.py", *COMMON] if make is checked else ["main.py", *SCORED]
+            run([*command, *make(data), "--dataset_path", str(data), *place, make.__name__])
+            if make is checked:
+                relabel = "--wrong_labels relabel --no-plots --quiet".split()
+                run(["-m", "decentralized", "check-labels", str(folder / "checked"), *relabel])
     if "objects" in asked or (not asked and is_known("objects")):
         run(["-m", "tests.released.objects", str(folder / "objects")])
     for name, command in ROOMS.items():
