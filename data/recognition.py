@@ -17,9 +17,9 @@ import pandas as pd
 
 from decentralized.data.core.file_search import displayable, files_under, is_about, listed
 from decentralized.data.labelling.folder_layouts import count_endings, labelled_files
-from decentralized.data.labelling.label_tables import find_stems
 from decentralized.data.labelling.manifest_table import MANIFEST
 from decentralized.data.labelling.sample_list import OUTCOMES, PARTS, Kind, get_stem
+from decentralized.data.labelling.table_of_files import find_stems
 from decentralized.data.readers.audio import AUDIO
 from decentralized.data.readers.image_folders import IMAGES
 from decentralized.data.readers.media_table import find_media_columns

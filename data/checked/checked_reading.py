@@ -7,7 +7,7 @@ from typing import Any, TypeVar
 
 from decentralized.data.checked.checked_data import apply_checked_rows, trust_held_out_sets
 from decentralized.data.checked.checked_rows import VAL, CheckedRow, find_checked_column, read_column, read_sheet
-from decentralized.data.checked.user_table import read_user_table
+from decentralized.data.checked.user_table import UserTable, read_user_table
 from decentralized.data.core.arrays import Arrays, ReadOptions
 from decentralized.data.core.file_search import say_skipped
 from decentralized.utils.args import Config
@@ -35,7 +35,8 @@ class CheckedLabels:
         if get_reader_name(self.config.dataset_name) not in ("table", "text"):
             return {}
         checked = {row.source: row.checked for row in self.rows or () if not row.cheap}
-        return {"checked": checked, "checked_column": self.column}
+        classes = [row.checked for row in self.rows or ()]
+        return {"checked": checked, "checked_column": self.column, "checked_classes": classes}
 
     def apply(self, data: A) -> A:
         """Return the data with the checked samples in their parts."""
@@ -54,14 +55,21 @@ class CheckedLabels:
 def read_checked_labels(config: Config) -> CheckedLabels:
     """Read the column or the sheet that the flag names. Raise :class:`UsageError` where it is neither."""
     name = str(config.checked_labels)
-    table = read_user_table(config.dataset_name, config.dataset_path, choose_table_options(config))
+    options = choose_table_options(config)
+    table = read_user_table(config.dataset_name, config.dataset_path, options)
     column = find_checked_column(name, table)
-    rows = None
-    if table and column:
-        rows = read_column(table, column)
-    elif name != VAL:
-        rows = read_sheet(name, table)
+    rows = _read_rows(name, table, column)
+    if table and rows:  # they tell abstentions from classes, so the cheap labels are settled again
+        classes = [row.checked for row in rows]
+        table = table.annotate(replace(options, checked_column=column, checked_classes=classes))
+        rows = _read_rows(name, table, column)
     return CheckedLabels(config, rows, column, frozenset(table.cells.index if table else ()))
+
+
+def _read_rows(name: str, table: UserTable | None, column: str | None) -> list[CheckedRow] | None:
+    if table and column:
+        return read_column(table, column)
+    return None if name == VAL else read_sheet(name, table)
 
 
 def choose_table_options(config: Config) -> ReadOptions:

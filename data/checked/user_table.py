@@ -11,15 +11,14 @@ from pathlib import Path
 
 import pandas as pd
 
-from decentralized.data.columns.annotated_tables import find_name
+from decentralized.data.columns.annotated_tables import Roles, find_name, name_roles
 from decentralized.data.columns.column_file import list_named_labels, read_column_file
 from decentralized.data.columns.row_sources import Source, annotate_sources, read_sources, rename_columns
 from decentralized.data.core.arrays import ReadOptions
 from decentralized.data.core.file_search import find_files
 from decentralized.data.labelling.sample_list import OUTCOMES, PART_COLUMNS, PARTS
-from decentralized.data.readers.feature_table import name_roles
 from decentralized.data.readers.text_files import TABLES, TEXT_COLUMNS
-from decentralized.data.tables.nested_cells import NestedCell, write_json
+from decentralized.data.tables.nested_cells import write_in_full
 from decentralized.data.tables.notation import write_cells
 from decentralized.data.tables.table_files import Table, long_cells, plain_name, suffix_of, text_of
 from decentralized.data.tables.unread_files import is_data_table
@@ -27,13 +26,26 @@ from decentralized.data.tables.unread_files import is_data_table
 
 @dataclass(frozen=True)
 class UserTable:
-    """Hold the files of a table, and the names of its label column and, for texts, of its text column. ``annotated``:
-    the same tables with plain columns and one label for each sample, as the readers get them."""
+    """Hold the files of a table, and what its columns may be called. ``annotated``: the same tables with plain columns
+    and one label for each sample, as the readers get them."""
 
     sources: Sequence[Source]
-    annotated: Sequence[Source]
-    label: str | None
-    text: str | None
+    roles: Roles
+    annotated: Sequence[Source] = ()
+
+    def annotate(self, options: ReadOptions) -> UserTable:
+        """Return the table with its labels settled under these options."""
+        return replace(self, annotated=annotate_sources(self.sources, self.roles, options)[0])
+
+    @cached_property
+    def label(self) -> str | None:
+        """Return the column of the labels, or None."""
+        return find_name(list(self.cells), self.roles.labels)
+
+    @cached_property
+    def text(self) -> str | None:
+        """Return the column of the texts, or None."""
+        return find_name(list(self.cells), self.roles.contents)
 
     @cached_property
     def cells(self) -> pd.DataFrame:
@@ -62,18 +74,15 @@ def read_user_table(dataset_name: str, path: str | None, options: ReadOptions) -
     if not location.exists() or (dataset_name == "text" and not has_text_tables(location)):
         return None
     described = read_column_file(options.columns) if options.columns else {}
-    named_labels = list_named_labels(options, described)
-    label_names = named_labels or OUTCOMES
+    label_names = list_named_labels(options, described) or OUTCOMES
     text_columns = [options.text_column] if options.text_column else TEXT_COLUMNS
     text_names = text_columns if dataset_name == "text" else []
     with long_cells():
         sources, _ = read_sources(location, text_names or label_names, options.rules)
     names = max((list(source.table.cells) for source in sources), key=len)
     sources = [Source(rename_columns(source.table, names), source.place, source.part) for source in sources]
-    roles = replace(name_roles(options, named_labels, OUTCOMES), contents=text_names)
-    annotated, _ = annotate_sources(sources, roles, options)
-    names = max((list(source.table.cells) for source in annotated), key=len)
-    return UserTable(sources, annotated, find_name(names, label_names), find_name(names, text_names))
+    roles = replace(name_roles(options, described, OUTCOMES), contents=text_names)
+    return UserTable(sources, roles).annotate(options)
 
 
 def has_text_tables(path: Path) -> bool:
@@ -90,7 +99,7 @@ def read_as_typed(source: Source) -> tuple[list[str], dict[str, list[str]]]:
     columns and rows of totals. A file that is no plain CSV gives the cells as they were read."""
     table = source.table
     header = list(table.cells)
-    read_rows = dict(zip(table.line_R.tolist(), _write_in_full(table.cells), strict=True))
+    read_rows = dict(zip(table.line_R.tolist(), _list_rows(table.cells), strict=True))
     typed_rows = split_lines(table)
     header_line = max((line for line in typed_rows if line < min(read_rows, default=0)), default=0)
     expected = {header_line: header} | read_rows
@@ -102,10 +111,10 @@ def read_as_typed(source: Source) -> tuple[list[str], dict[str, list[str]]]:
     return header + [""] * (width - len(header)), rows
 
 
-def _write_in_full(cells: pd.DataFrame) -> list[list[str]]:
+def _list_rows(cells: pd.DataFrame) -> list[list[str]]:
     """Return the rows as texts, with all numbers of their vectors."""
     rows = zip(*(write_cells(column).tolist() for _, column in cells.items()), strict=True)
-    return [[write_json(cell.value) if isinstance(cell, NestedCell) else cell for cell in row] for row in rows]
+    return [list(map(write_in_full, row)) for row in rows]
 
 
 def split_lines(table: Table) -> dict[int, list[str]]:

@@ -7,20 +7,19 @@ Legend: R rows of all tables.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Hashable, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
-from itertools import repeat
 
 import numpy as np
 import pandas as pd
 
+from decentralized.data.columns.description import FEATURES, LABELS, Choice
 from decentralized.data.columns.label_copies import find_checked_columns
 from decentralized.data.core.arrays import ReadOptions
-from decentralized.data.core.file_search import displayable
+from decentralized.data.core.file_search import listed
 from decentralized.data.labelling import annotation_columns
-from decentralized.data.labelling.class_names import MARKS
 from decentralized.data.labelling.table_parts import list_row_parts, rename_part_cells
-from decentralized.data.labelling.voting import LabelRows, LabelRules, settle_labels
+from decentralized.data.labelling.voting import LabelRows, LabelRules, has_plain_labels, settle_labels
 from decentralized.data.tables.nested_columns import ANNOTATION, unpack_cells
 from decentralized.data.tables.notation import write_cells
 from decentralized.data.tables.table_files import Table, plain_name
@@ -29,10 +28,27 @@ from decentralized.data.tables.table_files import Table, plain_name
 @dataclass(frozen=True)
 class Roles:
     """Say what the label column may be called, and the column of the texts or images. A table of features has no
-    ``contents``."""
+    ``contents``. ``stated``: the columns that --columns makes inputs, owners or groups."""
 
     labels: Sequence[str]
     contents: Sequence[str] = ()
+    stated: Sequence[str] = ()
+
+
+def name_roles(options: ReadOptions, described: Mapping[str, Choice], usual_labels: Sequence[str]) -> Roles:
+    """Return the roles in a table of features. The several labels that --columns may name are left as they are."""
+    labels = [name for name, choice in described.items() if choice.kind in LABELS] or list(usual_labels)
+    if options.label_column is not None:
+        labels = [options.label_column]
+    elif sum(choice.kind in LABELS for choice in described.values()) > 1:
+        labels = []
+    stated = [name for name, choice in described.items() if choice.kind in (*FEATURES, "owner", "group")]
+    return Roles(labels, stated=stated)
+
+
+def list_ignored(options: ReadOptions) -> list[str]:
+    """Return the columns that --ignore_columns may mean. A word is one name, or several with commas."""
+    return [name for word in options.ignore_columns for name in (word, *word.split(","))]
 
 
 def read_annotations(
@@ -44,10 +60,15 @@ def read_annotations(
         return list(tables), []
     plain_tables, notes = [], []
     for table in tables:
-        table = unpack_cells(table, kept=[*roles.labels, *roles.contents])
+        if "label" in roles.labels:
+            table, export_notes = annotation_columns.name_label_studio_answers(table)
+            notes += export_notes
+        table = unpack_cells(table, kept=[*roles.labels, *roles.contents, *list_ignored(options)])
         table, part_notes = rename_part_cells(table)
-        plain_tables.append(_join_label_columns(table, roles, options))
-        notes += part_notes
+        table, join_notes = _join_label_columns(table, roles, options)
+        proposals = annotation_columns.find_columns(table.cells, annotation_columns.PROPOSAL, but=roles.labels)
+        plain_tables.append(_mark_annotations(table, proposals))
+        notes += part_notes + join_notes
     labelled = [k for k, table in enumerate(plain_tables) if find_name(table.cells.columns, roles.labels)]
     if labelled:
         with_labels = [plain_tables[k] for k in labelled]
@@ -67,82 +88,85 @@ def find_name(names: Collection[str], wanted: Sequence[str]) -> str | None:
     return None
 
 
-def _join_label_columns(table: Table, roles: Roles, options: ReadOptions) -> Table:
-    """Return a table with one label column, where each annotator or each class's probability has its own. The new
-    column is called as --label_column is written, or label."""
-    if not roles.labels or find_name(table.cells.columns, roles.labels):
-        return table
+def _join_label_columns(table: Table, roles: Roles, options: ReadOptions) -> tuple[Table, list[str]]:
+    """Return a table with one label column, where each annotator or each class's probability has its own, and a note.
+    The new column is called as --label_column is written, or label."""
+    columns = list(table.cells)
+    if not roles.labels or find_name(columns, roles.labels):
+        return table, []
     if options.label_column is None:
         names = annotation_columns.find_columns(table.cells, annotation_columns.OF_EACH_ANNOTATOR)
     else:
-        names = [find_name(table.cells.columns, [name]) or "" for name in options.label_column.split(",")]
-    if len(set(names)) < 2 or "" in names:
-        return table
-    labels = annotation_columns.join_label_columns(table.cells, list(dict.fromkeys(names)))
+        names = list(dict.fromkeys(find_name(columns, [name]) or "" for name in options.label_column.split(",")))
+    labels = None if len(names) < 2 or "" in names else annotation_columns.join_label_columns(table.cells, names)
     if labels is None:
-        return table
-    table = _set_column(table, options.label_column or "label", labels)
-    return _mark_annotations(table, names)
+        return table, []
+    table = _mark_annotations(_set_column(table, options.label_column or "label", labels), names)
+    return table, [f"the columns {listed(names, most=5)} give one label; --label_column chooses another"]
 
 
 def _settle(
     tables: Sequence[Table], parts: Sequence[str], roles: Roles, options: ReadOptions
 ) -> tuple[list[Table], list[str]]:
-    """Settle the labels of tables that all have a label column."""
-    # 1. Collect the labels that nobody has rejected, and the items that rows share.
-    flagged = [options.owner_column or "", options.group_column or "", *options.ignore_columns]
-    flagged += [name for word in flagged for name in word.split(",")]
-    labels = [str(find_name(table.cells.columns, roles.labels)) for table in tables]
-    cell_R: list[str] = []
-    part_R: list[str] = []
-    item_R: list[Hashable] = []
-    checked: list[str] = []
-    notes: list[str] = []
-    marked = []
-    for k, (table, part, label) in enumerate(zip(tables, parts, labels, strict=True)):
-        cells, verdicts, verdict_notes = annotation_columns.remove_rejected(table.cells, label, flagged)
-        content = find_name(table.cells.columns, roles.contents)
-        items, of_answers = annotation_columns.find_items(table.cells, content, [label, *verdicts], [label, *flagged])
-        row_parts = list_row_parts(table, part).tolist()
-        cell_R += cells
-        part_R += row_parts
-        item_R += [None] * len(cells) if items is None else list(zip(repeat(k), items.tolist(), row_parts))
-        checked += _list_checked_labels(table, label, cells)
-        notes += [f"{displayable(table.file.name)}: {note}" if len(tables) > 1 else note for note in verdict_notes]
-        marked.append(_mark_annotations(table, [*verdicts, *of_answers]))
+    """Settle the labels of tables that all have a label column. A label means the same in all of them."""
+    labels = [str(find_name(list(table.cells), roles.labels)) for table in tables]
+    has_annotations = any(annotation_columns.has_annotation_columns(table.cells) for table in tables)
+    are_plain = all(has_plain_labels(table.cells[name]) for table, name in zip(tables, labels, strict=True))
+    if are_plain and not has_annotations:
+        return list(tables), []
+    label = labels[0]
+    cells = _join_tables(tables, labels)
+    part_R = [part for table, own in zip(tables, parts, strict=True) for part in list_row_parts(table, own)]
+    place_R = [(table.file.name, line) for table in tables for line in table.line_R.tolist()]
 
-    # 2. Settle them together, so that a label means the same in all tables.
-    ends = np.cumsum([len(table.cells) for table in tables])
-    starts = ends - [len(table.cells) for table in tables]
+    # 1. Remove the rejected labels, and find the rows of each item.
+    ignored = list_ignored(options)
+    stated = [label, *ignored, *roles.stated, options.owner_column or "", options.group_column or ""]
+    cell_R, verdicts, notes = annotation_columns.remove_rejected(cells, label, but=stated)
+    no_inputs = [label, *verdicts, *ignored, options.checked_column or "", *find_checked_columns(cells, label)]
+    content = find_name(list(cells), roles.contents)
+    items, of_answers, item_notes = annotation_columns.find_items(cells, content, no_inputs, but=stated)
+    item_R = [None] * len(cells) if items is None else list(zip(items.tolist(), part_R, strict=True))
 
-    def name_row(row: int) -> str:
-        k = int(np.searchsorted(ends, row, side="right"))
-        return f"{displayable(tables[k].file.name)}, line {tables[k].line_R[row - starts[k]]}"
+    # 2. Let the answers vote.
+    rows = LabelRows(label, cell_R, part_R, item_R, lambda row: "{}, line {}".format(*place_R[row]))
+    rules = LabelRules(options.label_kind, bool(roles.contents), options.missing_values, options.checked_classes)
+    label_R, first_R, label_notes = settle_labels(rows, rules)
 
-    rows = LabelRows(labels[0], cell_R, part_R, item_R, name_row)
-    rules = LabelRules(options.label_kind, bool(roles.contents), options.missing_values, checked)
-    label_R, is_first_R, label_notes = settle_labels(rows, rules)
-
-    # 3. Write them back.
+    # 3. Keep the first row of each item, with its label and with cells that only its other rows have filled.
+    filled = {} if items is None else _fill_first_rows(cells.drop(columns=label), first_R)
     settled = []
-    for table, label, start, end in zip(marked, labels, starts, ends, strict=True):
-        if label_R[start:end] != write_cells(table.cells[label]).tolist():
-            table = _set_column(table, label, label_R[start:end])
-        is_kept = is_first_R[start:end]
-        settled.append(table if is_kept.all() else table.select(np.flatnonzero(is_kept).tolist()))
-    return settled, notes + label_notes
+    start = 0
+    for table, own_label in zip(tables, labels, strict=True):
+        end = start + len(table.cells)
+        for name, cells_R in (filled | {own_label: label_R}).items():
+            if name in table.cells and cells_R[start:end] != write_cells(table.cells[name]).tolist():
+                table = _set_column(table, name, cells_R[start:end])
+        kept_rows = np.flatnonzero(first_R[start:end] == np.arange(start, end)).tolist()
+        table = _mark_annotations(table, [*verdicts, *of_answers])
+        settled.append(table if len(kept_rows) == len(table.cells) else table.select(kept_rows))
+        start = end
+    return settled, notes + item_notes + label_notes
 
 
-def _list_checked_labels(table: Table, label: str, cells: Sequence[str]) -> list[str]:
-    """Return the labels in a column of checked ones. They show whether a mark such as -1 is a class."""
-    if {cell.lower().removesuffix(".0") for cell in set(cells)}.isdisjoint(MARKS):
-        return []
-    names = find_checked_columns(table.cells, label)
-    return [cell for name in names[:1] for cell in write_cells(table.cells[name]) if cell]
+def _join_tables(tables: Sequence[Table], labels: Sequence[str]) -> pd.DataFrame:
+    """Return the cells of all tables as texts, with one name for their ``labels``. Vectors stay nested."""
+    frames = []
+    for table, label in zip(tables, labels, strict=True):
+        columns = {labels[0] if name == label else name: write_cells(column) for name, column in table.cells.items()}
+        frames.append(pd.DataFrame(columns, dtype=object))
+    return pd.concat(frames, ignore_index=True).fillna("")
+
+
+def _fill_first_rows(cells: pd.DataFrame, first_R: np.ndarray) -> dict[str, list[str]]:
+    """Return the columns with empty cells, in which each row has the first filled cell of its item."""
+    with_gaps = cells.loc[:, (cells == "").any()]
+    first_cells = with_gaps.mask(with_gaps == "").groupby(first_R).transform("first").fillna("")
+    return {name: column.tolist() for name, column in first_cells.items()}
 
 
 def _set_column(table: Table, name: str, cells: list[str]) -> Table:
-    """Return a table with these labels. Their type is that of the cells, and no longer that of their lists."""
+    """Return a table with these cells in a column. A list counted as text, but its content may not."""
     column = pd.Series(cells, index=table.cells.index, dtype=object)
     types = {other: kind for other, kind in table.types.items() if other != name or kind != "text"}
     return replace(table, cells=table.cells.assign(**{name: column}), types=types)

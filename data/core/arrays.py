@@ -42,6 +42,7 @@ class ReadOptions(ReaderFlags, InOrder):
     - ``checked``: with ``--checked_labels``, the checked label by the source of each row; else None. A row of a table
       that has no other label gets this one.
     - ``checked_column``: the column of a table that these are from.
+    - ``checked_classes``: all checked labels. They show whether a mark such as -1 is a class.
     """
 
     progress: bool = True
@@ -53,6 +54,7 @@ class ReadOptions(ReaderFlags, InOrder):
     may_stay_small: bool = False
     checked: Mapping[str, str] | None = None
     checked_column: str | None = None
+    checked_classes: Sequence[str] = ()
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "rules", Rules(self.rules))

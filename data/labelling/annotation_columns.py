@@ -8,16 +8,20 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Collection, Sequence
+from dataclasses import replace
+from itertools import pairwise
+from typing import Any
 
 import numpy as np
 import pandas as pd
 
+from decentralized.data.core.file_search import listed
 from decentralized.data.labelling.label_lists import are_probabilities
 from decentralized.data.labelling.label_targets import read_flags
 from decentralized.data.tables.cell_values import numbers
-from decentralized.data.tables.nested_cells import NestedCell, read_cell
+from decentralized.data.tables.nested_cells import NestedCell, hold_cells, read_cell
 from decentralized.data.tables.notation import read_categories, write_cells
-from decentralized.data.tables.table_files import SAMPLE, plain_name
+from decentralized.data.tables.table_files import SAMPLE, Table, plain_name
 from decentralized.utils.process.notes import Note
 from decentralized.utils.wording import count_noun
 
@@ -25,21 +29,39 @@ ANNOTATOR = r"(?:annotator|rater|labell?er|coder)"
 ONE_ANNOTATOR = re.compile(rf"{ANNOTATOR}(?: ?id| name)?|completed by")  # a column that names them
 WORKER = re.compile(r"worker(?: ?id)?")  # in a table of features, workers may be the subjects
 OF_EACH_ANNOTATOR = re.compile(rf"(?:label )?{ANNOTATOR} ?(?:\d+|[a-z])(?: label)?")  # a column of labels for each
-ITEM = re.compile(r"(?:item|task|sample|example|instance|unit) ?id|item")
+ITEM = re.compile(r"(?:(?:item|task|sample|example|instance|unit) ?)?id|item")
 OF_ANNOTATION = re.compile(r"annotation id|assignment ?id|(?:created|updated) at|lead time|timestamp|confidence")
 ROW_ID = re.compile(r"id|unnamed: 0|column 1")
-VERDICT = re.compile(r"answer|(?:label|annotation)\b.*status")
+VERDICT = re.compile(r"answer|(?:label|annotation|assignment).*status")
+PROPOSAL = re.compile(r"(?:suggestions|responses)\..*|.*\.(?:suggestion|responses)\b.*|data\.label")  # of tools
 ACCEPTED = {"accept", "accepted", "approved", "submitted", "validated", ""}
 REJECTED = {"reject", "rejected"}
 NOT_ACCEPTED = {*REJECTED, "ignore", "ignored", "skip", "skipped", "discard", "discarded"}
-AGREEING = 0.5  # share of the rows in which the columns of two annotators are equal, at least
-TWICE = 0.05  # share of the rows in which an annotator may meet an item again
+AGREEING = 0.2  # Cohen's kappa of the columns of two annotators, at least
+TWICE = 0.1  # share of the rows in which an annotator may meet equal features again
 
 
 def find_columns(cells: pd.DataFrame, pattern: re.Pattern[str], but: Collection[str] = ()) -> list[str]:
     """Return the columns whose names fit a pattern. ``but``: names that have another role."""
     taken = set(map(plain_name, but))
     return [name for name in cells if pattern.fullmatch(plain_name(name)) and plain_name(name) not in taken]
+
+
+def name_label_studio_answers(table: Table) -> tuple[Table, list[str]]:
+    """Return an export of Label Studio with its column annotations as the label, and a note. A label that was imported
+    with a task is then called data.label."""
+    if "annotations" not in table.cells or "label" in table.cells:
+        return table, []
+    if not any('"result":' in cell for cell in write_cells(table.cells["annotations"].iloc[:SAMPLE])):
+        return table, []
+    cells = table.cells.rename(columns={"annotations": "label"})
+    return replace(table, cells=cells), ["the column annotations of Label Studio is read as the column label"]
+
+
+def has_annotation_columns(cells: pd.DataFrame) -> bool:
+    """Return whether any column may say who has given a label, or whether it counts."""
+    has_annotators = bool(find_columns(cells, ONE_ANNOTATOR) or find_columns(cells, WORKER))
+    return has_annotators or any(_read_verdicts(column) is not None for _, column in cells.items())
 
 
 def find_annotation_columns(cells: pd.DataFrame) -> list[str]:
@@ -52,6 +74,8 @@ def find_annotation_columns(cells: pd.DataFrame) -> list[str]:
 def remove_rejected(cells: pd.DataFrame, label: str, but: Collection[str]) -> tuple[list[str], list[str], list[str]]:
     """Return the labels, '' where a person has not accepted one; the columns that say so; and notes."""
     labels_R = write_cells(cells[label]).to_numpy(dtype=object, copy=True)
+    if f"{label}.status" in cells:
+        labels_R = hold_cells(map(_keep_submitted, labels_R, write_cells(cells[f"{label}.status"])))
     verdict_names, notes = [], []
     for name in cells.columns.drop(label):
         verdict_R = None if plain_name(name) in map(plain_name, but) else _read_verdicts(cells[name])
@@ -77,34 +101,57 @@ def remove_rejected(cells: pd.DataFrame, label: str, but: Collection[str]) -> tu
     return labels_R.tolist(), verdict_names, notes
 
 
+def _keep_submitted(cell: str, statuses: str) -> Any:
+    """Return the answers in a cell without those that a parallel list of Argilla calls discarded or a draft."""
+    answers, verdicts = read_cell(cell), read_cell(statuses)
+    if isinstance(answers, str) or not isinstance(verdicts, list) or len(answers) != len(verdicts):
+        return cell
+    return [answer for answer, verdict in zip(answers, verdicts, strict=True) if str(verdict) in ACCEPTED]
+
+
 def _read_verdicts(column: pd.Series) -> np.ndarray | None:
     """Return the cells in lower case, if all are verdicts and some do not accept; else None."""
     verdicts = ACCEPTED | NOT_ACCEPTED
-    if column.dtype.kind != "O" or not all(cell.lower() in verdicts for cell in column.iloc[:SAMPLE]):
+    if column.dtype.kind != "O" or not all(str(cell).lower() in verdicts for cell in column.iloc[:SAMPLE]):
         return None
-    verdict_R = np.array([cell.lower() for cell in column], dtype=object)
+    verdict_R = np.array([str(cell).lower() for cell in column], dtype=object)
     return verdict_R if set(verdict_R) <= verdicts and not set(verdict_R) <= ACCEPTED else None
 
 
 def find_items(
-    cells: pd.DataFrame, content: str | None, labels: Collection[str], but: Collection[str]
-) -> tuple[np.ndarray | None, list[str]]:
-    """Return the item of each row [R] and the columns about single answers, if annotators share items; else None.
-
-    ``content``: the column of the texts or images. Without one, an item has an id, or is the same in all features."""
+    cells: pd.DataFrame, content: str | None, no_inputs: Collection[str], but: Collection[str]
+) -> tuple[np.ndarray | None, list[str], list[str]]:
+    """Return the item of each row [R] if annotators share items, or else None; the columns about single answers; and
+    notes. ``content``: the column of the texts or images. Without one, the rows of an item are equal in all inputs."""
     annotators = find_columns(cells, ONE_ANNOTATOR, but) + (find_columns(cells, WORKER, but) if content else [])
     if not annotators:
-        return None, []
+        return None, [], []
     of_answers = annotators + find_columns(cells, OF_ANNOTATION)
-    others = {*labels, *of_answers, *find_columns(cells, ROW_ID)}
-    keys = [content] if content else find_columns(cells, ITEM)[:1] or [name for name in cells if name not in others]
+    row_ids = [name for name in find_columns(cells, ROW_ID) if cells[name].is_unique]
+    keys = [content] if content else [name for name in cells if name not in {*no_inputs, *of_answers, *row_ids}]
     if not keys:
-        return None, []
+        return None, [], []
     item_R = pd.util.hash_pandas_object(cells[keys], index=False).to_numpy()
     pairs = pd.DataFrame({"item": item_R, "annotator": cells[annotators[0]].to_numpy()})
-    if not pairs["item"].duplicated().any() or pairs.duplicated().mean() > TWICE:
-        return None, []
-    return item_R, of_answers
+    is_shared = pairs.drop_duplicates()["item"].duplicated().any()
+    may_be_chance = pairs.duplicated().mean() > TWICE or 2 * pairs["annotator"].nunique() > len(pairs)
+    if is_shared and (content or not may_be_chance):
+        fact = f"the rows of one sample are joined, since {annotators[0]} names annotators"
+        note = Note(f"{fact}; --ignore_columns {shlex.quote(annotators[0])} keeps all rows", fact=fact)
+        return item_R, of_answers, [note]
+    return None, [], [] if content else _say_differences(cells[keys])
+
+
+def _say_differences(inputs: pd.DataFrame) -> list[str]:
+    """Say which inputs keep the rows of one id from being joined."""
+    for name in find_columns(inputs, ITEM)[:1]:
+        differs = inputs.groupby(name).nunique().gt(1).any()
+        if differing := differs.index[differs].tolist():
+            return [
+                f"rows with the same {name} differ in {listed(differing, most=5)}, so their annotators do not vote: if "
+                "these are no inputs, leave them out with --ignore_columns"
+            ]
+    return []
 
 
 def join_label_columns(cells: pd.DataFrame, names: Sequence[str]) -> list[str] | None:
@@ -125,8 +172,11 @@ def join_label_columns(cells: pd.DataFrame, names: Sequence[str]) -> list[str] |
 
 
 def _do_columns_agree(columns: pd.DataFrame) -> bool:
-    """Return whether each column mostly equals the next one, in the rows that both have."""
-    labels_RK = columns.to_numpy()
-    is_filled_RK = (labels_RK[:, :-1] != "") & (labels_RK[:, 1:] != "")
-    is_equal_RK = is_filled_RK & (labels_RK[:, :-1] == labels_RK[:, 1:])
-    return bool(is_filled_RK.any() and (is_equal_RK.sum(0) >= AGREEING * is_filled_RK.sum(0)).all())
+    """Return whether each column equals the next one more often than chance, in the rows that both have."""
+    for first, second in pairwise(columns):
+        both = columns[(columns[first] != "") & (columns[second] != "")]
+        shares = [both[name].value_counts(normalize=True) for name in (first, second)]
+        chance = shares[0].mul(shares[1], fill_value=0).sum()
+        if not (both[first] == both[second]).mean() > chance + AGREEING * (1 - chance):
+            return False
+    return True

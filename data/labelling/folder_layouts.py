@@ -213,7 +213,7 @@ def _explain_tables(found: Found, kind: Kind, rules: int) -> dict[str, str]:
     """Say of each table among the other files why it gives no labels."""
     if not found.others or not Rules(rules).has_record_files:
         return {}
-    from decentralized.data.labelling.label_tables import explain_unused_tables  # loads pandas
+    from decentralized.data.labelling.unused_tables import explain_unused_tables  # loads pandas
 
     return explain_unused_tables(found, kind, rules)
 
@@ -330,8 +330,10 @@ def _part_by_lists(found: Found, rules: int) -> None:
     if "test" not in {parts.get(end) for end in ends}:
         return
     found.samples = [replace(s, part=parts.get(end, "train")) for s, end in zip(found.samples, ends, strict=True)]
-    found.others = [file for file in found.others if file not in lists]
-    found.notes.append(f"the test set is listed in {listed(list(map(os.path.basename, lists)), most=2)}")
+    training_lists = [file for file, stem in stems.items() if longer.get(stem) == "train"]
+    found.others = [file for file in found.others if file not in (*lists, *training_lists)]
+    held_out = "the validation and test sets are" if "val" in parts.values() else "the test set is"
+    found.notes.append(f"{held_out} listed in {listed(list(map(os.path.basename, lists)), most=2)}")
 
 
 def _end(file: str) -> str:

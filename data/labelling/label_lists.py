@@ -19,6 +19,7 @@ from typing import Any
 import numpy as np
 
 from decentralized.data.labelling.sample_list import Findings
+from decentralized.data.tables.cell_values import LARGEST
 from decentralized.data.tables.nested_cells import NestedCell, read_cell, write_cell
 from decentralized.data.tables.notation import UNKNOWN
 from decentralized.data.tables.table_files import shortened
@@ -29,6 +30,7 @@ Answers = dict[str, list[Answer]]  # by cell
 
 ANSWER_KEYS = ("choices", "result", "value", "label", "labels", "name")  # under which an object has its names
 OF_VOTES = re.compile(r"vote|annotator|rater|responses", re.IGNORECASE)  # in the name of a column
+TAG = re.compile(r"[BI]-[A-Z]")  # of a token, as in B-PER
 SEPARATORS = "#|"
 REPEATING = 0.1  # share of the lists with a name twice, from which on they are votes
 ROUNDING = 0.02  # of the sum of printed probabilities
@@ -37,33 +39,52 @@ ROUNDING = 0.02  # of the sum of printed probabilities
 def read_answers(cells: Collection[str], column: str) -> tuple[Answers, list[str]]:
     """Return the answers in each distinct cell of a label column, and a note on how lists are read. Raise UsageError
     for lists that are no labels."""
+    # 1. Tell lists and objects from plain names.
     values = {cell: read_cell(cell) for cell in cells if cell}
-    nested = {cell: value for cell, value in values.items() if not isinstance(value, str)}
-    plain = {cell: value for cell, value in values.items() if cell not in nested}
-    has_words = any(cell.lower() not in UNKNOWN for cell in plain)
-    if has_words:  # beside (10,20], the cell [0,10] is an interval
-        nested = {cell: value for cell, value in nested.items() if isinstance(cell, NestedCell) or _has_words(value)}
-    answers: Answers = {cell: [(plain.get(cell, cell),)] for cell in values if cell not in nested}
-    answers[""] = []
+    nested = _select_nested(values)
+    names = {cell: value if isinstance(value, str) else cell for cell, value in values.items() if cell not in nested}
+    answers: Answers = {"": []} | {cell: [(name,)] for cell, name in names.items()}
     if not nested:
         return _split_joined_names(answers, column)
-    scores = None if OF_VOTES.search(column) else _tabulate_scores(nested)
-    if scores is not None:
+
+    # 2. They may give each class a number.
+    if scores := _tabulate_scores(nested, may_be_flags=not OF_VOTES.search(column)):
         chosen, note = _choose_by_scores(*scores, column)
-        return answers | dict.fromkeys(nested, []) | chosen, [note]
+        return answers | {cell: [] for cell in nested} | chosen, [note]
+
+    # 3. Otherwise they list names: those of one annotator, or one of each.
     lists = [list(map(write_cell, value)) for value in nested.values() if _is_flat(value) and len(value) > 1]
-    are_votes = bool(OF_VOTES.search(column)) or sum(len(set(one)) < len(one) for one in lists) > REPEATING * len(lists)
+    has_repeats = sum(len(set(one)) < len(one) for one in lists) > REPEATING * len(lists)
+    are_votes = has_repeats or bool(OF_VOTES.search(column))
     answers |= {cell: _list_answers(value, are_votes) for cell, value in nested.items()}
-    if not any(answers.values()):
+    has_tags = has_repeats and ("tags" in column.lower() or any(TAG.match(name) for one in lists for name in one))
+    if has_tags or any(map(_has_spans, nested.values())) or not any(answers.values()):
         raise UsageError(
-            f"the column {column!r} has lists or objects without labels, such as {shortened(max(nested, key=len))}: "
-            "choose another column with --label_column"
+            f"the column {column!r} has no labels of whole samples, but cells such as "
+            f"{shortened(max(nested, key=len))}: choose another column with --label_column"
         )
     return answers, [f"the labels are the names in the lists of {column}"]
 
 
-def _has_words(value: Any) -> bool:
-    return isinstance(value, dict) or not len(value) or not all(isinstance(item, Real) for item in value)
+def _select_nested(values: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the lists and objects among the values of cells. Printed pairs such as [0,10] may be intervals instead."""
+    nested = {cell: value for cell, value in values.items() if not isinstance(value, str)}
+    printed = {cell: value for cell, value in nested.items() if not isinstance(cell, NestedCell)}
+    pairs = {cell: value for cell, value in printed.items() if _is_flat(value) and _is_rising_pair(value)}
+    ends = [end for pair in sorted(map(tuple, pairs.values())) for end in pair]
+    are_intervals = len(pairs) == len(nested) and ends == sorted(ends) and ends != [0, 1]
+    has_words = any(cell.lower() not in UNKNOWN for cell in values.keys() - nested.keys())  # such as (10,20]
+    return {cell: value for cell, value in nested.items() if cell not in pairs or not (are_intervals or has_words)}
+
+
+def _is_rising_pair(value: Any) -> bool:
+    return len(value) == 2 and all(isinstance(item, Real) for item in value) and value[0] < value[1]
+
+
+def _has_spans(value: Any) -> bool:
+    """Return whether a list has items such as [0, 4, "PERSON"], which label a part of a text."""
+    items = value if isinstance(value, list) else ()
+    return any(isinstance(item, list) and [type(one) for one in item] == [int, int, str] for item in items)
 
 
 def _is_flat(value: Any) -> bool:
@@ -102,23 +123,28 @@ def _split_joined_names(answers: Answers, column: str) -> tuple[Answers, list[st
     return answers, []
 
 
-def _tabulate_scores(values: Mapping[str, Any]) -> tuple[list[str], list[str], np.ndarray] | None:
+def _tabulate_scores(values: Mapping[str, Any], may_be_flags: bool) -> tuple[list[str], list[str], np.ndarray] | None:
     """Return the cells that give each class a number, the names of the classes, and the numbers [D, C]. Return None
-    where the cells list classes instead."""
-    rows = {cell: value for cell, value in values.items() if len(value)}
-    are_named = all(isinstance(row, dict) and row.keys().isdisjoint(ANSWER_KEYS) for row in rows.values())
-    if not are_named and not all(map(_is_flat, rows.values())):
+    where the cells list classes instead. ``may_be_flags``: a list of 0 and 1 is no list of votes."""
+    rows = {cell: _name_scores(value) for cell, value in values.items() if len(value)}
+    scores = {cell: row for cell, row in rows.items() if row is not None}
+    names = list(dict.fromkeys(name for row in scores.values() for name in row))
+    if len(scores) < len(rows) or len(names) < 2:
         return None
-    numbers = {cell: row if are_named else dict(enumerate(row)) for cell, row in rows.items()}
-    if not all(isinstance(one, Real | np.bool_ | None) for row in numbers.values() for one in row.values()):
-        return None
-    keys = list(dict.fromkeys(key for row in numbers.values() for key in row))
-    scores_DC = np.array([[row.get(key) or 0 for key in keys] for row in numbers.values()], np.float64)
-    has_fractions = bool((scores_DC % 1 != 0).any())
-    is_table = len(keys) > 1 and all(len(row) == len(keys) for row in numbers.values())
-    if not (len(keys) > 1 and are_named) and not (is_table and (has_fractions or np.isin(scores_DC, (0, 1)).all())):
-        return None
-    return list(rows), list(map(str, keys)), scores_DC
+    scores_DC = np.array([[row.get(name) or 0 for name in names] for row in scores.values()], np.float64)
+    are_named = all(isinstance(values[cell], dict) for cell in scores)
+    are_equally_long = all(len(row) == len(names) for row in scores.values())
+    are_no_ids = (scores_DC % 1 != 0).any() or (may_be_flags and np.isin(scores_DC, (0, 1)).all())
+    return (list(scores), names, scores_DC) if are_named or (are_equally_long and are_no_ids) else None
+
+
+def _name_scores(value: Any) -> dict[str, Any] | None:
+    """Return the numbers of a list by their places, and those of an object by their keys; None for other values."""
+    if isinstance(value, dict) and len(value) <= 2 and not value.keys().isdisjoint(ANSWER_KEYS):
+        return None  # {"label": 3, "score": 0.9}
+    scores = value if isinstance(value, dict) else {str(c): score for c, score in enumerate(value)}
+    are_numbers = all(score is None or isinstance(score, Real | np.bool_) for score in scores.values())
+    return scores if are_numbers and all(abs(score or 0) < LARGEST for score in scores.values()) else None
 
 
 def _choose_by_scores(cells: list[str], names: list[str], scores_DC: np.ndarray, column: str) -> tuple[Answers, str]:

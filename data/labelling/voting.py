@@ -5,12 +5,14 @@ Legend: R rows.
 
 from __future__ import annotations
 
+import re
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Hashable, Sequence
 from dataclasses import dataclass
 from statistics import fmean
 
 import numpy as np
+import pandas as pd
 
 from decentralized.data.core.file_search import listed
 from decentralized.data.labelling.class_names import MARKS, find_abstentions
@@ -18,10 +20,13 @@ from decentralized.data.labelling.label_lists import Answer, Answers, read_answe
 from decentralized.data.labelling.label_targets import NONE
 from decentralized.data.tables.cell_values import MISSING
 from decentralized.data.tables.notation import UNKNOWN, spell_category, spell_value
+from decentralized.utils.errors import UsageError
 from decentralized.utils.process.notes import Note
 from decentralized.utils.wording import count_noun
 
 MOST_CLASSES = 21  # distinct whole numbers that are classes unasked, -1 among them
+# A line that may be a list, an object, joined names or a mark for "no label".
+NOT_PLAIN = re.compile(rf"(?im)^(?:[\[{{(<]|b['\"]|tensor|array|(?:{'|'.join(MARKS)})(?:\.0)?$)|[#|]")
 
 
 @dataclass(frozen=True)
@@ -47,8 +52,15 @@ class LabelRules:
     checked: Sequence[str] = ()
 
 
+def has_plain_labels(column: pd.Series) -> bool:
+    """Return quickly whether each cell of a label column means just what it says."""
+    if column.dtype.kind != "O":
+        return not (column == -1).any()
+    return NOT_PLAIN.search("\n".join(column.unique())) is None
+
+
 def settle_labels(rows: LabelRows, rules: LabelRules) -> tuple[list[str], np.ndarray, list[str]]:
-    """Return the label of each row ('': none), which rows [R] stand for their items, and notes."""
+    """Return the label of each row ('': none), the first row [R] of its item, which has the result, and notes."""
     # 1. Read the answers in each distinct cell, without those that say "no label".
     answers, notes = read_answers(dict.fromkeys(rows.cell_R), rows.column)
     names = {name for own in answers.values() for answer in own for name in answer}
@@ -58,21 +70,20 @@ def settle_labels(rows: LabelRows, rules: LabelRules) -> tuple[list[str], np.nda
     answers = {cell: [one for one in own if abstentions.isdisjoint(one)] for cell, own in answers.items()}
 
     # 2. Give the first row of each item the answers of all its rows.
-    answers_R = [answers[cell] for cell in rows.cell_R]
-    is_first_R = np.ones(len(answers_R), bool)
     first_rows: dict[Hashable, int] = {}
-    for row, item in enumerate(rows.item_R):
-        first = row if item is None else first_rows.setdefault(item, row)
-        if first != row:
-            answers_R[first] = answers_R[first] + answers_R[row]
-            is_first_R[row] = False
+    first_R = [row if item is None else first_rows.setdefault(item, row) for row, item in enumerate(rows.item_R)]
+    answers_R: list[list[Answer]] = [[] for _ in first_R]
+    for first, cell in zip(first_R, rows.cell_R, strict=True):
+        answers_R[first] += answers[cell]
 
     # 3. Let them vote.
     is_multilabel = any(len(answer) != 1 for own in answers.values() for answer in own)
+    if is_multilabel and are_values:
+        raise UsageError(f"the column {rows.column!r} has several labels in a cell, but a regression needs one number")
     vote = _vote_on_each_name if is_multilabel else _vote_on_class
     vote = _average if are_values else vote
     winners = [vote(own) if len(own) > 1 else next(iter(own), None) for own in answers_R]
-    voted_rows = [row for row, own in enumerate(answers_R) if len(own) > 1 and is_first_R[row]]
+    voted_rows = [row for row, own in enumerate(answers_R) if len(own) > 1]
     if voted_rows:
         ties = [rows.name_row(row) for row in voted_rows if winners[row] is None]
         notes.append(_say_votes(len(voted_rows), ties, are_values))
@@ -80,7 +91,7 @@ def settle_labels(rows: LabelRows, rules: LabelRules) -> tuple[list[str], np.nda
     if is_multilabel and rules.kind != "classes":
         fact = "a sample may have several labels"
         notes.append(Note(f"{fact}; with --label_kind classes, each combination is a class", fact=fact))
-    return [cells[winner] for winner in winners], is_first_R, notes
+    return [cells[winner] for winner in winners], np.array(first_R, np.int64), notes
 
 
 def _are_measurements(names: Collection[str]) -> bool:

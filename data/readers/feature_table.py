@@ -21,7 +21,7 @@ import torch
 from torch import Tensor
 
 from decentralized.data.columns import encoding, guesses, label_copies
-from decentralized.data.columns.annotated_tables import Roles
+from decentralized.data.columns.annotated_tables import list_ignored, name_roles
 from decentralized.data.columns.cell_counts import FEW, add_summaries, summarize_table
 from decentralized.data.columns.column_file import collect_choices, list_named_labels, read_column_file, tabulate_column
 from decentralized.data.columns.description import FEATURES, LABELS, LEFT_OUT, Choice, Column, read_column
@@ -48,12 +48,20 @@ from decentralized.data.readers import legacy
 from decentralized.data.tables.cell_values import MARKS
 from decentralized.data.tables.folder_columns import add_folder_columns, read_folder_columns
 from decentralized.data.tables.headers import name_table
-from decentralized.data.tables.nested_columns import ANNOTATION, BINARY, NESTED, unpack_cells, unpack_vectors
+from decentralized.data.tables.nested_columns import (
+    ANNOTATION,
+    BINARY,
+    NESTED,
+    measure_vectors,
+    unpack_cells,
+    unpack_known_vectors,
+    unpack_vectors,
+)
 from decentralized.data.tables.notation import read_categories
 from decentralized.data.tables.table_files import Table, plain_name, read_table
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.notes import NoteKind, get_kind
-from decentralized.utils.stored.formats import recall_rules, record_rules
+from decentralized.utils.stored.formats import Rules, recall_rules, record_rules
 
 NOT_KNOWN = "not known to the model"
 WHY_LEFT_OUT = {
@@ -61,7 +69,7 @@ WHY_LEFT_OUT = {
     guesses.IDENTIFIER: "that look like identifiers", guesses.ROW_NUMBER: "that count the rows",
     NOT_KNOWN: "that the model does not know",
     guesses.OWNER_NAME: "that are constant at each owner (--category_columns or --columns keeps them)",
-    guesses.OF_TYPES[NESTED]: "of objects, of lists of names, or of lists that differ in length",
+    guesses.OF_TYPES[NESTED]: "of objects, of lists of names, or of lists that are cut or differ in length",
     guesses.OF_TYPES[BINARY]: "of images or other files (--dataset_name imagefolder or audiofolder reads them)",
     guesses.OF_TYPES[ANNOTATION]: "about the labelling",
 }  # fmt: skip
@@ -148,21 +156,13 @@ def prepare_sources(
 ) -> tuple[list[Source], list[str]]:
     """Return the tables with the same plain columns and with a row for each sample, and notes."""
     named_labels = list_named_labels(options, described)
-    sources, notes = annotate_sources(sources, name_roles(options, named_labels, usual_labels), options)
+    sources, notes = annotate_sources(sources, name_roles(options, described, usual_labels), options)
     label_names = named_labels or find_label(sources, usual_labels)
     if options.rules.has_nested_cells:
-        left_out = [name for name, choice in described.items() if choice.kind == LEFT_OUT]
-        left_out += [name for word in options.ignore_columns for name in (word, *word.split(","))]
+        left_out = [name for name, choice in described.items() if choice.kind == LEFT_OUT] + list_ignored(options)
         sources = [replace(source, table=unpack_vectors(source.table, left_out)) for source in sources]
     sources, match_notes = match_sources(sources, label_names)
     return fill_checked_rows(sources, label_names, options), match_notes + notes
-
-
-def name_roles(options: ReadOptions, named_labels: Sequence[str], usual_labels: Sequence[str]) -> Roles:
-    """Return what the label column may be called. The several columns that --columns may name are left as they are."""
-    if options.label_column is not None:
-        return Roles([options.label_column])
-    return Roles(() if len(named_labels) > 1 else named_labels or usual_labels)
 
 
 def _find_given_rows(given: Sequence[Source], prepared: Sequence[Source]) -> np.ndarray:
@@ -244,6 +244,8 @@ def _record_reading(
         "is_robust": True,
         **record_rules(rules),
     }
+    if Rules(rules).has_nested_cells and (vectors := measure_vectors(column.name for column in columns)):
+        reading["vectors"] = dict(vectors)
     if NoteKind.NO_HEADER in map(get_kind, first_table.notes):
         reading["unnamed"] = [column.name for column in columns]
     return reading
@@ -492,8 +494,7 @@ def encode_rows(found: Table, reading: Mapping[str, Any]) -> tuple[Tensor, list[
     model does not know. Raises UsageError where columns are missing."""
     columns = [read_column(one) for one in reading["columns"]]
     if recall_rules(reading).has_nested_cells:
-        names = [column.name for column in columns]
-        found = unpack_vectors(unpack_cells(found, kept=[reading["label"]]), kept=names)
+        found = unpack_known_vectors(unpack_cells(found, kept=[reading["label"]]), reading.get("vectors", {}))
     found = rename_columns(found, [one.name for one in columns])
     if missing := [one.name for one in columns if one.name not in found.cells]:
         raise UsageError(f"{found.file} has no column {listed(missing, most=5)}, which the model needs")

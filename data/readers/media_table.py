@@ -25,15 +25,16 @@ from decentralized.data.core.file_search import files_under, listed, say_skipped
 from decentralized.data.core.held_files import HeldFile
 from decentralized.data.labelling import label_columns
 from decentralized.data.labelling.folder_layouts import divide
-from decentralized.data.labelling.label_tables import list_samples, read_label_columns
 from decentralized.data.labelling.labelled_folder import decode_samples
 from decentralized.data.labelling.sample_list import OUTCOMES, PART_COLUMNS, Found, Kind, Sample
+from decentralized.data.labelling.table_of_files import list_samples, read_label_columns
 from decentralized.data.readers.image_files import PICTURE_FORMATS
 from decentralized.data.tables.headers import name_table
 from decentralized.data.tables.nested_cells import FEW_CELLS, read_cell
 from decentralized.data.tables.table_files import Table, long_cells, plain_name, read_table
 from decentralized.data.tables.unread_files import is_data_table
 from decentralized.utils.errors import UsageError
+from decentralized.utils.process.notes import get_fact
 
 LABELS = (*OUTCOMES, "fine label")  # CIFAR-100 has a coarse label too
 SOUND = (b"RIFF", b"fLaC", b"OggS", b"ID3", b"\xff\xfb", b"\xff\xf3", b"FORM", b".snd", b"caff")  # how clips begin
@@ -87,7 +88,7 @@ def list_files_in_table(path: str) -> list[HeldFile]:
 
 def read_media_tables(path: Path, options: ReadOptions, kind: Kind) -> Arrays | None:
     """Read the files in the tables at a path; None where these have none of this kind."""
-    names = [name for name in list_media_columns(path, kind, options) if name not in options.ignore_columns]
+    names = list_media_columns(path, kind, options)
     if not names:
         return None
     kind = replace(kind, test_advice="to choose them, add a table test, or a column split")
@@ -112,7 +113,7 @@ def read_media_tables(path: Path, options: ReadOptions, kind: Kind) -> Arrays | 
         )
     owner = label_columns.find_column(cells, options.owner_column, (), "owner_column")
     found = Found([], [], notes=[_say_columns(cells, names[0], labels, owner, kind), *notes, *match_notes])
-    found.notes += annotation_notes
+    found.notes += map(get_fact, annotation_notes)  # their flags are for other tables
     _add_samples(found, sources, cells[names[0]], _read_labels(cells, labels, found.notes), kind)
     if not found.samples:
         raise UsageError(f"{kind.dataset}: no row of {path} has both an {kind.one} and a label in {labels[0]!r}")

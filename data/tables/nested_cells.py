@@ -20,9 +20,10 @@ import numpy as np
 import pandas as pd
 
 from decentralized.data.core.held_files import HeldFile
+from decentralized.data.tables.cell_values import MISSING
 
 HALVES = re.compile("[\ud800-\udfff]")  # of letters that programs cut in two, such as emojis: no text can hold them
-PRINTED = re.compile(r"""\[.*\]|\{.*\}|b'.*'|b".*\"""", re.DOTALL)
+PRINTED = re.compile(r"""\[.*\]|\{.*\}|b'.*'|b".*"|\('.*',?\)|(?:tensor|array)\((?P<list>\[.*\])[^\]]*\)""", re.DOTALL)
 QUOTED = re.compile(r"'([^']*)'")
 NUMPY_WORDS = re.compile(r"\['[^']*'(?:\s+'[^']*')+\]")  # ['a' 'b'], which Python would read as ['ab']
 NUMPY_NUMBERS = re.compile(r"\[[\d\s.eE+na-]+\]")  # [0.1 0.2], or [0.1 ... 0.9] where NumPy has shortened it
@@ -69,6 +70,11 @@ def write_json(value: Any) -> str:
         return item.tolist() if isinstance(item, np.ndarray | np.generic) else write_cell(item)
 
     return HALVES.sub("\ufffd", json.dumps(value, default=convert, ensure_ascii=False, separators=(",", ":")))
+
+
+def write_in_full(cell: str) -> str:
+    """Return a cell for the user's own files, with all numbers of a vector."""
+    return write_json(cell.value) if isinstance(cell, NestedCell) else cell
 
 
 def is_nested(value: Any) -> bool:
@@ -124,10 +130,11 @@ def read_cell(cell: str) -> Any:
     """Return the list, object or file that a cell holds or spells; any other cell as it is."""
     if isinstance(cell, NestedCell):
         return cell.value
-    if not PRINTED.fullmatch(cell):
+    printed = PRINTED.fullmatch(cell)
+    if not printed:
         return cell
     try:
-        return simplify(_parse(cell))
+        return simplify(_parse(printed["list"] or cell))
     except (ValueError, SyntaxError, TypeError, RecursionError, MemoryError):  # such as [deleted]
         return cell
 
@@ -148,11 +155,12 @@ def _parse(text: str) -> Any:
 
 
 def has_nested_cells(column: pd.Series) -> bool:
-    """Return whether the first filled cells of a column all hold or spell nested values."""
+    """Return whether most of the first filled cells of a column hold or spell nested values."""
     if column.dtype.kind != "O":
         return False
-    cells = list(islice((cell for cell in column.to_numpy() if cell not in ("", "nan", "None")), FEW_CELLS))
-    return bool(cells) and all(isinstance(cell, HeldFile) or read_cell(cell) is not cell for cell in cells)
+    cells = list(islice((cell for cell in column.to_numpy() if cell and cell.lower() not in MISSING), FEW_CELLS))
+    nested_count = sum(isinstance(cell, HeldFile) or read_cell(cell) is not cell for cell in cells)
+    return 2 * nested_count > len(cells)
 
 
 def list_texts(value: Any) -> list[str]:

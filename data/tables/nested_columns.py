@@ -8,7 +8,9 @@ Legend: R rows, F numbers of a vector.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+import re
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import replace
 from typing import Any
 
@@ -18,10 +20,12 @@ import pandas as pd
 from decentralized.data.core.held_files import HeldFile
 from decentralized.data.tables.nested_cells import NestedCell, has_nested_cells, hold_cells, list_texts, read_cell
 from decentralized.data.tables.table_files import Table, find_types, one_line, plain_name
+from decentralized.utils.errors import UsageError
 
 # The types of columns that are no inputs. An annotation says how a label came about.
 NESTED, BINARY, ANNOTATION = "nested", "binary", "annotation"
 WRAPPERS = ("data", "fields", "inputs")  # Label Studio and Argilla keep a sample's own columns in these objects
+NUMBERED = re.compile(r"(.+)\[\d+\]")  # the name of one number of a vector
 MOST_KEYS = 200  # of the objects in one column
 Columns = Iterator[tuple[str, pd.Series, str]]  # each with its name, its cells and its type
 
@@ -99,6 +103,21 @@ def unpack_vectors(table: Table, kept: Collection[str] = ()) -> Table:
     return replace(table, cells=pd.concat(frames, axis=1), types=types)
 
 
+def unpack_known_vectors(table: Table, lengths: Mapping[str, int]) -> Table:
+    """Return new rows with the vectors that a model knows. Refuse those of other ``lengths``."""
+    vectors = unpack_vectors(table, kept=[name for name in table.cells if name not in lengths])
+    found_lengths = measure_vectors(vectors.cells.columns)
+    for name, length in lengths.items():
+        if name in table.cells and found_lengths.get(name) != length:
+            raise UsageError(f"{table.file}: the model needs a list of {length:,} numbers in each cell of {name}")
+    return vectors
+
+
+def measure_vectors(names: Iterable[str]) -> dict[str, int]:
+    """Return the length of each vector whose numbers have some of these names."""
+    return Counter(match[1] for name in names if (match := NUMBERED.fullmatch(name)))
+
+
 def _stack_vectors(cells: pd.Series) -> np.ndarray | None:
     """Return the numbers [R, F] of a column, NaN where a row has none. Return None unless all rows have F or none."""
     rows = {}
@@ -108,7 +127,7 @@ def _stack_vectors(cells: pd.Series) -> np.ndarray | None:
             continue
         try:
             rows[row] = np.asarray(value, np.float32).ravel()  # the precision of a network, whatever the file's is
-        except (TypeError, ValueError):  # words, objects, or inner lists of different lengths
+        except (TypeError, ValueError, OverflowError):  # words, objects, or inner lists of different lengths
             return None
     lengths = set(map(len, rows.values()))
     if len(lengths) != 1:

@@ -276,7 +276,7 @@ def main() -> None:
             run([*command, *make(data), "--dataset_path", str(data), *place, make.__name__])
             if make is checked:
                 relabel = "--wrong_labels relabel --no-plots --quiet".split()
-                run(["-m", "decentralized", "check-labels", str(folder / "checked"), *relabel])
+                run(["-m", "decentralized", "check_labels", str(folder / "checked"), *relabel])
     if "objects" in asked or (not asked and is_known("objects")):
         run(["-m", "tests.released.objects", str(folder / "objects")])
     for name, command in ROOMS.items():

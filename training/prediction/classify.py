@@ -15,6 +15,8 @@ from decentralized.data.readers.image_files import picture_suffixes
 from decentralized.training.prediction.trained_model import BATCH, TrainedModel
 from decentralized.utils.errors import UsageError, refusal
 
+OF_HUB = (".parquet", ".arrow")  # tables with the bytes of images or clips
+
 
 def files_of(paths: list[str], kind: str) -> Iterator[str]:
     """The files that are named, and those of the kind in the folders and tables that are named."""
@@ -28,18 +30,18 @@ def files_of(paths: list[str], kind: str) -> Iterator[str]:
 
         suffixes, many = FILES.suffixes, FILES.many
     for path in paths:
-        if kind != "text" and os.path.splitext(path)[1].lower() in (".parquet", ".arrow"):
-            from decentralized.data.readers.media_table import list_files_in_table  # loads pandas
-
-            yield from list_files_in_table(path)
-            continue
-        if not os.path.isdir(path):
-            yield path
-            continue
-        found, _ = find_files(path, suffixes)
+        found = [path]
+        if os.path.isdir(path):
+            found = find_files(path, suffixes)[0] or ([] if kind == "text" else find_files(path, OF_HUB)[0])
         if not found:
             raise UsageError(f"{displayable(path)} contains no {many}.")
-        yield from found
+        for file in found:
+            if kind != "text" and os.path.splitext(file)[1].lower() in OF_HUB:
+                from decentralized.data.readers.media_table import list_files_in_table  # loads pandas
+
+                yield from list_files_in_table(file)
+            else:
+                yield file
 
 
 def decoded(model: TrainedModel, files: list[str], refused: list[UsageError]) -> Iterator[tuple[str, Tensor]]:

@@ -11,6 +11,7 @@ from torch import Tensor
 
 from decentralized.data.core.file_search import displayable
 from decentralized.data.readers.feature_table import encode_table
+from decentralized.data.tables.nested_cells import write_in_full
 from decentralized.data.tasks.multilabel import Multilabel
 from decentralized.training.prediction.trained_model import TrainedModel
 from decentralized.utils.errors import UsageError, refusal
@@ -33,7 +34,7 @@ def print_predictions(model: TrainedModel, arguments: argparse.Namespace) -> int
         cells = table.cells.drop(columns=list(predicted), errors="ignore")  # of an earlier prediction
         writer.writerow(map(protect_cell, [*cells, *predicted]))
         rows = zip(cells.itertuples(index=False, name=None), *predicted.values(), strict=True)
-        writer.writerows(map(protect_cell, [*row, *values]) for row, *values in rows)
+        writer.writerows(map(protect_cell, [*map(write_in_full, row), *values]) for row, *values in rows)
     return max([refusal(error) for error in refused], default=0)
 
 

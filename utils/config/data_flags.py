@@ -172,26 +172,29 @@ class TargetFlags:
     )
 
 
-@flag_group("data", when=TABLE)
+@flag_group("data")
 class DescriptionFlags:
     """What replaces the guesses about the columns of a table."""
 
     columns: str | None = flag(
         None, help="for tables: CSV file that sets the kind and the notation of each column, such as an edited copy of "
-        "a run's columns.csv", metavar="FILE", marks="file", when=DESCRIBED,
+        "a run's columns.csv", metavar="FILE", marks="file", when=(TABLE, DESCRIBED),
     )
-    ignore_columns: tuple[str, ...] = flag((), help="for tables: columns to leave out", when=DESCRIBED)
+    ignore_columns: tuple[str, ...] = flag(
+        (), help="for tables and texts: columns to leave out", when=(TABLE_OR_TEXT, DESCRIBED)
+    )
     category_columns: tuple[str, ...] = flag(
         (), help="for tables: columns to read as categories even if they hold numbers, such as postal codes",
-        when=DESCRIBED,
+        when=(TABLE, DESCRIBED),
     )
     group_column: str | None = flag(
         None, help="for tables: column that identifies a person or another group of rows. The rows of a group stay "
-        "together when the test and validation sets are drawn", metavar="NAME", when=DESCRIBED,
+        "together when the test and validation sets are drawn", metavar="NAME", when=(TABLE, DESCRIBED),
     )
     missing_values: tuple[str, ...] = flag(
         (), help="for tables: cell contents that mean a missing value. They replace the usual list (?, NA, NaN, null "
-        "and similar). With '', only empty cells are missing", when=DESCRIBED,
+        "and similar). With '', only empty cells are missing. For texts it decides only whether -1 is a class",
+        when=(TABLE_OR_TEXT, DESCRIBED),
     )
 
 

@@ -135,3 +135,38 @@ def test_columns_of_probabilities_give_the_likeliest_class(tmp_path, kind):
     columns = {pet: [0.6 if label == pet else 0.2 for label in LABELS] for pet in PETS}
     data, labels = read_rows(tmp_path, kind, options={"label_column": "cat,dog,eel"}, **columns)
     assert labels == LABELS and "has probabilities" in said(data)
+
+
+def test_answers_in_several_files_count_together(tmp_path):
+    for pet in PETS:
+        answers = ["accept" if label == pet else "reject" for label in LABELS]
+        save(tmp_path / "data" / f"{pet}.jsonl", pd.DataFrame({"text": TEXTS, "label": pet, "answer": answers}))
+    assert sorted(list_labels(read(tmp_path / "data")).values()) == sorted(LABELS)
+    for name, labels in {"ann": ["fox"] * COUNT, "bob": LABELS, "cyd": LABELS}.items():
+        save(tmp_path / "votes" / f"{name}.csv", make_features().assign(label=labels, annotator=name))
+    assert order_labels(read(tmp_path / "votes")) == LABELS
+
+
+def test_rows_with_other_inputs_are_not_joined(tmp_path):
+    columns = {"rater": np.repeat(["ann", "bob"], COUNT), "item": [*range(COUNT)] * 2, "label": LABELS * 2}
+    columns["seconds"] = np.arange(2 * COUNT) / 7
+    data, labels = read_rows(tmp_path, "features", [*range(COUNT)] * 2, **columns)
+    assert len(labels) == 2 * COUNT and "rows with the same item differ in seconds" in said(data)
+    _, labels = read_rows(tmp_path, "features", [*range(COUNT)] * 2, {"ignore_columns": ("seconds",)}, **columns)
+    assert labels == LABELS
+    survey = pd.DataFrame({"rater": range(COUNT), "group": ["young", "old"] * 30, "label": LABELS})
+    assert order_labels(read(save(tmp_path / "survey.csv", survey))) == LABELS
+
+
+def test_a_row_for_each_label_of_a_file_is_multi_label(tmp_path):
+    _, labels = read_rows(tmp_path, "files", [*range(COUNT), *range(20)], label=LABELS + ["wild"] * 20)
+    assert labels == [{label, "wild"} for label in LABELS[:20]] + [{label} for label in LABELS[20:]]
+
+
+def test_discarded_responses_do_not_vote_and_suggestions_are_no_inputs(tmp_path):
+    columns = {
+        "pet.responses": [["fox", label] for label in LABELS], "pet.suggestion": LABELS,
+        "pet.responses.status": [["discarded", "submitted"]] * COUNT,
+    }  # fmt: skip
+    data, labels = read_rows(tmp_path, "features", options={"label_column": "pet.responses"}, **columns)
+    assert labels == LABELS and data.inputs_n.shape[2] == 3

@@ -88,7 +88,7 @@ def test_tables_that_disagree_are_said(tmp_path):
     folder = save_pictures(tmp_path / "data", NAMES)
     save(folder / "a.csv", pd.DataFrame({"file": NAMES, "label": LABELS}))
     save(folder / "b.csv", pd.DataFrame({"file": NAMES[:3], "label": "cat"}))
-    assert "the tables disagree on 2 files" in said(read(folder))
+    assert "the tables disagree on 2 files, for which b.csv decides" in said(read(folder))
 
 
 @pytest.mark.parametrize("form", ["array", "below a key", "lines"])
@@ -128,3 +128,35 @@ def test_a_list_of_files_as_the_data_gets_advice_that_works(tmp_path):
     with pytest.raises(UsageError, match="lists images: put it into their folder"):
         read(file)
     assert len(list_labels(read(file.parent))) == COUNT
+
+
+def test_json_about_something_else_gives_no_labels(tmp_path):
+    names = [f"{label}.{k}.png" for k, label in enumerate(LABELS)]
+    folder = save_pictures(tmp_path / "data", names)
+    save(folder / "sizes.json", pd.DataFrame({"file": names, "width": [640, 800] * 30}))
+    assert list(read(folder).task.names) == PETS and "--label_column width does that" in said(read(folder))
+    save(folder / "labels.csv", pd.DataFrame({"file": names, "label": ["tame", "wild"] * 30}))
+    save(folder / "predictions.json", pd.DataFrame({"file": names, "label": LABELS}))
+    assert list(read(folder).task.names) == ["tame", "wild"]
+
+
+def test_checked_lists_win_against_the_noisy_one(tmp_path):
+    folder = save_pictures(tmp_path / "data", NAMES)
+    rows = pd.DataFrame({"file": NAMES, "label": LABELS})
+    noisy = rows.assign(label=LABELS[1:] + LABELS[:1])
+    for name, part in {"noisy_train": noisy, "clean_train": rows[:6], "dev": rows[36:48], "a_test": rows[48:]}.items():
+        part.to_csv(folder / f"{name}.txt", sep=" ", header=False, index=False)
+    data = read(folder)
+    assert count_parts(data) == (36, 12, 12)
+    assert [list_labels(data)[name] for name in NAMES] == LABELS[:6] + noisy.label[6:36].tolist() + LABELS[36:]
+
+
+def test_the_upload_paths_of_label_studio_name_files(tmp_path):
+    folder = save_pictures(tmp_path / "data", NAMES)
+    tasks = [
+        {"data": {"image": f"/data/upload/1/0a1b2c3d-{name}"},
+         "annotations": [{"result": [{"value": {"choices": [label]}}]}]}
+        for name, label in zip(NAMES, LABELS, strict=True)
+    ]  # fmt: skip
+    save_records(folder / "project.json", tasks)
+    assert list_labels(read(folder)) == dict(zip(NAMES, LABELS, strict=True))

@@ -39,7 +39,7 @@ def test_a_vector_may_be_missing_or_ignored(tmp_path):
 def test_other_lists_are_left_out_for_what_they_are(tmp_path, name):
     lists = {"tags": [["a", "b"], ["c"]] * 30, "steps": [[1, 2, 3], [4, 5]] * 30, "only": [["x"], ["y"], []] * 20}
     data = read(save(tmp_path / name, make_features().assign(**lists, label=LABELS)))
-    assert "lists that differ in length are left out: tags, steps" in said(data)
+    assert "differ in length are left out: tags, steps" in said(data)
     assert data.reading["columns"][-1]["values"] == ["x", "y"]
 
 
@@ -86,9 +86,28 @@ def test_numbers_and_votes_in_a_cell_give_a_class(tmp_path, write, expected):
     assert order_labels(read(save(tmp_path / "rows.jsonl", frame))) == expected * 20
 
 
-def test_other_numbers_in_a_label_are_refused(tmp_path):
-    with pytest.raises(UsageError, match="neither classes nor probabilities"):
-        read(save(tmp_path / "rows.jsonl", make_features().assign(label=VECTORS[:, :4].tolist())))
+@pytest.mark.parametrize("labels, reason", [
+    (VECTORS[:, :4].tolist(), "neither classes nor probabilities"), ([[[0, 4, "PET"]]] * COUNT, "of whole samples"),
+    ([["O", "B-PET", "O"]] * COUNT, "of whole samples"),
+], ids=["numbers", "spans", "tags"])  # fmt: skip
+def test_other_lists_in_a_label_are_refused(tmp_path, labels, reason):
+    with pytest.raises(UsageError, match=reason):
+        read(save(tmp_path / "rows.jsonl", make_features().assign(label=labels)))
+
+
+def test_printed_intervals_are_classes(tmp_path):
+    labels = ["[0,10]", "[11,20]", "[21,30]"] * 20
+    assert order_labels(read(save(tmp_path / "rows.csv", make_features().assign(label=labels)))) == labels
+
+
+def test_printed_tensors_with_gaps_are_vectors_and_new_ones_need_their_length(tmp_path):
+    cells = ["NA", "error", *map(repr, torch.from_numpy(VECTORS[2:]))]
+    data = read(save(tmp_path / "rows.csv", pd.DataFrame({"vector": cells, "label": LABELS})))
+    assert data.reading["vectors"] == {"vector": 40}
+    for lengths in [41, 41], [40, 5]:
+        file = save(tmp_path / "new.jsonl", pd.DataFrame({"vector": [[0.5] * length for length in lengths]}))
+        with pytest.raises(UsageError, match="needs a list of 40 numbers"):
+            encode_table(file, data.reading)
 
 
 def test_lists_of_class_numbers_get_the_names_that_the_hub_notes(tmp_path):
@@ -107,11 +126,11 @@ def test_the_full_export_of_label_studio_is_read(tmp_path):
         return {"completed_by": 1, "was_cancelled": is_cancelled, "result": [{"value": {"choices": [label]}}]}
 
     tasks = [
-        {"id": k, "data": {"text": text}, "annotations": [annotate(label), annotate("fox", is_cancelled=True)]}
-        for k, (text, label) in enumerate(zip(TEXTS, LABELS, strict=True))
+        {"data": {"text": text, "label": "old"}, "annotations": [annotate(label), annotate("fox", is_cancelled=True)]}
+        for text, label in zip(TEXTS, LABELS, strict=True)
     ]
     file = save_records(tmp_path / "project-1.json", tasks)
-    assert order_labels(read(file, label_column="annotations")) == LABELS
+    assert order_labels(read(file)) == order_labels(read(file, label_column="annotations")) == LABELS
     assert [text for _, text in rows_of_text(file)] == TEXTS
 
 

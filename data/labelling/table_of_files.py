@@ -1,0 +1,296 @@
+"""Read one table that names files: find its header, the column of the files, and their labels and parts.
+
+Legend: R rows that name a file.
+"""
+
+from __future__ import annotations
+
+import re
+import unicodedata
+from collections import defaultdict
+from collections.abc import Sequence
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from urllib.parse import unquote
+
+import numpy as np
+import pandas as pd
+
+from decentralized.data.core.file_search import displayable, listed
+from decentralized.data.labelling import label_targets, sample_list
+from decentralized.data.labelling.annotation_columns import (
+    OF_EACH_ANNOTATOR,
+    find_annotation_columns,
+    find_columns,
+    join_label_columns,
+    name_label_studio_answers,
+    remove_rejected,
+)
+from decentralized.data.labelling.file_index import FileIndex
+from decentralized.data.labelling.label_columns import find_label_columns
+from decentralized.data.labelling.label_lists import REPEATING, has_label_sets, list_label_sets
+from decentralized.data.labelling.legacy import label_without_votes
+from decentralized.data.labelling.part_names import check_part_cells, name_all_parts, name_part_by_first_word, say_parts
+from decentralized.data.labelling.path_lists import read_path_list
+from decentralized.data.labelling.sample_list import Findings, Sample
+from decentralized.data.labelling.voting import LabelRows, LabelRules, settle_labels
+from decentralized.data.tables.cell_values import numbers
+from decentralized.data.tables.headers import find_header, name_table
+from decentralized.data.tables.nested_cells import NestedCell
+from decentralized.data.tables.nested_columns import unpack_cells
+from decentralized.data.tables.notation import read_categories
+from decentralized.data.tables.table_files import LINES, SAMPLE, Table, is_table, plain_name, read_table, suffix_of
+from decentralized.utils.errors import UsageError
+from decentralized.utils.process.notes import get_fact
+from decentralized.utils.stored.formats import Rules
+
+LISTS = (".lst", ".list")  # of paths, as .txt files may be
+MOST_TABLES = 20  # among more JSON files, each describes one file
+UPLOADED = re.compile(r"/data/upload/\d+/[0-9a-f]{8}-|/data/local-files/\?d=")  # what Label Studio puts before a name
+
+
+@dataclass
+class TableReport:
+    """Collect what reading a table has found: the ``column`` of its labels, and notes."""
+
+    column: str = ""
+    notes: list[str] = field(default_factory=list)
+
+
+@dataclass(frozen=True)
+class FileRows:
+    """Hold the rows of a table that name files. ``header``: the name of each column of the ``cells``. ``others``: the
+    columns beside those of files and parts. ``key_R``: the stem or the path of each file, '' if it is missing."""
+
+    cells: pd.DataFrame
+    header: list[str]
+    others: list[int]
+    key_R: list[str]
+    part_R: list[str]
+
+    def name_columns(self, columns: Sequence[int]) -> pd.DataFrame:
+        """Return some columns with their names."""
+        return self.cells[list(columns)].set_axis([self.header[k] for k in columns], axis=1)
+
+
+def list_label_tables(files: Sequence[str], rules: int) -> tuple[list[str], list[str]]:
+    """Return the files that may be tables of labels, and those that count only without them, since they often hold
+    something else."""
+    suffixes = {file: suffix_of(Path(file)) for file in files}
+    usual = [file for file, suffix in suffixes.items() if is_table(Path(file)) or suffix in LINES]
+    further = [file for file, suffix in suffixes.items() if suffix in (".json", *LISTS)]
+    return usual, further if Rules(rules).has_record_files and len(further) <= MOST_TABLES else []
+
+
+def read_label_table(file: Path, stems: set[str], rules: int, label_column: str | None = None) -> Table:
+    """Return the cells of a table, with its header if it has one. The keys of its objects are columns."""
+    if not Rules(rules).has_record_files:
+        return read_table(file, rules=rules)
+    path_list = read_path_list(file, stems) if suffix_of(file) in (".txt", *LISTS) else None
+    table = path_list or read_table(file, rules=rules)
+    if table.types and len(table.cells):
+        named = name_table(table, rules=rules)
+        named = named if label_column else name_label_studio_answers(named)[0]
+        named = unpack_cells(named, kept=[label_column] if label_column else sample_list.LABEL_COLUMNS)
+        rows = np.concatenate([np.array([list(named.cells)], dtype=object), named.cells.to_numpy(dtype=object)])
+        table = replace(table, cells=pd.DataFrame(rows, dtype=object), line_R=np.array([0, *named.line_R]))
+    for k, column in table.cells.items():
+        if len(column) and UPLOADED.match(column.iloc[-1]) and not find_stems(column, stems).isin(stems).any():
+            table.cells[k] = pd.Series([unquote(UPLOADED.sub("", cell)) for cell in column], dtype=object)
+    return table
+
+
+def read_rows_of_files(
+    table: Table, stems: set[str], rules: int, label_column: str | None, index: FileIndex | None = None,
+    report: TableReport | None = None,
+) -> dict[str, Sample]:  # fmt: skip
+    """Return the label and the part ('': none) of each file that a table names, by its stem, or with an ``index`` by
+    its path; nothing where it names none. Raises UsageError where the labels are not clear."""
+    report, rules = report or TableReport(), Rules(rules)
+    rows = _find_file_rows(table, stems, rules, label_column, index, report.notes)
+    if rows is None:
+        return {}
+    header, others = rows.header, rows.others
+    is_annotated = rules.has_annotations and len(set(header)) == len(header)
+
+    # 1. One column has the labels if the user names it, or if it has a usual name.
+    plain = list(map(plain_name, header))
+    asked = [] if label_column is None else find_label_columns(rows.name_columns(others), label_column, ())
+    labels = header.index(asked[0]) if len(asked) == 1 else None
+    if label_column is None:
+        labels = next((plain.index(name) for name in sample_list.LABEL_COLUMNS if name in plain), None)
+
+    # 2. Several columns may have them: one for each annotator, for the probability of each class, or for each label.
+    if labels is None and is_annotated:
+        about = find_annotation_columns(rows.name_columns(others))
+        others = [k for k in others if header[k] not in about or header[k] in asked]
+        if joined := _join_columns(rows.name_columns(others), asked):
+            report.column = ",".join(joined[0])
+            return _settle_rows(rows, joined[1], report)
+    if labels is None and rules.has_labels_as_values:
+        titled = rows.name_columns(others)
+        titled = titled.apply(read_categories, is_cased=True) if rules.has_one_table_path else titled
+        if samples := read_label_columns(titled, asked):
+            report.column = ",".join(asked or label_targets.read_flags(titled).columns)
+            triples = zip(rows.key_R, samples, rows.part_R, strict=True)
+            return {key: replace(one, part=part) for key, one, part in triples if one.label or rules.has_one_table_path}
+
+    # 3. Otherwise it is the only column that looks like labels.
+    if labels is None:
+        labels = find_fitting_column(rows.cells[others], header if rules.has_labels_as_values else None, table.file)
+    if labels is None:
+        return {}
+    report.column = header[labels]
+    if not is_annotated:
+        return label_without_votes(rows.key_R, rows.cells[labels].tolist(), rows.part_R, rules)
+    answers, _, verdict_notes = remove_rejected(rows.name_columns(range(len(header))), report.column, but=())
+    report.notes += map(get_fact, verdict_notes)  # files have no flags for these guesses
+    if not find_annotation_columns(rows.name_columns(rows.others)):
+        answers = _collect_label_sets(rows.key_R, answers)
+    return _settle_rows(rows, answers, report)
+
+
+def _find_file_rows(
+    table: Table, stems: set[str], rules: Rules, label_column: str | None, index: FileIndex | None, notes: list[str]
+) -> FileRows | None:
+    """Return the rows that name files; None if no column does. Add to the ``notes``."""
+    # 1. Find the column that names most files.
+    cells, is_one_path = table.cells, rules.has_one_table_path
+    stems_of = {k: find_stems(cells[k], stems) if is_one_path else cells[k].map(sample_list.get_stem) for k in cells}
+    order = list(cells)
+    if rules.has_labels_by_folder:  # row numbers fit numbered files too, but they have no title or are shorter
+        order.sort(key=lambda k: (not any(cells[k].iloc[:1]), -cells[k].iloc[1:].map(len).sum()))
+    files = max((stems_of[k] for k in order), key=lambda column: len(stems & set(column)), default=None)
+    if files is None or not stems & set(files):
+        return None
+    is_named_R = files.isin(stems)
+    named = cells[is_named_R]
+    key_R = files[is_named_R].tolist()
+    if index:
+        mentions = zip(key_R, named[files.name], named.to_numpy(), strict=True)
+        key_R = [index.find_file(stem, cell, row, table.file) for stem, cell, row in mentions]
+
+    # 2. Find the header above its first file.
+    first = int(is_named_R.to_numpy().argmax())
+    above = first - 1 if rules.has_names_below_titles else 0
+    has_names = first > 0
+    if is_one_path and has_names:  # the first rows may name files that are not there
+        wanted = [*sample_list.LABEL_COLUMNS, *sample_list.PART_COLUMNS, *(label_column or "").split(",")]
+        row, has_names = find_header(cells.iloc[:SAMPLE], [name for name in wanted if name])
+        above = min(row, above)
+    header = [str(cell) for cell in cells.iloc[above]] if has_names else [f"column {k + 1}" for k in cells]
+
+    # 3. Take the parts from a column, or from the name of the table.
+    plain = list(map(plain_name, header))
+    parts = next((plain.index(name) for name in sample_list.PART_COLUMNS if name in plain), None)
+    part_R = [name_part_by_first_word(table.file.name)] * len(named) if parts is None else named[parts].tolist()
+    if rules.has_longer_part_names and (longer := name_all_parts(set(part_R) - {""})):
+        part_R = [longer.get(cell, "") for cell in part_R]
+        notes += say_parts(longer)
+    if is_one_path:
+        part_R = read_categories(pd.Series(part_R, dtype=object)).tolist()
+    if parts is not None and rules.has_checked_parts:
+        places = (f"{displayable(table.file.name)}, line {line}" for line in table.line_R[is_named_R.to_numpy()])
+        check_part_cells(header[parts], part_R, places)
+    others = [k for k in cells if k != parts and not files.equals(stems_of[k])]
+    return FileRows(named, header, others, key_R, part_R)
+
+
+def _join_columns(cells: pd.DataFrame, asked: Sequence[str]) -> tuple[list[str], list[str]] | None:
+    """Return the columns of several annotators or of probabilities, and one cell a row for them; else None."""
+    names = list(asked) or find_columns(cells, OF_EACH_ANNOTATOR) or [one for one in cells if has_fractions(cells[one])]
+    joined = join_label_columns(cells, names) if len(names) > 1 else None
+    return None if joined is None else (names, joined)
+
+
+def _collect_label_sets(key_R: list[str], cell_R: list[str]) -> list[str]:
+    """Return all labels of a file in its first row, if the table has a row for each label. Then many files have
+    several rows, and none repeats a label as annotators would."""
+    labels: dict[str, list[str]] = defaultdict(list)
+    for key, cell in zip(key_R, cell_R, strict=True):
+        labels[key] += [cell] if key and cell else []
+    several = [own for own in labels.values() if len(own) > 1]
+    if len(several) <= REPEATING * len(labels) or any(len(set(own)) < len(own) for own in several):
+        return cell_R
+    return [NestedCell.hold(labels.pop(key)) if key in labels else "" for key in key_R]
+
+
+def _settle_rows(rows: FileRows, cell_R: list[str], report: TableReport) -> dict[str, Sample]:
+    """Return the label and the part of each file, where all rows of a file vote."""
+    part_R = [sample_list.PARTS.get(part.lower(), "train") for part in rows.part_R]
+    item_R = [key or None for key in rows.key_R]
+    answers = LabelRows(report.column, cell_R, part_R, item_R, lambda row: rows.key_R[row])
+    label_R, first_R, notes = settle_labels(answers, LabelRules())
+    report.notes += map(get_fact, notes)
+    if not any(label_R):
+        return {}
+    samples = list_samples(label_R)
+    return {rows.key_R[row]: replace(samples[row], part=rows.part_R[row]) for row in dict.fromkeys(first_R.tolist())}
+
+
+def find_stems(column: pd.Series, stems: set[str]) -> pd.Series:
+    """Return the stem of the file that each cell names: Windows writes backslashes, and macOS stores an umlaut as two
+    characters. ``stems``: those that are there."""
+    stored = {unicodedata.normalize("NFC", stem): stem for stem in stems if not stem.isascii()}
+
+    def find_stem(cell: str) -> str:
+        stem = sample_list.get_stem(cell.replace("\\", "/"))
+        return stem if stem in stems else stored.get(unicodedata.normalize("NFC", stem), stem)
+
+    return column.map({cell: find_stem(cell) for cell in column.unique()})
+
+
+def find_fitting_column(cells: pd.DataFrame, names: Sequence[str] | None, file: Path) -> int | None:
+    """Return the only column that has as few different cells as labels have; None where there is none. Raises
+    UsageError where there are several. ``names``: None in older formats, which left out such tables and took
+    measurements for labels."""
+    fitting = [k for k in cells if 2 <= cells[k].nunique() <= len(cells) / 2]
+    if names is not None:
+        fitting = [k for k in fitting if not has_fractions(cells[k])]
+        in_words = [k for k in fitting if has_words(cells[k])]
+        if len(in_words) == 1 and len(label_targets.read_flags(cells[fitting]).columns) < 2:
+            fitting = in_words
+        if len(fitting) > 1:
+            raise UsageError(
+                f"{file} names the files, but several of its columns may have the labels "
+                f"({listed([names[k] for k in fitting], most=6)}): choose one with --label_column, or several of 1 and "
+                "0 with commas between them"
+            )
+    return fitting[0] if len(fitting) == 1 else None
+
+
+def has_words(column: pd.Series) -> bool:
+    """Return whether no cell of a column is a number."""
+    return not any(np.isfinite(numbers(column, mark)[0]).any() for mark in ".,")
+
+
+def has_fractions(column: pd.Series) -> bool:
+    """Return whether a column is of numbers, and some are not whole: they measure something."""
+    values_R = min((numbers(column, mark)[0] for mark in ".,"), key=lambda values: (~np.isfinite(values)).sum())
+    known_R = values_R[np.isfinite(values_R)]
+    return len(known_R) > len(column) / 2 and bool((known_R != known_R.round()).any())
+
+
+def read_label_columns(cells: pd.DataFrame, asked: Sequence[str] = ()) -> list[Sample]:
+    """Return the labels of each row ('': unknown) where each label has a column of 1 and 0, and no column of words may
+    have them instead; else nothing. ``asked``: the columns that the user names."""
+    if asked:
+        return name_samples(label_targets.read_findings(cells[list(asked)]))
+    flags = label_targets.read_flags(cells) if cells.columns.is_unique else pd.DataFrame()
+    others = [cells[name] for name in cells if name not in flags and 2 <= cells[name].nunique() <= len(cells) / 2]
+    if len(flags.columns) < 2 or any(map(has_words, others)):
+        return []
+    if label_targets.has_one_each(flags):
+        return [Sample("", str(label)) for label in flags.eq(1).idxmax(axis=1)]
+    return name_samples(label_targets.list_findings(flags))
+
+
+def name_samples(findings: Sequence[Findings | None]) -> list[Sample]:
+    """Return samples with these labels, whose files are not known yet."""
+    labels = iter(label_targets.name_rarest(one for one in findings if one is not None))
+    return [Sample("") if one is None else Sample("", next(labels), findings=one) for one in findings]
+
+
+def list_samples(cells: Sequence[str]) -> list[Sample]:
+    """Return a sample for each settled label. If any cell has several labels, all samples are multi-label."""
+    return name_samples(list_label_sets(cells)) if has_label_sets(cells) else [Sample("", cell) for cell in cells]
