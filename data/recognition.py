@@ -142,15 +142,13 @@ def _kinds(place: Path, text_column: str | None, label_column: str | None, rules
     errors, of_tables, deeper = [], dict[str, str](), None
     for file in tables[:MOST_TABLES]:
         try:
-            kinds = _kinds_of_table(file, stems, text_column, label_column, rules)
+            kinds = _kinds_of_table(file, stems, text_column, label_column, rules, is_alone=file == place)
         except UsageError as error:
             errors.append(error)
             continue
         if "timeseries" in kinds and place not in (file, file.parent):  # no series are looked for there
             kinds.remove("timeseries")
             deeper = deeper or file.parent
-        if place.is_file() and "table" in kinds:
-            _refuse_list_of_files(file, rules)
         of_tables |= {name: TABLES_OF[name] for name in kinds}
         if "timeseries" in kinds and suffix_of(file) == ".txt":  # so do those beside it
             texts = [text for text in found.pop(FILES, []) if os.path.dirname(text) != str(file.parent)]
@@ -197,13 +195,13 @@ def _find_nested_kind(table: Table, text_column: str | None, rules: Rules) -> st
     return "table" if unpack_vectors(named) is not named and texts is None else None
 
 
-def _refuse_list_of_files(file: Path, rules: Rules) -> None:
+def _refuse_list_of_files(table: Table) -> None:
     """Refuse a table that only gives the labels of images or clips: their folder is the data."""
-    cells = read_table(file, beginning=True, rules=rules).cells
-    for kind in (IMAGES, AUDIO) if rules.has_record_files and cells.shape[1] == 2 else ():
-        if any(column.map(_ending).isin(kind.suffixes).mean() > MOSTLY for _, column in cells.items()):
+    for kind in (IMAGES, AUDIO) if table.cells.shape[1] == 2 else ():
+        if any(column.map(_ending).isin(kind.suffixes).mean() > MOSTLY for _, column in table.cells.items()):
             raise UsageError(
-                f"--dataset_path {file} lists {kind.many}: put it into their folder, and give that as --dataset_path"
+                f"--dataset_path {table.file} lists {kind.many}: put it into their folder, and give that as "
+                "--dataset_path"
             )
 
 
@@ -248,15 +246,18 @@ def _is_labelled(place: Path, kind: Kind, rules: Rules) -> bool:
 
 
 def _kinds_of_table(
-    file: Path, stems: set[str], text_column: str | None, label_column: str | None, rules: Rules
+    file: Path, stems: set[str], text_column: str | None, label_column: str | None, rules: Rules, is_alone: bool
 ) -> list[str]:
-    """Return what a table holds: time series, texts, or rows with a column to predict."""
+    """Return what a table holds: time series, texts, or rows with a column to predict. ``is_alone``: the user has
+    named this file, and no folder."""
     if suffix_of(file) == ".txt" and _is_prose(file):
         return []
     with long_cells():
         table = read_table(file, beginning=True, rules=rules)
     if any(_names_files(column, stems) for _, column in table.cells.items()):
         return []
+    if is_alone and rules.has_record_files and text_column is None:
+        _refuse_list_of_files(table)
     if nested_kind := _find_nested_kind(table, text_column, rules):
         return [nested_kind]
     body = table.cells.iloc[1:].set_axis(table.cells.iloc[0], axis=1) if len(table.cells) else table.cells

@@ -60,15 +60,13 @@ def read_annotations(
         return list(tables), []
     plain_tables, notes = [], []
     for table in tables:
-        if "label" in roles.labels:
-            table, export_notes = annotation_columns.name_label_studio_answers(table)
-            notes += export_notes
+        table, export_notes = annotation_columns.unpack_label_studio(table, options.label_column)
         table = unpack_cells(table, kept=[*roles.labels, *roles.contents, *list_ignored(options)])
         table, part_notes = rename_part_cells(table)
         table, join_notes = _join_label_columns(table, roles, options)
         proposals = annotation_columns.find_columns(table.cells, annotation_columns.PROPOSAL, but=roles.labels)
         plain_tables.append(_mark_annotations(table, proposals))
-        notes += part_notes + join_notes
+        notes += export_notes + part_notes + join_notes
     labelled = [k for k, table in enumerate(plain_tables) if find_name(table.cells.columns, roles.labels)]
     if labelled:
         with_labels = [plain_tables[k] for k in labelled]

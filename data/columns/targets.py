@@ -18,9 +18,9 @@ from decentralized.data.columns.description import Column
 from decentralized.data.columns.encoding import read_values, spell_absent
 from decentralized.data.core.file_search import displayable
 from decentralized.data.labelling.class_names import check_shared_classes, match_spellings
-from decentralized.data.labelling.folder_layouts import say_alike
 from decentralized.data.labelling.label_lists import list_label_sets
 from decentralized.data.labelling.label_targets import encode_findings, read_findings
+from decentralized.data.labelling.sample_parts import say_alike
 from decentralized.data.tables.notation import parse_amounts, read_categories, write_cells
 from decentralized.data.tables.table_files import Table, shortened
 from decentralized.data.tasks.classification import Classification

@@ -20,6 +20,7 @@ from decentralized.data.labelling.label_lists import are_probabilities
 from decentralized.data.labelling.label_targets import read_flags
 from decentralized.data.tables.cell_values import numbers
 from decentralized.data.tables.nested_cells import NestedCell, hold_cells, read_cell
+from decentralized.data.tables.nested_columns import ANNOTATION
 from decentralized.data.tables.notation import read_categories, write_cells
 from decentralized.data.tables.table_files import SAMPLE, Table, plain_name
 from decentralized.utils.process.notes import Note
@@ -47,12 +48,16 @@ def find_columns(cells: pd.DataFrame, pattern: re.Pattern[str], but: Collection[
     return [name for name in cells if pattern.fullmatch(plain_name(name)) and plain_name(name) not in taken]
 
 
-def name_label_studio_answers(table: Table) -> tuple[Table, list[str]]:
-    """Return an export of Label Studio with its column annotations as the label, and a note. A label that was imported
-    with a task is then called data.label."""
+def unpack_label_studio(table: Table, label_column: str | None) -> tuple[Table, list[str]]:
+    """Return an export of Label Studio in which only the keys of data are inputs, and a note. Unless the user names
+    the labels, its column annotations becomes the column label, and an imported label is called data.label."""
     if "annotations" not in table.cells or "label" in table.cells:
         return table, []
     if not any('"result":' in cell for cell in write_cells(table.cells["annotations"].iloc[:SAMPLE])):
+        return table, []
+    about_tasks = [name for name in table.cells if name not in ("data", "annotations", label_column)]
+    table = replace(table, types={**table.types, **dict.fromkeys(about_tasks, ANNOTATION)})
+    if label_column is not None:
         return table, []
     cells = table.cells.rename(columns={"annotations": "label"})
     return replace(table, cells=cells), ["the column annotations of Label Studio is read as the column label"]
@@ -85,7 +90,8 @@ def remove_rejected(cells: pd.DataFrame, label: str, but: Collection[str]) -> tu
         is_rejected_R = np.isin(verdict_R, list(REJECTED))
         rows = count_noun(is_refused_R.sum(), "row")
         words = " or ".join(sorted(set(verdict_R[is_refused_R])))
-        if not VERDICT.fullmatch(plain_name(name)) and "discarded" not in words:  # it may be about a loan or a paper
+        is_of_argilla = plain_name(name) == "status" and "discarded" in words
+        if not VERDICT.fullmatch(plain_name(name)) and not is_of_argilla:  # it may be about a loan or a paper
             notes.append(f"{name} says {words} in {rows}: if that refers to their labels, rename the column to answer")
             continue
         verdict_names.append(name)

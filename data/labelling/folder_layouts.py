@@ -12,31 +12,20 @@ import os
 import re
 import unicodedata
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
 
-import numpy as np
-
 from decentralized.data.core.file_search import displayable, find_files, listed, say_skipped, visible
-from decentralized.data.labelling.class_names import check_shared_classes, match_spellings
 from decentralized.data.labelling.file_index import find_parts
-from decentralized.data.labelling.legacy import draw_by_place
-from decentralized.data.labelling.part_names import (
-    VALIDATION_AS_TEST,
-    name_all_parts,
-    name_part_by_first_word,
-    name_parts,
-    say_parts,
-)
+from decentralized.data.labelling.part_names import name_all_parts, name_parts, say_parts
 from decentralized.data.labelling.sample_list import PARTS, Found, Kind, Sample, get_stem
+from decentralized.data.labelling.sample_parts import divide
 from decentralized.data.tables.earlier_runs import leave_out_runs
+from decentralized.former_names import forward_names
 from decentralized.utils.errors import UsageError
-from decentralized.utils.files import read_bytes
-from decentralized.utils.process.notes import Note, NoteKind, get_fact
-from decentralized.utils.stored.formats import FORMAT, Rules
+from decentralized.utils.stored.formats import Rules
 
-TEST_SHARE = 0.2  # of each class, where nothing says which files are for testing
 NO_CLASS = re.compile(r"_.*_")  # folders that are none: the _background_noise_ of Speech Commands
 
 
@@ -272,125 +261,4 @@ def _no_labels(found: Found, path: Path, kind: Kind, rules: int) -> UsageError:
     )
 
 
-# ---- parts -------------------------------------------------------------------------------------------------------
-
-
-def divide(
-    path: Path, found: Found, kind: Kind, by_hand: bool = True, in_order: bool = False, rules: int = FORMAT
-) -> None:
-    """See to it that each sample has a part and that there are tests, and leave out classes that nothing is learned of.
-    ``by_hand``: parts are folders that people fill, so that other classes in one of them may be a slip. ``in_order``:
-    older formats draw a test set by the order of the samples and not by their names. Today's draw needs their content:
-    where ``found.needs_test`` is true, the reader calls :func:`draw_test_samples`."""
-    tested = any(sample.part == "test" for sample in found.samples)
-    if not any(sample.part for sample in found.samples):
-        _part_by_lists(found, rules)
-    if Rules(rules).has_annotations and not any(sample.findings for sample in found.samples):
-        _match_held_out_classes(found)
-    found.notes += say_alike({sample.label for sample in found.samples})
-    parts = {sample.part for sample in found.samples}
-    found.is_test_drawn = not parts & {"val", "test"}
-    if "test" not in parts and "val" in parts:
-        found.samples = [replace(s, part="test" if s.part == "val" else s.part) for s in found.samples]
-        found.notes.append(VALIDATION_AS_TEST)
-    elif found.is_test_drawn and Rules(rules).has_draw_by_content:
-        found.samples = [replace(sample, part="train") for sample in found.samples]
-        return
-    elif found.is_test_drawn:
-        draw_by_place(found, TEST_SHARE, in_order)
-        found.notes.append(_say_drawn(found, kind))
-    _check_classes(path, found, kind, tested and by_hand)
-
-
-def _match_held_out_classes(found: Found) -> None:
-    """Give validation and test samples the spelling of the training labels. Refuse a part that has only other ones."""
-    trained = {sample.label for sample in found.samples if sample.part not in ("val", "test")}
-    matches, notes = match_spellings(trained, {sample.label for sample in found.samples})
-    if matches:
-        found.samples = [replace(sample, label=matches.get(sample.label, sample.label)) for sample in found.samples]
-        found.notes += notes
-    for part, fewest in (("val", 2), ("test", 1)):  # samples of untrained classes are left out, and tests are needed
-        check_shared_classes(trained, {sample.label for sample in found.samples if sample.part == part}, part, fewest)
-
-
-def _part_by_lists(found: Found, rules: int) -> None:
-    """Give the samples the parts that text files beside the classes list, as testing_list.txt does."""
-    parts: dict[str, str] = {}
-    lists = []
-    stems = {file: get_stem(file) for file in found.others if file.lower().endswith(".txt")}
-    longer = name_parts(set(stems.values())) if Rules(rules).has_longer_part_names else {}
-    for file, stem in stems.items():
-        part = name_part_by_first_word(stem) or longer.get(stem)
-        if part in ("val", "test"):
-            lists.append(file)
-            lines = read_bytes(file).decode("utf-8-sig", "replace").splitlines()
-            lines = [line.replace("\\", "/") for line in lines] if Rules(rules).has_one_table_path else lines
-            parts |= {_end(line.strip()): part for line in lines if line.strip()}
-    ends = [_end(sample.file) for sample in found.samples]
-    if "test" not in {parts.get(end) for end in ends}:
-        return
-    found.samples = [replace(s, part=parts.get(end, "train")) for s, end in zip(found.samples, ends, strict=True)]
-    training_lists = [file for file, stem in stems.items() if longer.get(stem) == "train"]
-    found.others = [file for file in found.others if file not in (*lists, *training_lists)]
-    held_out = "the validation and test sets are" if "val" in parts.values() else "the test set is"
-    found.notes.append(f"{held_out} listed in {listed(list(map(os.path.basename, lists)), most=2)}")
-
-
-def _end(file: str) -> str:
-    """'class/name' of a file, as lists have it."""
-    return os.path.splitext("/".join(file.replace(os.sep, "/").split("/")[-2:]))[0]
-
-
-def draw_test_samples(found: Found, kind: Kind, digest_k: np.ndarray, group_k: np.ndarray | None = None) -> None:
-    """Keep a fifth of each class for testing, by the digest of each sample. A group of copies stays on one side."""
-    from decentralized.data.core.holdout import draw_test_set  # loads PyTorch
-
-    number = {label: i for i, label in enumerate(sorted({sample.label for sample in found.samples}))}
-    strata_k = np.array([number[sample.label] for sample in found.samples])
-    is_test_k = draw_test_set(strata_k, digest_k, TEST_SHARE, group_k)
-    pairs = zip(found.samples, is_test_k, strict=True)
-    found.samples = [replace(sample, part="test") if is_test else sample for sample, is_test in pairs]
-    notes = _say_drawn(found, kind), *_say_untested(found, kind)
-    found.notes += [Note(note, NoteKind.DRAWN_TEST, get_fact(note)) for note in notes]
-
-
-def _say_drawn(found: Found, kind: Kind) -> str:
-    count = sum(sample.part == "test" for sample in found.samples)
-    fact = (
-        f"there is no test set: {count:,} of {len(found.samples):,} {kind.many} are drawn at random, the same in "
-        "every run"
-    )
-    return Note(f"{fact}; {kind.test_advice}", fact=fact)
-
-
-def _say_untested(found: Found, kind: Kind) -> list[str]:
-    train, test = ({sample.label for sample in found.samples if sample.part == part} for part in ("train", "test"))
-    untested = sorted(train - test)
-    return [f"classes without test {kind.many}: {listed(untested, most=3)}"] if untested else []
-
-
-def say_alike(names: Iterable[str]) -> list[str]:
-    """A note on labels that differ in their spelling alone."""
-    first: dict[str, str] = {}
-    same = []
-    for name in sorted(names):
-        other = first.setdefault(unicodedata.normalize("NFKC", name).casefold().rstrip(". "), name)
-        if other != name:
-            same.append(f"{other!r} and {name!r}")
-    return [f"labels that differ only in spelling are separate classes: {listed(same, most=3)}"] if same else []
-
-
-def _check_classes(path: Path, found: Found, kind: Kind, in_folders: bool) -> None:
-    """Leave out files of classes that nothing is learned of, and say which classes are not tested. Raises UsageError
-    where the folders of the parts name other classes: it may be a slip."""
-    train, val, test = ({s.label for s in found.samples if s.part == part} for part in ("train", "val", "test"))
-    if in_folders and not test | val <= train:  # the name of a class may be misspelled in one of them
-        odd = sorted((train ^ test) | (val - train))
-        raise UsageError(
-            f"{kind.dataset}: these classes are missing in train or test of {path}: {listed(odd, most=10)}; "
-            f"{kind.advice}"
-        )
-    unlearned = [sample.file for sample in found.samples if sample.label not in train]
-    found.skipped += say_skipped(unlearned, "of a class without training files", f"{kind.many} of untrained classes")
-    found.samples = [sample for sample in found.samples if sample.label in train]
-    found.notes += _say_untested(found, kind)
+forward_names(__name__)

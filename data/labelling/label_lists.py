@@ -115,7 +115,8 @@ def _split_joined_names(answers: Answers, column: str) -> tuple[Answers, list[st
     """Split cells such as a#b, if most of their names also occur alone. FOOD#PRICE may be the name of one class."""
     for separator in SEPARATORS:
         joined = {cell: [name.strip() for name in cell.split(separator)] for cell in answers if separator in cell}
-        joined = {cell: names for cell, names in joined.items() if all(names)}  # C# is a name
+        if any(len(set(names) - {""}) < len(names) for names in joined.values()):  # C# and A|A are names
+            continue
         names = {name for own_names in joined.values() for name in own_names}
         if 2 * len(names & answers.keys()) > len(names):
             split = {cell: [tuple(sorted(set(own_names)))] for cell, own_names in joined.items()}

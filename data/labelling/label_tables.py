@@ -73,6 +73,7 @@ def label_by_tables(path: Path, found: Found, kind: Kind, rules: int, label_colu
         rows = complete_parts(rows, names, found.notes)
     found.samples = choose_parts_of_files(known, [rows[get_key(one.file)] for one in known], names, found.notes)
     found.others = [file for file in found.others if file not in tables]
+    found.is_labelled_by_tables = True
     return True
 
 
@@ -93,7 +94,7 @@ def _read_tables(
             is_meant = Rules(rules).has_one_table_path and "label" in os.path.basename(file).lower()
             errors += [error] if table or is_meant else []  # else it may be about anything
             continue
-        is_guess = label_column is None and plain_name(report.column) not in sample_list.LABEL_COLUMNS
+        is_guess = label_column is None and plain_name(report.column) not in (*sample_list.LABEL_COLUMNS, "choice")
         if rows and not (is_guess and suffix_of(Path(file)) == ".json"):  # such a file may hold sizes or cameras
             tables[file] = rows
             place = displayable(os.path.relpath(file, path))

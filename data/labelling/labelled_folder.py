@@ -18,11 +18,12 @@ from decentralized.data.core.decoded import Decoded
 from decentralized.data.core.file_search import displayable
 from decentralized.data.core.held_files import HeldFile
 from decentralized.data.core.near_copies import group_if_images
-from decentralized.data.labelling.folder_layouts import draw_test_samples, labelled_files
+from decentralized.data.labelling.folder_layouts import labelled_files
 from decentralized.data.labelling.label_targets import encode_labels
 from decentralized.data.labelling.manifest import read_manifest
 from decentralized.data.labelling.manifest_table import MANIFEST
 from decentralized.data.labelling.sample_list import Found, Kind, Sample
+from decentralized.data.labelling.sample_parts import draw_test_samples
 from decentralized.utils.errors import UsageError
 
 

@@ -19,11 +19,11 @@ import torch
 
 from decentralized.data.core.arrays import Arrays, Owners, ReadOptions
 from decentralized.data.core.file_search import displayable, files_under, listed, say_skipped
-from decentralized.data.labelling.folder_layouts import say_alike
 from decentralized.data.labelling.label_columns import find_column, read_classes, read_owners
 from decentralized.data.labelling.label_targets import encode_findings
 from decentralized.data.labelling.manifest_table import COLUMNS, MANIFEST, Row, checked_rows, manifest_of
 from decentralized.data.labelling.sample_list import Findings, Kind
+from decentralized.data.labelling.sample_parts import say_alike
 from decentralized.data.tables.notation import spell_value
 from decentralized.data.tables.table_files import Table
 from decentralized.data.tasks.classification import Classification

@@ -100,6 +100,7 @@ class Found:
     notes: list[str] = field(default_factory=list)
     target: tuple[str, str] | None = None
     is_test_drawn: bool = False
+    is_labelled_by_tables: bool = False
 
     @property
     def needs_test(self) -> bool:

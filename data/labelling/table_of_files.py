@@ -23,8 +23,8 @@ from decentralized.data.labelling.annotation_columns import (
     find_annotation_columns,
     find_columns,
     join_label_columns,
-    name_label_studio_answers,
     remove_rejected,
+    unpack_label_studio,
 )
 from decentralized.data.labelling.file_index import FileIndex
 from decentralized.data.labelling.label_columns import find_label_columns
@@ -89,8 +89,7 @@ def read_label_table(file: Path, stems: set[str], rules: int, label_column: str 
     path_list = read_path_list(file, stems) if suffix_of(file) in (".txt", *LISTS) else None
     table = path_list or read_table(file, rules=rules)
     if table.types and len(table.cells):
-        named = name_table(table, rules=rules)
-        named = named if label_column else name_label_studio_answers(named)[0]
+        named, _ = unpack_label_studio(name_table(table, rules=rules), label_column)
         named = unpack_cells(named, kept=[label_column] if label_column else sample_list.LABEL_COLUMNS)
         rows = np.concatenate([np.array([list(named.cells)], dtype=object), named.cells.to_numpy(dtype=object)])
         table = replace(table, cells=pd.DataFrame(rows, dtype=object), line_R=np.array([0, *named.line_R]))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 from pathlib import Path
 
@@ -28,13 +29,16 @@ def explain_unused_tables(found: Found, kind: Kind, rules: int) -> dict[str, str
         is_text = suffix_of(Path(file)) == ".txt"
         try:
             table = read_label_table(Path(file), stems, rules)
-            if any(find_stems(column, stems).isin(stems).any() for _, column in table.cells.items()):
+            names_files = any(find_stems(column, stems).isin(stems).any() for _, column in table.cells.items())
+            if names_files and found.is_labelled_by_tables:
+                reasons[file] = "another table gives the labels: remove that one to use this"
+            elif names_files:
                 reasons[file] = _explain_table(table, stems, kind, rules)
             elif not is_text:
                 reasons[file] = f"none of its cells names one of the {kind.many}: add a column of file names"
         except UsageError as error:
             if not is_text:
-                reasons[file] = str(error).removeprefix(file).strip(" :,")
+                reasons[file] = re.sub(rf"^{re.escape(file)}(?= (?:is|has|names) )", "it", str(error))
     return reasons
 
 
@@ -49,4 +53,4 @@ def _explain_table(table: Table, stems: set[str], kind: Kind, rules: int) -> str
     flag = f"--label_column {shlex.quote(report.column)}"
     if 2 * len(rows) < len(stems):
         return f"it names only {len(rows):,} of {len(stems):,} {kind.many}: {flag} uses just these"
-    return f"the labels are not taken from it: {flag} does that"
+    return f"if it has the labels, add {flag}"

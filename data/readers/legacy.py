@@ -20,10 +20,10 @@ from torch import Tensor
 from decentralized.data.core.arrays import Arrays, Owners, ReadOptions
 from decentralized.data.core.file_search import displayable, find_files, is_about, listed, say_skipped
 from decentralized.data.core.holdout import split_validation
-from decentralized.data.labelling.folder_layouts import say_alike
 from decentralized.data.labelling.label_columns import find_column, find_label_columns, normalize_labels, read_parts
 from decentralized.data.labelling.label_targets import encode_findings, read_findings
 from decentralized.data.labelling.sample_list import OUTCOMES, PARTS, SUBMISSION
+from decentralized.data.labelling.sample_parts import say_alike
 from decentralized.data.tables.cell_values import MISSING, numbers, times
 from decentralized.data.tables.plain_numbers import choose_mark, remove_units_of_cells, rewrite_cells
 from decentralized.data.tables.table_files import SAMPLE, SUFFIXES, Table, plain_name, read_table, shortened

@@ -24,9 +24,9 @@ from decentralized.data.core.arrays import Arrays, ReadOptions
 from decentralized.data.core.file_search import files_under, listed, say_skipped
 from decentralized.data.core.held_files import HeldFile
 from decentralized.data.labelling import label_columns
-from decentralized.data.labelling.folder_layouts import divide
 from decentralized.data.labelling.labelled_folder import decode_samples
 from decentralized.data.labelling.sample_list import OUTCOMES, PART_COLUMNS, Found, Kind, Sample
+from decentralized.data.labelling.sample_parts import divide
 from decentralized.data.labelling.table_of_files import list_samples, read_label_columns
 from decentralized.data.readers.image_files import PICTURE_FORMATS
 from decentralized.data.tables.headers import name_table

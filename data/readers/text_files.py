@@ -22,11 +22,12 @@ from decentralized.data.columns.targets import read_labels
 from decentralized.data.core.arrays import ReadOptions
 from decentralized.data.core.file_search import ABOUT, displayable, find_files, listed, say_skipped
 from decentralized.data.labelling import label_columns
-from decentralized.data.labelling.folder_layouts import divide, draw_test_samples, labelled_files
+from decentralized.data.labelling.folder_layouts import labelled_files
 from decentralized.data.labelling.label_lists import has_label_sets
 from decentralized.data.labelling.label_targets import read_flags
 from decentralized.data.labelling.part_names import name_part_by_first_word, name_part_folders
 from decentralized.data.labelling.sample_list import LABEL_COLUMNS, PARTS, SUBMISSION, Found, Kind, Sample
+from decentralized.data.labelling.sample_parts import divide, draw_test_samples
 from decentralized.data.labelling.table_of_files import list_samples, read_label_columns
 from decentralized.data.labelling.table_parts import find_table_parts, leave_out_other_splits
 from decentralized.data.readers.file_digests import digest_wording

@@ -77,9 +77,10 @@ def write_in_full(cell: str) -> str:
     return write_json(cell.value) if isinstance(cell, NestedCell) else cell
 
 
-def is_nested(value: Any) -> bool:
-    """Return whether a value of a file or a DataFrame is no plain one."""
-    return isinstance(value, (*CONTAINERS, NestedCell, HeldFile)) or bool(getattr(value, "ndim", 0))
+def is_nested_type(kind: type) -> bool:
+    """Return whether values of a type are no plain ones. Arrays and tensors have a length and a shape."""
+    is_array = hasattr(kind, "shape") and hasattr(kind, "__len__") and not issubclass(kind, np.generic)
+    return is_array or issubclass(kind, (*CONTAINERS, NestedCell, HeldFile))
 
 
 def hold_cells(values: Iterable[Any]) -> np.ndarray:
@@ -97,7 +98,7 @@ def hold_cell(value: Any) -> str:
 
 def simplify(value: Any) -> Any:
     """Return a value in which containers are lists, dictionaries or arrays of numbers, and bytes are texts or files."""
-    if isinstance(value, str) or not is_nested(value):
+    if isinstance(value, str | Real) or not is_nested_type(type(value)):
         return value
     if isinstance(value, bytes):
         return hold_bytes(value)
@@ -110,6 +111,8 @@ def simplify(value: Any) -> Any:
     is_long_list = isinstance(value, list | tuple) and len(value) > LONG_VECTOR and isinstance(value[0], Real)
     if not isinstance(value, list | tuple) or (is_long_list and set(map(type, value)) <= {int, float}):
         value = np.asarray(value)
+        if value.ndim == 0:
+            return value.item()
         if value.dtype.kind in "biuf":
             return value
     return [simplify(item) for item in value]

@@ -47,7 +47,7 @@ def unpack_cells(table: Table, kept: Collection[str] = ()) -> Table:
 
 def _unpack_column(name: str, cells: pd.Series, kind: str, kept: set[str], taken: set[str]) -> Columns:
     """Yield the columns that one column becomes. ``taken``: the names in use, to which the new ones are added."""
-    if plain_name(name) in kept or not has_nested_cells(cells):
+    if plain_name(name) in kept or kind == ANNOTATION or not has_nested_cells(cells):
         yield name, cells, kind
         return
     values = [read_cell(cell) for cell in cells.to_numpy()]

@@ -34,7 +34,12 @@ import pandas as pd
 from decentralized.data.tables.arff_files import parse_arff
 from decentralized.data.tables.arrow_files import class_names as class_names, open_parquet, read_arrow, read_parquet
 from decentralized.data.tables.json_files import parse_lines, parse_records
-from decentralized.data.tables.nested_cells import HALVES as HALVES, hold_cells, is_nested, write_cell as write_cell
+from decentralized.data.tables.nested_cells import (
+    HALVES as HALVES,
+    hold_cells,
+    is_nested_type,
+    write_cell as write_cell,
+)
 from decentralized.data.tables.separated_text import (
     PLAIN_QUOTE,
     SAMPLE as SAMPLE,
@@ -344,7 +349,7 @@ def _write_columns(columns: Iterable[list[Any]], rules: Rules) -> pd.DataFrame:
 
 def has_nested_values(values: Iterable[Any], rules: Rules) -> bool:
     """Return whether any value is a list, an object or a file, and is not to be read as printed."""
-    return rules.has_nested_cells and any(map(is_nested, {type(value): value for value in values}.values()))
+    return rules.has_nested_cells and any(map(is_nested_type, set(map(type, values))))
 
 
 def _is_number(value: Any) -> bool:

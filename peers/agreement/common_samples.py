@@ -19,7 +19,7 @@ from decentralized.data.core.arrays import Arrays
 from decentralized.data.core.file_search import listed
 from decentralized.data.core.kinds import Images, Tokens
 from decentralized.data.corrections.matching import Corrections
-from decentralized.data.labelling.folder_layouts import say_alike
+from decentralized.data.labelling.sample_parts import say_alike
 from decentralized.data.tasks.classification import Classification
 from decentralized.data.tasks.multilabel import UNKNOWN, Multilabel
 from decentralized.data.tasks.regression import Regression

@@ -45,3 +45,15 @@ def test_each_owner_corrects_by_its_own_checks_and_the_next_training_gains(tmp_p
     second.finish("train")
     before, after = (load(team.runs[0].stage1.summary_path)["test_accuracy"] for team in (first, second))
     assert after > 0.95 and after > before + 0.03
+
+
+@pytest.mark.parametrize("is_multilabel", [False, True])
+def test_owners_train_on_exports_with_vectors_and_lists(tmp_path, is_multilabel):
+    exports = []
+    for table, true in ANIMALS[:2]:
+        labels = [[name, "wild"] if is_multilabel and name == "ant" else [name] for name in true.tolist()]
+        exports.append(pd.DataFrame({"vector": table[list("xyz")].to_numpy().tolist(), "label": labels}))
+    team = SmallTeam(tmp_path, exports, FLAGS)
+    team.finish("train")
+    summary = load(team.runs[0].stage1.summary_path)
+    assert summary["test_macro_auroc" if is_multilabel else "test_accuracy"] > 0.95

@@ -93,8 +93,9 @@ def test_the_former_package_of_pruning_gives_its_modules():
 
 def test_a_module_gives_the_names_that_left_it():
     left = {
-        "data.layouts": "Findings", "data.pictures": "files_under", "data.text_files": "is_about",
+        "data.layouts": "Findings divide", "data.pictures": "files_under", "data.text_files": "is_about",
         "data.label_tables": "read_rows_of_files find_stems", "decentralized.data.labelling.label_tables": "has_words",
+        "decentralized.data.labelling.folder_layouts": "divide draw_test_samples say_alike TEST_SHARE",
         "data.table": "read_rows describe_columns encode_columns",
         "training.adoption": "bind_states rename_first_tensors", "training.execution": "resolve_rules",
         "training.memory": "free_on", "training.stored_run": "use_stored_defaults", "utils.effects": "TEXT AUDITED",

@@ -1,18 +1,18 @@
 """A pruning with checked labels works on exports, and gives them back whole."""
 
+import io
 import json
 
 import numpy as np
 import pandas as pd
 import pytest
 
+import decentralized as dl
 from decentralized import main_pruned
 from decentralized.training import predict
 from tests.command import load
 from tests.data.checked.cheap_tables import FLAGS, check_rows, make_animals, read_csv
 from tests.data.exports import encode_picture, save
-import io
-import decentralized as dl
 
 pytestmark = pytest.mark.slow
 AUTO = "--pruning_algorithm if --train_ratio auto --no-control --run_name run --quiet".split()

@@ -42,10 +42,11 @@ from decentralized.api.inputs.sample_records import (
 )
 from decentralized.data.columns.row_sources import match_sources, read_sources
 from decentralized.data.core.file_search import listed
-from decentralized.data.labelling.folder_layouts import divide, labelled_files
+from decentralized.data.labelling.folder_layouts import labelled_files
 from decentralized.data.labelling.manifest_table import MANIFEST
 from decentralized.data.labelling.part_names import VALIDATION_AS_TEST, name_part_keys, say_parts
 from decentralized.data.labelling.sample_list import OUTCOMES, Kind
+from decentralized.data.labelling.sample_parts import divide
 from decentralized.data.readers.audio import AUDIO
 from decentralized.data.readers.image_folders import IMAGES
 from decentralized.data.readers.text_files import TEXT_COLUMNS

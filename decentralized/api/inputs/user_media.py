@@ -22,8 +22,8 @@ from decentralized.data.core.arrays import Arrays, ReadOptions
 from decentralized.data.core.held_files import HeldFile, read_content
 from decentralized.data.core.holdout import draw_by_content, split_validation
 from decentralized.data.core.near_copies import group_if_images
-from decentralized.data.labelling.folder_layouts import TEST_SHARE
 from decentralized.data.labelling.sample_list import Kind
+from decentralized.data.labelling.sample_parts import TEST_SHARE
 from decentralized.data.readers.audio import AUDIO, RATE
 from decentralized.data.readers.feature_table import TableData
 from decentralized.data.readers.image_files import PICTURE_FORMATS

@@ -69,7 +69,7 @@ def test_a_table_beside_class_folders_is_named_and_its_advice_works(tmp_path):
     folder = save_pictures(tmp_path / "data", names)
     (folder / "list.txt").write_text("".join(f"{name} {c}\n" for name, c in zip(names, LABELS, strict=True)))
     data = read(folder)
-    assert list(data.task.names) == ["new", "old"] and "list.txt (the labels are not taken from it" in said(data)
+    assert list(data.task.names) == ["new", "old"] and "list.txt (if it has the labels" in said(data)
     assert list(read(folder, label_column=find_advised_column(said(data))).task.names) == PETS
 
 
@@ -134,10 +134,10 @@ def test_json_about_something_else_gives_no_labels(tmp_path):
     names = [f"{label}.{k}.png" for k, label in enumerate(LABELS)]
     folder = save_pictures(tmp_path / "data", names)
     save(folder / "sizes.json", pd.DataFrame({"file": names, "width": [640, 800] * 30}))
-    assert list(read(folder).task.names) == PETS and "--label_column width does that" in said(read(folder))
+    assert list(read(folder).task.names) == PETS and "add --label_column width" in said(read(folder))
     save(folder / "labels.csv", pd.DataFrame({"file": names, "label": ["tame", "wild"] * 30}))
     save(folder / "predictions.json", pd.DataFrame({"file": names, "label": LABELS}))
-    assert list(read(folder).task.names) == ["tame", "wild"]
+    assert list(read(folder).task.names) == ["tame", "wild"] and "another table gives the labels" in said(read(folder))
 
 
 def test_checked_lists_win_against_the_noisy_one(tmp_path):

@@ -132,6 +132,9 @@ def test_the_full_export_of_label_studio_is_read(tmp_path):
     file = save_records(tmp_path / "project-1.json", tasks)
     assert order_labels(read(file)) == order_labels(read(file, label_column="annotations")) == LABELS
     assert [text for _, text in rows_of_text(file)] == TEXTS
+    for k, (task, sizes) in enumerate(zip(tasks, make_features().to_dict("records"), strict=True)):
+        task |= {"data": sizes | {"label": LABELS[k]}, "lead_time": k / 7, "meta": {"batch": k % 4}}
+    assert read(save_records(file, tasks)).inputs_n.shape[2] == 3
 
 
 def test_format_12_reads_cells_as_printed(tmp_path):
