@@ -8,11 +8,13 @@ import shutil
 from pathlib import Path
 
 import numpy as np
+import pandas as pd
 import pytest
 import safetensors.torch
 import torch
 from torch import nn
 
+import decentralized as dl
 from decentralized import check_labels, main, main_pruned
 from decentralized.data.tasks.task import task_of
 from decentralized.homogeneous.__main__ import main as homogeneous
@@ -48,12 +50,13 @@ RUNS = [
     *(f"b07667e/{name}" for name in ("digits", "table", "ridge", "pictures")),
     *(f"2cb8928/{name}" for name in ("digits", "distilled", "table", "series", "pictures")),
     *(f"aee58c9/{name}" for name in ("auto", "ccs", "table")),
+    "dc269eb/checked", "dc269eb/export",
 ]  # fmt: skip
 # Every run is opened, resumed and asked for predictions. These, of all kinds, are also replayed, scored and drawn.
 # Format 6 has only a run with a network of its own, and a test of its own.
 ONE_OF_EACH_FORMAT = [
     "d28febd/digits", "4877c18/sound", "974456b/text", "23af286/series", "f8c450e/frozen", "5cf48c2/table",
-    "5c3ca8e/hub", "88569aa/pictures", "b07667e/ridge", "2cb8928/digits", "aee58c9/auto",
+    "5c3ca8e/hub", "88569aa/pictures", "b07667e/ridge", "2cb8928/digits", "aee58c9/auto", "dc269eb/export",
 ]  # fmt: skip
 KILLED = [name for name in RUNS if len([*(STORED / name / "stage1" / "checkpoints").iterdir()]) > 1]
 
@@ -178,7 +181,8 @@ def test_a_residual_network_is_replayed(copied, tmp_path):
 @pytest.mark.parametrize("name, stage", [
     ("d28febd/digits", "stage2_if_0.6"), ("4877c18/digits", "stage2_if_0.6"),
     ("2cb8928/distilled", "stage2_if_0.3_distilled"), ("aee58c9/auto", "stage2_if_auto"),
-    ("aee58c9/ccs", "stage2_el2n_0.2_ccs"),
+    ("aee58c9/ccs", "stage2_el2n_0.2_ccs"), ("dc269eb/checked", "stage2_if_auto"),
+    ("dc269eb/checked", "stage2_relabel"),
 ])  # fmt: skip
 def test_a_pruned_run_is_replayed(copied, tmp_path, name, stage):
     run, words = copied(name)
@@ -203,6 +207,26 @@ def test_a_run_is_scored(copied, name):
             then, ids = (read_scores(STORED / name / f"influence/{method}.zarr")[k] for k in ("scores", "sample_id"))
             np.testing.assert_array_equal(found["sample_id"], ids)
             np.testing.assert_allclose(found["scores"], then, rtol=1e-3, atol=1e-3 * np.abs(then).max())
+
+
+def test_a_refitted_model_opens_and_predicts(copied):
+    run, _ = copied("dc269eb/checked")
+    refitted = dl.open(run / "refit_stage2_relabel")
+    sheet = pd.read_csv(run / "to_check.csv").query("split == 'test'")
+    accuracy = load(run / "comparison_relabel.json")["refits"]["stage2"]["test_accuracy"]
+    assert (refitted.predict(sheet) == sheet.checked.str.removeprefix("'")).mean() == pytest.approx(accuracy)
+    assert refitted.summary["test_accuracy"] == accuracy
+
+
+@pytest.mark.slow
+def test_the_stored_checks_give_the_stored_refit(copied):
+    run, words = copied("dc269eb/checked")
+    for folder in [*run.glob("refit_*"), run / "stage2_relabel"]:
+        shutil.rmtree(folder)
+    assert main_pruned.main([*words[2:], "--stage1_dir", str(run), "--wrong_labels", "relabel"]) == 0
+    model = "refit_stage2_relabel/model.safetensors"
+    now, then = (safetensors.torch.load_file(folder / model) for folder in (run, STORED / "dc269eb/checked"))
+    torch.testing.assert_close(now, then, rtol=0, atol=1e-3)
 
 
 def test_a_control_is_the_answer(copied, capsys):

@@ -41,6 +41,7 @@ WEIGHTED = "--worker_weights samples --partition sizes --sizes 1 4 --train_ratio
 AUDITED = "--audit --audit_groups 4 --audit_queries 0 --methods cascade --pruning_algorithm cascade".split()
 DISTILLED = "--partition preference --alpha 0.3 --pruning_algorithm if --train_ratio 0.3 --distill".split()
 AUTO = "--model linear --max_train 600 --epochs 10 --flip_labels 0.2 --pruning_algorithm if --train_ratio auto".split()
+AUTO_BY_CHECKS = "--pruning_algorithm if --train_ratio auto --no-control".split()
 CCS = "--pruning_algorithm el2n --selection ccs --train_ratio 0.2 --no-control".split()
 RIDGE = "--model mlp --max_train 200 --protocol ridge --class_weights balanced --stage 1".split()
 RULES = {  # of utils/formats.py
@@ -163,7 +164,7 @@ def checked(folder: Path) -> list[str]:
     rows = [f"animals.csv, line {row + 2}" for row in range(120)]
     with open(folder.with_name("sheet.csv"), "w", newline="") as file:
         csv.writer(file).writerows([("source", "checked"), *zip(rows, true, strict=False)])
-    flags = "--model linear --optimizer sgd --lr 0.1 --epochs 8 --pruning_algorithm if --train_ratio auto --no-control"
+    flags = "--model linear --optimizer sgd --lr 0.1 --epochs 8"
     return [*flags.split(), "--checked_labels", str(folder.with_name("sheet.csv"))]
 
 
@@ -273,10 +274,10 @@ def main() -> None:
         if make.__name__ in asked or (not asked and Path("data/checked").is_dir()):
             data = folder / "data" / make.__name__
             command = ["main_pruned.py", *COMMON] if make is checked else ["main.py", *SCORED]
-            run([*command, *make(data), "--dataset_path", str(data), *place, make.__name__])
+            words = [*command, *make(data), "--dataset_path", str(data), *place, make.__name__]
+            run([*words, *AUTO_BY_CHECKS] if make is checked else words)
             if make is checked:
-                relabel = "--wrong_labels relabel --no-plots --quiet".split()
-                run(["-m", "decentralized", "check_labels", str(folder / "checked"), *relabel])
+                run([*words, "--wrong_labels", "relabel"])
     if "objects" in asked or (not asked and is_known("objects")):
         run(["-m", "tests.released.objects", str(folder / "objects")])
     for name, command in ROOMS.items():
