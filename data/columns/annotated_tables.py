@@ -18,8 +18,10 @@ from decentralized.data.columns.label_copies import find_checked_columns
 from decentralized.data.core.arrays import ReadOptions
 from decentralized.data.core.file_search import listed
 from decentralized.data.labelling import annotation_columns
+from decentralized.data.labelling.label_lists import are_soft_labels
 from decentralized.data.labelling.table_parts import list_row_parts, rename_part_cells
 from decentralized.data.labelling.voting import LabelRows, LabelRules, has_plain_labels, settle_labels
+from decentralized.data.tables.cell_values import numbers
 from decentralized.data.tables.nested_columns import ANNOTATION, unpack_cells
 from decentralized.data.tables.notation import write_cells
 from decentralized.data.tables.table_files import Table, plain_name
@@ -70,8 +72,9 @@ def read_annotations(
     labelled = [k for k, table in enumerate(plain_tables) if find_name(table.cells.columns, roles.labels)]
     if labelled:
         with_labels = [plain_tables[k] for k in labelled]
-        settled, label_notes = _settle(with_labels, [parts[k] for k in labelled], roles, options)
-        notes += label_notes
+        their_parts = [parts[k] for k in labelled]
+        settled, label_notes = _settle(with_labels, their_parts, roles, options)
+        notes += label_notes + _say_soft_labels(settled, their_parts, roles)
         for k, table in zip(labelled, settled, strict=True):
             plain_tables[k] = table
     return plain_tables, list(dict.fromkeys(notes))
@@ -145,6 +148,19 @@ def _settle(
         settled.append(table if len(kept_rows) == len(table.cells) else table.select(kept_rows))
         start = end
     return settled, notes + item_notes + label_notes
+
+
+def _say_soft_labels(tables: Sequence[Table], parts: Sequence[str], roles: Roles) -> list[str]:
+    """Say that training labels between 0 and 1 look like probabilities, if all held-out labels are 0 or 1."""
+    is_train_R = np.concatenate([list_row_parts(*pair) == "train" for pair in zip(tables, parts, strict=True)])
+    if is_train_R.all():
+        return []
+    columns = [table.cells[find_name(list(table.cells), roles.labels)] for table in tables]
+    values_R, _ = numbers(pd.concat(map(write_cells, columns), ignore_index=True))
+    is_known_R = ~np.isnan(values_R)
+    if not are_soft_labels(values_R[is_train_R & is_known_R], values_R[~is_train_R & is_known_R]):
+        return []
+    return [f"{columns[0].name} looks like a probability in the training rows: to train a classifier, round it"]
 
 
 def _join_tables(tables: Sequence[Table], labels: Sequence[str]) -> pd.DataFrame:

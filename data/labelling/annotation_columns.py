@@ -7,9 +7,10 @@ from __future__ import annotations
 
 import re
 import shlex
+import unicodedata
 from collections.abc import Collection, Sequence
 from dataclasses import replace
-from itertools import pairwise
+from itertools import islice, pairwise
 from typing import Any
 
 import numpy as np
@@ -19,7 +20,7 @@ from decentralized.data.core.file_search import listed
 from decentralized.data.labelling.label_lists import are_probabilities
 from decentralized.data.labelling.label_targets import read_flags
 from decentralized.data.tables.cell_values import numbers
-from decentralized.data.tables.nested_cells import NestedCell, hold_cells, read_cell
+from decentralized.data.tables.nested_cells import FEW_CELLS, NestedCell, hold_cells, read_cell
 from decentralized.data.tables.nested_columns import ANNOTATION
 from decentralized.data.tables.notation import read_categories, write_cells
 from decentralized.data.tables.table_files import SAMPLE, Table, plain_name
@@ -38,6 +39,8 @@ PROPOSAL = re.compile(r"(?:suggestions|responses)\..*|.*\.(?:suggestion|response
 ACCEPTED = {"accept", "accepted", "approved", "submitted", "validated", ""}
 REJECTED = {"reject", "rejected"}
 NOT_ACCEPTED = {*REJECTED, "ignore", "ignored", "skip", "skipped", "discard", "discarded"}
+VERDICTS = ACCEPTED | NOT_ACCEPTED
+LONGEST_VERDICT = 20  # letters; a cell may hold a book
 AGREEING = 0.2  # Cohen's kappa of the columns of two annotators, at least
 TWICE = 0.1  # share of the rows in which an annotator may meet equal features again
 
@@ -116,12 +119,18 @@ def _keep_submitted(cell: str, statuses: str) -> Any:
 
 
 def _read_verdicts(column: pd.Series) -> np.ndarray | None:
-    """Return the cells in lower case, if all are verdicts and some do not accept; else None."""
-    verdicts = ACCEPTED | NOT_ACCEPTED
-    if column.dtype.kind != "O" or not all(str(cell).lower() in verdicts for cell in column.iloc[:SAMPLE]):
+    """Return the cells in lower case, if most are verdicts and some do not accept; else None."""
+    if column.dtype.kind != "O":
         return None
-    verdict_R = np.array([str(cell).lower() for cell in column], dtype=object)
-    return verdict_R if set(verdict_R) <= verdicts and not set(verdict_R) <= ACCEPTED else None
+    first_cells = list(islice(filter(None, column.to_numpy()), FEW_CELLS))
+    if 2 * sum(_spell_verdict(cell) in VERDICTS for cell in first_cells) <= len(first_cells):
+        return None
+    verdict_R = np.array(list(map(_spell_verdict, column)), dtype=object)
+    return None if NOT_ACCEPTED.isdisjoint(verdict_R) else verdict_R
+
+
+def _spell_verdict(cell: Any) -> str:
+    return unicodedata.normalize("NFKC", str(cell)[:LONGEST_VERDICT]).lower().rstrip(".")
 
 
 def find_items(

@@ -170,6 +170,12 @@ def are_probabilities(scores_DC: np.ndarray) -> bool:
     return scores_DC.shape[1] > 1 and bool(is_distribution)
 
 
+def are_soft_labels(trained: np.ndarray, held_out: np.ndarray) -> bool:
+    """Return whether training labels lie between 0 and 1, while the held-out ones are just these two."""
+    are_shares = ((trained >= 0) & (trained <= 1)).all() and not np.isin(trained, (0, 1)).all()
+    return bool(are_shares) and set(held_out.tolist()) == {0, 1}
+
+
 # ---- cells with several labels -----------------------------------------------------------------------------------
 
 

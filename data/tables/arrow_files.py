@@ -18,6 +18,7 @@ from decentralized.utils.files import parse_json
 from decentralized.utils.stored.formats import Rules
 
 PIECE = 256  # rows of bytes that are in memory at once
+ARROW_FILE = b"ARROW1"  # how such a file begins
 BUFFER = 2**20  # bytes; without a buffer, pyarrow reads a whole column at once
 
 
@@ -50,11 +51,11 @@ def read_parquet(file: Path, rows: int | None, rules: Rules) -> pd.DataFrame:
 
 
 def read_arrow(file: Path, rows: int | None, rules: Rules) -> pd.DataFrame:
-    """Return an Arrow stream, or its first ``rows``, with classes by their names."""
+    """Return an Arrow file, or its first ``rows``, with classes by their names."""
     import pyarrow as pa
 
     with pa.OSFile(str(file)) as stream:
-        schema = pa.ipc.open_stream(stream).schema
+        schema, _ = _open_arrow(stream)
     binary = _list_binary_columns(schema)
     plain = [name for name in schema.names if name not in binary]
     batches = list(_read_batches(file, plain, rows))
@@ -75,13 +76,26 @@ def read_nested_columns(arrow: Any, rules: Rules) -> pd.DataFrame:
     return table
 
 
+def _open_arrow(stream: Any) -> tuple[Any, Iterable[Any]]:
+    """Return the schema and the batches of either layout: Hugging Face writes a stream, and pandas a file."""
+    import pyarrow as pa
+
+    is_file = stream.read_at(len(ARROW_FILE), 0) == ARROW_FILE
+    stream.seek(0)
+    if not is_file:
+        reader = pa.ipc.open_stream(stream)
+        return reader.schema, reader
+    reader = pa.ipc.open_file(stream)
+    return reader.schema, map(reader.get_batch, range(reader.num_record_batches))
+
+
 def _read_batches(file: Path, names: list[str], rows: int | None) -> Iterator[Any]:
-    """Yield some columns of an Arrow stream, up to the batch that completes the ``rows``."""
+    """Yield some columns of an Arrow file, up to the batch that completes the ``rows``."""
     import pyarrow as pa
 
     count = 0
     with pa.OSFile(str(file)) as stream:
-        for batch in pa.ipc.open_stream(stream):
+        for batch in _open_arrow(stream)[1]:
             yield batch.select(names).take(pa.array(np.arange(len(batch))))  # a copy, which frees the other columns
             count += len(batch)
             if rows is not None and count >= rows:

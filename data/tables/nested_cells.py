@@ -7,6 +7,7 @@ Every cell is a string, so such a cell is a string that carries its value.
 from __future__ import annotations
 
 import ast
+import base64
 import hashlib
 import json
 import re
@@ -24,6 +25,7 @@ from decentralized.data.tables.cell_values import MISSING
 
 HALVES = re.compile("[\ud800-\udfff]")  # of letters that programs cut in two, such as emojis: no text can hold them
 PRINTED = re.compile(r"""\[.*\]|\{.*\}|b'.*'|b".*"|\('.*',?\)|(?:tensor|array)\((?P<list>\[.*\])[^\]]*\)""", re.DOTALL)
+DATA_URL = re.compile(r"data:(?:image|audio)/[\w.+-]+;base64,([A-Za-z0-9+/]+={0,2})")  # a file in JSON
 QUOTED = re.compile(r"'([^']*)'")
 NUMPY_WORDS = re.compile(r"\['[^']*'(?:\s+'[^']*')+\]")  # ['a' 'b'], which Python would read as ['ab']
 NUMPY_NUMBERS = re.compile(r"\[[\d\s.eE+na-]+\]")  # [0.1 0.2], or [0.1 ... 0.9] where NumPy has shortened it
@@ -133,6 +135,8 @@ def read_cell(cell: str) -> Any:
     """Return the list, object or file that a cell holds or spells; any other cell as it is."""
     if isinstance(cell, NestedCell):
         return cell.value
+    if (url := DATA_URL.fullmatch(cell)) and len(url[1]) % 4 == 0:
+        return hold_bytes(base64.b64decode(url[1]))
     printed = PRINTED.fullmatch(cell)
     if not printed:
         return cell

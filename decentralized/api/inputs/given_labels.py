@@ -8,13 +8,12 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 
-import numpy as np
 import torch
 from torch import Tensor
 
 from decentralized.api.inputs.given_parts import ARGMAX, Gathered
 from decentralized.data.labelling.class_names import find_abstentions, match_spellings
-from decentralized.data.labelling.label_lists import are_probabilities
+from decentralized.data.labelling.label_lists import are_probabilities, are_soft_labels
 from decentralized.data.tasks.classification import Classification
 from decentralized.data.tasks.task import Task
 from decentralized.utils.errors import UsageError
@@ -55,7 +54,6 @@ def _say_probabilities(targets: Sequence[Tensor], task: Task) -> list[str]:
     values_kC = torch.cat(list(targets)).double().numpy()
     if values_kC.ndim == 2 and are_probabilities(values_kC):
         return [f"the rows of y sum to 1 like probabilities, but are regression targets: {ARGMAX}"]
-    are_shares = bool(((values_kC >= 0) & (values_kC <= 1)).all())
-    if values_kC.ndim == 1 and are_shares and len(targets) > 1 and np.isin(targets[-1], (0, 1)).all():
+    if values_kC.ndim == 1 and len(targets) > 1 and are_soft_labels(targets[0].numpy(), targets[-1].numpy()):
         return ["y looks like probabilities, but holds regression targets: to train a classifier, pass y > 0.5"]
     return []

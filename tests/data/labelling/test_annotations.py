@@ -84,7 +84,8 @@ def test_other_held_out_labels_are_refused_with_both_sets(tmp_path, kind):
 
 @KINDS
 def test_rejected_labels_are_not_learned(tmp_path, kind):
-    data, labels = read_rows(tmp_path, kind, label=LABELS, answer=["Reject"] * 6 + ["ignore"] * 3 + ["accept"] * 51)
+    answers = ["Reject"] * 5 + ["reject."] + ["ignore"] * 3 + ["ok"] + ["accept"] * 50
+    data, labels = read_rows(tmp_path, kind, label=LABELS, answer=answers)
     assert labels == LABELS[9:] and "answer says ignore or reject in 9 rows" in said(data)
 
 
@@ -170,3 +171,11 @@ def test_discarded_responses_do_not_vote_and_suggestions_are_no_inputs(tmp_path)
     }  # fmt: skip
     data, labels = read_rows(tmp_path, "features", options={"label_column": "pet.responses"}, **columns)
     assert labels == LABELS and data.inputs_n.shape[2] == 3
+
+
+@pytest.mark.parametrize("inputs", [make_features(), pd.DataFrame({"text": TEXTS})], ids=["features", "texts"])
+def test_one_column_of_probabilities_gets_advice_that_works(tmp_path, inputs):
+    rows = inputs.assign(label=[0.2, 0.9, 0.7] * 12 + [0, 1] * 12, split=SPLIT)
+    assert "label looks like a probability" in said(read(save(tmp_path / "rows.csv", rows)))
+    rounded = read(save(tmp_path / "rows.csv", rows.round({"label": 0})))
+    assert rounded.task.names == ("0", "1") and "probability" not in said(rounded)

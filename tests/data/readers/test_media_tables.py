@@ -1,5 +1,6 @@
 """Images and clips in the cells of tables are those of a folder."""
 
+import base64
 import io
 import tracemalloc
 
@@ -106,3 +107,11 @@ def test_the_bytes_of_a_table_are_not_held_in_memory(tmp_path):
     _, peak = tracemalloc.get_traced_memory()
     tracemalloc.stop()
     assert peak < 32e6 / 3 and cells.iloc[300, 0].content == bytes([0, 299 % 256]) * 4000
+
+
+def test_images_are_read_from_json_and_from_the_arrow_files_of_pandas(tmp_path):
+    rows = make_rows(range(COUNT))
+    rows.to_feather(tmp_path / "rows.arrow")
+    urls = [f"data:image/png;base64,{base64.b64encode(cell['bytes']).decode()}" for cell in rows["image"]]
+    of_json, of_arrow = read(save(tmp_path / "rows.json", rows.assign(image=urls))), read(tmp_path / "rows.arrow")
+    assert of_json.inputs_n.shape == (48, 3, 8, 8) and torch.equal(of_json.inputs_n, of_arrow.inputs_n)
