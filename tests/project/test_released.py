@@ -50,13 +50,13 @@ RUNS = [
     *(f"b07667e/{name}" for name in ("digits", "table", "ridge", "pictures")),
     *(f"2cb8928/{name}" for name in ("digits", "distilled", "table", "series", "pictures")),
     *(f"aee58c9/{name}" for name in ("auto", "ccs", "table")),
-    "dc269eb/checked", "dc269eb/export",
+    "28be60f/checked", "28be60f/export",
 ]  # fmt: skip
 # Every run is opened, resumed and asked for predictions. These, of all kinds, are also replayed, scored and drawn.
 # Format 6 has only a run with a network of its own, and a test of its own.
 ONE_OF_EACH_FORMAT = [
     "d28febd/digits", "4877c18/sound", "974456b/text", "23af286/series", "f8c450e/frozen", "5cf48c2/table",
-    "5c3ca8e/hub", "88569aa/pictures", "b07667e/ridge", "2cb8928/digits", "aee58c9/auto", "dc269eb/export",
+    "5c3ca8e/hub", "88569aa/pictures", "b07667e/ridge", "2cb8928/digits", "aee58c9/auto", "28be60f/export",
 ]  # fmt: skip
 KILLED = [name for name in RUNS if len([*(STORED / name / "stage1" / "checkpoints").iterdir()]) > 1]
 
@@ -181,8 +181,8 @@ def test_a_residual_network_is_replayed(copied, tmp_path):
 @pytest.mark.parametrize("name, stage", [
     ("d28febd/digits", "stage2_if_0.6"), ("4877c18/digits", "stage2_if_0.6"),
     ("2cb8928/distilled", "stage2_if_0.3_distilled"), ("aee58c9/auto", "stage2_if_auto"),
-    ("aee58c9/ccs", "stage2_el2n_0.2_ccs"), ("dc269eb/checked", "stage2_if_auto"),
-    ("dc269eb/checked", "stage2_relabel"),
+    ("aee58c9/ccs", "stage2_el2n_0.2_ccs"), ("28be60f/checked", "stage2_if_auto"),
+    ("28be60f/checked", "stage2_relabel"),
 ])  # fmt: skip
 def test_a_pruned_run_is_replayed(copied, tmp_path, name, stage):
     run, words = copied(name)
@@ -210,7 +210,7 @@ def test_a_run_is_scored(copied, name):
 
 
 def test_a_refitted_model_opens_and_predicts(copied):
-    run, _ = copied("dc269eb/checked")
+    run, _ = copied("28be60f/checked")
     refitted = dl.open(run / "refit_stage2_relabel")
     sheet = pd.read_csv(run / "to_check.csv").query("split == 'test'")
     accuracy = load(run / "comparison_relabel.json")["refits"]["stage2"]["test_accuracy"]
@@ -220,12 +220,12 @@ def test_a_refitted_model_opens_and_predicts(copied):
 
 @pytest.mark.slow
 def test_the_stored_checks_give_the_stored_refit(copied):
-    run, words = copied("dc269eb/checked")
+    run, words = copied("28be60f/checked")
     for folder in [*run.glob("refit_*"), run / "stage2_relabel"]:
         shutil.rmtree(folder)
     assert main_pruned.main([*words[2:], "--stage1_dir", str(run), "--wrong_labels", "relabel"]) == 0
     model = "refit_stage2_relabel/model.safetensors"
-    now, then = (safetensors.torch.load_file(folder / model) for folder in (run, STORED / "dc269eb/checked"))
+    now, then = (safetensors.torch.load_file(folder / model) for folder in (run, STORED / "28be60f/checked"))
     torch.testing.assert_close(now, then, rtol=0, atol=1e-3)
 
 
