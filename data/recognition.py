@@ -274,7 +274,7 @@ def _kinds_of_table(
     except UsageError as error:
         unknown = error if text_column else None
     columns = [column for _, column in table.cells.items()]
-    if rules.has_nested_cells:  # a printed list is no text, but a list of tokens is
+    if rules.has_nested_cells:  # count lists of tokens as texts, but not other printed lists
         columns = [column for column in columns if not has_nested_cells(column.iloc[1:])]
         columns += [] if texts is None else [texts]
     has_texts = any(map(is_in_words, columns))

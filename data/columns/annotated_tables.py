@@ -13,14 +13,15 @@ from dataclasses import dataclass, replace
 import numpy as np
 import pandas as pd
 
+from decentralized.data.annotations import annotation_columns
+from decentralized.data.annotations.label_lists import are_soft_labels
+from decentralized.data.annotations.voting import LabelRows, LabelRules, has_plain_labels, settle_labels
 from decentralized.data.columns.description import FEATURES, LABELS, Choice
 from decentralized.data.columns.label_copies import find_checked_columns
 from decentralized.data.core.arrays import ReadOptions
 from decentralized.data.core.file_search import listed
-from decentralized.data.labelling import annotation_columns
-from decentralized.data.labelling.label_lists import are_soft_labels
+from decentralized.data.labelling.label_columns import join_label_columns
 from decentralized.data.labelling.table_parts import list_row_parts, rename_part_cells
-from decentralized.data.labelling.voting import LabelRows, LabelRules, has_plain_labels, settle_labels
 from decentralized.data.tables.cell_values import numbers
 from decentralized.data.tables.nested_columns import ANNOTATION, unpack_cells
 from decentralized.data.tables.notation import write_cells
@@ -99,7 +100,7 @@ def _join_label_columns(table: Table, roles: Roles, options: ReadOptions) -> tup
         names = annotation_columns.find_columns(table.cells, annotation_columns.OF_EACH_ANNOTATOR)
     else:
         names = list(dict.fromkeys(find_name(columns, [name]) or "" for name in options.label_column.split(",")))
-    labels = None if len(names) < 2 or "" in names else annotation_columns.join_label_columns(table.cells, names)
+    labels = None if len(names) < 2 or "" in names else join_label_columns(table.cells, names)
     if labels is None:
         return table, []
     table = _mark_annotations(_set_column(table, options.label_column or "label", labels), names)
@@ -136,18 +137,26 @@ def _settle(
 
     # 3. Keep the first row of each item, with its label and with cells that only its other rows have filled.
     filled = {} if items is None else _fill_first_rows(cells.drop(columns=label), first_R)
+    marked = [_mark_annotations(table, [*verdicts, *of_answers]) for table in tables]
+    return _write_back(marked, labels, label_R, filled, first_R), notes + item_notes + label_notes
+
+
+def _write_back(
+    tables: Sequence[Table], labels: Sequence[str], label_R: list[str], filled: dict[str, list[str]],
+    first_R: np.ndarray,
+) -> list[Table]:  # fmt: skip
+    """Return each table with its share of the settled labels and the ``filled`` columns, and only with first rows."""
     settled = []
     start = 0
-    for table, own_label in zip(tables, labels, strict=True):
+    for table, label in zip(tables, labels, strict=True):
         end = start + len(table.cells)
-        for name, cells_R in (filled | {own_label: label_R}).items():
+        for name, cells_R in (filled | {label: label_R}).items():
             if name in table.cells and cells_R[start:end] != write_cells(table.cells[name]).tolist():
                 table = _set_column(table, name, cells_R[start:end])
         kept_rows = np.flatnonzero(first_R[start:end] == np.arange(start, end)).tolist()
-        table = _mark_annotations(table, [*verdicts, *of_answers])
         settled.append(table if len(kept_rows) == len(table.cells) else table.select(kept_rows))
         start = end
-    return settled, notes + item_notes + label_notes
+    return settled
 
 
 def _say_soft_labels(tables: Sequence[Table], parts: Sequence[str], roles: Roles) -> list[str]:
@@ -180,7 +189,7 @@ def _fill_first_rows(cells: pd.DataFrame, first_R: np.ndarray) -> dict[str, list
 
 
 def _set_column(table: Table, name: str, cells: list[str]) -> Table:
-    """Return a table with these cells in a column. A list counted as text, but its content may not."""
+    """Return a table with these cells in a column. Drop the type text, which a file gives all lists."""
     column = pd.Series(cells, index=table.cells.index, dtype=object)
     types = {other: kind for other, kind in table.types.items() if other != name or kind != "text"}
     return replace(table, cells=table.cells.assign(**{name: column}), types=types)

@@ -11,7 +11,7 @@ from dataclasses import replace
 
 import pandas as pd
 
-from decentralized.data.labelling.class_names import match_spellings
+from decentralized.data.annotations.class_names import match_spellings
 from decentralized.data.tables.notation import spell_category, write_cells
 from decentralized.data.tables.table_files import Table
 

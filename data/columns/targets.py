@@ -13,13 +13,12 @@ import pandas as pd
 import torch
 from torch import Tensor
 
+from decentralized.data.annotations.class_names import check_shared_classes, match_spellings
 from decentralized.data.columns.cell_counts import FEW
 from decentralized.data.columns.description import Column
 from decentralized.data.columns.encoding import read_values, spell_absent
 from decentralized.data.core.file_search import displayable
-from decentralized.data.labelling.class_names import check_shared_classes, match_spellings
-from decentralized.data.labelling.label_lists import list_label_sets
-from decentralized.data.labelling.label_targets import encode_findings, read_findings
+from decentralized.data.labelling.label_targets import encode_findings, list_label_sets, read_findings
 from decentralized.data.labelling.sample_parts import say_alike
 from decentralized.data.tables.notation import parse_amounts, read_categories, write_cells
 from decentralized.data.tables.table_files import Table, shortened

@@ -1,2 +1,2 @@
 """Which label, owner and part (train, validation, test) a file or row has: by folders, names, tables or a manifest.
-Also how annotators' answers become one label. A new layout of a folder belongs here."""
+A new layout of a folder belongs here."""

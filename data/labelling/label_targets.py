@@ -13,8 +13,11 @@ import pandas as pd
 import torch
 from torch import Tensor
 
+from decentralized.data.annotations.label_lists import NONE
 from decentralized.data.core.file_search import displayable, listed
 from decentralized.data.labelling.sample_list import Findings, Sample
+from decentralized.data.tables import notation
+from decentralized.data.tables.nested_cells import NestedCell
 from decentralized.data.tables.table_files import shortened
 from decentralized.data.tasks.classification import Classification
 from decentralized.data.tasks.multilabel import UNKNOWN, Multilabel
@@ -23,7 +26,6 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.process.notes import Note, NoteKind
 
 FLAGS = {"1": 1, "true": 1, "yes": 1, "0": 0, "false": 0, "no": 0, "-1": -1, "": UNKNOWN, "nan": UNKNOWN}
-NONE = "none"  # what samples without any label are called
 
 
 def read_flags(cells: pd.DataFrame, may_be_constant: bool = False) -> pd.DataFrame:
@@ -69,6 +71,15 @@ def read_findings(cells: pd.DataFrame) -> list[Findings | None]:
             f"--label_column names several columns, so each must have 1 and 0, but {odd[0]!r} has {distinct}"
         )
     return list_findings(flags)
+
+
+def list_label_sets(cells: Iterable[str]) -> list[Findings | None]:
+    """Return the labels in each cell of settled labels; None where it is empty."""
+    label_sets: list[Findings | None] = []
+    for cell in cells:
+        names = frozenset(cell.value if isinstance(cell, NestedCell) else [cell])
+        label_sets.append(Findings(names, frozenset()) if cell and cell.lower() not in notation.UNKNOWN else None)
+    return label_sets
 
 
 def name_rarest(findings: Iterable[Findings]) -> list[str]:

@@ -13,8 +13,8 @@ from pathlib import Path
 
 import numpy as np
 
+from decentralized.data.annotations.class_names import check_shared_classes, match_spellings
 from decentralized.data.core.file_search import listed, say_skipped
-from decentralized.data.labelling.class_names import check_shared_classes, match_spellings
 from decentralized.data.labelling.legacy import draw_by_place
 from decentralized.data.labelling.part_names import VALIDATION_AS_TEST, name_part_by_first_word, name_parts
 from decentralized.data.labelling.sample_list import Found, Kind, get_stem

@@ -16,24 +16,24 @@ from urllib.parse import unquote
 import numpy as np
 import pandas as pd
 
-from decentralized.data.core.file_search import displayable, listed
-from decentralized.data.labelling import label_targets, sample_list
-from decentralized.data.labelling.annotation_columns import (
+from decentralized.data.annotations.annotation_columns import (
     OF_EACH_ANNOTATOR,
     find_annotation_columns,
     find_columns,
-    join_label_columns,
     remove_rejected,
     unpack_label_studio,
 )
+from decentralized.data.annotations.label_lists import REPEATING, has_label_sets
+from decentralized.data.annotations.voting import LabelRows, LabelRules, settle_labels
+from decentralized.data.core.file_search import displayable, listed
+from decentralized.data.labelling import label_targets, sample_list
 from decentralized.data.labelling.file_index import FileIndex
-from decentralized.data.labelling.label_columns import find_label_columns
-from decentralized.data.labelling.label_lists import REPEATING, has_label_sets, list_label_sets
+from decentralized.data.labelling.label_columns import find_label_columns, join_label_columns
+from decentralized.data.labelling.label_targets import list_label_sets
 from decentralized.data.labelling.legacy import label_without_votes
 from decentralized.data.labelling.part_names import check_part_cells, name_all_parts, name_part_by_first_word, say_parts
 from decentralized.data.labelling.path_lists import read_path_list
 from decentralized.data.labelling.sample_list import Findings, Sample
-from decentralized.data.labelling.voting import LabelRows, LabelRules, settle_labels
 from decentralized.data.tables.cell_values import numbers
 from decentralized.data.tables.headers import find_header, name_table
 from decentralized.data.tables.nested_cells import NestedCell
@@ -67,6 +67,10 @@ class FileRows:
     others: list[int]
     key_R: list[str]
     part_R: list[str]
+
+    def may_vote(self, rules: Rules) -> bool:
+        """Return whether answers are settled by votes, which finds columns by their names."""
+        return rules.has_annotations and len(set(self.header)) == len(self.header)
 
     def name_columns(self, columns: Sequence[int]) -> pd.DataFrame:
         """Return some columns with their names."""
@@ -105,44 +109,70 @@ def read_rows_of_files(
 ) -> dict[str, Sample]:  # fmt: skip
     """Return the label and the part ('': none) of each file that a table names, by its stem, or with an ``index`` by
     its path; nothing where it names none. Raises UsageError where the labels are not clear."""
-    report, rules = report or TableReport(), Rules(rules)
+    report = report or TableReport()
+    rules = Rules(rules)
     rows = _find_file_rows(table, stems, rules, label_column, index, report.notes)
     if rows is None:
         return {}
-    header, others = rows.header, rows.others
-    is_annotated = rules.has_annotations and len(set(header)) == len(header)
 
     # 1. One column has the labels if the user names it, or if it has a usual name.
-    plain = list(map(plain_name, header))
-    asked = [] if label_column is None else find_label_columns(rows.name_columns(others), label_column, ())
-    labels = header.index(asked[0]) if len(asked) == 1 else None
-    if label_column is None:
-        labels = next((plain.index(name) for name in sample_list.LABEL_COLUMNS if name in plain), None)
+    asked = [] if label_column is None else find_label_columns(rows.name_columns(rows.others), label_column, ())
+    named = _find_place(rows.header, sample_list.LABEL_COLUMNS) if label_column is None else None
+    labels = rows.header.index(asked[0]) if len(asked) == 1 else named
+    if labels is not None:
+        return _read_one_column(rows, labels, rules, report)
 
-    # 2. Several columns may have them: one for each annotator, for the probability of each class, or for each label.
-    if labels is None and is_annotated:
-        about = find_annotation_columns(rows.name_columns(others))
-        others = [k for k in others if header[k] not in about or header[k] in asked]
-        if joined := _join_columns(rows.name_columns(others), asked):
-            report.column = ",".join(joined[0])
-            return _settle_rows(rows, joined[1], report)
-    if labels is None and rules.has_labels_as_values:
-        titled = rows.name_columns(others)
-        titled = titled.apply(read_categories, is_cased=True) if rules.has_one_table_path else titled
-        if samples := read_label_columns(titled, asked):
-            report.column = ",".join(asked or label_targets.read_flags(titled).columns)
-            triples = zip(rows.key_R, samples, rows.part_R, strict=True)
-            return {key: replace(one, part=part) for key, one, part in triples if one.label or rules.has_one_table_path}
+    # 2. Several columns may have them.
+    candidates = _list_candidates(rows, asked, rules)
+    samples = _read_several_columns(rows, candidates, asked, rules, report)
+    if samples is not None:
+        return samples
 
     # 3. Otherwise it is the only column that looks like labels.
-    if labels is None:
-        labels = find_fitting_column(rows.cells[others], header if rules.has_labels_as_values else None, table.file)
-    if labels is None:
-        return {}
-    report.column = header[labels]
-    if not is_annotated:
+    header = rows.header if rules.has_labels_as_values else None
+    labels = find_fitting_column(rows.cells[candidates], header, table.file)
+    return {} if labels is None else _read_one_column(rows, labels, rules, report)
+
+
+def _find_place(header: Sequence[str], names: Sequence[str]) -> int | None:
+    """Return the column that has the first of these names, or None."""
+    plain = list(map(plain_name, header))
+    return next((plain.index(name) for name in names if name in plain), None)
+
+
+def _list_candidates(rows: FileRows, asked: Sequence[str], rules: Rules) -> list[int]:
+    """Return the columns that may have labels. Those about annotators do not, unless the user names them."""
+    if not rows.may_vote(rules):
+        return rows.others
+    about = set(find_annotation_columns(rows.name_columns(rows.others))) - set(asked)
+    return [k for k in rows.others if rows.header[k] not in about]
+
+
+def _read_several_columns(
+    rows: FileRows, candidates: list[int], asked: Sequence[str], rules: Rules, report: TableReport
+) -> dict[str, Sample] | None:
+    """Return the samples if there is a column for each annotator, each probability or each label; else None."""
+    cells = rows.name_columns(candidates)
+    if rows.may_vote(rules) and (joined := _join_columns(cells, asked)):
+        names, cell_R = joined
+        report.column = ",".join(names)
+        return _settle_rows(rows, cell_R, report)
+    if rules.has_one_table_path:
+        cells = cells.apply(read_categories, is_cased=True)
+    samples = read_label_columns(cells, asked) if rules.has_labels_as_values else []
+    if not samples:
+        return None
+    report.column = ",".join(asked or label_targets.read_flags(cells).columns)
+    triples = zip(rows.key_R, samples, rows.part_R, strict=True)
+    return {key: replace(row, part=part) for key, row, part in triples if row.label or rules.has_one_table_path}
+
+
+def _read_one_column(rows: FileRows, labels: int, rules: Rules, report: TableReport) -> dict[str, Sample]:
+    """Return the samples whose labels are in the column at this place."""
+    report.column = rows.header[labels]
+    if not rows.may_vote(rules):
         return label_without_votes(rows.key_R, rows.cells[labels].tolist(), rows.part_R, rules)
-    answers, _, verdict_notes = remove_rejected(rows.name_columns(range(len(header))), report.column, but=())
+    answers, _, verdict_notes = remove_rejected(rows.name_columns(range(len(rows.header))), report.column, but=())
     report.notes += map(get_fact, verdict_notes)  # files have no flags for these guesses
     if not find_annotation_columns(rows.name_columns(rows.others)):
         answers = _collect_label_sets(rows.key_R, answers)
@@ -153,46 +183,55 @@ def _find_file_rows(
     table: Table, stems: set[str], rules: Rules, label_column: str | None, index: FileIndex | None, notes: list[str]
 ) -> FileRows | None:
     """Return the rows that name files; None if no column does. Add to the ``notes``."""
-    # 1. Find the column that names most files.
-    cells, is_one_path = table.cells, rules.has_one_table_path
-    stems_of = {k: find_stems(cells[k], stems) if is_one_path else cells[k].map(sample_list.get_stem) for k in cells}
+    cells = table.cells
+    stems_of = {k: _list_stems(cells[k], stems, rules) for k in cells}
     order = list(cells)
     if rules.has_labels_by_folder:  # row numbers fit numbered files too, but they have no title or are shorter
         order.sort(key=lambda k: (not any(cells[k].iloc[:1]), -cells[k].iloc[1:].map(len).sum()))
     files = max((stems_of[k] for k in order), key=lambda column: len(stems & set(column)), default=None)
     if files is None or not stems & set(files):
         return None
-    is_named_R = files.isin(stems)
-    named = cells[is_named_R]
-    key_R = files[is_named_R].tolist()
+    named_rows = np.flatnonzero(files.isin(stems)).tolist()
+    named = table.select(named_rows)
+    key_R = files.iloc[named_rows].tolist()
     if index:
-        mentions = zip(key_R, named[files.name], named.to_numpy(), strict=True)
+        mentions = zip(key_R, named.cells[files.name], named.cells.to_numpy(), strict=True)
         key_R = [index.find_file(stem, cell, row, table.file) for stem, cell, row in mentions]
+    header = _read_header(cells, named_rows[0], label_column, rules)
+    parts = _find_place(header, sample_list.PART_COLUMNS)
+    others = [k for k in cells if k != parts and not files.equals(stems_of[k])]
+    return FileRows(named.cells, header, others, key_R, _read_parts(named, header, parts, rules, notes))
 
-    # 2. Find the header above its first file.
-    first = int(is_named_R.to_numpy().argmax())
-    above = first - 1 if rules.has_names_below_titles else 0
-    has_names = first > 0
-    if is_one_path and has_names:  # the first rows may name files that are not there
+
+def _list_stems(column: pd.Series, stems: set[str], rules: Rules) -> pd.Series:
+    return find_stems(column, stems) if rules.has_one_table_path else column.map(sample_list.get_stem)
+
+
+def _read_header(cells: pd.DataFrame, first_file: int, label_column: str | None, rules: Rules) -> list[str]:
+    """Return the names in the header above the row of the first file, or numbered ones if there is no header."""
+    above = first_file - 1 if rules.has_names_below_titles else 0
+    has_names = first_file > 0
+    if rules.has_one_table_path and has_names:  # the first rows may name files that are not there
         wanted = [*sample_list.LABEL_COLUMNS, *sample_list.PART_COLUMNS, *(label_column or "").split(",")]
-        row, has_names = find_header(cells.iloc[:SAMPLE], [name for name in wanted if name])
+        row, has_names = find_header(cells.iloc[:SAMPLE], list(filter(None, wanted)))
         above = min(row, above)
-    header = [str(cell) for cell in cells.iloc[above]] if has_names else [f"column {k + 1}" for k in cells]
+    return list(map(str, cells.iloc[above])) if has_names else [f"column {k + 1}" for k in cells]
 
-    # 3. Take the parts from a column, or from the name of the table.
-    plain = list(map(plain_name, header))
-    parts = next((plain.index(name) for name in sample_list.PART_COLUMNS if name in plain), None)
-    part_R = [name_part_by_first_word(table.file.name)] * len(named) if parts is None else named[parts].tolist()
+
+def _read_parts(table: Table, header: list[str], parts: int | None, rules: Rules, notes: list[str]) -> list[str]:
+    """Return the part of each row, from the column at the place ``parts`` or else from the name of the table."""
+    if parts is None:
+        return [name_part_by_first_word(table.file.name)] * len(table.cells)
+    part_R = table.cells[parts].tolist()
     if rules.has_longer_part_names and (longer := name_all_parts(set(part_R) - {""})):
         part_R = [longer.get(cell, "") for cell in part_R]
         notes += say_parts(longer)
-    if is_one_path:
+    if rules.has_one_table_path:
         part_R = read_categories(pd.Series(part_R, dtype=object)).tolist()
-    if parts is not None and rules.has_checked_parts:
-        places = (f"{displayable(table.file.name)}, line {line}" for line in table.line_R[is_named_R.to_numpy()])
+    if rules.has_checked_parts:
+        places = (f"{displayable(table.file.name)}, line {line}" for line in table.line_R)
         check_part_cells(header[parts], part_R, places)
-    others = [k for k in cells if k != parts and not files.equals(stems_of[k])]
-    return FileRows(named, header, others, key_R, part_R)
+    return part_R
 
 
 def _join_columns(cells: pd.DataFrame, asked: Sequence[str]) -> tuple[list[str], list[str]] | None:

@@ -37,7 +37,7 @@ def name_file_parts(places: Sequence[Path]) -> dict[Path, str]:
 
 
 def leave_out_other_splits(folder: Path, files: Sequence[Path]) -> tuple[list[Path], list[str]]:
-    """Return the files without the hub's splits that are no part, such as extra, and a note on these."""
+    """Leave out the hub's further splits, such as extra. Return the other files, and a note."""
     places = {file: file.relative_to(folder) for file in files}
     parts = name_file_parts(list(places.values()))
     others = [file for file, place in places.items() if SHARD.search(file.name) and place not in parts]

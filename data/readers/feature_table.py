@@ -20,6 +20,7 @@ import pandas as pd
 import torch
 from torch import Tensor
 
+from decentralized.data.annotations.label_lists import has_label_sets
 from decentralized.data.columns import encoding, guesses, label_copies
 from decentralized.data.columns.annotated_tables import list_ignored, name_roles
 from decentralized.data.columns.cell_counts import FEW, add_summaries, summarize_table
@@ -42,7 +43,6 @@ from decentralized.data.columns.targets import read_labels
 from decentralized.data.core.arrays import Arrays, ReadOptions
 from decentralized.data.core.file_search import displayable, listed
 from decentralized.data.core.kinds import SampleKind
-from decentralized.data.labelling.label_lists import has_label_sets
 from decentralized.data.labelling.sample_list import OUTCOMES
 from decentralized.data.readers import legacy
 from decentralized.data.tables.cell_values import MARKS

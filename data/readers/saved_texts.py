@@ -24,8 +24,8 @@ def is_saved_dataset(path: Path) -> bool:
 
 
 def read_saved_splits(path: Path, rules: Rules) -> tuple[list[tuple[Table, str]], list[str]]:
-    """The splits of a folder that ``save_to_disk`` wrote: Arrow files, which the package pyarrow reads; and a note on
-    those that are no part. Raises UsageError where all are none."""
+    """Return the training, validation and test splits with their parts, and a note on the other splits. Raise
+    UsageError if there are only others."""
     try:
         import pyarrow as pa
     except ImportError as error:
@@ -44,7 +44,7 @@ def read_saved_splits(path: Path, rules: Rules) -> tuple[list[tuple[Table, str]]
             if split and not files:
                 continue  # it is empty
             arrow = pa.concat_tables([pa.ipc.open_stream(read_bytes(file)).read_all() for file in files])
-            found.append((_of_arrow(folder, arrow, rules), parts.get(split, "")))
+            found.append((_tabulate_arrow(folder, arrow, rules), parts.get(split, "")))
     except (pa.ArrowException, KeyError, TypeError, ValueError, AttributeError) as error:
         what = in_short(error, 200)
         raise UsageError(
@@ -60,8 +60,8 @@ def read_saved_splits(path: Path, rules: Rules) -> tuple[list[tuple[Table, str]]
     )
 
 
-def _of_arrow(folder: Path, arrow: Any, rules: Rules) -> Table:
-    """Its columns of words and numbers as text; classes by their names. Files are left out."""
+def _tabulate_arrow(folder: Path, arrow: Any, rules: Rules) -> Table:
+    """Return the columns as cells, with classes by their names. Leave out columns of files."""
     cells, named = {}, class_names(arrow.schema.metadata)
     for name in arrow.column_names:
         values = arrow.column(name).to_pylist() if arrow.schema.field(name).type.num_fields == 0 else []

@@ -14,6 +14,7 @@ from pathlib import Path
 import numpy as np
 import pandas as pd
 
+from decentralized.data.annotations.label_lists import has_label_sets
 from decentralized.data.columns import guesses, label_copies
 from decentralized.data.columns.annotated_tables import Roles, find_name, read_annotations
 from decentralized.data.columns.cell_counts import add_summaries, summarize_table
@@ -23,7 +24,6 @@ from decentralized.data.core.arrays import ReadOptions
 from decentralized.data.core.file_search import ABOUT, displayable, find_files, listed, say_skipped
 from decentralized.data.labelling import label_columns
 from decentralized.data.labelling.folder_layouts import labelled_files
-from decentralized.data.labelling.label_lists import has_label_sets
 from decentralized.data.labelling.label_targets import read_flags
 from decentralized.data.labelling.part_names import name_part_by_first_word, name_part_folders
 from decentralized.data.labelling.sample_list import LABEL_COLUMNS, PARTS, SUBMISSION, Found, Kind, Sample

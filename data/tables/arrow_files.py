@@ -130,7 +130,7 @@ def _add_files(table: pd.DataFrame, name: str, order: list[str], pieces: Iterabl
 
 
 def class_names(metadata: dict[bytes, bytes] | None) -> dict[str, list[str]]:
-    """What Hugging Face datasets note in Arrow and Parquet files: the names of the classes that a column numbers."""
+    """Return the names of the classes that each column numbers, as Hugging Face datasets notes them."""
     features = _read_features(metadata)
     return {name: about["names"] for name, about in features.items() if isinstance(about, dict) and about.get("names")}
 

@@ -110,14 +110,16 @@ def simplify(value: Any) -> Any:
         return {str(key): simplify(item) for key, item in value.items()}
     if isinstance(value, set | frozenset):
         return sorted(value, key=str)
-    is_long_list = isinstance(value, list | tuple) and len(value) > LONG_VECTOR and isinstance(value[0], Real)
-    if not isinstance(value, list | tuple) or (is_long_list and set(map(type, value)) <= {int, float}):
-        value = np.asarray(value)
-        if value.ndim == 0:
-            return value.item()
-        if value.dtype.kind in "biuf":
-            return value
-    return [simplify(item) for item in value]
+    if isinstance(value, list | tuple) and not _is_long_vector(value):
+        return list(map(simplify, value))
+    array = np.asarray(value)
+    if array.ndim == 0:
+        return array.item()
+    return array if array.dtype.kind in "biuf" else list(map(simplify, array))
+
+
+def _is_long_vector(items: list[Any] | tuple[Any, ...]) -> bool:
+    return len(items) > LONG_VECTOR and set(map(type, items)) <= {int, float}
 
 
 def hold_bytes(content: bytes, hold: Callable[[str, bytes], HeldFile] = HeldFile.hold) -> str:

@@ -1,7 +1,7 @@
 """Unpack the nested columns of a table with names: objects become columns, and lists of numbers become vectors.
 
 What cannot be unpacked gets the type NESTED or BINARY, and is no input. Lists of labels are read in
-:mod:`data.labelling.label_lists`.
+:mod:`data.annotations.label_lists`.
 
 Legend: R rows, F numbers of a vector.
 """
@@ -22,8 +22,11 @@ from decentralized.data.tables.nested_cells import NestedCell, has_nested_cells,
 from decentralized.data.tables.table_files import Table, find_types, one_line, plain_name
 from decentralized.utils.errors import UsageError
 
-# The types of columns that are no inputs. An annotation says how a label came about.
-NESTED, BINARY, ANNOTATION = "nested", "binary", "annotation"
+# The types of columns that cannot be inputs.
+NESTED = "nested"
+BINARY = "binary"
+ANNOTATION = "annotation"  # says how a label came about
+
 WRAPPERS = ("data", "fields", "inputs")  # Label Studio and Argilla keep a sample's own columns in these objects
 NUMBERED = re.compile(r"(.+)\[\d+\]")  # the name of one number of a vector
 MOST_KEYS = 200  # of the objects in one column

@@ -12,10 +12,10 @@ import pandas as pd
 from PIL import Image
 
 from decentralized.peers.exchange.pools import Disagreement, TeamRefusal
-from decentralized.peers.links.owner_keys import make_key
+from decentralized.peers.links.owner_keys import make_key, read_key
 from decentralized.peers.owner_run import Choices, join_team
 from decentralized.peers.simulation import simulate_team
-from decentralized.peers.team_file import make_team
+from decentralized.peers.team_file import make_team, read_team
 from decentralized.utils.args import Config
 from decentralized.utils.config.parser import read_flags
 from decentralized.utils.process.command import restore_settings
@@ -102,6 +102,20 @@ class SmallTeam:
         self.team = make_team(self.folder / "team.json", [key.card for key in self.keys], given, **terms)
         self.runs = [RunFolder(self.folder / "results" / name) for name in self.names]
         self.links = make_memory_links(len(data))
+
+    @classmethod
+    def open_stored(cls, folder, team_file, names, run_prefix=""):
+        """Return a team whose keys, tables and runs an earlier version has stored in a folder."""
+        for key in folder.glob("keys/*.key"):
+            key.chmod(0o600)
+        stored = cls.__new__(cls)
+        stored.team = read_team(folder / team_file)
+        stored.names = names
+        stored.keys = [read_key(folder / "keys" / f"{name}.key") for name in names]
+        stored.paths = [folder / f"{name}.csv" for name in names]
+        stored.runs = [RunFolder(folder / f"{run_prefix}{name}") for name in names]
+        stored.links = make_memory_links(len(names))
+        return stored
 
     def write(self, k, table):
         """Write the table of an owner, and return its path."""

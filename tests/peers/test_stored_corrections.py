@@ -7,13 +7,9 @@ import safetensors.torch
 import torch
 
 import decentralized as dl
-from decentralized.peers.links.owner_keys import read_key
-from decentralized.peers.team_file import read_team
-from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.visualization.report import write_report
 from tests import ROOT
 from tests.data.checked.cheap_tables import make_animals
-from tests.peers.memory_links import make_memory_links
 from tests.peers.teams import SmallTeam
 from tests.released.corrected_team import NAMES
 
@@ -25,16 +21,7 @@ def test_a_corrected_team_is_stored():
 
 
 def open_second_training(folder):
-    for key in folder.glob("keys/*.key"):
-        key.chmod(0o600)
-    team = SmallTeam.__new__(SmallTeam)
-    team.team = read_team(folder / "second.json")
-    team.names = NAMES
-    team.keys = [read_key(folder / "keys" / f"{name}.key") for name in NAMES]
-    team.paths = [folder / f"{name}.csv" for name in NAMES]
-    team.runs = [RunFolder(folder / f"second_{name}") for name in NAMES]
-    team.links = make_memory_links(len(NAMES))
-    return team
+    return SmallTeam.open_stored(folder, "second.json", NAMES, run_prefix="second_")
 
 
 @pytest.mark.slow

@@ -19,7 +19,11 @@ from decentralized.utils.stored.checked_json import Record, read_json
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import write_json
 
-TRAINING, CHOOSING, CONTROLS, AUDITING = PARTS = ("training", "choosing", "controls", "auditing")
+TRAINING = "training"
+CHOOSING = "choosing"
+CONTROLS = "controls"
+AUDITING = "auditing"
+PARTS = (TRAINING, CHOOSING, CONTROLS, AUDITING)
 WHOLE = "whole"
 
 Times = Mapping[str, float]  # seconds of the WHOLE command, and of its PARTS

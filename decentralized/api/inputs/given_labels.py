@@ -12,8 +12,8 @@ import torch
 from torch import Tensor
 
 from decentralized.api.inputs.given_parts import ARGMAX, Gathered
-from decentralized.data.labelling.class_names import find_abstentions, match_spellings
-from decentralized.data.labelling.label_lists import are_probabilities, are_soft_labels
+from decentralized.data.annotations.class_names import find_abstentions, match_spellings
+from decentralized.data.annotations.label_lists import are_probabilities, are_soft_labels
 from decentralized.data.tasks.classification import Classification
 from decentralized.data.tasks.task import Task
 from decentralized.utils.errors import UsageError

@@ -14,8 +14,8 @@ from PIL import Image
 from scipy import sparse
 from torch import Tensor
 
+from decentralized.data.annotations.label_lists import are_probabilities
 from decentralized.data.core.file_search import listed
-from decentralized.data.labelling.label_lists import are_probabilities
 from decentralized.data.tables.table_files import Table
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.machine import memory

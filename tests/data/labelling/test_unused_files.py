@@ -84,7 +84,7 @@ def test_the_refusal_says_why_a_table_gives_no_labels(tmp_path, name, content, r
         read(tmp_path / "data")
 
 
-def test_tables_that_disagree_are_said(tmp_path):
+def test_a_line_names_the_table_that_decides_a_disagreement(tmp_path):
     folder = save_pictures(tmp_path / "data", NAMES)
     save(folder / "a.csv", pd.DataFrame({"file": NAMES, "label": LABELS}))
     save(folder / "b.csv", pd.DataFrame({"file": NAMES[:3], "label": "cat"}))

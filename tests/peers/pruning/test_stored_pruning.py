@@ -6,17 +6,13 @@ import pandas as pd
 import pytest
 
 import decentralized as dl
-from decentralized.peers.links.owner_keys import read_key
 from decentralized.peers.owner_pruning import prune_together, publish_pruning
 from decentralized.peers.pruning.pruning_request import Pruning
-from decentralized.peers.team_file import read_team
 from decentralized.training.prediction.trained_model import open_model
-from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.later_model import list_later_models
 from decentralized.visualization.report import write_report
 from tests import ROOT
 from tests.command import load
-from tests.peers.memory_links import make_memory_links
 from tests.peers.teams import SmallTeam
 from tests.released.interrupted_team import OWNERS
 
@@ -31,15 +27,7 @@ def test_a_pruned_team_is_stored():
 @pytest.mark.parametrize("stored", STORED, ids=lambda path: path.parent.name)
 def test_the_owners_get_their_results_again_and_prune_further(stored, tmp_path):
     folder = shutil.copytree(stored, tmp_path / "pruned")
-    for key in folder.glob("keys/*.key"):
-        key.chmod(0o600)
-    team = SmallTeam.__new__(SmallTeam)
-    team.team = read_team(folder / "team.json")
-    team.names = OWNERS
-    team.keys = [read_key(folder / "keys" / f"{name}.key") for name in OWNERS]
-    team.paths = [folder / f"{name}.csv" for name in OWNERS]
-    team.runs = [RunFolder(folder / name) for name in OWNERS]
-    team.links = make_memory_links(len(OWNERS))
+    team = SmallTeam.open_stored(folder, "team.json", OWNERS)
     removed = "bonn/pruning_if_auto/removed.csv"
     (folder / removed).unlink()
 

@@ -8,21 +8,18 @@ from __future__ import annotations
 import re
 import shlex
 import unicodedata
-from collections.abc import Collection, Sequence
+from collections.abc import Collection
 from dataclasses import replace
-from itertools import islice, pairwise
+from itertools import islice
 from typing import Any
 
 import numpy as np
 import pandas as pd
 
 from decentralized.data.core.file_search import listed
-from decentralized.data.labelling.label_lists import are_probabilities
-from decentralized.data.labelling.label_targets import read_flags
-from decentralized.data.tables.cell_values import numbers
-from decentralized.data.tables.nested_cells import FEW_CELLS, NestedCell, hold_cells, read_cell
+from decentralized.data.tables.nested_cells import FEW_CELLS, hold_cells, read_cell
 from decentralized.data.tables.nested_columns import ANNOTATION
-from decentralized.data.tables.notation import read_categories, write_cells
+from decentralized.data.tables.notation import write_cells
 from decentralized.data.tables.table_files import SAMPLE, Table, plain_name
 from decentralized.utils.process.notes import Note
 from decentralized.utils.wording import count_noun
@@ -41,7 +38,6 @@ REJECTED = {"reject", "rejected"}
 NOT_ACCEPTED = {*REJECTED, "ignore", "ignored", "skip", "skipped", "discard", "discarded"}
 VERDICTS = ACCEPTED | NOT_ACCEPTED
 LONGEST_VERDICT = 20  # letters; a cell may hold a book
-AGREEING = 0.2  # Cohen's kappa of the columns of two annotators, at least
 TWICE = 0.1  # share of the rows in which an annotator may meet equal features again
 
 
@@ -167,31 +163,3 @@ def _say_differences(inputs: pd.DataFrame) -> list[str]:
                 "these are no inputs, leave them out with --ignore_columns"
             ]
     return []
-
-
-def join_label_columns(cells: pd.DataFrame, names: Sequence[str]) -> list[str] | None:
-    """Return one cell a row for several columns that hold annotators' labels or the probabilities of classes. Return
-    None for other columns, such as those of multi-label targets."""
-    columns = cells[list(names)].apply(write_cells)
-    are_annotators = len(find_columns(columns, OF_EACH_ANNOTATOR)) == len(names)
-    if not are_annotators and len(read_flags(columns, may_be_constant=True).columns) == len(names):
-        return None
-    values_RK = np.stack([np.minimum(*(numbers(columns[name], mark)[0] for mark in ".,")) for name in names], 1)
-    is_known_R = ~np.isnan(values_RK).all(1)
-    if not are_annotators and is_known_R.any() and are_probabilities(values_RK[is_known_R]):
-        scores = (dict(zip(names, values_K, strict=True)) for values_K in values_RK.tolist())
-        return [NestedCell.hold(row) if is_known else "" for row, is_known in zip(scores, is_known_R, strict=True)]
-    if not are_annotators and not _do_columns_agree(columns.apply(read_categories)):
-        return None
-    return [NestedCell.hold([[read_cell(cell)] for cell in row if cell]) for row in columns.to_numpy()]
-
-
-def _do_columns_agree(columns: pd.DataFrame) -> bool:
-    """Return whether each column equals the next one more often than chance, in the rows that both have."""
-    for first, second in pairwise(columns):
-        both = columns[(columns[first] != "") & (columns[second] != "")]
-        shares = [both[name].value_counts(normalize=True) for name in (first, second)]
-        chance = shares[0].mul(shares[1], fill_value=0).sum()
-        if not (both[first] == both[second]).mean() > chance + AGREEING * (1 - chance):
-            return False
-    return True

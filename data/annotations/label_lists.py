@@ -13,12 +13,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterable, Mapping
+from itertools import chain
 from numbers import Real
 from typing import Any
 
 import numpy as np
 
-from decentralized.data.labelling.sample_list import Findings
 from decentralized.data.tables.cell_values import LARGEST
 from decentralized.data.tables.nested_cells import NestedCell, read_cell, write_cell
 from decentralized.data.tables.notation import UNKNOWN
@@ -31,6 +31,7 @@ Answers = dict[str, list[Answer]]  # by cell
 ANSWER_KEYS = ("choices", "result", "value", "label", "labels", "name")  # under which an object has its names
 OF_VOTES = re.compile(r"vote|annotator|rater|responses", re.IGNORECASE)  # in the name of a column
 TAG = re.compile(r"[BI]-[A-Z]")  # of a token, as in B-PER
+NONE = "none"  # what samples without any label are called
 SEPARATORS = "#|"
 REPEATING = 0.1  # share of the lists with a name twice, from which on they are votes
 ROUNDING = 0.02  # of the sum of printed probabilities
@@ -53,17 +54,23 @@ def read_answers(cells: Collection[str], column: str) -> tuple[Answers, list[str
         return answers | {cell: [] for cell in nested} | chosen, [note]
 
     # 3. Otherwise they list names: those of one annotator, or one of each.
-    lists = [list(map(write_cell, value)) for value in nested.values() if _is_flat(value) and len(value) > 1]
-    has_repeats = sum(len(set(one)) < len(one) for one in lists) > REPEATING * len(lists)
+    answers |= _read_name_lists(nested, column, has_plain_names=bool(names))
+    return answers, [f"the labels are the names in the lists of {column}"]
+
+
+def _read_name_lists(values: Mapping[str, Any], column: str, has_plain_names: bool) -> Answers:
+    """Return the answers in cells that list names. Refuse tags of tokens, spans, and a column without any name."""
+    lists = [list(map(write_cell, value)) for value in values.values() if _is_flat(value) and len(value) > 1]
+    has_repeats = sum(len(set(names)) < len(names) for names in lists) > REPEATING * len(lists)
     are_votes = has_repeats or bool(OF_VOTES.search(column))
-    answers |= {cell: _list_answers(value, are_votes) for cell, value in nested.items()}
-    has_tags = has_repeats and ("tags" in column.lower() or any(TAG.match(name) for one in lists for name in one))
-    if has_tags or any(map(_has_spans, nested.values())) or not any(answers.values()):
+    answers = {cell: _list_answers(value, are_votes) for cell, value in values.items()}
+    has_tags = has_repeats and ("tags" in column.lower() or any(map(TAG.match, chain.from_iterable(lists))))
+    if has_tags or any(map(_has_spans, values.values())) or not (any(answers.values()) or has_plain_names):
         raise UsageError(
             f"the column {column!r} has no labels of whole samples, but cells such as "
-            f"{shortened(max(nested, key=len))}: choose another column with --label_column"
+            f"{shortened(max(values, key=len))}: choose another column with --label_column"
         )
-    return answers, [f"the labels are the names in the lists of {column}"]
+    return answers
 
 
 def _select_nested(values: Mapping[str, Any]) -> dict[str, Any]:
@@ -133,10 +140,13 @@ def _tabulate_scores(values: Mapping[str, Any], may_be_flags: bool) -> tuple[lis
     if len(scores) < len(rows) or len(names) < 2:
         return None
     scores_DC = np.array([[row.get(name) or 0 for name in names] for row in scores.values()], np.float64)
-    are_named = all(isinstance(values[cell], dict) for cell in scores)
-    are_equally_long = all(len(row) == len(names) for row in scores.values())
-    are_no_ids = (scores_DC % 1 != 0).any() or (may_be_flags and np.isin(scores_DC, (0, 1)).all())
-    return (list(scores), names, scores_DC) if are_named or (are_equally_long and are_no_ids) else None
+    if not all(isinstance(values[cell], dict) for cell in scores):  # a list of whole numbers may hold class ids
+        are_equally_long = set(map(len, scores.values())) == {len(names)}
+        has_fractions = (scores_DC % 1 != 0).any()
+        are_flags = may_be_flags and np.isin(scores_DC, (0, 1)).all()
+        if not are_equally_long or not (has_fractions or are_flags):
+            return None
+    return list(scores), names, scores_DC
 
 
 def _name_scores(value: Any) -> dict[str, Any] | None:
@@ -187,12 +197,3 @@ def write_answer(answer: Answer) -> str:
 def has_label_sets(cells: Iterable[str]) -> bool:
     """Return whether any cell of :func:`write_answer` has several labels, which makes the task multi-label."""
     return any(isinstance(cell, NestedCell) for cell in cells)
-
-
-def list_label_sets(cells: Iterable[str]) -> list[Findings | None]:
-    """Return the labels in each cell of :func:`write_answer`; None where it is empty."""
-    label_sets: list[Findings | None] = []
-    for cell in cells:
-        names = frozenset(cell.value if isinstance(cell, NestedCell) else [cell])
-        label_sets.append(Findings(names, frozenset()) if cell and cell.lower() not in UNKNOWN else None)
-    return label_sets

@@ -9,15 +9,15 @@ import re
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Hashable, Sequence
 from dataclasses import dataclass
+from itertools import chain
 from statistics import fmean
 
 import numpy as np
 import pandas as pd
 
+from decentralized.data.annotations.class_names import MARKS, find_abstentions
+from decentralized.data.annotations.label_lists import NONE, Answer, Answers, read_answers, write_answer
 from decentralized.data.core.file_search import listed
-from decentralized.data.labelling.class_names import MARKS, find_abstentions
-from decentralized.data.labelling.label_lists import Answer, Answers, read_answers, write_answer
-from decentralized.data.labelling.label_targets import NONE
 from decentralized.data.tables.cell_values import MISSING
 from decentralized.data.tables.notation import UNKNOWN, spell_category, spell_value
 from decentralized.utils.errors import UsageError
@@ -63,35 +63,47 @@ def settle_labels(rows: LabelRows, rules: LabelRules) -> tuple[list[str], np.nda
     """Return the label of each row ('': none), the first row [R] of its item, which has the result, and notes."""
     # 1. Read the answers in each distinct cell, without those that say "no label".
     answers, notes = read_answers(dict.fromkeys(rows.cell_R), rows.column)
-    names = {name for own in answers.values() for answer in own for name in answer}
+    names = set(chain.from_iterable(_list_all(answers)))
     are_values = rules.kind == "value" or (rules.kind is None and _are_measurements(names))
     abstentions, abstention_notes = _find_abstentions(rows, answers, names, rules, are_values)
     notes += abstention_notes
-    answers = {cell: [one for one in own if abstentions.isdisjoint(one)] for cell, own in answers.items()}
+    answers = {cell: list(filter(abstentions.isdisjoint, own)) for cell, own in answers.items()}
+    is_multilabel = any(len(answer) != 1 for answer in _list_all(answers))
+    if is_multilabel and are_values:
+        raise UsageError(f"the column {rows.column!r} has several labels in a cell, but a regression needs one number")
 
-    # 2. Give the first row of each item the answers of all its rows.
+    # 2. Let the answers of each item vote.
+    first_R, answers_R = _gather_answers(rows, answers)
+    winner_R = [_choose_answer(own, are_values, is_multilabel) for own in answers_R]
+    notes += _say_votes(rows, answers_R, winner_R, are_values)
+    if is_multilabel and rules.kind != "classes":
+        fact = "a sample may have several labels"
+        notes.append(Note(f"{fact}; with --label_kind classes, each combination is a class", fact=fact))
+    cells = {winner: _write_label(winner, rules.kind) for winner in set(winner_R)}
+    return [cells[winner] for winner in winner_R], first_R, notes
+
+
+def _list_all(answers: Answers) -> list[Answer]:
+    return list(chain.from_iterable(answers.values()))
+
+
+def _gather_answers(rows: LabelRows, answers: Answers) -> tuple[np.ndarray, list[list[Answer]]]:
+    """Return the first row [R] of each row's item, and the answers of each item in its first row."""
     first_rows: dict[Hashable, int] = {}
     first_R = [row if item is None else first_rows.setdefault(item, row) for row, item in enumerate(rows.item_R)]
     answers_R: list[list[Answer]] = [[] for _ in first_R]
     for first, cell in zip(first_R, rows.cell_R, strict=True):
         answers_R[first] += answers[cell]
+    return np.array(first_R, np.int64), answers_R
 
-    # 3. Let them vote.
-    is_multilabel = any(len(answer) != 1 for own in answers.values() for answer in own)
-    if is_multilabel and are_values:
-        raise UsageError(f"the column {rows.column!r} has several labels in a cell, but a regression needs one number")
-    vote = _vote_on_each_name if is_multilabel else _vote_on_class
-    vote = _average if are_values else vote
-    winners = [vote(own) if len(own) > 1 else next(iter(own), None) for own in answers_R]
-    voted_rows = [row for row, own in enumerate(answers_R) if len(own) > 1]
-    if voted_rows:
-        ties = [rows.name_row(row) for row in voted_rows if winners[row] is None]
-        notes.append(_say_votes(len(voted_rows), ties, are_values))
-    cells = {winner: _write_label(winner, rules.kind) for winner in set(winners)}
-    if is_multilabel and rules.kind != "classes":
-        fact = "a sample may have several labels"
-        notes.append(Note(f"{fact}; with --label_kind classes, each combination is a class", fact=fact))
-    return [cells[winner] for winner in winners], np.array(first_R, np.int64), notes
+
+def _choose_answer(answers: Sequence[Answer], are_values: bool, is_multilabel: bool) -> Answer | None:
+    """Return the answer that counts for one item; None if it has none, or if they tie."""
+    if len(answers) < 2:
+        return next(iter(answers), None)
+    if are_values:
+        return _average(answers)
+    return _vote_on_each_name(answers) if is_multilabel else _vote_on_class(answers)
 
 
 def _are_measurements(names: Collection[str]) -> bool:
@@ -146,15 +158,21 @@ def _average(answers: Sequence[Answer]) -> Answer | None:
         return None
 
 
-def _say_votes(count: int, ties: list[str], are_values: bool) -> str:
+def _say_votes(
+    rows: LabelRows, answers_R: list[list[Answer]], winner_R: list[Answer | None], are_values: bool
+) -> list[str]:
     """Say how many items have several answers, and which of them tie."""
-    samples = f"{count_noun(count, 'sample')} with several answers"
+    voted_rows = [row for row, answers in enumerate(answers_R) if len(answers) > 1]
+    if not voted_rows:
+        return []
+    samples = f"{count_noun(len(voted_rows), 'sample')} with several answers"
     if are_values:
-        return f"{samples}: the label is their mean"
+        return [f"{samples}: the label is their mean"]
+    ties = [rows.name_row(row) for row in voted_rows if winner_R[row] is None]
     if not ties:
-        return f"{samples}: the majority decides, and there is no tie"
+        return [f"{samples}: the majority decides, and there is no tie"]
     names = listed(ties, most=3, separator="; ")
-    return f"{samples}: the majority decides; a tie leaves {len(ties):,} without a label ({names})"
+    return [f"{samples}: the majority decides; a tie leaves {len(ties):,} without a label ({names})"]
 
 
 def _write_label(answer: Answer | None, kind: str | None) -> str:
