@@ -255,6 +255,12 @@ def _no_labels(found: Found, path: Path, kind: Kind, rules: int) -> UsageError:
     start = f"{kind.dataset}: no labels found for the {kind.many} in {path}"
     for file, reason in _explain_tables(found, kind, rules).items():
         return UsageError(f"{start}: {displayable(os.path.relpath(file, path))} is not used ({reason})")
+    names = [folder.name for folder in entries(path)[0]]
+    parts = [name for name in names if name.lower() in PARTS]
+    if len(parts) == 1 and len(names) > 1 and all(sample.part == "train" for sample in found.samples):
+        return UsageError(
+            f"{start}: {parts[0]} is taken for the training set, and has no class folders; if it is a class, rename it"
+        )
     return UsageError(
         f"{start}: there are no folders of two or more classes, no table of labels and no labels in the file names; "
         f"{kind.advice}"

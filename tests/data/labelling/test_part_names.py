@@ -4,6 +4,7 @@ import pandas as pd
 import pytest
 
 from decentralized.data.labelling.part_names import name_parts
+from decentralized.utils.errors import UsageError
 from tests.data.exports import LABELS, PETS, SPLIT, TEXTS, count_parts, make_features, read, said, save, save_pictures
 
 LONGER = {"train": "weak-training", "val": "goldDev", "test": "gold testset"}
@@ -66,3 +67,11 @@ def test_an_unlabelled_test_folder_stays_beside_train(tmp_path):
     names = [f"train/{label}.{k}.png" for k, label in enumerate(LABELS)] + ["test1/1.png", "test1/2.png"]
     data = read(save_pictures(tmp_path / "data", names))
     assert count_parts(data) == (48, 0, 12) and "2 images beside train and test" in said(data)
+
+
+def test_a_class_called_train_gets_advice_that_works(tmp_path):
+    folder = save_pictures(tmp_path / "data", [f"{name}/{k}.png" for name in ("car", "train") for k in range(10)])
+    with pytest.raises(UsageError, match="train is taken for the training set.*if it is a class, rename it"):
+        read(folder)
+    (folder / "train").rename(folder / "trains")
+    assert list(read(folder).task.names) == ["car", "trains"]
