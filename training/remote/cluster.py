@@ -131,10 +131,11 @@ def connected(cluster: str, memory_gb: float = 0) -> Iterator[Client]:
         if name.startswith(("distributed", "tornado")):  # they tell every lost connection with a traceback
             logging.getLogger(name).setLevel(logging.CRITICAL)
     if cluster.startswith("local:"):
+        worker_count = int(cluster.removeprefix("local:"))
         with (
             dask.config.set(QUIET_SERVERS | PATIENT_RESTARTS),
             LocalCluster(
-                n_workers=int(cluster.removeprefix("local:")),
+                n_workers=worker_count,
                 threads_per_worker=1,
                 host="127.0.0.1",
                 dashboard_address=None,
@@ -146,6 +147,8 @@ def connected(cluster: str, memory_gb: float = 0) -> Iterator[Client]:
         ):
             close_web_servers(client)
             yield client
+            with contextlib.suppress(TimeoutError):  # Dask fails if it closes while a killed worker restarts
+                client.wait_for_workers(worker_count, timeout=SECONDS_FOR_WORKERS)
         return
     if cluster.startswith("slurm:"):
         with dask.config.set(QUIET_SERVERS), slurm_cluster(cluster, memory_gb) as jobs, Client(jobs) as client:

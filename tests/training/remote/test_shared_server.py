@@ -55,6 +55,23 @@ def test_a_cell_that_kills_its_process_is_named_and_the_others_finish(tmp_path):
     assert results == {"lr-0.1": 0.1, "lr-0.2": 0.2} and "died" in failed["lr-0.3"]
 
 
+@pytest.mark.slow
+@pytest.mark.usefixtures("forked_processes")
+def test_a_local_cluster_closes_only_after_a_killed_worker_is_back(monkeypatch):
+    from dask.distributed import KilledWorker, LocalCluster
+
+    close, worker_counts = LocalCluster.__exit__, []
+
+    def count_and_close(cluster, *error):
+        worker_counts.append(len(cluster.scheduler.workers))
+        return close(cluster, *error)
+
+    monkeypatch.setattr(LocalCluster, "__exit__", count_and_close)
+    with connected("local:1") as client, pytest.raises(KilledWorker):
+        client.submit(os._exit, 1).result()
+    assert worker_counts == [1]
+
+
 def test_a_cell_without_memory_is_left_out_of_the_table(tmp_path, monkeypatch, capsys):
     finish = Trainer.finish
 
