@@ -17,6 +17,7 @@ from decentralized.utils.wording import inflect_noun
 
 DISTRIBUTION = "decentralized-learning"
 REQUIREMENTS = Path(__file__).resolve().parents[2] / "requirements.txt"  # of a clone
+ENVIRONMENT = REQUIREMENTS.with_name(".venv")  # which make creates
 LOWER_BOUND = re.compile(r"(?P<name>[\w.-]+)[^#]*?>=(?P<bound>[\d.]+)")
 MODULES = {"pillow": "PIL", "scikit-learn": "sklearn"}  # the other packages are imported by their names
 PACKAGES = {module: name for name, module in MODULES.items()}
@@ -65,16 +66,22 @@ def find_outdated() -> dict[str, str]:
 
 
 def describe_gaps(missing: list[str], outdated: list[str], is_notebook: bool) -> str:
-    """Return the line that names these packages, and says how to install them."""
+    """Return the line that names these packages. It ends with the command that installs them, ready to be pasted."""
     gaps = []
     if missing:
         gaps.append(f"lacks the {inflect_noun(len(missing), 'package')} {', '.join(map(repr, missing))}")
     if outdated:
         gaps.append(f"has too old a version of {', '.join(outdated)}")
-    advice = "'source .venv/bin/activate' first ('make demo' sets it up), or 'pip install .' in the clone"
+    names = [*missing, *(phrase.split()[0] for phrase in outdated)]
+    install = f"install --upgrade {' '.join(names)}" if outdated else f"install {' '.join(names)}"
+    python = sys.executable or "python"
+    cause = f"{python} {', and '.join(gaps)}"
     if is_notebook:
-        advice = "'%pip install .' in the project's folder"
-    return f"{sys.executable or 'this Python'} {', and '.join(gaps)}: {advice}."
+        return f"{cause}: run %pip {install}"
+    quoted_python = f'"{python}"' if " " in python else python
+    if ENVIRONMENT.is_dir() and ENVIRONMENT.resolve() != Path(sys.prefix).resolve():
+        return f"{cause}: activate the environment {ENVIRONMENT}, or run {quoted_python} -m pip {install}"
+    return f"{cause}: run {quoted_python} -m pip {install}"
 
 
 def is_from_old_import(error: BaseException) -> bool:

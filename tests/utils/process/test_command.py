@@ -77,7 +77,7 @@ def test_without_the_environment_a_line_says_what_to_do(command):
     output, errors = (process := start(command, *flags, python=("-S",))).communicate()
     assert process.returncode == 2 and output == ""
     [line] = errors.splitlines()
-    assert line.startswith("error: ") and "lacks the packages '" in line and "'pip install .'" in line
+    assert line.startswith("error: ") and "lacks the packages '" in line and " -m pip install " in line
 
 
 def test_a_missing_file_of_the_project_is_no_missing_package():

@@ -150,7 +150,7 @@ def test_a_missing_package_is_a_line(cell, capsys):
         raise ModuleNotFoundError("No module named 'zarr'", name="zarr")
 
     assert main() == 2
-    assert "lacks the package 'zarr': '%pip install .'" in capsys.readouterr().err
+    assert "lacks the package 'zarr': run %pip install zarr" in capsys.readouterr().err
 
 
 def test_a_fault_of_ours_is_a_traceback(cell):

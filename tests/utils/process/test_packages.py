@@ -76,3 +76,18 @@ def test_old_zarr_deletes_no_scores(tmp_path):
     with pytest.raises(ImportError, match="too old"):
         read_sound_scores(tmp_path)
     assert tmp_path.is_dir()
+
+
+def test_the_line_ends_with_a_command_for_this_python_and_names_only_another_venv_that_exists(monkeypatch, tmp_path):
+    monkeypatch.setattr(packages, "ENVIRONMENT", tmp_path / ".venv")
+    monkeypatch.setattr(sys, "executable", "/my tools/python")
+
+    def describe(*outdated):
+        return packages.describe_gaps(["safetensors", "soundfile"], list(outdated), is_notebook=False)
+
+    assert describe().endswith(': run "/my tools/python" -m pip install safetensors soundfile')
+    assert describe("zarr 2.18.7 (needs 3.1)").endswith("pip install --upgrade safetensors soundfile zarr")
+    (tmp_path / ".venv").mkdir()
+    assert ".venv" in describe() and describe().endswith("pip install safetensors soundfile")
+    monkeypatch.setattr(sys, "prefix", str(tmp_path / ".venv"))
+    assert ".venv" not in describe()
