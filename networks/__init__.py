@@ -22,7 +22,7 @@ from torch import Tensor, nn
 from torch.nn.parameter import is_lazy
 
 from decentralized.networks.architectures.states import load_state
-from decentralized.networks.architectures.torchvision_models import zero_residual_branches
+from decentralized.networks.architectures.torchvision_models import initialize_resnet, zero_residual_branches
 from decentralized.networks.fine_tuning import (
     HAVE_TWO_STEMS,
     RESNETS,
@@ -61,6 +61,7 @@ def load_model(
     form: Mapping[str, Any] | None = None,
     options: Mapping[str, Any] | None = None,
     adaptation: Adaptation | None = None,
+    is_from_scratch: bool = True,
 ) -> nn.Module:
     """A network on the CPU: a fresh one by its name in ``NETWORKS``, or a trained one by its file.
 
@@ -78,6 +79,7 @@ def load_model(
     did. ``form``: of inputs that it gets as a program gave them (:mod:`networks.own_forms`). ``options``: of
     ``--option``; a user's function gets those that it declares. ``adaptation``: of a published network
     (:mod:`networks.fine_tuning`); by default a pretrained one gets only its published first layer.
+    ``is_from_scratch``: false where the caller will load weights, or freeze some.
 
     Raises UsageError: unknown name, impossible shape, weights that cannot be had, a damaged file.
     """
@@ -141,6 +143,12 @@ def load_model(
         model = create(num_outputs, choose_built_shape(shape, adaptation), **sizes, **by_itself)
         if not isinstance(model, nn.Module):
             raise UsageError(f"{name} returns a {type(model).__name__}: it must return the network, an nn.Module.")
+        if name in RESNETS and not pretrained:
+            # --smooth_layers wants weights that move little.
+            if is_from_scratch and not smooth and not is_of_user(NETWORKS, str(name)) and Rules(rules).has_quick_resnets:
+                initialize_resnet(model)
+            elif Rules(rules).has_gentle_start:
+                zero_residual_branches(model)
         check_one_input(str(name), model)
         if next(model.parameters(), None) is None:
             raise UsageError(f"{name} has no parameters, so there is nothing to train: end it with an nn.Linear.")
@@ -151,8 +159,6 @@ def load_model(
             give_sizes(name, whole, shape if form is None else input_shape)
     if pretrained and published:
         load_pretrained(model, published, find_head(model)[0], rules)
-    elif name in RESNETS and Rules(rules).has_gentle_start:
-        zero_residual_branches(model)
     adapt_network(model, num_outputs, adaptation)
     if Rules(rules).has_safe_layout:
         guard_narrow_strided_layers(model)

@@ -29,7 +29,9 @@ SqueezeNet 1.1 (Iandola et al., 2016) differs from torchvision's:
 from __future__ import annotations
 
 import math
+from typing import Any
 
+import torch
 from torch import nn
 
 
@@ -54,6 +56,34 @@ def zero_residual_branches(resnet: nn.Module) -> None:
     for block in resnet.modules():
         if last_norm := getattr(block, "bn3", getattr(block, "bn2", None)):
             nn.init.zeros_(last_norm.weight)
+
+
+@torch.no_grad()
+def initialize_resnet(resnet: Any) -> None:
+    """Draw weights from which SGD learns quickly (docs/measurements/networks-results.md)."""
+    convolutions = [layer for layer in resnet.modules() if isinstance(layer, nn.Conv2d)]
+    norms = [layer for layer in resnet.modules() if isinstance(layer, nn.BatchNorm2d)]
+    for convolution, norm in zip(convolutions, norms, strict=True):
+        # Before BatchNorm, smaller weights learn faster. These are half of PyTorch's default.
+        bound = 0.5 / math.sqrt(convolution.weight[0].numel())
+        convolution.weight.uniform_(-bound, bound)
+        # Their outputs are small too. A variance of 1 would spoil the predictions of a short training.
+        norm.running_var = convolution.weight.square().sum((1, 2, 3))
+
+    # The first layer sees edges and hues. Otherwise the brightness would drown them.
+    resnet.conv1.weight -= 0.9 * resnet.conv1.weight.mean((1, 2, 3), keepdim=True)
+
+    # A branch at zero passes no gradient to its convolutions, and with branches at 1 ResNet-50 diverges.
+    blocks = [*resnet.layer1, *resnet.layer2, *resnet.layer3, *resnet.layer4]
+    branch_norms = [getattr(block, "bn3", block.bn2) for block in blocks]
+    for norm in branch_norms:
+        norm.weight.fill_(0.3)
+
+    # The steps of a head with many inputs overshoot. Shrink these to the length of 128 inputs, and keep the outputs.
+    scale = math.sqrt(128 / resnet.fc.in_features)
+    for norm in resnet.layer4[0].downsample[1], *branch_norms[-len(resnet.layer4) :]:
+        norm.weight.mul_(scale)
+    resnet.fc.weight /= scale
 
 
 def resnet18(num_classes: int, image_shape: tuple[int, int, int]) -> nn.Module:

@@ -15,6 +15,7 @@
     12 (commit aee58c9)
     13 (commit 28be60f)
     14 (commit c759a81)
+    15
 
 What an older version stored opens in every later one, and a run continues by the rules that it began with
 (``Execution.rules``), as does its replay. :class:`Rules` says from which format on a rule holds, and other files ask
@@ -30,7 +31,7 @@ from typing import Any
 
 from decentralized.utils.errors import UsageError
 
-FORMAT = 14
+FORMAT = 15
 
 
 class Since:
@@ -307,6 +308,9 @@ class Rules(int):
     has_checked_groups = Since(14)
     # Label Studio, Prodigy and doccano have readers of their own; before, general guesses read their exports
     has_tool_readers = Since(14)
+
+    # from random weights, ResNets start with small convolutions and live branches; before, with branches at zero
+    has_quick_resnets = Since(15)
 
 
 def record_rules(rules: int) -> dict[str, int]:
