@@ -79,6 +79,8 @@ def introduce_run(job: Job, rounds: int, run_dir: Path) -> None:
             say_changes(describe_job(job, rounds))
         if optimizer_line := describe_chosen_optimizer(vars(job.config)):
             say_once(optimizer_line)
+        if job.config.model == "squeezenet" and not (job.config.pretrained or job.config.weights):
+            say_once("from random weights, --model squeezenet_bn learns much faster than squeezenet")
         if adaptation_line := describe_adaptation(job):
             say_once(adaptation_line)
         say_columns(job)

@@ -69,7 +69,7 @@ class SampleFlags:
     augment: str = flag(
         "auto", help="data augmentation during training. Images take 'crop' (a random crop), 'flip' (a horizontal "
         "flip) or 'crop_flip', and sequences take 'noise' or 'mask'. 'auto' means 'crop_flip' for colour photographs "
-        "('flip' with --model cnn_quick and for fine-tuning), and 'none' otherwise",
+        "('flip' with --model cnn_quick or squeezenet_bn, and for fine-tuning), and 'none' otherwise",
         choices=("auto", "none", "crop", "flip", "crop_flip", "noise", "mask"),
     )
     scale: bool = flag(

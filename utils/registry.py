@@ -87,6 +87,7 @@ TASKS = {  # a subclass of data.tasks.task.Task
 
 NETWORKS: dict[str, Any] = {  # (outputs, input shape) -> nn.Module: networks/__init__.py
     "squeezenet": "decentralized.networks.architectures.torchvision_models:squeezenet",
+    "squeezenet_bn": "decentralized.networks.architectures.squeezenet_bn:squeezenet_bn",
     "shufflenet": "decentralized.networks.architectures.torchvision_models:shufflenet",
     "resnet18": "decentralized.networks.architectures.torchvision_models:resnet18",
     "resnet34": "decentralized.networks.architectures.torchvision_models:resnet34",

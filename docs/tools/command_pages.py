@@ -9,7 +9,7 @@ from typing import Any
 
 from decentralized.commands import COMMANDS
 from decentralized.utils.args import Config
-from decentralized.utils.config.defaults import OF_DATA, OF_NETWORKS, RECIPES
+from decentralized.utils.config.defaults import OF_DATA, OF_NETWORKS, QUICK_NETWORKS, RECIPES
 from decentralized.utils.config.fields import GROUPS
 from decentralized.utils.config.network_defaults import FROM_RANDOM_WEIGHTS
 from decentralized.utils.config.pruning_flags import EXCLUDING, PruningConfig
@@ -287,7 +287,7 @@ def join_values(markdown: str) -> str:
 def format_dependent_defaults() -> str:
     """Return the table of the defaults that follow from one choice of data, network, algorithm or recipe."""
     cases: list[dict[str, Any]] = [{"dataset_name": name} for name in OF_DATA]
-    cases += [{"model": name} for name in (*OF_NETWORKS, "cnn_quick", *FROM_RANDOM_WEIGHTS, "hf:NAME")]
+    cases += [{"model": name} for name in (*OF_NETWORKS, *QUICK_NETWORKS, *FROM_RANDOM_WEIGHTS, "hf:NAME")]
     cases += [{"model": "resnet18", "pretrained": True}]
     cases += [{"trainable": "lora"}, {"partition": "natural"}, {"protocol": "ridge"}]
     cases += [{"recipe": name} for name in RECIPES]

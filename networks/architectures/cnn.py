@@ -139,11 +139,7 @@ def cnn_quick(num_classes: int, image_shape: tuple[int, int, int]) -> nn.Sequent
     It learns photographs in a few epochs on a CPU, by three ideas of airbench (Jordan 2024, arXiv 2404.00498): the
     first layer whitens patches, convolutions start as the identity, and the head gets small inputs. Here the whitening
     is a fixed frequency transform with BatchNorm, so that no worker needs another's data to build the network."""
-    channels, *sides = image_shape
-    stride = 2 if min(sides) >= SMALLEST_HALVED else 1
-    whitening = Whitening(channels, stride)
-    whitened_sides = [(side - 2) // stride + 1 for side in sides]
-    quarter_height, quarter_width = (math.ceil(side / 8) for side in whitened_sides)  # after two poolings
+    whitening, quarter_pooling = make_outer_layers(image_shape)
     head = nn.Linear(4 * 96, num_classes)
     nn.init.uniform_(head.weight, -0.25, 0.25)  # large enough to pass gradients on from the first step
     return nn.Sequential(
@@ -152,11 +148,21 @@ def cnn_quick(num_classes: int, image_shape: tuple[int, int, int]) -> nn.Sequent
         Block(48, 64),
         Block(64, 96, is_pooled=True),
         Block(96, 96),
-        nn.MaxPool2d((quarter_height, quarter_width), ceil_mode=True),
+        quarter_pooling,
         nn.Flatten(),
         SmallFeatures(),
         head,
     )
+
+
+def make_outer_layers(image_shape: tuple[int, int, int]) -> tuple[Whitening, nn.MaxPool2d]:
+    """Return the first layer of a quick network, and the last pooling, which leaves 2 x 2 pixels."""
+    channels, *sides = image_shape
+    stride = 2 if min(sides) >= SMALLEST_HALVED else 1
+    whitening = Whitening(channels, stride)
+    whitened_sides = [(side - 2) // stride + 1 for side in sides]
+    quarter_height, quarter_width = (math.ceil(side / 8) for side in whitened_sides)  # after two poolings
+    return whitening, nn.MaxPool2d((quarter_height, quarter_width), ceil_mode=True)
 
 
 class Whitening(nn.Module):
@@ -212,8 +218,12 @@ class Block(nn.Module):
 
 
 class SmallFeatures(nn.Module):
-    """Give each sample's features mean 0 and deviation 0.1, so that the head bears the convolutions' learning rate."""
+    """Give each sample's features mean 0 and a small deviation, so that the head bears the convolutions' rate."""
+
+    def __init__(self, deviation: float = 0.1):
+        super().__init__()
+        self.deviation = deviation
 
     def forward(self, features_BF: Tensor) -> Tensor:
         """Return the inputs of the head."""
-        return 0.1 * F.layer_norm(features_BF, features_BF.shape[-1:])
+        return self.deviation * F.layer_norm(features_BF, features_BF.shape[-1:])

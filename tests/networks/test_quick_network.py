@@ -1,27 +1,30 @@
-"""``cnn_quick``, and the line that recommends it."""
+"""``cnn_quick`` and ``squeezenet_bn``, and the lines that recommend them."""
 
 import dataclasses
 
 import pytest
 import torch
+from PIL import Image
 
 import decentralized as dl
 from decentralized.networks import load_model
 from decentralized.training import export
-from decentralized.training.run_start import describe_slow_training
+from decentralized.training.run_start import describe_slow_training, introduce_run
 from decentralized.training.setup.build import build
 from decentralized.utils.args import Config
+from decentralized.utils.config.defaults import QUICK_NETWORKS
 from decentralized.utils.config.parser import parse
 from tests.command import LONGER, load, prune, same_tensors, train, train_until_killed
 
 QUICK = ("--model", "cnn_quick", "--engine", "threads")
 
 
+@pytest.mark.parametrize("name", QUICK_NETWORKS)
 @pytest.mark.parametrize("channels", [1, 3])
-def test_it_takes_images_of_8_to_64_pixels_and_200_classes(channels):
+def test_it_takes_images_of_8_to_64_pixels_and_200_classes(name, channels):
     for side in (8, 9, 10, 19, 20, 28, 33, 64):
         shape = channels, side, 72 - side
-        assert load_model("cnn_quick", 200, shape, seed=0)(torch.ones(1, *shape)).shape == (1, 200)
+        assert load_model(name, 200, shape, seed=0)(torch.ones(1, *shape)).shape == (1, 200)
 
 
 @pytest.mark.parametrize("flags", [(), ("--optimizer", "adam"), ("--momentum", "0.9"), ("--protocol", "scaffold")])
@@ -61,3 +64,46 @@ def test_it_resumes_prunes_and_exports(tmp_path):
         assert scores.count() == run.scores("if").count()
         assert scores.std() > 0
     assert export.main([str(folder), str(tmp_path / "model.onnx")]) == 0
+
+
+def test_both_get_the_same_defaults_for_photographs(tmp_path):
+    for k in range(60):
+        (tmp_path / str(k % 2)).mkdir(exist_ok=True)
+        Image.new("RGB", (8, 8), (4 * k, 0, 255 - k)).save(tmp_path / str(k % 2) / f"{k}.png")
+    flags = "--dataset_path", str(tmp_path), "--num_workers", "2", "--no-dirichlet"
+    quick, squeezed = (parse(Config, [*flags, "--model", name], "") for name in QUICK_NETWORKS)
+    assert dataclasses.replace(quick, model="squeezenet_bn") == squeezed
+    assert (squeezed.optimizer, squeezed.worker_weights) == ("nesterov", "samples")
+    assert build(squeezed).samples.augmentation == "flip"
+
+
+@pytest.mark.slow
+def test_squeezenet_bn_has_the_modules_of_squeezenet():
+    def list_kernels(name):
+        return [weight.shape for weight in load_model(name, 10, (3, 32, 32)).parameters() if weight.dim() == 4]
+
+    assert list_kernels("squeezenet_bn")[1:] == list_kernels("squeezenet")[1:]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_pretrained", [False, True])
+def test_squeezenet_names_it_only_from_random_weights(is_pretrained, publish, tmp_path, capsys):
+    publish("squeezenet")
+    introduce_run(build(Config(model="squeezenet", pretrained=is_pretrained, lr=0.001, num_workers=2)), 1, tmp_path)
+    assert "".join(capsys.readouterr()).count("squeezenet_bn") == (0 if is_pretrained else 1)
+
+
+@pytest.mark.slow
+@pytest.mark.filterwarnings("ignore:scores of 'if'")
+def test_squeezenet_bn_learns_and_is_scored_split_and_exported(tmp_path):
+    flags = "--model squeezenet_bn --engine loop --num_workers 2 --max_train 100 --epochs 4 --val_fraction 0.03".split()
+    whole = train(tmp_path, *flags, "--eval_every", "100")
+    assert load(whole / "summary.json")["test_accuracy"] > 0.5
+    split = train(tmp_path, *flags, "--eval_every", "100", "--stages", "2", name="split")
+    assert same_tensors(whole / "model.safetensors", split / "model.safetensors")
+    run = dl.open(whole.parent)
+    methods = {"if": {}, "kfac": {}, "dice": {"dice_rounds": 1}, "delete": {"delete_checkpoints": 1}}
+    for method, options in methods.items():
+        scores = run.scores(method, **options)
+        assert scores.count() == 100 and scores.std() > 0
+    assert export.main([str(whole.parent), str(tmp_path / "model.onnx")]) == 0

@@ -51,7 +51,7 @@ from decentralized.training.setup.stage_plan import record_of, stages_of
 from decentralized.training.setup.start_weights import keep_outputs, lengthen_texts, load_weights
 from decentralized.utils.args import Config
 from decentralized.utils.config.algorithm_flags import ShapeFlags
-from decentralized.utils.config.defaults import OF_NETWORKS
+from decentralized.utils.config.defaults import OF_NETWORKS, QUICK_NETWORKS
 from decentralized.utils.config.fields import select_group
 from decentralized.utils.config.network_defaults import choose_fine_tuning, is_fine_tuning
 from decentralized.utils.config.network_flags import SizeFlags
@@ -239,7 +239,7 @@ def make_samples(config: Config, split: DataSplit, scaling: Sequence[Tensor] | N
     augmentation = config.augment
     if augmentation == "auto":
         natural = dataset.pictures and dataset.channels == 3 and get_reader_name(config.dataset_name) in NATURAL_IMAGES
-        is_short = config.model == "cnn_quick" or is_fine_tuning(vars(config))
+        is_short = config.model in QUICK_NETWORKS or is_fine_tuning(vars(config))
         of_photographs = "flip" if is_short else "crop_flip"  # crops pay only in long trainings
         augmentation = of_photographs if natural and config.trainable != "head" else "none"
     if augmentation not in kind.augmentations:
@@ -323,6 +323,7 @@ def make_network(
         config.model, task.num_outputs, shape, config.pretrained, seed=start, sizes=plan["sizes"],
         smooth=config.smooth_layers, rules=plan["rules"], form=form, options=plan["options"],
         adaptation=plan_adaptation(config, task, shape),
+        is_from_scratch=not config.weights and config.trainable == "all",
     )  # fmt: skip
     if find_start(config) is not None:
         return lengthen_texts(find_continued_blueprint(config), model, task.num_outputs, shape)

@@ -41,7 +41,8 @@ OF_NETWORKS: dict[str, dict[str, Any]] = {  # with which scores predict retraini
     "gpt_smooth": {"optimizer": "adamw", "lr": 0.02, "eps": 0.01},
 }
 SQUEEZENET = {"optimizer": "adamw", "lr": 0.002, "batch_size": 8}  # without BatchNorm it stays near chance under SGD
-QUICK_LENGTH = {"epochs": 10, "batch_size": 16}  # of cnn_quick, measured in docs/measurements/pruning-results.md
+QUICK_NETWORKS = ("cnn_quick", "squeezenet_bn")  # they train alike
+QUICK_LENGTH = {"epochs": 10, "batch_size": 16}  # measured in docs/measurements/pruning-results.md
 QUICK_SGD = {"optimizer": "nesterov", "lr": 0.5, "momentum": 0.6, "wd": 4e-4}  # more momentum drives workers apart
 TABLE_NETWORKS = ("mlp_table", "mlp_wide")  # they train alike
 TABLE_ADAM = {"optimizer": "adamw", "lr": 0.03, "eps": 0.03}  # of mlp_table; with this eps scores predict retraining
@@ -108,7 +109,7 @@ def find_defaults(given: Mapping[str, Any]) -> tuple[dict[str, Any], dict[str, A
         suitable["pretrained"] = True
     suitable |= OF_NETWORKS.get(resolve_network(scored or model, rules), {})
     suitable |= choose_published_training({**needed, **given, "model": scored or model}, rules)
-    if (scored or model) == "cnn_quick":
+    if (scored or model) in QUICK_NETWORKS:
         suitable |= choose_quick_training({**needed, **given})
     if {**suitable, **needed, **given}.get("trainable") == "lora":  # --lr alone means the usual AdamW
         suitable |= {"optimizer": "adamw"} if "lr" in given else LORA
@@ -154,7 +155,7 @@ def choose_published_training(flags: Mapping[str, Any], rules: Rules) -> dict[st
 
 
 def choose_quick_training(flags: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the defaults of ``cnn_quick``. Its large learning rate suits only gossip SGD with its own momentum."""
+    """Return the defaults of the QUICK_NETWORKS. Their large rate suits only gossip SGD with their own momentum."""
     is_sgd = flags.get("optimizer", "sgd") in ("sgd", "nesterov")
     has_own_momentum = flags.get("momentum", QUICK_SGD["momentum"]) == QUICK_SGD["momentum"]
     is_gossip = flags.get("protocol", "gossip") in ("gossip", "local")
@@ -260,7 +261,7 @@ def may_weigh_owners(flags: Mapping[str, Any]) -> bool:
     and robust rules are made for steps of equal size, and of a user's optimizer nothing is known."""
     is_wanted = flags.get("partition") == "natural" or flags.get("model") in TABLE_NETWORKS  # else other shares count
     model = flags.get("model_A") or flags.get("model")
-    is_wanted |= model == "cnn_quick" or is_fine_tuning({**flags, "model": model})
+    is_wanted |= model in QUICK_NETWORKS or is_fine_tuning({**flags, "model": model})
     if not is_wanted or not Rules(flags.get("rules") or FORMAT).has_weighted_owners:
         return False
     if get_reader_name(flags.get("dataset_name")) in ("air", "timeseries"):

@@ -44,7 +44,8 @@ def with_norm() -> nn.Sequential:
 
 @pytest.mark.fast_cases(6)
 @pytest.mark.parametrize(
-    "name", ["mlp", "mlp_smooth", "cnn", "cnn_smooth", "cnn_20_50", "resnet18", "resnet50", "squeezenet"]
+    "name",
+    ["mlp", "mlp_smooth", "cnn", "cnn_smooth", "cnn_20_50", "resnet18", "resnet50", "squeezenet", "squeezenet_bn"],
 )
 def test_a_network_is_the_composition_of_its_blocks(name):
     model, inputs = load_model(name, 10, (3, 16, 16), seed=0).eval(), torch.randn(2, 3, 16, 16)
