@@ -24,6 +24,8 @@ MOST_FILLED = 0.6  # share of the rows that a column of checked labels has
 LEAST_KNOWN = 0.8  # share of its cells that are classes of the label
 LEAST_REPEATED = 0.9  # share of its cells that equal a sheet's checks, of which a person may have revised some
 NEARLY_FULL = 0.9  # share of the rows from which on a column may be a good input with a few gaps
+LEAST_BY_CLASS = 0.8  # the share of its cells that equal the checks, as a mean over the classes
+FEWEST_OF_CLASS = 3  # checks, for a class to count in that mean
 CHECKED_NAMES = ("checked", "checked label", "checked labels")
 
 
@@ -77,7 +79,7 @@ def find_repeated_checks(cells: pd.DataFrame, label: str, sources: Sequence[str]
     if not names:
         return []
     labels_R = _spell_labels(cells[label], options)
-    checks_R = _spell_labels(pd.Series([checks.get(source, "") for source in sources], dtype=object), options)
+    checks_R = _spell_checks(sources, options)
     is_checked_R = checks_R != ""
     most_spellings = 4 * len({*checks_R, *labels_R})
     repeating = []
@@ -95,6 +97,46 @@ def find_repeated_checks(cells: pd.DataFrame, label: str, sources: Sequence[str]
         if (is_repeated and is_mostly_shared) or (has_gaps and has_classes and (is_repeated or is_named)):
             repeating.append(name)
     return repeating
+
+
+def exempt_inputs(
+    repeating: list[str], sparse: list[str], cells: pd.DataFrame, sources: Sequence[str], options: ReadOptions
+) -> tuple[list[str], list[str]]:
+    """Return the results of :func:`find_repeated_checks` and :func:`find_checked_columns` without the inputs that only
+    resemble labels. If a class is rare, any column of mostly zeros agrees with most checks."""
+    if not (repeating or sparse) or not options.checked or not options.rules.has_copies_by_class:
+        return repeating, sparse
+    checks_R = _spell_checks(sources, options)
+    is_checked_R = checks_R != ""
+    inputs = []
+    for name in {*repeating, *sparse}:
+        if plain_name(name) in CHECKED_NAMES:
+            continue
+        own_R = _spell_labels(cells[name], options)
+        is_filled_R = own_R != ""
+        words = {value for value in own_R[is_filled_R] if not value.isdigit()}
+        if name in sparse and len(words) > 2:  # no input has the names of so many classes by chance
+            continue
+        is_shared_R = is_filled_R & is_checked_R
+        is_same = pd.Series(own_R == checks_R)[is_shared_R]
+        classes = is_same.groupby(checks_R[is_shared_R])
+        # The mean of no classes is NaN, so a column that shares too few rows with the checks is not refuted.
+        is_refuted = classes.mean()[classes.size() >= FEWEST_OF_CLASS].mean() < LEAST_BY_CLASS
+        is_good_input = name not in sparse and not is_same.all() and not _follows_checks(is_filled_R, is_checked_R)
+        if is_refuted or is_good_input:
+            inputs.append(name)
+    return [name for name in repeating if name not in inputs], [name for name in sparse if name not in inputs]
+
+
+def _follows_checks(is_filled_R: np.ndarray, is_checked_R: np.ndarray) -> bool:
+    """Return whether a column has over twice as many gaps in the unchecked rows, if there are any."""
+    return bool(is_checked_R.all() or np.mean(~is_filled_R[~is_checked_R]) > 2 * np.mean(~is_filled_R[is_checked_R]))
+
+
+def _spell_checks(sources: Sequence[str], options: ReadOptions) -> np.ndarray:
+    """Return the checked label [R] of each row, or ''."""
+    checks = options.checked or {}
+    return _spell_labels(pd.Series([checks.get(source, "") for source in sources], dtype=object), options)
 
 
 def _spell_labels(column: pd.Series, options: ReadOptions) -> np.ndarray:

@@ -297,6 +297,7 @@ def _add_label_copies(
     cells = cells.reset_index(drop=True)
     checked = label_copies.find_repeated_checks(cells, label, row_names, options)
     sparse = label_copies.find_checked_columns(cells[[label, *free]], label)
+    checked, sparse = label_copies.exempt_inputs(checked, sparse, cells, row_names, options)
     added = label_copies.find_added_columns(list(tables[0].cells), label)
     notes = []
     if options.checked is None and not added and not options.language:

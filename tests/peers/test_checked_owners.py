@@ -67,3 +67,12 @@ def test_an_owner_keeps_the_labels_of_a_class_that_its_checks_lack(tmp_path, cap
     team.finish("train")
     assert set(read_csv(team.runs[0].label_table_path).query("label == 'ant'").suggested) == {"ant"}
     assert "".join(capsys.readouterr()).count("lack the class ant") == 1
+
+
+def test_an_owner_corrects_a_fallback_class_that_its_checks_refute(tmp_path):
+    table, true = ANIMALS[0]
+    table = table.assign(label=table.label.where(table.label == true, "other"))
+    team = SmallTeam(tmp_path, [check_rows(table, true), ANIMALS[1][0]], FLAGS)
+    team.own_flags = {0: {"checked_labels": "expert"}}
+    team.finish("train")
+    assert (read_csv(team.runs[0].label_table_path).query("label == 'other'").suggested == "ant").mean() > 0.9

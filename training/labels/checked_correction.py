@@ -6,7 +6,7 @@
 3. Bayes' rule joins the two. They are not independent, so held-out samples decide how much each counts.
 
 The checked samples must be drawn at random. Those on which a model is least sure would bias the refit.
-A class that they lack keeps its labels, and some of its samples stand in for it in the refit.
+A class on which they say nothing keeps its labels, and some of its samples stand in for it in the refit.
 The constants were chosen on other seeds than those of docs/measurements/pruning-results.md.
 
 Legend: n samples with a cheap label, v checked samples, p of them with both labels, C classes, F features, A = F + 1
@@ -39,6 +39,7 @@ STRENGTHS = (1.0, 3.0, 10.0, 30.0, 100.0, 300.0, 1000.0)  # in samples, of the p
 MODEL_WEIGHTS, LABEL_WEIGHTS = (0.5, 0.75, 1.0, 1.25), (0.0, 0.25, 0.5, 0.75, 1.0, 1.25)
 FEWEST_PAIRS = 10
 EM_ROUNDS = 10
+FEWEST_REFUTING = 5  # if half of the labels of a class were right, so many would all be wrong in 3 % of the draws
 FEWEST_STAND_INS = 2  # of a class, so that one is fitted while another is held out
 
 
@@ -70,15 +71,20 @@ def correct_labels(
     *,
     seed: int | None = 0,
     has_spared_classes: bool = True,
+    is_spared_n: Tensor | None = None,
+    groups: tuple[Tensor, Tensor] | None = None,
 ) -> Correction:
     """Return the probability of each true class, for samples with a cheap label.
 
     ``layer_CA`` is the last linear layer of a model that has learned the cheap labels, with its bias as a last column.
     The features are its inputs. ``cheap_v``: the cheap labels of the checked samples, or -1 where they have none.
     ``memorized_nC``: the part of each sample's logits that the model has learned from this sample alone.
-    ``seed``: of the folds. ``has_spared_classes``: a class that the checked samples lack keeps its labels.
+    ``seed``: of the folds. ``has_spared_classes``: the samples ``is_spared_n`` keep their labels, by default those of
+    :func:`find_unjudged`. ``groups``: of the samples [n] and of the checked ones [v], such as their patients.
     """
-    is_spared_n = ~torch.isin(cheap_n, checked_v) & has_spared_classes
+    if is_spared_n is None:
+        is_spared_n = find_unjudged(cheap_n, checked_v, cheap_v)
+    is_spared_n = is_spared_n & has_spared_classes
     places_s, weights_s = draw_stand_ins(cheap_n, is_spared_n, len(checked_v), seed)
     refit = refit_last_layer(
         layer_CA,
@@ -86,6 +92,7 @@ def correct_labels(
         torch.cat([checked_v, cheap_n[places_s]]),
         torch.cat([torch.ones(len(checked_v)), weights_s]),
         seed,
+        None if groups is None else torch.cat([groups[1], groups[0][places_s]]),
     )
     refit = Refit(refit.layer_CA, refit.held_out_vC[: len(checked_v)])
     logits_nC = apply_layer(refit.layer_CA, features_nF)
@@ -103,6 +110,16 @@ def correct_labels(
         corrected_p = cheap_p.where(torch.isin(cheap_p, cheap_n[is_spared_n]), corrected_p)
     probabilities_nC[is_spared_n] = one_hot(cheap_n[is_spared_n], len(layer_CA)).float()
     return Correction(probabilities_nC, logits_nC, refit, corrected_p)
+
+
+def find_unjudged(cheap_n: Tensor, checked_v: Tensor, cheap_v: Tensor | None) -> Tensor:
+    """Return which labels [n] have a class that the checked samples neither confirm nor refute. They refute one that
+    several of them have as their cheap label, and none truly has, such as a labeller's fallback."""
+    is_judged_n = torch.isin(cheap_n, checked_v)
+    if cheap_v is not None:
+        classes, counts = cheap_v.unique(return_counts=True)
+        is_judged_n |= torch.isin(cheap_n, classes[counts >= FEWEST_REFUTING])
+    return ~is_judged_n
 
 
 def apply_layer(layer_CA: Tensor, features_nF: Tensor) -> Tensor:
@@ -144,15 +161,20 @@ def draw_stand_ins(labels_n: Tensor, is_spared_n: Tensor, v: int, seed: int | No
 
 
 def refit_last_layer(
-    layer_CA: Tensor, features_vF: Tensor, labels_v: Tensor, weights_v: Tensor | None = None, seed: int | None = 0
+    layer_CA: Tensor,
+    features_vF: Tensor,
+    labels_v: Tensor,
+    weights_v: Tensor | None = None,
+    seed: int | None = 0,
+    group_v: Tensor | None = None,
 ) -> Refit:
     """Return the layer that fits the checked samples and stays near ``layer_CA``. A layer of zeros gives the fit to
-    the checked samples alone. ``weights_v``: of their losses. ``seed``: of the folds."""
+    the checked samples alone. ``weights_v``: of their losses. ``seed``: of the folds, which keep each group whole."""
     layer_CA = layer_CA.float()
     inputs_vA = pad(features_vF.float(), (0, layer_CA.shape[1] - features_vF.shape[1]), value=1.0)
     weights_v = torch.ones(len(labels_v)) if weights_v is None else weights_v.float() / weights_v.float().mean()
     directions_AR = choose_directions(layer_CA, inputs_vA, has_bias=layer_CA.shape[1] > features_vF.shape[1])
-    fold_v = draw_folds(len(labels_v), FOLDS, seed)
+    fold_v = draw_grouped_folds(len(labels_v), group_v, seed)
     losses, layers, held_out = [], [], []
     for scale in SCALES if layer_CA.any() else SCALES[:1]:
         path = fit_path(inputs_vA @ directions_AR, scale * inputs_vA @ layer_CA.T, labels_v, weights_v, fold_v)
@@ -162,6 +184,15 @@ def refit_last_layer(
             held_out.append(held_out_vC)
     shares_K = (-torch.tensor(losses) / TOLERANCE).softmax(0)  # so few samples do not tell one best candidate
     return Refit(torch.tensordot(shares_K, torch.stack(layers), 1), torch.tensordot(shares_K, torch.stack(held_out), 1))
+
+
+def draw_grouped_folds(v: int, group_v: Tensor | None, seed: int | None) -> Tensor:
+    """Return the fold [v] of each sample. A held-out sample whose group is fitted would reward memorizing it."""
+    if group_v is not None:
+        groups, number_v = group_v.unique(return_inverse=True)
+        if 1 < len(groups) < v:
+            return draw_folds(len(groups), FOLDS, seed)[number_v]
+    return draw_folds(v, FOLDS, seed)
 
 
 def choose_directions(layer_CA: Tensor, inputs_vA: Tensor, has_bias: bool) -> Tensor:

@@ -19,7 +19,7 @@ from torch import Tensor
 
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.labels import model_outputs
-from decentralized.training.labels.checked_correction import apply_layer, correct_labels
+from decentralized.training.labels.checked_correction import apply_layer, correct_labels, find_unjudged
 from decentralized.training.labels.checked_run import CheckedRun
 from decentralized.training.labels.further_evidence import limit_changes
 from decentralized.training.labels.label_noise import TINY, Judgement
@@ -49,9 +49,16 @@ def find_checked(job: Job, ids_n: Tensor) -> np.ndarray:
 
 
 def find_spared(job: Job) -> Tensor:
-    """Return which training samples [n] keep their label, because no checked validation sample has their class."""
-    labels = job.dataset.targets_n
-    return ~torch.isin(labels[job.train_ids], labels[job.val_ids]) & job.execution.rules.has_spared_classes
+    """Return which training samples [n] keep their label, because the checked ones say nothing on their class."""
+    labels, rules = job.dataset.targets_n, job.execution.rules
+    cheap_v = read_cheap_labels(job) if rules.has_refuted_classes else None
+    return find_unjudged(labels[job.train_ids], labels[job.val_ids], cheap_v) & rules.has_spared_classes
+
+
+def list_fold_groups(job: Job, ids: Tensor) -> Tensor:
+    """Return the groups of some samples, for the folds of a refit. Without groups, each sample is its own."""
+    groups = job.dataset.group_n
+    return groups[ids] if groups is not None and job.execution.rules.has_grouped_folds else ids
 
 
 def judge_by_checked(
@@ -82,7 +89,8 @@ def judge_by_checked(
         cheap_v,
         memorized_nC=(logits_mC[:n] - fair_nC)[cheap],
         seed=job.seed_of_folds,
-        has_spared_classes=job.execution.rules.has_spared_classes,
+        is_spared_n=find_spared(job)[cheap],
+        groups=(list_fold_groups(job, job.train_ids[cheap]), list_fold_groups(job, job.val_ids)),
     )
 
     refitted_mC = apply_layer(correction.refit.layer_CA, features_mF)
@@ -123,11 +131,15 @@ def forget_own_labels(outputs_SmC: np.ndarray, labels_m: np.ndarray, is_trained_
 
 
 def list_cheap_labels(job: Job) -> Tensor:
-    """Return the cheap label [v] of each validation sample, or -1. Once the training labels have been corrected, these
-    no longer show how they err."""
-    data, config = job.dataset, job.config
-    is_changed = config.corrections or config.new_labels or job.corruption.get("flipped")
-    cheap_labels = {} if data.checks is None or is_changed else data.checks.cheap_labels
+    """Return the cheap labels [v] that show how the training labels err: none once these have been changed."""
+    is_changed = job.config.corrections or job.config.new_labels or job.corruption.get("flipped")
+    return torch.full_like(job.val_ids, -1) if is_changed else read_cheap_labels(job)
+
+
+def read_cheap_labels(job: Job) -> Tensor:
+    """Return the cheap label [v] of each validation sample, or -1."""
+    data = job.dataset
+    cheap_labels = data.checks.cheap_labels if data.checks else {}
     numbers = {name: c for c, name in enumerate(data.task.names)}
     names = [cheap_labels.get(data.sources[i]) for i in job.val_ids.tolist()]
     return torch.tensor([-1 if name is None else numbers.get(name, -1) for name in names])

@@ -311,6 +311,12 @@ class Rules(int):
 
     # from random weights, ResNets start with small convolutions and live branches; before, with branches at zero
     has_quick_resnets = Since(15)
+    # a class whose cheap labels the checked samples refute is corrected; before, it was spared too
+    has_refuted_classes = Since(15)
+    # a copy of the checks agrees with them class by class; before, a column of mostly zeros could pass for one
+    has_copies_by_class = Since(15)
+    # the folds of the refit keep groups whole; before, they divided single rows
+    has_grouped_folds = Since(15)
 
 
 def record_rules(rules: int) -> dict[str, int]:

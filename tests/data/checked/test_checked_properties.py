@@ -120,6 +120,40 @@ def test_every_class_survives_a_correction(layout):
     assert (checked.corrected_label == checked.expert).all() and set(checked.is_checked) == {"True"}
 
 
+@pytest.mark.fast_cases(1)
+@pytest.mark.parametrize("layout", [LAYOUTS[k] for k in (0, 5, 8, 6)], ids=str)
+def test_a_fallback_class_is_corrected_beside_one_that_is_spared(layout):
+    table = layout.make_table()
+    is_fallback = (table.c > 3) & (table.label == "fly") & (table.index % 5 > 0)
+    cleaned = correct_labels(layout, table.assign(label=table.label.mask(is_fallback, "other")), "run")
+    trained = cleaned.loc[find_rows(read_csv("run/label_check.csv").query("part == 'train'").source)]
+    assert (trained.query("label == 'other' and expert == ''").corrected_label == "fly").mean() > 0.8
+    assert set(trained.query("label == 'moth'").corrected_label) == {"moth"}
+
+
+@pytest.mark.parametrize("layout", LAYOUTS, ids=str)
+def test_beside_a_rare_class_inputs_with_gaps_stay_and_copies_of_the_checks_go(layout):
+    rng = np.random.default_rng(layout.seed)
+    table = pd.concat([layout.make_table()] * 4, ignore_index=True)
+    words = np.array([["0", "1"], ["no", "yes"], ["negative", "positive"]][layout.seed % 3])
+
+    def draw(share):
+        return rng.random(len(table)) < share
+
+    signs = {name: draw(0.025) for name in ("fever", "rash", "cough", "noise")}
+    is_ill = signs["fever"] | signs["rash"] | signs["cough"]
+    signs["screening"] = is_ill ^ draw(0.03)
+    for (name, has_sign), gaps in zip(signs.items(), (0.15, 0.5, 0, 0.3, 0.15), strict=True):
+        table[name] = np.where(draw(gaps), "", words[has_sign.astype(int)])
+    is_checked = table.expert != ""
+    table["label"] = words[(is_ill ^ draw(0.02)).astype(int)]
+    table["expert"] = np.where(is_checked, words[is_ill.astype(int)], "")
+    table["draft"] = np.where(is_checked | draw(0.5), words[(is_ill ^ draw(0.02)).astype(int)], "")
+    table["second_expert"] = np.where(draw(0.3), words[is_ill.astype(int)], "")
+    columns = load_data(layout.configure(table)).reading["columns"]
+    assert {column["name"] for column in columns} == {*"abcd", *signs}
+
+
 def test_an_unseen_test_class_changes_no_correction():
     layout = LAYOUTS[-1]
     table = layout.make_table()

@@ -109,3 +109,24 @@ def test_a_class_without_checked_samples_keeps_its_labels_and_is_still_predicted
     assert is_right[is_missing[:N]].all() and is_right.float().mean() > 0.98
     is_predicted = apply_layer(result.refit.layer_CA, features).argmax(1) == true
     assert is_predicted[is_missing].float().mean() > 0.95
+
+
+@pytest.mark.parametrize("refuting, is_spared", [(0, True), (4, True), (5, False)])
+def test_a_class_is_spared_until_five_checked_samples_refute_it(refuting, is_spared):
+    cheap_v = torch.tensor([1] * refuting + [0] * 5 + [-1] * 5)
+    is_spared_n = checked_correction.find_unjudged(torch.arange(3), torch.zeros_like(cheap_v), cheap_v)
+    assert is_spared_n.tolist() == [False, is_spared, True]
+
+
+def test_held_out_logits_have_not_seen_their_groups():
+    generator = torch.Generator().manual_seed(0)
+    groups = torch.arange(200) // 4
+    features = torch.randn(50, 100, generator=generator)[groups]
+    labels = torch.randint(2, (50,), generator=generator)[groups]
+
+    def measure_accuracy(group_v):
+        result = correct_labels(torch.zeros(2, 100), features, labels, features, labels, groups=(group_v, group_v))
+        return (result.refit.held_out_vC.argmax(1) == labels).float().mean()
+
+    assert measure_accuracy(groups) < 0.7 and measure_accuracy(torch.arange(200)) > 0.95
+    assert measure_accuracy(0 * groups) > 0.95  # a single group has to be divided

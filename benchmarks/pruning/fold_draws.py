@@ -1,0 +1,48 @@
+"""Measure how much a correction depends on the draw of the refit's folds. All draws share one stage 1.
+
+    python -m benchmarks.pruning.fold_draws --dataset_path TABLE --true_labels true_label
+    python -m benchmarks.pruning.fold_draws --dataset_path TABLE --flip_labels 0.2 --flip_kind pairs
+
+Further flags are those of main_pruned.py.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from unittest import mock
+
+from decentralized.benchmarks.harness import POSITIVE, FurtherOptions, Report, benchmark, option
+from decentralized.benchmarks.pruning.checked_rivals import draw_checks, measure_correction, read_true_labels
+from decentralized.benchmarks.tables import Table
+from decentralized.training.core.prepared_job import Job
+from decentralized.training.scoring.stage1 import open_finished_run
+from decentralized.utils.config.pruning_flags import PruningConfig
+
+
+class Options(FurtherOptions):
+    true_labels: str = option("", "column with the true labels; without it, the validation set counts as checked")
+    checked: int = option(200, "with --true_labels: rows that are checked", POSITIVE)
+    draws: int = option(5, "of the folds", POSITIVE)
+
+
+@benchmark(Options, __doc__)
+def main(options: Options) -> Report:
+    """Correct and train again under each draw. Print the results in percent, and their range."""
+    flags = "--wrong_labels relabel --overwrite --quiet --no-plots".split()
+    config = options.parse_further(PruningConfig, *flags, "--results_dir", str(options.folder))
+    true_labels = read_true_labels(config, options.true_labels) if options.true_labels else None
+    checks = draw_checks(config, true_labels, options.checked, config.seed) if true_labels else "val"
+    run = open_finished_run(dataclasses.replace(config, checked_labels=checks))
+    results = []
+    for draw in range(options.draws):
+        with mock.patch.object(Job, "seed_of_folds", draw):
+            results.append(measure_correction(run, true_labels))
+
+    yield Table(["result", "draws", "range"])
+    for name in ("right labels after", "refitted", "corrected"):
+        values = [100 * result[name] for result in results]
+        yield [name, " ".join(f"{value:.1f}" for value in values), f"{max(values) - min(values):.1f}"]
+
+
+if __name__ == "__main__":
+    raise SystemExit(main())
