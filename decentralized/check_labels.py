@@ -32,9 +32,11 @@ from decentralized.pruning.removal_reasons import publish_checked_data
 from decentralized.training.core.data_split import load_data
 from decentralized.training.labels.checked_judgement import can_refit
 from decentralized.training.labels.earlier_corrections import tabulate_for_review
-from decentralized.training.labels.label_check import LabelCheck, check_labels, check_task
-from decentralized.training.labels.label_listing import format_cell
+from decentralized.training.labels.label_check import check_task
+from decentralized.training.labels.label_listing import describe_counts, format_cell
 from decentralized.training.labels.label_results import write_results
+from decentralized.training.labels.record_store import load_record
+from decentralized.training.labels.sample_record import SampleRecord
 from decentralized.training.scoring.stage1 import open_finished_run
 from decentralized.training.storage.resolve import find_pruning_folder
 from decentralized.training.storage.run_folder import lock_run_folder
@@ -73,7 +75,7 @@ def check_stage(stage: Path, asked: argparse.Namespace) -> None:
     config = make_config(PruningConfig, given | ({"dataset_path": asked.dataset_path} if asked.dataset_path else {}))
     with lock_run_folder(find_pruning_folder(config)):
         run = open_finished_run(config)
-        check = check_labels(run)
+        check = load_record(run)
         if asked.plots and not asked.quiet:
             say(DRAWING)
         publish_check(check, asked.plots, asked.show)
@@ -100,7 +102,7 @@ def clean_labels(config: PruningConfig, action: str) -> dict[str, Any]:
     stage1, results = open_finished_run(config), {}
     if config.compare_alone:
         train_baselines(config, stage1.summary, [stage1.run_dir])
-    check = check_labels(stage1)
+    check = load_record(stage1)
     publish_check(check, config.plots)
     is_needed = RunFolder(stage1.folder).is_seed  # a comparison over seeds needs every seed
     if count_suspects(check) or is_needed or (action == "relabel" and can_refit(stage1.job)):
@@ -130,11 +132,13 @@ def clean_labels(config: PruningConfig, action: str) -> dict[str, Any]:
     return results
 
 
-def publish_check(check: LabelCheck, has_plots: bool, shown: int = 0) -> None:
+def publish_check(check: SampleRecord, has_plots: bool, shown: int = 0) -> None:
     """Write the results of a check, and print the verdict and so many samples."""
     table = tabulate_for_review(check)
     record = write_results(check, table, has_plots, has_review=True)
     print("\n".join(record["lines"]))
+    if check.harm:
+        print("; ".join(describe_counts(check, sorted(check.harm))))
     if shown:
         ranked = table.head(min(shown, len(check.ids_m))).drop(columns=["original", "leave_out"], errors="ignore")
         print(f"\n{format_rows(ranked.to_dict('records'))}\n")

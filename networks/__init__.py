@@ -144,8 +144,8 @@ def load_model(
         if not isinstance(model, nn.Module):
             raise UsageError(f"{name} returns a {type(model).__name__}: it must return the network, an nn.Module.")
         if name in RESNETS and not pretrained:
-            # --smooth_layers wants weights that move little.
-            if is_from_scratch and not smooth and not is_of_user(NETWORKS, str(name)) and Rules(rules).has_quick_resnets:
+            is_plain = not smooth and not is_of_user(NETWORKS, str(name))  # smooth layers want weights that move little
+            if is_from_scratch and is_plain and Rules(rules).has_quick_resnets:
                 initialize_resnet(model)
             elif Rules(rules).has_gentle_start:
                 zero_residual_branches(model)

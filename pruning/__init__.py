@@ -16,5 +16,5 @@ Those that ask for a stage 2, beside the pruning script:
     experiment/        several settings and methods
 
 ratio_choice.py, inspections.py and scoring_only.py are further jobs of the script. legacy.py serves older formats, and
-former_functions.py released programs.
+former_functions.py and former_results.py released programs.
 """

@@ -23,16 +23,16 @@ from decentralized.pruning.retraining import train_and_compare
 from decentralized.pruning.stage2.stage2_record import NewLabels, Origin, Stage2
 from decentralized.training.core.new_labels import read_new_labels
 from decentralized.training.labels.checked_judgement import can_refit
-from decentralized.training.labels.label_check import TRAIN, LabelCheck
+from decentralized.training.labels.sample_record import SampleRecord
 from decentralized.training.scoring.stage1 import FinishedRun
 
 
-def count_suspects(check: LabelCheck) -> int:
+def count_suspects(check: SampleRecord) -> int:
     """Return how many training samples are called wrong."""
-    return int(check.judgement.is_wrong_m[check.part_m == TRAIN].sum())
+    return int(check.is_wrong_n.sum())
 
 
-def retrain_cleaned(run: FinishedRun, check: LabelCheck, action: str) -> dict[str, Any]:
+def retrain_cleaned(run: FinishedRun, check: SampleRecord, action: str) -> dict[str, Any]:
     """Train stage 2 by an ``action``, drop or relabel, and return its comparison, which is also written."""
     if action == "relabel":
         is_pruned = run.config.keep_samples and run.job.execution.rules.has_kept_samples_in_relabel
@@ -44,7 +44,7 @@ def retrain_cleaned(run: FinishedRun, check: LabelCheck, action: str) -> dict[st
     return train_and_compare(run, Stage2(Origin(action, share, cleaning=action), kept_ids))
 
 
-def select_samples(check: LabelCheck, trust_m: np.ndarray) -> Tensor:
+def select_samples(check: SampleRecord, trust_m: np.ndarray) -> Tensor:
     """Return the ids of the training samples to keep. Each worker loses as many as it has suspects, those with the
     least ``trust_m``, but keeps two for a batch."""
     kept = []
@@ -55,9 +55,9 @@ def select_samples(check: LabelCheck, trust_m: np.ndarray) -> Tensor:
     return torch.from_numpy(np.sort(np.concatenate(kept)))
 
 
-def suggest_labels(check: LabelCheck) -> NewLabels:
+def suggest_labels(check: SampleRecord) -> NewLabels:
     """Return the suggested labels, with those that the run had replaced itself."""
-    job, is_train_m = check.run.job, check.part_m == TRAIN
+    job, is_train_m = check.run.job, check.is_train_m
     is_new_m = check.judgement.is_wrong_m & is_train_m
     if job.config.new_labels:
         replaced_k, _ = read_new_labels(job.config.new_labels, job.dataset)

@@ -23,8 +23,8 @@ from decentralized.pruning.stage2.stage2_run import Plan, Trained, plan_training
 from decentralized.training.core.new_labels import format_new_labels
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.grid import take_flags
-from decentralized.training.labels.label_check import LabelCheck
 from decentralized.training.labels.pruning_doubts import suspect_labels
+from decentralized.training.labels.sample_record import SampleRecord
 from decentralized.training.scoring.stage1 import FinishedRun, Stage1
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
@@ -88,7 +88,7 @@ def train_variant(run: FinishedRun, run_dir: Path, algorithm: str, ratio: float,
     return train_stage2(run, run_dir, describe_cleaning(run, Origin(algorithm, ratio), files), files, reuse=True)
 
 
-def list_suggested_labels(check: LabelCheck) -> str:
+def list_suggested_labels(check: SampleRecord) -> str:
     """Return the text of a file for ``--new_labels``."""
     return format_new_labels(*suggest_labels(check))
 

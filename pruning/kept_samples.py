@@ -24,7 +24,9 @@ from decentralized.pruning.rules.ties import describe_ties
 from decentralized.pruning.rules.triage import keep_sound, store_marks
 from decentralized.pruning.stage2.stage2_record import count_steps_and_folds, find_controlled_method
 from decentralized.pruning.stage2.stage2_run import configure_stage2
+from decentralized.training.labels.label_listing import describe_counts
 from decentralized.training.labels.pruning_doubts import suspect_labels
+from decentralized.training.labels.record_store import load_record
 from decentralized.training.scoring.score_cache import load_pruning_scores
 from decentralized.training.scoring.stage1 import Stage1
 from decentralized.training.setup.build import build
@@ -51,7 +53,7 @@ def select_kept_samples(stage1: Stage1, method: str, ratio: Share, scores_n: Ten
     if get_selection_entry(selection).has_label_check:
         harmful, wrong = list_unsound(stage1, method, selection, scores_n)
         if len(harmful) or len(wrong):
-            say_once(describe_unsound(stage1, harmful, wrong, ids.numpy(), ratio))
+            say_once(describe_unsound(stage1, harmful, wrong, ids.numpy(), ratio, method))
     return ids
 
 
@@ -125,19 +127,20 @@ def list_unsound(stage1: Stage1, method: str, selection: str, scores_n: Tensor) 
     return np.zeros(0, int), np.flatnonzero(suspect_labels(stage1))
 
 
-def describe_unsound(stage1: Stage1, harmful: np.ndarray, wrong: np.ndarray, kept_ids: np.ndarray, ratio: Share) -> str:
+def describe_unsound(
+    stage1: Stage1, harmful: np.ndarray, wrong: np.ndarray, kept_ids: np.ndarray, ratio: Share, method: str = ""
+) -> str:
     """Return how many samples harm or seem wrong, how many of them stay and why, and the flags that remove them."""
-    parts = []
-    if len(harmful):
-        parts.append(f"the validation set finds {count_noun(len(harmful), 'harmful sample')}")
-    if len(wrong):
-        parts.append(f"the label check doubts {count_noun(len(wrong), 'further label' if parts else 'label')}")
-    line = ", ".join(parts)
-    staying = int(np.isin(np.concatenate([harmful, wrong]), kept_ids).sum())
+    record = load_record(stage1, is_pruning=True)
+    line = "; ".join(describe_counts(record, [stage1.label(method)] if method and len(harmful) else []))
+    unsound = np.concatenate([harmful, wrong])
+    if excused := len(np.setdiff1d(np.flatnonzero(record.is_wrong_n), unsound)):
+        line += f"; {count_noun(excused, 'wrong label')} may stay, being helpful or without weight"
+    staying = int(np.isin(unsound, kept_ids).sum())
     if not staying:
         pruning = "the pruning" if ratio == AUTO else f"the pruning to {format_share(ratio)}"
-        return f"{line}, and {pruning} removes all of these samples"
-    line += f", and the pruning keeps {staying:,} of them, because"
+        return f"{line}; {pruning} removes {'the other' if excused else 'these'} training samples"
+    line += f"; the pruning keeps {staying:,} of {'the others' if excused else 'them'}, because"
     if ratio == AUTO:
         return f"{line} no class or worker may be emptied"
     selection = stage1.choose_selection(ratio)

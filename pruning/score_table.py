@@ -15,6 +15,8 @@ from typing import Any
 
 import numpy as np
 
+from decentralized.training.labels.legacy import narrow_wrong_labels
+from decentralized.training.labels.record_store import read_record
 from decentralized.training.scoring.own_methods import strip_code
 from decentralized.training.scoring.stage1 import Stage1
 from decentralized.training.storage.listed_copies import name_labels
@@ -22,7 +24,6 @@ from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.folder_reader import SAMPLE_COLUMNS, RunFolder
 from decentralized.utils.stored.run_files import read_partition
 from decentralized.utils.stored.score_files import read_scores, strip_digest
-from decentralized.utils.stored.tensor_files import read_tensors
 from decentralized.visualization.reading.sample_scores import owners_of
 from decentralized.visualization.spreadsheet import write_table
 
@@ -50,10 +51,13 @@ def write_score_table(stage1: Stage1) -> Path:
                 fold = stored["settings"].get("fold")
                 name = f"{strip_digest(path.stem)}_fold{fold[0] + 1}of{fold[1]}" if fold else path.stem
                 columns[f"score_{name}"] = stored["scores"][stored["sample_id"].argsort()].tolist()
-    for method in codes:
-        with contextlib.suppress(OSError, ValueError):  # it has not pruned by triage
-            for name, marked in read_tensors(folder.locate_marks(stage1.final_state, method)).items():
-                columns[f"{name}_{method}"] = np.isin(ids, marked.numpy()).tolist()
+    record = read_record(stage1)
+    has_all_marks = stage1.job.execution.rules.has_all_wrong_labels_in_scores
+    for method in [name for name in codes if name in record.harm]:  # it has pruned by triage
+        columns[f"is_harmful_{method}"] = record.harm[method].is_harmful_m[ids].tolist()
+        if record.has_check:
+            is_wrong_n = record.is_wrong_n if has_all_marks else narrow_wrong_labels(record, method)
+            columns[f"is_wrong_{method}"] = is_wrong_n[ids].tolist()
     for stage in folder.list_stages():
         with skip_damaged():
             pruning = stage.read_setup()["pruning"] or {}

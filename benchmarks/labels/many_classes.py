@@ -21,7 +21,7 @@ from sklearn.datasets import load_digits
 import decentralized as dl
 from decentralized.benchmarks.harness import POSITIVE, OwnOptions, Report, benchmark, option
 from decentralized.benchmarks.tables import Table
-from decentralized.training.labels.pruning_doubts import load_doubts
+from decentralized.training.labels.record_store import load_record
 from decentralized.training.scoring.stage1 import open_stage1
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
@@ -56,7 +56,8 @@ def measure_check(run: dl.Run, is_wrong_n: np.ndarray) -> list[str | int]:
     """Return the AUROC and the precision of a pruning's check, the number of wrong labels, and its estimate."""
     stage1 = open_stage1(parse(PruningConfig, ["--stage1_dir", str(run.folder), "--quiet"], ""))
     ids_k = stage1.job.train_ids.numpy()
-    doubt_k = load_doubts(stage1).doubt_n[ids_k]
+    record = load_record(stage1, is_pruning=True)
+    doubt_k = record.index_by_id(record.judgement.expected_m)[ids_k]
     detection = measure_detection(-doubt_k, is_wrong_n[ids_k])
     counts = int(is_wrong_n[ids_k].sum()), round(doubt_k.sum())
     return [f"{detection['auroc']:.4f}", f"{detection['found_as_many']:.3f}", *counts]

@@ -19,7 +19,8 @@ from decentralized.data.checked.user_table import read_user_table
 from decentralized.pruning.cleaned_run import retrain_cleaned
 from decentralized.training.core.data_split import load_data
 from decentralized.training.core.prepared_job import Job
-from decentralized.training.labels.label_check import LabelCheck, check_labels
+from decentralized.training.labels.label_check import check_labels
+from decentralized.training.labels.sample_record import SampleRecord
 from decentralized.training.scoring.stage1 import FinishedRun
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
@@ -83,7 +84,7 @@ def relabel_without_checks(run: FinishedRun) -> float:
     return train_and_test(replace_labels(run.job, check))
 
 
-def replace_labels(job: Job, check: LabelCheck) -> Job:
+def replace_labels(job: Job, check: SampleRecord) -> Job:
     """Return the job with the suggested labels for its training samples."""
     targets_n = job.samples.targets_n.clone()
     targets_n[job.train_ids] = torch.from_numpy(check.judgement.suggested_m[: len(job.train_ids)]).to(targets_n)

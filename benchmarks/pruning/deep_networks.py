@@ -35,8 +35,9 @@ from decentralized.pruning.rules.stored_harm import load_harm
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.labels.checked_judgement import judge_by_checked
 from decentralized.training.labels.checked_run import prepare_check
-from decentralized.training.labels.label_check import TRAIN, judge_together
+from decentralized.training.labels.label_check import judge_together
 from decentralized.training.labels.model_outputs import collect_outputs
+from decentralized.training.labels.sample_record import TRAIN
 from decentralized.training.scoring.stage1 import Stage1, open_stage1
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig

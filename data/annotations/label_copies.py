@@ -20,6 +20,7 @@ from decentralized.data.tables.table_files import Table, plain_name
 
 # The columns that cleaned.csv adds, after corrected_LABEL. They share an ending, such as _2, if a name is taken.
 ADDED = ("corrected_probability", "is_checked", "is_removed", "removal_reason")
+CALLED_WRONG = "is_called_wrong"  # follows them from format 15 on
 MOST_FILLED = 0.6  # share of the rows that a column of checked labels has
 LEAST_KNOWN = 0.8  # share of its cells that are classes of the label
 LEAST_REPEATED = 0.9  # share of its cells that equal a sheet's checks, of which a person may have revised some
@@ -29,10 +30,10 @@ FEWEST_OF_CLASS = 3  # checks, for a class to count in that mean
 CHECKED_NAMES = ("checked", "checked label", "checked labels")
 
 
-def name_added_columns(names: Collection[str], label: str) -> list[str]:
-    """Return free names for the corrected label and for the ADDED columns."""
+def name_added_columns(names: Collection[str], label: str, added: Sequence[str] = ADDED) -> list[str]:
+    """Return free names for the corrected label and for the ``added`` columns."""
     taken = {name.strip().lower() for name in names}
-    wanted = ["corrected_class" if label.lower() == "probability" else f"corrected_{label}", *ADDED]
+    wanted = ["corrected_class" if label.lower() == "probability" else f"corrected_{label}", *added]
     ending, number = "", 1
     while taken & {f"{name}{ending}".lower() for name in wanted}:
         number += 1
@@ -48,7 +49,7 @@ def find_added_columns(names: Sequence[str], label: str) -> list[str]:
         ending = match and match[1] or ""
         if match and f"{ADDED[1]}{ending}" in names and names[k - 1].startswith("corrected_"):
             original = names[k - 1].removeprefix("corrected_").removesuffix(ending)
-            added += [original, names[k - 1], *(f"{column}{ending}" for column in ADDED)]
+            added += [original, names[k - 1], *(f"{column}{ending}" for column in (*ADDED, CALLED_WRONG))]
     return [name for name in names if name in added and name != label]
 
 

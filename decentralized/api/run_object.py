@@ -38,8 +38,8 @@ from decentralized.pruning.selections import announce_selections
 from decentralized.training.core.frozen_features import take_raw_features
 from decentralized.training.export import export_model
 from decentralized.training.labels.earlier_corrections import list_corrections, tabulate_for_review
-from decentralized.training.labels.label_check import check_labels
 from decentralized.training.labels.label_results import write_results
+from decentralized.training.labels.record_store import load_record
 from decentralized.training.personal.personal_files import personalize_model
 from decentralized.training.prediction.model_object import Model
 from decentralized.training.prediction.trained_model import TrainedModel, open_model
@@ -297,7 +297,7 @@ class Run:
         """
         with self._configured(drop_other_jobs(flags)) as config:
             run = open_finished_run(config)
-            check = check_labels(run)
+            check = load_record(run)
             publish_checked_data(run, check)
             data = check.run.job.dataset
             classes = read_names(data.task.names, data.reading.get("labels")).tolist()
@@ -319,7 +319,7 @@ class Run:
         """
         with self._configured({**flags, "wrong_labels": str(action)}) as config:
             stage1 = open_finished_run(config)
-            check = check_labels(stage1)
+            check = load_record(stage1)
             record = retrain_cleaned(stage1, check, action)
             publish_checked_data(stage1, check)
             return self._open_stage2(stage1.folder, record)

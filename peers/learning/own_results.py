@@ -19,12 +19,11 @@ from decentralized.peers.learning.team_job import TeamJob, make_baseline_job
 from decentralized.peers.learning.team_ridge import add_sums, sum_shard
 from decentralized.training.labels.checked_run import CheckedRun
 from decentralized.training.labels.earlier_corrections import tabulate_for_review
-from decentralized.training.labels.given_back import give_data_back
+from decentralized.training.labels.given_back import write_user_files
 from decentralized.training.labels.label_check import judge_labels
 from decentralized.training.labels.label_listing import describe_spared
 from decentralized.training.labels.label_noise import OtherOwners
 from decentralized.training.labels.label_results import write_results
-from decentralized.training.labels.suggested_labels import list_suggestions
 from decentralized.training.measuring.final_result import FEWEST_TO_COMPARE, measure_lead
 from decentralized.training.scoring.score_cache import write_sample_scores
 from decentralized.training.storage.kept_models import choose_rounds, read_model
@@ -107,7 +106,7 @@ def write_label_check(run: CheckedRun, has_review: bool) -> None:
         say(spared)
     write_results(check, tabulate_for_review(check), run.job.config.plots, has_review)
     if has_review and run.job.dataset.task.one_class and run.job.execution.rules.has_one_label_check:
-        give_data_back(run.job, run.folder, list_suggestions(check))
+        write_user_files(check)
 
 
 def count_recognized_elsewhere(job: TeamJob, model_1D: Tensor, pool: Pool) -> OtherOwners:

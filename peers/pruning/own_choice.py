@@ -15,14 +15,14 @@ from torch import Tensor
 
 from decentralized.attribution import harm
 from decentralized.data.core.file_search import listed
+from decentralized.former_names import forward_names
 from decentralized.peers.learning.own_results import pool_recognized, prepare_own_check
 from decentralized.peers.pruning.pruning_request import Pruning
 from decentralized.peers.pruning.team_influence import TeamInfluence
 from decentralized.pruning.rules import triage
 from decentralized.pruning.rules.request import select_best
 from decentralized.training.core.prepared_job import Job
-from decentralized.training.labels.checked_run import CheckedRun
-from decentralized.training.labels.label_check import TRAIN, judge_labels
+from decentralized.training.labels.label_check import judge_labels, list_samples
 from decentralized.training.scoring.recorded_run import RecordedRun
 from decentralized.training.trainer import Trainer
 from decentralized.utils.errors import UsageError, show_text
@@ -76,26 +76,19 @@ def select_own_samples(
         marks = harm.mark_by_scores(marks, scores_m, is_tested_m)
 
     # 3. The label check adds its doubts.
-    m = len(labels_m)
+    run = prepare_own_check(stage1, model_1D, pool, others)
     try:
-        doubts = doubt_labels(prepare_own_check(stage1, model_1D, pool, others))
+        record = judge_labels(run, has_test=False)
     except UsageError as error:
         notes.append(f"your samples were chosen without the label check: {error}")
-        doubts = np.zeros(m, bool), np.zeros(m), np.zeros(m)
+        record = list_samples(run, has_test=False)
 
-    evidence = triage.Evidence(np.full(m, pool.post.me), labels_m, scores_m, *marks, *doubts)
+    ids_m = job.train_ids.numpy()
+    evidence = triage.select_evidence(record.add_harm(pruning.method, ids_m, marks), pruning.method, ids_m, scores_m)
     places_m = triage.place_samples(evidence, embed_own_samples(job, stage1.fleet.rows_RD))
     reasons_m = np.select([evidence.is_harmful_m, ~evidence.is_sound_m], ["harmful", "wrong label"], "beyond the share")
     rows = list_removed_rows(places_m, pruning.share).tolist()
     return Selection([Removal(int(job.train_ids[i]), float(scores_m[i]), str(reasons_m[i])) for i in rows], notes)
-
-
-def doubt_labels(run: CheckedRun) -> tuple[np.ndarray, np.ndarray, np.ndarray]:
-    """Return which training labels [m] the check calls wrong, the probability that they are, and their margins."""
-    check = judge_labels(run, has_test=False)
-    assert check.margin_m is not None  # the labels are classes
-    rows_m = np.flatnonzero(check.part_m == TRAIN)
-    return check.judgement.is_wrong_m[rows_m], check.judgement.expected_m[rows_m], check.margin_m[rows_m]
 
 
 def embed_own_samples(job: Job, row_1D: Tensor) -> np.ndarray:
@@ -137,3 +130,6 @@ def write_removed_rows(job: Job, selection: Selection, path: Path) -> None:
         label = data.task.names[int(data.targets_n[removal.id])]
         rows.append((removal.id, data.sources[removal.id], label, removal.score, removal.reason))
     write_table(path, rows)
+
+
+forward_names(__name__)

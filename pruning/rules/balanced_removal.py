@@ -26,7 +26,7 @@ from torch import Tensor
 from decentralized.attribution.if_variants import DAMPING
 from decentralized.pruning.rules.quotas import divide_places, group_samples, place_useless_samples
 from decentralized.pruning.rules.request import Request
-from decentralized.training.labels.pruning_doubts import load_choice, load_doubts, suspect_labels
+from decentralized.training.labels.pruning_doubts import load_choice, suspect_further_labels, suspect_labels
 from decentralized.training.scoring.stage1 import Stage1
 from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError
@@ -60,7 +60,7 @@ def keep_by_influence(request: Request) -> Tensor:
 
 def keep_influential(stage1: Stage1, scored: Stage1, scores_n: np.ndarray, ratio: float) -> Tensor:
     """Return the ids that ``--selection influence`` keeps of the ``scored`` run: this share of stage 1's samples."""
-    suspicion_n, further_n = suspect_labels(stage1), load_doubts(stage1).further_n
+    suspicion_n, further_n = suspect_labels(stage1), suspect_further_labels(stage1)
     shares_n = place_useless_samples(scored, np.where(suspicion_n > 0, 1 + suspicion_n, further_n) / 2)
     classes_n, _, offsets_NC = group_samples(scored, shares_n == 1)
     influences, is_misclassified_m = scored.job.once("influences", lambda: measure_influences(scored))

@@ -26,7 +26,7 @@ from decentralized.former_names import forward_names
 from decentralized.pruning.rules.quotas import divide_places, group_samples, place_useless_samples
 from decentralized.pruning.rules.request import Request
 from decentralized.training.core.new_labels import view_labels
-from decentralized.training.labels.pruning_doubts import load_choice, load_doubts, suspect_labels
+from decentralized.training.labels.pruning_doubts import find_memorized, load_choice, suspect_labels
 from decentralized.training.scoring.stage1 import Stage1
 from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError
@@ -67,7 +67,7 @@ def needs_typical(stage1: Stage1, ratio: float) -> bool:
     """Tell whether a cover weights all samples alike: few are kept, and the network memorizes the hard ones."""
     if ratio >= SMALL_SHARE or not stage1.job.execution.rules.has_typical_cover:
         return False
-    memorized = load_doubts(stage1).is_memorized_n.sum() / len(stage1.job.train_ids)
+    memorized = find_memorized(stage1).sum() / len(stage1.job.train_ids)
     if memorized < MEMORIZED:
         return False
     say_once(f"stage 1 has merely memorized {100 * memorized:.0f} % of its samples: a small cover ignores the scores")

@@ -30,7 +30,8 @@ from decentralized.pruning.rules.additions import choose_additions, measure_gain
 from decentralized.pruning.rules.lone_samples import add_second_samples
 from decentralized.pruning.rules.quotas import group_samples
 from decentralized.pruning.rules.request import Request
-from decentralized.training.labels.pruning_doubts import load_doubts
+from decentralized.training.labels.pruning_doubts import find_contradicted
+from decentralized.training.labels.record_store import load_record
 from decentralized.training.protocols import load_protocol
 from decentralized.training.scoring.stage1 import Stage1
 from decentralized.utils.digest import digest_json, digest_tensors
@@ -97,7 +98,7 @@ def grow_samples(stage1: Stage1, ranks_n: Tensor, ratio: float, describe_pool: C
     ``describe_pool`` is called only where additions remain to be made."""
     plan = plan_growth(stage1)
     path = locate_growth(stage1, ranks_n, ratio)
-    is_stored = not load_doubts(stage1).failure
+    is_stored = not load_record(stage1, is_pruning=True).failure
     is_kept_n, done = read_growth(path) if is_stored else (None, 0)
     if is_kept_n is not None and done == plan.additions:
         return torch.from_numpy(np.flatnonzero(is_kept_n))
@@ -133,11 +134,10 @@ def grow_samples(stage1: Stage1, ranks_n: Tensor, ratio: float, describe_pool: C
 def describe_pool(stage1: Stage1) -> Pool:
     """Return what a growth needs to know from stage 1 about the samples that it may add."""
     job, task = stage1.job, stage1.job.dataset.task
-    doubts = load_doubts(stage1)
-    is_rejected_n = (doubts.suspicion_n > 0) | (job.sample_weights_n.numpy() == 0)
+    is_rejected_n = load_record(stage1, is_pruning=True).is_wrong_n | (job.sample_weights_n.numpy() == 0)
     classes_n, quota_C, _ = group_samples(stage1, ~is_rejected_n)
     errors_n = np.zeros(len(classes_n))
-    is_doubted_n = doubts.is_contradicted_n.copy()
+    is_doubted_n = find_contradicted(stage1)
     for shard, (_, outputs_kC) in zip(job.shards, stage1.run.embed_shards(), strict=True):
         ids_k = shard.numpy()
         errors_n[ids_k] = measure_errors(stage1, outputs_kC, shard)

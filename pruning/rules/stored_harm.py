@@ -5,7 +5,6 @@ Legend: n samples of the data set, m training samples with a weight, C classes.
 
 from __future__ import annotations
 
-import contextlib
 from pathlib import Path
 
 import numpy as np
@@ -15,8 +14,10 @@ from torch import Tensor
 from decentralized.attribution import harm
 from decentralized.attribution.harm import Harm, HarmTest
 from decentralized.attribution.method import load_method, weigh_workers
+from decentralized.training.labels.record_store import read_parts, store_parts
 from decentralized.training.protocols import load_protocol
-from decentralized.training.scoring.score_cache import load_fold_influences
+from decentralized.training.scoring.method_limits import select_options
+from decentralized.training.scoring.score_cache import load_fold_influences, locate_folds
 from decentralized.training.scoring.stage1 import Stage1
 from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError
@@ -25,7 +26,6 @@ from decentralized.utils.process.progress import say_once
 from decentralized.utils.registry import DIFFICULTIES, INFLUENCE, Share, get_selection_entry, is_baseline
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.sentences import UNSCORED
-from decentralized.utils.stored.tensor_files import read_tensors, write_tensors
 
 
 def list_weighted_samples(stage1: Stage1) -> Tensor:
@@ -47,21 +47,24 @@ def has_own_test(method: str) -> bool:
 
 def load_harm(stage1: Stage1, method: str = "if") -> Harm:
     """Return the result of the test of harm for a method. What it needs is computed once, and stored."""
-    if has_own_test(method) and has_one_model(stage1):
+    is_own_test = has_own_test(method) and has_one_model(stage1)
+    name = locate_harm(stage1).stem
+    if is_own_test:
+        name = locate_folds(stage1, method, stage1.run.val_ids, select_options(stage1.config)).stem
+    if stored := read_parts(stage1).get(name):
+        return Harm(**stored)
+    if is_own_test:
         influences_mG = load_fold_influences(stage1, method)[:, list_weighted_samples(stage1)].T.numpy()
         is_counted_m = np.ones(len(influences_mG), bool)
         result = harm.examine_influences(influences_mG, len(stage1.run.val_ids), find_tested(stage1), is_counted_m)
-        return Harm(result.is_harmful_m, result.is_helpful_m)
-    with contextlib.suppress(OSError, ValueError, KeyError):
-        stored = read_tensors(locate_harm(stage1))
-        return Harm(*(stored[name].numpy() for name in Harm._fields))
-    try:
-        result = examine_run(stage1)
-    except UsageError as error:
-        say_once(f"no sample counts as harmful, because that test cannot be made: {error}")
-        return Harm.none(len(list_weighted_samples(stage1)))
+    else:
+        try:
+            result = examine_run(stage1)
+        except UsageError as error:
+            say_once(f"no sample counts as harmful, because that test cannot be made: {error}")
+            return Harm.none(len(list_weighted_samples(stage1)))
     marks = Harm(result.is_harmful_m, result.is_helpful_m)
-    write_tensors(locate_harm(stage1), {name: torch.from_numpy(marks_m) for name, marks_m in marks._asdict().items()})
+    store_parts(stage1, {name: marks._asdict()})
     return marks
 
 
@@ -71,7 +74,7 @@ def has_one_model(stage1: Stage1) -> bool:
 
 
 def locate_harm(stage1: Stage1) -> Path:
-    """Return the file of the test's result."""
+    """Return the file in which older versions stored IF's test. Its stem names that test in the record's file."""
     digest = digest_json([stage1.final_state, stage1.config.target, digest_tensors({"ids": stage1.run.val_ids})])
     return RunFolder(stage1.folder).influence_path / f"harm-{digest[:12]}.safetensors"
 
@@ -111,7 +114,7 @@ def explain_missing_harm(stage1: Stage1, method: str, share: Share) -> dict[str,
     if not get_selection_entry(stage1.choose_selection(share)).has_harm_test or np.any(load_harm(stage1, method)):
         return {}
     v = len(stage1.run.val_ids)
-    is_possible = has_one_model(stage1) if has_own_test(method) else locate_harm(stage1).is_file()
+    is_possible = has_one_model(stage1) if has_own_test(method) else locate_harm(stage1).stem in read_parts(stage1)
     lines = harm.describe_no_harm(v, is_tested=v >= harm.FEWEST_FOLDS and is_possible)
     if stage1.config.prune_steps > 1:
         lines[0] = f"in the first step, {lines[0]}"

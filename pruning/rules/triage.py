@@ -27,13 +27,14 @@ from decentralized.pruning.rules.stored_harm import (
     list_weighted_samples,
     load_harm,
 )
-from decentralized.training.labels.pruning_doubts import load_choice, load_doubts
+from decentralized.training.labels.pruning_doubts import load_choice
+from decentralized.training.labels.record_store import load_record, store_harm
+from decentralized.training.labels.sample_record import SampleRecord
 from decentralized.training.scoring.stage1 import Stage1
 from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import bar
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.tensor_files import write_tensors
 
 # A sample's place lies in [0, 1) in the cover, or in the unit interval that begins here:
 RESERVED = -1
@@ -47,7 +48,7 @@ GOLDEN = (5**0.5 - 1) / 2  # its multiples fill the unit interval evenly
 
 
 class Evidence(NamedTuple):
-    """Hold what is known of each training sample."""
+    """Hold the columns of the record that order some training samples, and their scores."""
 
     workers_m: np.ndarray
     labels_m: np.ndarray
@@ -62,6 +63,20 @@ class Evidence(NamedTuple):
     def is_sound_m(self) -> np.ndarray:
         """Return which samples neither harm nor count as wrong."""
         return ~self.is_harmful_m & (self.is_helpful_m | ~self.is_wrong_m)
+
+
+def select_evidence(record: SampleRecord, method: str, ids_m: np.ndarray, scores_m: np.ndarray) -> Evidence:
+    """Return what a simulation's or a real owner's record says of these samples."""
+    return Evidence(
+        workers_m=record.index_by_id(record.worker_m)[ids_m].astype(int),
+        labels_m=record.run.job.dataset.targets_n.numpy()[ids_m],
+        scores_m=scores_m,
+        is_harmful_m=record.harm[method].is_harmful_m[ids_m],
+        is_helpful_m=record.harm[method].is_helpful_m[ids_m],
+        is_wrong_m=record.is_wrong_n[ids_m],
+        doubt_m=record.index_by_id(record.judgement.expected_m)[ids_m],
+        margin_m=record.index_by_id(record.margin_m)[ids_m],
+    )
 
 
 def keep_by_triage(request: Request) -> Tensor:
@@ -148,37 +163,29 @@ def load_places(stage1: Stage1, scored: Stage1, method: str, scores_n: Tensor) -
 def gather_evidence(stage1: Stage1, scored: Stage1, method: str, scores_n: Tensor) -> Evidence:
     """Return what the scores, the test of harm and the label check say of each training sample."""
     ids_m = list_weighted_samples(scored).numpy()
-    scores_m = scores_n.numpy()[ids_m]
+    record = record_harm(stage1, scored, method, scores_n)
+    return select_evidence(record, stage1.label(method), ids_m, scores_n.numpy()[ids_m])
+
+
+def record_harm(stage1: Stage1, scored: Stage1, method: str, scores_n: Tensor) -> SampleRecord:
+    """Return the record of stage 1 with a method's harm. For most methods, IF says how many samples harm and help."""
+    ids_m = list_weighted_samples(scored).numpy()
     if not has_sign(method):
         marks = Harm.none(len(ids_m))
     elif method == "if" or has_own_test(method):
         marks = load_harm(scored, method)
     else:
-        marks = harm.mark_by_scores(load_harm(scored), scores_m, find_tested(scored))
-    doubts = load_doubts(stage1)
-    return Evidence(
-        workers_m=scored.run.worker_of_n.numpy()[ids_m],
-        labels_m=scored.job.dataset.targets_n.numpy()[ids_m],
-        scores_m=scores_m,
-        is_harmful_m=marks.is_harmful_m,
-        is_helpful_m=marks.is_helpful_m,
-        is_wrong_m=doubts.suspicion_n[ids_m] > 0,
-        doubt_m=doubts.doubt_n[ids_m],
-        margin_m=doubts.margin_n[ids_m],
-    )
+        marks = harm.mark_by_scores(load_harm(scored), scores_n.numpy()[ids_m], find_tested(scored))
+    return load_record(stage1, is_pruning=True).add_harm(stage1.label(method), ids_m, marks)
 
 
 def store_marks(stage1: Stage1, method: str, scores_n: Tensor) -> tuple[np.ndarray, np.ndarray]:
-    """Return the ids of the harmful samples, and those of the further wrong labels. Store both for scores.csv."""
-    evidence = gather_evidence(stage1, stage1, method, scores_n)
-    ids_m = list_weighted_samples(stage1)
-    harmful = ids_m[evidence.is_harmful_m]
-    wrong = ids_m[~evidence.is_sound_m & ~evidence.is_harmful_m]
-    marks = {"is_harmful": harmful}
-    if not load_doubts(stage1).failure:
-        marks["is_wrong"] = ids_m[evidence.is_wrong_m] if stage1.job.execution.rules.has_one_label_check else wrong
-    write_tensors(RunFolder(stage1.folder).locate_marks(stage1.final_state, stage1.label(method)), marks)
-    return harmful.numpy(), wrong.numpy()
+    """Store a method's harm. Return the ids of the harmful samples, and those of the further unsound ones."""
+    record = record_harm(stage1, stage1, method, scores_n)
+    store_harm(stage1, record, stage1.label(method))
+    ids_m = list_weighted_samples(stage1).numpy()
+    evidence = select_evidence(record, stage1.label(method), ids_m, scores_n.numpy()[ids_m])
+    return ids_m[evidence.is_harmful_m], ids_m[~evidence.is_sound_m & ~evidence.is_harmful_m]
 
 
 def embed_samples(stage1: Stage1) -> np.ndarray:

@@ -14,7 +14,7 @@ from torch import Tensor
 from decentralized.pruning.selections import label_selection
 from decentralized.pruning.stage2.distillation import list_soft_labels
 from decentralized.training.core.new_labels import format_new_labels
-from decentralized.training.labels.pruning_doubts import load_doubts
+from decentralized.training.labels.record_store import load_record
 from decentralized.training.scoring.stage1 import FinishedRun, Stage1
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.digest import digest_json, digest_tensors
@@ -121,7 +121,8 @@ def describe_check_failure(stage1: Stage1 | FinishedRun, method: str, ratio: Sha
     """Return what records say where the samples were chosen without the label check."""
     if method in UNSCORED or ratio == 1 or not isinstance(stage1, Stage1):
         return {}
-    failure = get_selection_entry(stage1.choose_selection(ratio)).has_label_check and load_doubts(stage1).failure
+    entry = get_selection_entry(stage1.choose_selection(ratio))
+    failure = entry.has_label_check and load_record(stage1, is_pruning=True).failure
     return {"check_failure": failure} if failure else {}
 
 

@@ -149,12 +149,13 @@ def test_the_cleaned_table_has_every_cell_as_typed_and_trains_without_its_additi
     with (tmp_path / "run/cleaned.csv").open(newline="") as file:
         header, *rows = csv.reader(file)
     added = ["corrected_label_2", "corrected_probability_2", "is_checked_2", "is_removed_2", "removal_reason_2"]
+    added.append("is_called_wrong_2")
     assert header == [*table, *added]
-    assert [row[:-5] for row in rows] == table.replace("=fly", "'=fly").to_numpy().tolist()
-    assert rows[201][-5:] == ["", "", "False", "False", ""]
-    removed = [row for row in rows if row[-2] == "True"]
+    assert [row[:-6] for row in rows] == table.replace("=fly", "'=fly").to_numpy().tolist()
+    assert rows[201][-6:] == ["", "", "False", "False", "", "False"]
+    removed = [row for row in rows if row[-3] == "True"]
     assert len(removed) == (~pd.read_csv(tmp_path / "run/scores.csv").kept_if_auto).sum() > 50
-    assert {row[-1] for row in removed} <= {"harmful", "wrong label"}
+    assert {row[-2] for row in removed} <= {"harmful", "wrong label"}
 
     shutil.copy(tmp_path / "run/cleaned.csv", tmp_path)
     for label in ("label", added[0]):

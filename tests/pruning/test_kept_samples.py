@@ -49,8 +49,8 @@ def test_a_small_cover_has_no_weights_where_many_samples_are_memorized(stage1, m
     assert weighted[0] != cover("random_scores", 0.2)
     doubts = load_doubts(stage1)
     assert not (doubts.is_memorized_n & ~doubts.is_contradicted_n).any()
-    memorizing = doubts._replace(is_memorized_n=stage1.run.worker_of_n.numpy() == 0)
-    monkeypatch.setattr("decentralized.pruning.rules.cover.load_doubts", lambda stage1: memorizing)
+    memorizing = stage1.run.worker_of_n.numpy() == 0
+    monkeypatch.setattr("decentralized.pruning.rules.cover.find_memorized", lambda stage1: memorizing)
     assert weighted[0] != cover("if", 0.2) == cover("random_scores", 0.2)
     assert weighted[1] == cover("if", 0.5)
 

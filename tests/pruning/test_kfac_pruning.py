@@ -15,6 +15,7 @@ from decentralized.pruning.rules import stored_harm
 from decentralized.training.labels import checked_judgement, further_evidence
 from decentralized.training.labels.checked_run import prepare_check
 from decentralized.training.labels.label_check import check_labels
+from decentralized.training.labels.sample_record import Rule
 from decentralized.training.scoring.stage1 import open_stage1
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
@@ -97,6 +98,7 @@ def test_each_kind_of_evidence_permits_a_change(monkeypatch):
     unchecked = dataclasses.replace(all_wrong, is_wrong_m=np.arange(5) == 1)
     limited = further_evidence.limit_changes(None, all_wrong, unchecked, labels, np.arange(5), trained, fair)
     assert limited.suggested_m.tolist() == limited.is_wrong_m.tolist() == [1, 1, 1, 0, 0]
+    assert limited.rule_m.tolist() == [Rule.OVERRULED, Rule.BOTH_CHECKS, Rule.HARM_BY_KFAC, *[Rule.NO_EVIDENCE] * 2]
 
 
 @pytest.mark.slow

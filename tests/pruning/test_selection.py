@@ -13,7 +13,7 @@ from torch import nn
 import decentralized as dl
 from decentralized import main, main_pruned
 from decentralized.pruning.rules.cover import rank_samples
-from decentralized.training.labels.pruning_doubts import judge_labels, suspect_labels
+from decentralized.training.labels.pruning_doubts import suspect_labels
 from decentralized.training.scoring.stage1 import open_stage1
 from decentralized.training.storage.resolve import resolve_command
 from decentralized.utils.config.parser import parse
@@ -116,7 +116,8 @@ def test_wrong_labels_go_first_and_test_labels_have_no_say(tmp_path):
     tests = stage1.job.test_samples
     stage1.job.test_samples = dataclasses.replace(tests, targets_n=tests.targets_n * 0)
     stage1.job.dataset = dataclasses.replace(stage1.job.dataset, test_targets_m=stage1.job.dataset.test_targets_m * 0)
-    assert (judge_labels(stage1).suspicion_n == suspicion).all() and (suspicion > 0).sum() > 0.7 * len(flipped)
+    stage1.folder = tmp_path / "without the stored record"
+    assert (suspect_labels(stage1) == suspicion).all() and (suspicion > 0).sum() > 0.7 * len(flipped)
 
 
 @pytest.mark.filterwarnings("ignore:scores of 'if' may be unreliable")

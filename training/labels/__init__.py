@@ -1,5 +1,8 @@
 """Find the wrong labels of a finished run by what its models say of each sample.
 
+    sample_record.py        begin here: the record of what is wrong with each sample, and the rules that decide
+    label_check.py          which rule judges a run
+    record_store.py         the record's loader and cache; legacy.py: older caches, and the check up to format 12
     checked_run.py          the samples of a run, and its models at a few moments of the training
     model_outputs.py        the outputs of these models for all labelled samples
     memorization.py         the same without what a training sample has taught the models about itself
@@ -12,11 +15,11 @@
     checked_correction.py   --checked_labels: refit the last layer and weigh it against the cheap label, on arrays
     checked_judgement.py    the same for a run; layer_inputs.py reads and replaces its last layer
     further_evidence.py     which of its changes are made, where the checked samples lack cheap labels
-    label_check.py          the ranking of a run; label_listing.py has it as a table and in words
+    label_listing.py        the record as a table and in words
     earlier_corrections.py  the corrections that a second review must keep
     label_results.py        the files that hold the ranking
-    suggested_labels.py     the corrected labels; given_back.py: cleaned.csv and to_check.csv
-    pruning_doubts.py       what a pruning takes from the ranking; legacy.py: up to format 12
+    given_back.py           cleaned.csv and to_check.csv
+    pruning_doubts.py       what selections derive from the record
     margins.py              the mean margin of each sample, for --selection ccs
 
 Only model_outputs.py and layer_inputs.py read inputs, for which an owner needs its own samples and the models. The

@@ -98,7 +98,7 @@ def correct_labels(
     logits_nC = apply_layer(refit.layer_CA, features_nF)
     if memorized_nC is not None:
         logits_nC = logits_nC - memorized_nC.float() @ regress_logits(apply_layer(layer_CA, features_nF), logits_nC)
-    if cheap_v is None or (cheap_v >= 0).sum() < FEWEST_PAIRS:
+    if cheap_v is None or not has_pairs(cheap_v):
         probabilities_nC = weigh_without_pairs(logits_nC, cheap_n)
         corrected_p = None
     else:
@@ -110,6 +110,11 @@ def correct_labels(
         corrected_p = cheap_p.where(torch.isin(cheap_p, cheap_n[is_spared_n]), corrected_p)
     probabilities_nC[is_spared_n] = one_hot(cheap_n[is_spared_n], len(layer_CA)).float()
     return Correction(probabilities_nC, logits_nC, refit, corrected_p)
+
+
+def has_pairs(cheap_v: Tensor) -> bool:
+    """Return whether enough checked samples have a cheap label to count its mistakes."""
+    return bool((cheap_v >= 0).sum() >= FEWEST_PAIRS)
 
 
 def find_unjudged(cheap_n: Tensor, checked_v: Tensor, cheap_v: Tensor | None) -> Tensor:

@@ -10,7 +10,6 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Callable
 from functools import partial
-from typing import NamedTuple
 
 import numpy as np
 import torch
@@ -25,16 +24,9 @@ from decentralized.training.labels.further_evidence import limit_changes
 from decentralized.training.labels.label_noise import TINY, Judgement
 from decentralized.training.labels.layer_inputs import NoLastLayer, read_features, read_layer
 from decentralized.training.labels.memorization import remove_memorization
+from decentralized.training.labels.sample_record import Rule, WrongCounts
 
 FEWEST_TO_REFIT = 10  # validation samples
-
-
-class WrongCounts(NamedTuple):
-    """Count the validation ``samples`` with both labels, and those whose label is wrong before and after correcting."""
-
-    samples: int
-    before: int
-    after: int
 
 
 def can_refit(job: Job) -> bool:
@@ -80,6 +72,7 @@ def judge_by_checked(
     fair_nC = forget_own_labels(outputs_SmC[:, : n + v], labels_m[: n + v], is_trained_m[: n + v])[:n]
     cheap = torch.from_numpy(np.flatnonzero(~find_checked(job, job.train_ids)))
     cheap_v = list_cheap_labels(job)
+    is_spared_k = find_spared(job)[cheap]
     correction = correct_labels(
         layer_CA,
         features_mF[cheap],
@@ -89,7 +82,7 @@ def judge_by_checked(
         cheap_v,
         memorized_nC=(logits_mC[:n] - fair_nC)[cheap],
         seed=job.seed_of_folds,
-        is_spared_n=find_spared(job)[cheap],
+        is_spared_n=is_spared_k,
         groups=(list_fold_groups(job, job.train_ids[cheap]), list_fold_groups(job, job.val_ids)),
     )
 
@@ -100,8 +93,12 @@ def judge_by_checked(
     true_mC = torch.nn.functional.one_hot(labels, logits_mC.shape[1]).double()
     true_mC[cheap] = correction.probabilities_nC.double()
     judgement = describe_probabilities(true_mC.numpy(), refitted_mC.double().softmax(1).numpy(), labels_m)
+    rule = Rule.ESTIMATED_MISTAKES if correction.corrected_p is None else Rule.COUNTED_MISTAKES
+    rule_m = np.full(len(labels_m), Rule.CHECKED)
+    rule_m[cheap.numpy()] = np.where(is_spared_k.numpy(), Rule.SPARED, rule)
+    judgement = dataclasses.replace(judgement, rule_m=rule_m)
     if correction.corrected_p is None:
-        if judge_unchecked and job.execution.rules.has_guarded_correction and len(cheap):
+        if judge_unchecked and len(cheap):
             judgement = limit_changes(
                 run, judgement, judge_unchecked(), labels_m, cheap.numpy(), trained_kC, correction.logits_nC
             )

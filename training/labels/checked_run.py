@@ -18,7 +18,7 @@ from decentralized.training.labels.label_noise import OtherOwners
 from decentralized.training.measuring.evaluation_plan import evenly_spread
 from decentralized.training.protocols import load_protocol
 from decentralized.training.scoring.score_cache import locate_folds
-from decentralized.training.scoring.stage1 import FinishedRun
+from decentralized.training.scoring.stage1 import FinishedRun, Stage1
 from decentralized.training.storage import checkpoint
 from decentralized.training.storage.kept_models import choose_rounds, read_model
 from decentralized.training.storage.legacy import rename_first_tensors
@@ -63,7 +63,7 @@ class CheckedRun:
         return models_RD
 
 
-def prepare_check(run: FinishedRun, is_quick: bool = False) -> CheckedRun:
+def prepare_check(run: FinishedRun | Stage1, is_quick: bool = False) -> CheckedRun:
     """Return what the check needs of a simulated run. ``is_quick``: only every third model judges, up to the last."""
     rounds = choose_rounds(run.summary["rounds"])
     if is_quick:
@@ -81,7 +81,7 @@ def prepare_check(run: FinishedRun, is_quick: bool = False) -> CheckedRun:
     )
 
 
-def find_models(run: FinishedRun, rounds: list[int]) -> Iterator[Tensor]:
+def find_models(run: FinishedRun | Stage1, rounds: list[int]) -> Iterator[Tensor]:
     """Yield the models [R, D] after these rounds, the last of which is the run's: kept ones, or else by replay."""
     job = run.job
     protocol = load_protocol(job.config)
@@ -99,8 +99,9 @@ def find_models(run: FinishedRun, rounds: list[int]) -> Iterator[Tensor]:
                 if event.done == done:
                     break
             yield select_models(job, fleet)
-    checkpoint.restore(fleet, rename_first_tensors(run.final.tensors))
-    fleet.isolated = set(run.final.state.get("isolated", ()))
+    final = run.read_finished_run().final if isinstance(run, Stage1) else run.final
+    checkpoint.restore(fleet, rename_first_tensors(final.tensors))
+    fleet.isolated = set(final.state.get("isolated", ()))
     yield select_models(job, fleet)
 
 

@@ -14,12 +14,12 @@ from typing import Any
 import numpy as np
 import pandas as pd
 
-from decentralized.training.labels.label_check import TEST, LabelCheck
 from decentralized.training.labels.label_listing import format_cell, name_labels, tabulate_labels
+from decentralized.training.labels.sample_record import TEST, SampleRecord
 
 
 def tabulate_for_review(
-    check: LabelCheck, classes: Sequence[Any] | None = None, names_s: pd.Index | None = None
+    check: SampleRecord, classes: Sequence[Any] | None = None, names_s: pd.Index | None = None
 ) -> pd.DataFrame:
     """Return the table of :func:`tabulate_labels`, with the corrections of the run if it has any. ``names_s``: what the
     program calls each sample of the uncorrected data, the test samples last."""
@@ -43,7 +43,7 @@ def tabulate_for_review(
     return table
 
 
-def tabulate_unranked(check: LabelCheck, places_k: np.ndarray, classes: Sequence[Any] | None) -> pd.DataFrame:
+def tabulate_unranked(check: SampleRecord, places_k: np.ndarray, classes: Sequence[Any] | None) -> pd.DataFrame:
     """Return rows for corrected samples that the check has not seen. Validation samples count as training samples."""
     corrections = check.run.job.corrections
     assert corrections is not None

@@ -26,6 +26,7 @@ from decentralized.attribution import harm, kfac
 from decentralized.training.labels.checked_correction import weigh_without_pairs
 from decentralized.training.labels.checked_run import CheckedRun
 from decentralized.training.labels.label_noise import Judgement
+from decentralized.training.labels.sample_record import Rule
 from decentralized.training.scoring.kfac_scores import batch_folds, batch_samples, score_model, weigh_samples
 from decentralized.training.scoring.score_cache import draw_harm_folds
 from decentralized.utils.errors import UsageError
@@ -50,11 +51,15 @@ def limit_changes(
     labels_k = labels_m[cheap_k]
     cautious_kC = weigh_without_pairs(logits_kC, torch.from_numpy(labels_k)).numpy()
     halfway_kC = weigh_without_pairs((logits_kC + fair_kC) / 2, torch.from_numpy(labels_k)).numpy()
-    has_evidence_k = (cautious_kC.argmax(1) != labels_k) | unchecked.is_wrong_m[cheap_k]
-    is_open_k = judgement.is_wrong_m[cheap_k] & ~has_evidence_k & (halfway_kC.argmax(1) != labels_k)
+    rule_k = np.where(unchecked.is_wrong_m[cheap_k], Rule.BOTH_CHECKS, Rule.NO_EVIDENCE)
+    rule_k[cautious_kC.argmax(1) != labels_k] = Rule.OVERRULED
+    is_open_k = judgement.is_wrong_m[cheap_k] & (rule_k == Rule.NO_EVIDENCE) & (halfway_kC.argmax(1) != labels_k)
     if is_open_k.any():
-        has_evidence_k |= is_open_k & find_harmful(run)[cheap_k]
+        rule_k[is_open_k & find_harmful(run)[cheap_k]] = Rule.HARM_BY_KFAC
+    has_evidence_k = rule_k != Rule.NO_EVIDENCE
 
+    rule_m = np.full(len(labels_m), Rule.ESTIMATED_MISTAKES) if judgement.rule_m is None else judgement.rule_m.copy()
+    rule_m[cheap_k] = np.where(judgement.is_wrong_m[cheap_k], rule_k, rule_m[cheap_k])
     is_wrong_m = judgement.is_wrong_m.copy()
     is_wrong_m[cheap_k] &= has_evidence_k
     # The estimated number of wrong labels would overshoot too.
@@ -62,7 +67,9 @@ def limit_changes(
     expected_m = judgement.expected_m.copy()
     expected_m[cheap_k] = np.minimum(expected_m[cheap_k], np.where(has_evidence_k, 1.0, doubt_k))
     suggested_m = np.where(is_wrong_m, judgement.suggested_m, labels_m)
-    return dataclasses.replace(judgement, is_wrong_m=is_wrong_m, suggested_m=suggested_m, expected_m=expected_m)
+    return dataclasses.replace(
+        judgement, is_wrong_m=is_wrong_m, suggested_m=suggested_m, expected_m=expected_m, rule_m=rule_m
+    )
 
 
 def find_harmful(run: CheckedRun) -> np.ndarray:

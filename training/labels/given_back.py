@@ -15,17 +15,19 @@ import numpy as np
 import pandas as pd
 import torch
 
-from decentralized.data.annotations.label_copies import find_added_columns, name_added_columns
+from decentralized.data.annotations.label_copies import ADDED, CALLED_WRONG, find_added_columns, name_added_columns
 from decentralized.data.checked.checked_parts import list_given_parts, list_groups
 from decentralized.data.checked.checked_reading import choose_table_options
 from decentralized.data.checked.checked_rows import LONGEST_SHOWN, SHEET_COLUMNS
 from decentralized.data.checked.user_table import UserTable, read_as_typed, read_user_table
 from decentralized.data.display import describe_inputs
 from decentralized.data.tables.table_files import plain_name
+from decentralized.former_names import forward_names
 from decentralized.training.core.data_split import load_data
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.labels.checked_judgement import can_refit
-from decentralized.training.labels.suggested_labels import Suggestions, keep_labels
+from decentralized.training.labels.label_listing import cannot_tell
+from decentralized.training.labels.sample_record import Rule, SampleRecord
 from decentralized.utils.random import numpy_rng
 from decentralized.utils.stored.cleaned_files import write_cleaned
 from decentralized.utils.stored.folder_reader import RunFolder
@@ -69,7 +71,7 @@ class UserData:
     def labels(self) -> dict[str, str]:
         """Return the label of each sample in the user's files, by its source. A checked one may have none."""
         job, data = self.job, self.job.dataset
-        sources, labels_s = self.sources, keep_labels(job).labels_s
+        sources, labels_s = self.sources, list_labels(job)
         if job.corruption or job.config.new_labels:
             read = load_data(job.config)
             sources = (*read.sources, *read.test_sources)
@@ -119,14 +121,28 @@ class UserData:
         return columns
 
 
-def give_data_back(
-    job: Job, folder: Path, suggestions: Suggestions, removals: Mapping[int, str] | None = None
-) -> list[str]:
-    """Write both files, and return lines that name them. ``removals``: why a pruning has removed each id."""
+def list_labels(job: Job) -> np.ndarray:
+    """Return the labels [s] of a job."""
+    return torch.cat([job.dataset.targets_n, job.dataset.test_targets_m]).numpy()
+
+
+def list_corrected_labels(record: SampleRecord) -> tuple[np.ndarray, np.ndarray]:
+    """Return the suggested labels [s], and their probabilities [s]. These are NaN where the check cannot tell."""
+    labels_s = list_labels(record.run.job)
+    labels_s[record.places_m] = record.judgement.suggested_m
+    confidence_s = np.full(len(labels_s), np.nan)
+    if not cannot_tell(record):
+        confidence_s[record.places_m] = record.judgement.confidence_m
+    return labels_s, confidence_s
+
+
+def write_user_files(record: SampleRecord) -> list[str]:
+    """Write both files, and return lines that name them."""
+    job, folder = record.run.job, record.run.folder
     data = UserData(job)
     usual_path = RunFolder(folder).cleaned_path
-    path = write_cleaned(usual_path, encode_table(list_cleaned_rows(data, suggestions, removals)))
-    rows = list_sheet_rows(data, suggestions)
+    path = write_cleaned(usual_path, encode_table(list_cleaned_rows(data, record)))
+    rows = list_sheet_rows(data, record)
     remark = "" if path == usual_path else f" ({usual_path.name} may hold your edits, and stays)"
     lines = [f"cleaned data: {path}{remark}"]
     if count := sum(not row[1] for row in rows[1:]):
@@ -142,27 +158,35 @@ def give_data_back(
 # ---- cleaned.csv ----------------------------------------------------------------------------------------------------
 
 
-def list_cleaned_rows(
-    data: UserData, suggestions: Suggestions, removals: Mapping[int, str] | None
-) -> Iterator[list[str]]:
+def list_cleaned_rows(data: UserData, record: SampleRecord) -> Iterator[list[str]]:
     """Yield the header and the rows of the user's table, each with the added columns."""
     header, rows = read_user_rows(data)
     label = data.table.label if data.table and data.table.label else "label"
-    added_names = name_added_columns(header, label)
-    yield [*header, *added_names[: 3 if removals is None else 5]]
+    removals = record.removals
+    labels_s, confidence_s = list_corrected_labels(record)
+    wrong_places = set(record.places_m[record.judgement.is_wrong_m].tolist())
+    has_marks = record.has_check and data.job.execution.rules.has_wrong_label_column
+    if has_marks:
+        confidence_s[record.places_m[record.judgement.rule_m == Rule.SPARED]] = np.nan
+    added_names = name_added_columns(header, label, (*ADDED, CALLED_WRONG) if has_marks else ADDED)
+    if removals is None:
+        del added_names[3:5]
+    yield [*header, *added_names]
     places = {source: place for place, source in enumerate(data.sources)}
     for source, cells in rows:
         corrected, probability = data.typed_labels.get(source, ""), ""
         if (place := places.get(source)) is not None:
-            suggested = data.job.dataset.task.names[suggestions.labels_s[place]]
+            suggested = data.job.dataset.task.names[labels_s[place]]
             corrected = corrected if suggested == data.labels[source] else data.spell(suggested)
-            confidence = 1.0 if source in data.checked_parts else suggestions.confidence_s[place]
+            confidence = 1.0 if source in data.checked_parts else confidence_s[place]
             probability = "" if np.isnan(confidence) else f"{confidence:.3f}"
         elif source in data.unused_checks:
             corrected, probability = data.spell(data.unused_checks[source][0]), "1.000"
         added = [corrected, probability, str(source in data.checked_parts or source in data.unused_checks)]
         if removals is not None:
             added += [str(place in removals), removals.get(-1 if place is None else place, "")]
+        if has_marks:
+            added.append(str(place in wrong_places))
         yield [*cells, *added]
 
 
@@ -171,7 +195,7 @@ def read_user_rows(data: UserData) -> tuple[list[str], list[tuple[str, list[str]
     listed by their sources. Several files get a first column that names the file."""
     if data.table is None:
         columns = {"source": list(data.sources), **data.show_samples(np.arange(len(data.sources)))}
-        pairs = zip(data.sources, keep_labels(data.job).labels_s, strict=True)
+        pairs = zip(data.sources, list_labels(data.job), strict=True)
         columns["label"] = [data.labels[source] or data.job.dataset.task.names[c] for source, c in pairs]
         return list(columns), [(cells[0], list(cells)) for cells in zip(*columns.values(), strict=True)]
     files = [read_as_typed(source) for source in data.table.sources]
@@ -189,19 +213,20 @@ def read_user_rows(data: UserData) -> tuple[list[str], list[tuple[str, list[str]
 # ---- to_check.csv ---------------------------------------------------------------------------------------------------
 
 
-def list_sheet_rows(data: UserData, suggestions: Suggestions) -> list[list[str]]:
+def list_sheet_rows(data: UserData, record: SampleRecord) -> list[list[str]]:
     """Return the header, the samples to check next, and the earlier checks with their parts."""
     is_checked_s = np.array([source in data.checked_parts for source in data.sources])
     has_groups = data.job.config.rules_in_force.has_checked_groups
     group_s = list_groups(data.job.dataset) if has_groups else np.arange(len(data.sources))
     if can_refit(data.job):
-        open_k, parts = choose_uncertain_samples(group_s, np.where(is_checked_s, np.nan, suggestions.confidence_s))
+        _, confidence_s = list_corrected_labels(record)
+        open_k, parts = choose_uncertain_samples(group_s, np.where(is_checked_s, np.nan, confidence_s))
     else:
         open_k, parts = draw_random_samples(group_s, (list_given_parts(data.job.dataset) == "") & ~is_checked_s)
     checked_k = np.flatnonzero(is_checked_s)
     places_k = np.concatenate([open_k, checked_k])
     sources = [data.sources[place] for place in places_k]
-    names, labels_s = data.job.dataset.task.names, keep_labels(data.job).labels_s
+    names, labels_s = data.job.dataset.task.names, list_labels(data.job)
     columns = {
         "source": sources,
         "checked": [""] * len(open_k) + [data.spell(names[labels_s[place]]) for place in checked_k],
@@ -256,3 +281,6 @@ def write_sheet(path: Path, rows: list[list[str]]) -> Path:
         path = first_path.with_stem(f"{first_path.stem}_{number}")
     write_table(path, rows)
     return path
+
+
+forward_names(__name__)

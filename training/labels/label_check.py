@@ -1,4 +1,4 @@
-"""Rank all labelled samples of a finished run by how likely their label is wrong.
+"""Choose the rule that judges the labels of a finished run, and fill the record (sample_record.py) by it.
 
 Legend: S states, m samples (training, validation, test), C outputs, F features of a table.
 """
@@ -6,104 +6,45 @@ Legend: S states, m samples (training, validation, test), C outputs, F features 
 from __future__ import annotations
 
 import dataclasses
-from dataclasses import dataclass
-from functools import cached_property, partial
+from functools import partial
 
 import numpy as np
 import torch
 from scipy.special import softmax
 
 from decentralized.data.tasks.task import Task
+from decentralized.former_names import forward_names
 from decentralized.training.core.new_labels import KINDS, view_labels
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.labels import model_outputs
+from decentralized.training.labels.checked_correction import has_pairs
 from decentralized.training.labels.checked_judgement import (
-    WrongCounts,
     can_refit,
     clear_doubts,
     find_checked,
     judge_by_checked,
+    list_cheap_labels,
 )
 from decentralized.training.labels.checked_run import CheckedRun, prepare_check
 from decentralized.training.labels.equal_samples import find_conflicts, settle_conflicts
 from decentralized.training.labels.label_noise import Judgement, judge_classes, judge_findings
+from decentralized.training.labels.sample_record import TRAIN, VAL, Rule, SampleRecord
 from decentralized.training.labels.value_outliers import judge_values
-from decentralized.training.scoring.stage1 import FinishedRun
+from decentralized.training.scoring.stage1 import FinishedRun, Stage1
 from decentralized.utils.errors import UsageError
 from decentralized.utils.stored.stopwatch import CHOOSING, count_time
 
-PARTS = ("train", "val", "test")
-TRAIN, VAL, TEST = range(3)
 FEWEST_SAMPLES = 20
 FEWEST_IN_TEAM = 10  # of an owner, where the other owners tell how good the model is
 
 
-@dataclass(frozen=True)
-class LabelCheck:
-    """The samples of a run and what is thought of their labels. ``part_m``: places in PARTS. ``ids_m``: sample ids, and
-    numbers of test samples. ``worker_m``: -1 outside training. Labels are as the data set has them. ``conflicts``: the
-    places of the samples in each group of equal samples whose labels differ. ``margin_m``: the final model's
-    probability of the label, minus that of the likeliest other class; only for classes. ``wrong_counts``: what the
-    checked samples with both labels show."""
-
-    run: CheckedRun
-    part_m: np.ndarray
-    ids_m: np.ndarray
-    worker_m: np.ndarray
-    labels_m: np.ndarray
-    judgement: Judgement
-    conflicts: tuple[np.ndarray, ...] = ()
-    margin_m: np.ndarray | None = None
-    wrong_counts: WrongCounts | None = None
-
-    @cached_property
-    def is_conflict_m(self) -> np.ndarray:
-        """Return which samples equal one with another label."""
-        is_conflict_m = np.zeros(len(self.ids_m), bool)
-        for places_k in self.conflicts:
-            is_conflict_m[places_k] = True
-        return is_conflict_m
-
-    @cached_property
-    def confused_class_m(self) -> np.ndarray:
-        """Return the class that each sample of a possibly misfiled batch looks like, and -1 for all others."""
-        class_m = np.full(len(self.ids_m), -1)
-        for batch in self.judgement.batches:
-            if not batch.is_clear:  # a clear one is called wrong, and has a suggestion
-                class_m[batch.places_k] = batch.suggested
-        return class_m
-
-    @property
-    def is_first_m(self) -> np.ndarray:
-        """Return which samples precede all others in the ranking: in a conflict, called wrong, or confused."""
-        return self.is_conflict_m | self.judgement.is_wrong_m | (self.confused_class_m >= 0)
-
-    @cached_property
-    def order_m(self) -> np.ndarray:
-        """Return the places of the samples, most suspicious first: equal samples with different labels, then the other
-        samples that are called wrong, then those of a confusion, then the rest."""
-        judgement = self.judgement
-        return np.lexsort((-judgement.suspicion_m, ~self.is_first_m, ~judgement.is_wrong_m, ~self.is_conflict_m))
-
-    @property
-    def trust_m(self) -> np.ndarray:
-        """Return the rank of each sample, from the least trusted: all that are called wrong precede all others."""
-        return np.argsort(np.lexsort((-self.judgement.suspicion_m, ~self.judgement.is_wrong_m)))
-
-    def take_inputs(self, places_k: np.ndarray) -> torch.Tensor:
-        """Return the inputs of some samples, as the data set holds them."""
-        data = self.run.job.dataset
-        of_part = data.inputs_n, data.inputs_n, data.test_inputs_m
-        return torch.stack([of_part[self.part_m[i]][self.ids_m[i]] for i in places_k])
-
-
 @count_time(CHOOSING)
-def check_labels(run: FinishedRun, has_test: bool = True, is_quick: bool = False) -> LabelCheck:
+def check_labels(run: FinishedRun | Stage1, has_test: bool = True, is_quick: bool = False) -> SampleRecord:
     """Judge every label of a simulated run. ``is_quick``: by three of its models instead of eight."""
     return judge_labels(prepare_check(run, is_quick), has_test)
 
 
-def judge_labels(run: CheckedRun, has_test: bool = True) -> LabelCheck:
+def judge_labels(run: CheckedRun, has_test: bool = True) -> SampleRecord:
     """Judge every label of a run; without ``has_test`` no test sample is read. Raises :class:`UsageError` where there
     are no labels, or too few."""
     job = run.job
@@ -114,12 +55,12 @@ def judge_labels(run: CheckedRun, has_test: bool = True) -> LabelCheck:
     return judge_together(run, has_test)
 
 
-def judge_in_two_fits(run: CheckedRun) -> tuple[LabelCheck, LabelCheck]:
+def judge_in_two_fits(run: CheckedRun) -> tuple[SampleRecord, SampleRecord]:
     """Return the check of the training and validation labels, on which no test label has a bearing, and the same with
     verdicts on the test labels. Only these come from a second fit, to all samples."""
     job = run.job
     is_solved = model_outputs.is_solved(job)  # the outputs of a ridge regression are fitted to the samples too
-    outputs_SmC = None if is_solved else model_outputs.collect_outputs(run)
+    outputs_SmC = None if is_solved else model_outputs.collect_outputs(run, has_early_tests=not can_refit(job))
     if can_refit(job) and not is_solved:  # test labels are checked, and enter no fit
         whole = judge_together(run, True, outputs_SmC)
         return whole, whole
@@ -135,38 +76,81 @@ def judge_in_two_fits(run: CheckedRun) -> tuple[LabelCheck, LabelCheck]:
 
 def judge_together(
     run: CheckedRun, has_test: bool, outputs_SmC: np.ndarray | None = None, may_refit: bool = True
-) -> LabelCheck:
+) -> SampleRecord:
     """Judge the labels in one fit. ``outputs_SmC``: of these samples and perhaps further ones, if they are known.
     Without ``may_refit``, checked labels count like others."""
+    job = run.job
+    record = list_samples(run, has_test)
+    m = len(record.ids_m)
+    fewest = FEWEST_SAMPLES if run.others is None else FEWEST_IN_TEAM
+    if m < fewest and may_refit:
+        raise UsageError(f"the run has {m} samples, but checking labels needs {fewest}: add more.")
+    outputs_SmC = model_outputs.collect_outputs(run, has_test) if outputs_SmC is None else outputs_SmC[:, :m]
+    rule = choose_rule(job, may_refit)
+    if rule in (Rule.NOISE_RATES, Rule.OUTLIER):
+        return judge_by_outputs(record, rule, outputs_SmC)
+
+    def judge_unchecked() -> Judgement:
+        return judge_by_outputs(list_samples(run, has_test=False), Rule.NOISE_RATES, outputs_SmC).judgement
+
+    needs_evidence = rule == Rule.ESTIMATED_MISTAKES and job.execution.rules.has_guarded_correction
+    second_check = judge_unchecked if needs_evidence else None
+    judgement, counts = judge_by_checked(run, outputs_SmC, record.labels_m, find_trained(record), second_check)
+    margin_m = measure_margins(outputs_SmC[-1], record.labels_m)
+    return dataclasses.replace(record, judgement=judgement, margin_m=margin_m, wrong_counts=counts, has_check=True)
+
+
+def choose_rule(job: Job, may_refit: bool = True) -> Rule:
+    """Return the rule for the labels of a run. The other rules are exceptions for single samples."""
+    if job.dataset.task.kind == "regression":
+        return Rule.OUTLIER
+    if not (may_refit and can_refit(job)):  # it takes ten checked validation samples
+        return Rule.NOISE_RATES
+    if has_pairs(list_cheap_labels(job)):  # ten of them have a cheap label too
+        return Rule.COUNTED_MISTAKES
+    return Rule.ESTIMATED_MISTAKES
+
+
+def list_samples(run: CheckedRun, has_test: bool) -> SampleRecord:
+    """Return the record of a run before any check."""
     job, data = run.job, run.job.dataset
     ids = [ids.numpy() for _, ids in model_outputs.list_parts(job, has_test)]
     ids_m, part_m = np.concatenate(ids), np.repeat(range(len(ids)), list(map(len, ids)))
-    fewest = FEWEST_SAMPLES if run.others is None else FEWEST_IN_TEAM
-    if len(ids_m) < fewest and may_refit:
-        raise UsageError(f"the run has {len(ids_m)} samples, but checking labels needs {fewest}: add more.")
+    m = len(ids_m)
     worker_n = np.full(len(data.targets_n), -1)
     for k, shard in enumerate(run.shards):
         worker_n[shard.numpy()] = k
-    worker_m = np.concatenate([worker_n[ids[TRAIN]], np.full(len(ids_m) - len(ids[TRAIN]), -1)])
-    targets_m = torch.cat([data.targets_n[job.train_ids], data.targets_n[job.val_ids], data.test_targets_m])
-    targets_m = targets_m[: len(ids_m)]
-    labels_m = view_labels(targets_m, data.task.kind).numpy()
-    outputs_SmC = model_outputs.collect_outputs(run, has_test) if outputs_SmC is None else outputs_SmC[:, : len(ids_m)]
-    is_trained_m = part_m == TRAIN
-    is_trained_m[: len(ids[TRAIN])] = job.sample_weights_n[job.train_ids].numpy() > 0
-    if can_refit(job) and may_refit:
-        check_plainly = partial(judge_together, run, False, outputs_SmC, may_refit=False)
-        judgement, counts = judge_by_checked(
-            run, outputs_SmC, labels_m, is_trained_m, lambda: check_plainly().judgement
-        )
-        margins_m = measure_margins(outputs_SmC[-1], labels_m)
-        return LabelCheck(run, part_m, ids_m, worker_m, labels_m, judgement, margin_m=margins_m, wrong_counts=counts)
+    worker_m = np.concatenate([worker_n[ids[TRAIN]], np.full(m - len(ids[TRAIN]), -1)])
+    labels_m = view_labels(list_targets(job)[:m], data.task.kind).numpy() if data.task.kind in KINDS else np.zeros(m)
+    judgement = Judgement(np.zeros(m), np.zeros(m, bool), labels_m, np.full(m, np.nan), np.zeros(m), is_unsure=True)
+    return SampleRecord(run, part_m, ids_m, worker_m, labels_m, judgement, has_check=False)
+
+
+def list_targets(job: Job) -> torch.Tensor:
+    """Return the targets [m] of the training, validation and test samples."""
+    data = job.dataset
+    return torch.cat([data.targets_n[job.train_ids], data.targets_n[job.val_ids], data.test_targets_m])
+
+
+def find_trained(record: SampleRecord) -> np.ndarray:
+    """Return which samples [m] had a weight in the training."""
+    return record.is_train_m & np.isin(record.ids_m, np.flatnonzero(record.run.job.sample_weights_n.numpy() > 0))
+
+
+def judge_by_outputs(record: SampleRecord, rule: Rule, outputs_SmC: np.ndarray) -> SampleRecord:
+    """Return the record with the verdicts of the check that learns from no checked label."""
+    run, labels_m = record.run, record.labels_m
+    job, data = run.job, run.job.dataset
+    outputs_SmC = outputs_SmC[:, : len(labels_m)]
+    has_test = bool(record.part_m[-1] > VAL)
+    is_trained_m = find_trained(record)
     has_misfiled_labels = job.execution.rules.has_misfiled_labels
-    if data.task.kind == "regression":
+    if rule == Rule.OUTLIER:
+        targets_m = list_targets(job)[: len(labels_m)]
         judgement = judge_values(outputs_SmC, data.task.encoded(targets_m)[:, 0].numpy(), is_trained_m)
         judgement = restore_unit(judgement, data.task, targets_m)
     else:
-        group_m = np.where(part_m == TRAIN, worker_m, len(run.shards) + part_m - VAL)
+        group_m = np.where(record.is_train_m, record.worker_m, len(run.shards) + record.part_m - VAL)
         judge_one_class = partial(
             judge_classes,
             has_batches=has_misfiled_labels,
@@ -179,17 +163,30 @@ def judge_together(
             trust_m = 1 - judgement.expected_m * judgement.is_wrong_m
             outputs_SmC = model_outputs.leave_one_out(job, trust_m, has_test, run.other_sums_S)[None].float().numpy()
             judgement = judge(outputs_SmC, labels_m, is_trained_m, group_m)
+
+    # The exceptions; a later one overrides an earlier one.
+    rule_m = np.full(len(labels_m), rule)
+    for batch in judgement.batches:
+        if batch.is_clear:
+            rule_m[batch.places_k] = Rule.MISFILED_BATCH
     conflicts = []
     if has_misfiled_labels:
         conflicts = find_conflicts(model_outputs.read_copy_groups(job, has_test, is_exact=True), labels_m, data.task)
     if conflicts and data.task.one_class:
         judgement = settle_conflicts(judgement, conflicts, labels_m)
+        rule_m[np.concatenate(conflicts)] = Rule.EQUAL_SAMPLES
     if data.checks is not None:
-        is_checked_m = part_m != TRAIN
-        is_checked_m[: len(ids[TRAIN])] = find_checked(job, job.train_ids)
+        is_checked_m = ~record.is_train_m
+        is_checked_m[record.is_train_m] = find_checked(job, job.train_ids)
         judgement, conflicts = clear_doubts(judgement, is_checked_m, labels_m), []
-    margin_m = measure_margins(outputs_SmC[-1], labels_m) if data.task.one_class else None
-    return LabelCheck(run, part_m, ids_m, worker_m, labels_m, judgement, tuple(conflicts), margin_m)
+        rule_m[is_checked_m] = Rule.CHECKED
+    return dataclasses.replace(
+        record,
+        judgement=dataclasses.replace(judgement, rule_m=rule_m),
+        conflicts=tuple(conflicts),
+        margin_m=measure_margins(outputs_SmC[-1], labels_m) if data.task.one_class else None,
+        has_check=True,
+    )
 
 
 def measure_margins(logits_mC: np.ndarray, labels_m: np.ndarray) -> np.ndarray:
@@ -228,3 +225,6 @@ def restore_unit(judgement: Judgement, task: Task, targets_m: torch.Tensor) -> J
     is_changed_mC = judgement.suggested_m != task.encoded(targets_m)[:, 0].numpy()
     suggested_mC = task.predicted(torch.from_numpy(judgement.suggested_m)).float().numpy()
     return dataclasses.replace(judgement, suggested_m=np.where(is_changed_mC, suggested_mC, targets_m[:, 0].numpy()))
+
+
+forward_names(__name__)

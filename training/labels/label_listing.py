@@ -6,6 +6,7 @@ Legend: m samples, k of them, C findings or values.
 from __future__ import annotations
 
 import math
+from collections import Counter
 from collections.abc import Sequence
 from typing import Any
 
@@ -17,17 +18,13 @@ from decentralized.data.core.file_search import listed
 from decentralized.data.display import describe_inputs
 from decentralized.data.tasks.task import Task
 from decentralized.training.core.prepared_job import Job
-from decentralized.training.labels.checked_judgement import (
-    FEWEST_TO_REFIT,
-    WrongCounts,
-    can_refit,
-    find_checked,
-    find_spared,
-)
-from decentralized.training.labels.label_check import PARTS, TEST, LabelCheck, has_rows
+from decentralized.training.labels.checked_judgement import FEWEST_TO_REFIT, can_refit, find_checked, find_spared
+from decentralized.training.labels.label_check import has_rows
 from decentralized.training.labels.misfiled_batches import Batch
+from decentralized.training.labels.sample_record import PARTS, TEST, Rule, SampleRecord, WrongCounts
 from decentralized.utils.statistics import measure_detection
 from decentralized.utils.stored.formats import FORMAT
+from decentralized.utils.stored.sentences import spell_method
 from decentralized.utils.wording import count_noun
 
 RECORDED = 50  # of the most suspicious samples, for the report
@@ -36,7 +33,7 @@ MOST_BATCHES = 5  # that are named
 DOMINANT = 10  # times the variance of the other values
 
 
-def tabulate_labels(check: LabelCheck, classes: Sequence[Any] | None = None) -> pd.DataFrame:
+def tabulate_labels(check: SampleRecord, classes: Sequence[Any] | None = None) -> pd.DataFrame:
     """Return a row for each sample, most suspicious first. ``classes``: what stands for each, if not its name."""
     data, found = check.run.job.dataset, check.judgement
     sources = data.sources, data.sources, data.test_sources
@@ -59,7 +56,7 @@ def tabulate_labels(check: LabelCheck, classes: Sequence[Any] | None = None) -> 
     return table
 
 
-def name_owners(check: LabelCheck) -> pd.Series:
+def name_owners(check: SampleRecord) -> pd.Series:
     """Return the owner of each sample where the data name owners, and else the worker of each training sample."""
     data = check.run.job.dataset
     if check.run.owner is not None:
@@ -90,7 +87,7 @@ def format_cell(value: Any, is_short: bool = False) -> str:
     return "" if pd.isna(value) else str(value)
 
 
-def record_check(check: LabelCheck, table: pd.DataFrame) -> dict[str, Any]:
+def record_check(check: SampleRecord, table: pd.DataFrame) -> dict[str, Any]:
     """Return what label_check.json holds. ``table``: of :func:`tabulate_labels`."""
     places_k, found = check.order_m[:RECORDED], check.judgement
     contents = describe_inputs(check.run.job.dataset, check.take_inputs(places_k))
@@ -114,18 +111,18 @@ def record_check(check: LabelCheck, table: pd.DataFrame) -> dict[str, Any]:
     return record | {"parts": parts, "owners": owners, "suspects": suspects}
 
 
-def has_wrong_labels(check: LabelCheck) -> bool:
+def has_wrong_labels(check: SampleRecord) -> bool:
     """Return whether more labels seem wrong than the few odd samples that any data have."""
     estimate, (number, share) = round(check.judgement.expected_m.sum()), NEXT_TO_NONE
     return bool(check.conflicts) or bool(estimate > min(number, share * len(check.ids_m)))
 
 
-def cannot_tell(check: LabelCheck) -> bool:
+def cannot_tell(check: SampleRecord) -> bool:
     """Return whether wrong labels may hide among the mistakes of the model."""
     return check.judgement.is_unsure or any(not batch.is_clear for batch in check.judgement.batches)
 
 
-def is_dominated(check: LabelCheck) -> bool:
+def is_dominated(check: SampleRecord) -> bool:
     """Return whether the values that are called wrong make up nearly all of the variance."""
     usual_kC = check.labels_m[~check.judgement.is_wrong_m]
     return bool(pd.DataFrame(check.labels_m).var().gt(DOMINANT * pd.DataFrame(usual_kC).var()).any())
@@ -139,7 +136,7 @@ def round_to_total(counts_k: np.ndarray) -> np.ndarray:
     return whole_k
 
 
-def describe_verdict(check: LabelCheck) -> str:
+def describe_verdict(check: SampleRecord) -> str:
     """Return the result in one sentence, which the report shows at its top."""
     found, m = check.judgement, len(check.ids_m)
     estimate = found.expected_m.sum()
@@ -169,7 +166,31 @@ def describe_verdict(check: LabelCheck) -> str:
     return verdict
 
 
-def describe_conflicts(check: LabelCheck) -> str:
+def describe_counts(record: SampleRecord, methods: Sequence[str]) -> list[str]:
+    """Return how many labels are called wrong, and how many samples harm by each method. The CSV files mark these."""
+    lines = []
+    if record.has_check:
+        wrong, trained = int(record.judgement.is_wrong_m.sum()), int(record.is_wrong_n.sum())
+        in_training = "" if wrong == trained else f" ({trained:,} in training)"
+        lines.append(f"the label check calls {count_noun(wrong, 'label')} wrong{in_training}")
+    for method in methods:
+        is_harmful_n = record.harm[method].is_harmful_m
+        line = f"{spell_method(method)} finds {count_noun(int(is_harmful_n.sum()), 'harmful sample')}"
+        if record.has_check and is_harmful_n.any():
+            line += f" ({(is_harmful_n & record.is_wrong_n).sum():,} both harmful and wrong)"
+        lines.append(line)
+    return lines
+
+
+def describe_rules(record: SampleRecord) -> str:
+    """Return how many labels each rule has called wrong."""
+    if record.judgement.rule_m is None:
+        return ""
+    counts = Counter(map(Rule, record.judgement.rule_m[record.judgement.is_wrong_m]))
+    return ", ".join(f"{rule.name.lower().replace('_', ' ')} {count:,}" for rule, count in counts.most_common())
+
+
+def describe_conflicts(check: SampleRecord) -> str:
     """Return what the ranking begins with, where equal samples have different labels."""
     is_wrong_m, is_conflict_m = check.judgement.is_wrong_m, check.is_conflict_m
     line = f"the first {is_conflict_m.sum():,} samples are the equal samples with different labels"
@@ -215,7 +236,7 @@ def describe_spared(job: Job) -> str:
     )
 
 
-def describe_check(check: LabelCheck) -> list[str]:
+def describe_check(check: SampleRecord) -> list[str]:
     """Return how many labels seem wrong, and what limits that estimate."""
     job, found = check.run.job, check.judgement
     task, called = job.dataset.task, int(found.is_wrong_m.sum())

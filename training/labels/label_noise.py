@@ -56,7 +56,7 @@ class Judgement:
     model recognizes too rarely to judge their labels well. ``is_unsure``: the model is too weak to rule out any.
     ``is_contradicted_m``: the model prefers another label; None for regression. ``batches``: misfiled ones, clear or
     possible, that the rates of wrong labels have missed. ``other_share_m``: of classes, the probability of the
-    likeliest other one if the label is wrong."""
+    likeliest other one if the label is wrong. ``rule_m``: the ``Rule`` that has decided (sample_record.py)."""
 
     suspicion_m: np.ndarray
     is_wrong_m: np.ndarray
@@ -68,6 +68,7 @@ class Judgement:
     is_contradicted_m: np.ndarray | None = None
     batches: tuple[Batch, ...] = ()
     other_share_m: np.ndarray | None = None
+    rule_m: np.ndarray | None = None
 
     @property
     def confidence_m(self) -> np.ndarray:

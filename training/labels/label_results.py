@@ -8,8 +8,8 @@ import pandas as pd
 
 from decentralized.data.display import as_plotted, describe_inputs
 from decentralized.training.labels.earlier_corrections import list_corrections
-from decentralized.training.labels.label_check import LabelCheck
 from decentralized.training.labels.label_listing import RECORDED, format_cell, record_check
+from decentralized.training.labels.sample_record import SampleRecord
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import write_json
 from decentralized.visualization.drawing.thumbnails import draw_thumbnails
@@ -19,7 +19,7 @@ MOST_REVIEWED = 300  # samples in the report: their pictures take up to half of 
 
 
 def write_results(
-    check: LabelCheck, table: pd.DataFrame, has_plots: bool = True, has_review: bool = False
+    check: SampleRecord, table: pd.DataFrame, has_plots: bool = True, has_review: bool = False
 ) -> dict[str, Any]:
     """Write label_check.csv, label_check.json and, of images and sequences, label_check.png. Return the record.
     ``has_review``: the report lets the user choose corrections."""
@@ -37,7 +37,7 @@ def write_results(
     return record
 
 
-def record_review(check: LabelCheck, table: pd.DataFrame) -> dict[str, Any]:
+def record_review(check: SampleRecord, table: pd.DataFrame) -> dict[str, Any]:
     """Return the samples that the report offers for review, and the run's corrections of all other samples."""
     data, is_wrong_m = check.run.job.dataset, check.judgement.is_wrong_m
     places_k = check.order_m[: min(max(RECORDED, int(check.is_first_m.sum())), MOST_REVIEWED)]
@@ -64,7 +64,7 @@ def record_review(check: LabelCheck, table: pd.DataFrame) -> dict[str, Any]:
     }
 
 
-def find_twin_labels(check: LabelCheck, table: pd.DataFrame) -> dict[int, list[str]]:
+def find_twin_labels(check: SampleRecord, table: pd.DataFrame) -> dict[int, list[str]]:
     """Return, for the place of each sample in a conflict, the other labels that equal samples have."""
     row_m = check.order_m.argsort()  # the table is in the order of suspicion
     twin_labels = {}

@@ -57,8 +57,9 @@ def is_solved(job: Job) -> bool:
     return isinstance(load_protocol(job.config), Ridge)
 
 
-def collect_outputs(run: CheckedRun, has_test: bool = True) -> np.ndarray:
-    """Return the outputs [S, m, C] in float32. Raises :class:`UsageError` where they are not finite, or too many."""
+def collect_outputs(run: CheckedRun, has_test: bool = True, has_early_tests: bool = True) -> np.ndarray:
+    """Return the outputs [S, m, C] in float32. Raises :class:`UsageError` where they are not finite, or too many.
+    Without ``has_early_tests``, only the last model reads the test samples, and the others get zeros."""
     job = run.job
     if is_solved(job):
         return leave_one_out(job, has_test=has_test, other_sums_S=run.other_sums_S)[None].float().numpy()
@@ -68,11 +69,12 @@ def collect_outputs(run: CheckedRun, has_test: bool = True) -> np.ndarray:
         raise UsageError(
             f"{C:,} outputs of {m:,} samples do not fit into the memory: check a run with a smaller --max_train."
         )
-    outputs_SmC = np.empty((run.moments, m, C), np.float32)
+    outputs_SmC = np.zeros((run.moments, m, C), np.float32)
     with bar(run.moments, "checking labels", "model", job.config.quiet) as ticks:
-        for outputs_mC, rows_RD in zip(outputs_SmC, run.read_models(), strict=True):
-            of_parts = [compute_outputs(job.engine, rows_RD, samples, ids).float().mean(0) for samples, ids in parts]
-            outputs_mC[:] = torch.cat(of_parts).cpu().numpy()
+        for moment, rows_RD in zip(range(run.moments), run.read_models(), strict=True):
+            read = parts if has_early_tests or moment == run.moments - 1 else parts[:2]
+            of_parts = [compute_outputs(job.engine, rows_RD, samples, ids).float().mean(0) for samples, ids in read]
+            outputs_SmC[moment, : sum(map(len, of_parts))] = torch.cat(of_parts).cpu().numpy()
             ticks.update(1)
     if not np.isfinite(outputs_SmC).all():
         raise UsageError(f"the outputs of {run.folder} are not finite: train with a smaller --lr, and check that run.")

@@ -75,6 +75,7 @@ class RunFolder:
     influence_path = _Entry("influence")
     edges_path = _Entry("influence/edges.zarr")
     rows_path = _Entry("influence/rows.txt")
+    counts_path = _Entry("influence/counts.json")
     audit_path = _Entry("audit.json")
     smoothness_path = _Entry("smoothness.json")
     sweep_path = _Entry("sweep.json")
@@ -349,6 +350,10 @@ class RunFolder:
     def read_explanations(self) -> list[schema.Explanation]:
         """Read the predictions that were explained."""
         return _open(self.explain_path).get("queries", list[schema.Explanation])
+
+    def read_counts(self) -> schema.SampleCounts | None:
+        """Read how many samples are wrong or harmful; None where no command has asked."""
+        return _open(self.counts_path).convert(schema.SampleCounts) if self.counts_path.is_file() else None
 
     def read_label_check(self) -> schema.LabelCheck | None:
         """Read which labels seem wrong; None where they were not checked."""

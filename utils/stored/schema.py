@@ -257,6 +257,13 @@ class LabelCheck(TypedDict):
     review: LabelReview | None
 
 
+class SampleCounts(TypedDict):
+    """influence/counts.json: how many samples are wrong or harmful, and by which ``rules`` they are wrong."""
+
+    lines: list[str]
+    rules: str
+
+
 class Share(TypedDict):
     share: float
     change: Number

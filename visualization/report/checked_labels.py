@@ -6,11 +6,19 @@ from collections.abc import Sequence
 from typing import Any
 
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.schema import LabelCheck, LabelReview, Tally
+from decentralized.utils.stored.schema import LabelCheck, LabelReview, SampleCounts, Tally
 from decentralized.visualization.report.html_page import Cell, Commands, Picture, Review, Table, Text, number
 
 NEXT_STEP = "Then add this to the command that trained the run (with another run name, if it has one):"
 CAVEAT = "this is the model's estimate; it misses mistakes that many labels share, unless it learns from checked labels"
+
+
+def summarize_counts(counts: SampleCounts | None) -> list[Text]:
+    """Return the numbers of the samples that the CSV files mark."""
+    if counts is None or not counts["lines"]:
+        return []
+    details = [f"wrong labels by the rule that decided: {counts['rules']}"] if counts["rules"] else []
+    return [Text(make_sentence("; ".join(counts["lines"])), details=details)]
 
 
 def summarize_check(check: LabelCheck | None) -> list[Text]:

@@ -15,7 +15,7 @@ from decentralized.visualization.plots.figures import find_pictures
 from decentralized.visualization.plots.several_runs import load_final
 from decentralized.visualization.reading.run_records import Records
 from decentralized.visualization.report import influence, training, wrong_labels
-from decentralized.visualization.report.checked_labels import list_check_parts, summarize_check
+from decentralized.visualization.report.checked_labels import list_check_parts, summarize_check, summarize_counts
 from decentralized.visualization.report.copied_samples import list_copy_parts
 from decentralized.visualization.report.html_page import Commands, Picture, Report, Section, Text
 from decentralized.visualization.report.page_frame import list_added_sections
@@ -49,8 +49,8 @@ def report_of(folder: Path, stage: Path) -> Report:
     there = [section for section in sections(run) if section.parts]
     final = load_final([run.stage], run.metric) if run.summary else None
     headlines = list_headlines(run, final.interval or _interval(run)) if final else []
-    summary = [*describe_prunings(run.comparisons), *summarize_check(run.label_check)]
-    summary += [*wrong_labels.say_detected(found), *summarize(run)]
+    summary = [*describe_prunings(run.comparisons), *summarize_counts(run.run_folder.read_counts())]
+    summary += [*summarize_check(run.label_check), *wrong_labels.say_detected(found), *summarize(run)]
     return Report(folder.resolve().name, summary, there, data(run), headlines)
 
 

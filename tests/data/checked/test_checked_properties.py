@@ -129,6 +129,7 @@ def test_a_fallback_class_is_corrected_beside_one_that_is_spared(layout):
     trained = cleaned.loc[find_rows(read_csv("run/label_check.csv").query("part == 'train'").source)]
     assert (trained.query("label == 'other' and expert == ''").corrected_label == "fly").mean() > 0.8
     assert set(trained.query("label == 'moth'").corrected_label) == {"moth"}
+    assert set(trained.query("label == 'moth'").corrected_probability) == {""}
 
 
 @pytest.mark.parametrize("layout", LAYOUTS, ids=str)

@@ -1,0 +1,120 @@
+"""One record serves all commands: it is computed once, older caches fill it, and all counts agree."""
+
+import dataclasses
+import re
+import shutil
+
+import numpy as np
+import pandas as pd
+import pytest
+
+from decentralized import main_pruned
+from decentralized.attribution import harm
+from decentralized.pruning.removal_reasons import publish_pruned_data
+from decentralized.pruning.score_table import write_score_table
+from decentralized.training.labels import model_outputs, record_store
+from decentralized.training.labels.given_back import give_data_back
+from decentralized.training.labels.label_check import check_labels
+from decentralized.training.labels.misfiled_batches import Batch
+from decentralized.training.labels.pruning_doubts import load_doubts
+from decentralized.training.labels.record_store import load_record, read_record
+from decentralized.training.labels.sample_record import Rule
+from decentralized.training.labels.suggested_labels import list_suggestions
+from decentralized.training.scoring.stage1 import open_stage1
+from decentralized.utils.config.parser import make_config
+from decentralized.utils.config.pruning_flags import PruningConfig
+from decentralized.utils.stored.tensor_files import read_tensors
+from decentralized.visualization.report import write_report
+from tests import ROOT
+from tests.data.checked.cheap_tables import FLAGS, NAMES, check_rows, make_animals
+
+
+@pytest.fixture
+def run_command(tmp_path, monkeypatch):
+    """Return main_pruned.py on a table with confused and random labels. Its folder is run/."""
+    monkeypatch.chdir(tmp_path)
+    table, true = make_animals(600)
+    table.loc[::8, "label"] = np.random.default_rng(1).choice(NAMES, 75)
+    check_rows(table, true, 300).to_csv("checked.csv", index=False)
+    table.to_csv("plain.csv", index=False)
+
+    def run(flags):
+        assert main_pruned.main([*FLAGS, *f"--results_dir . --run_name run --no-control {flags}".split()]) == 0
+
+    return run
+
+
+def open_run(folder):
+    return open_stage1(make_config(PruningConfig, {"stage1_dir": str(folder), "quiet": True}))
+
+
+CHECKED, PLAIN = "--dataset_path checked.csv --checked_labels expert", "--dataset_path plain.csv"
+
+
+@pytest.mark.fast_cases(1)
+@pytest.mark.parametrize("data", [CHECKED, PLAIN])
+def test_a_run_that_is_pruned_and_corrected_is_checked_once_and_has_one_count(run_command, data, tmp_path, capsys):
+    run_command(f"{data} --pruning_algorithm if --train_ratio auto")
+    of_pruning = "".join(capsys.readouterr())
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(model_outputs, "collect_outputs", None)
+        patch.setattr(harm, "examine_influences", None)
+        run_command(f"{data} --pruning_algorithm if --train_ratio 0.5")
+        capsys.readouterr()
+        run_command(f"{data} --wrong_labels relabel")
+    of_correction = capsys.readouterr().out
+    report = write_report(tmp_path / "run", tmp_path / "run/stage1").read_text()
+
+    scores, cleaned, ranking = (pd.read_csv(f"run/{name}.csv") for name in ("scores", "cleaned", "label_check"))
+    wrong = ranking.query("label != suggested")
+    trained = (wrong.part == "train").sum()
+    assert cleaned.is_called_wrong.sum() == len(wrong) > 10 and scores.is_wrong_if.sum() == trained
+    assert (cleaned.removal_reason == "harmful").sum() == (scores.is_harmful_if & ~scores["kept_if_0.5"]).sum()
+    expected = f"label check calls {len(wrong)} labels wrong"
+    if data == CHECKED:
+        both = (scores.is_harmful_if & scores.is_wrong_if).sum()
+        expected += f"; IF finds {scores.is_harmful_if.sum()} harmful samples ({both} both harmful and wrong)"
+    else:
+        expected += f" ({trained} in training)"
+    for text in of_pruning, of_correction, report:
+        assert expected in text
+    assert re.search(f"rule that decided: {'counted mistakes' if data == CHECKED else 'noise rates'}", report)
+    assert {path.name.split("-")[0] for path in tmp_path.glob("run/influence/*.safetensors")} == {"record", "cover"}
+
+
+def test_the_stored_record_is_the_computed_one_and_a_damaged_one_is_replaced(run_command, tmp_path, monkeypatch):
+    run_command(f"{CHECKED} --pruning_algorithm random --train_ratio 0.5")
+    run = open_run("run")
+    assert not read_record(run).has_check  # no command has needed it
+    check = check_labels(run)
+    assert (check.judgement.rule_m == np.where(check.is_train_m, Rule.COUNTED_MISTAKES, Rule.CHECKED)).all()
+    batch = Batch(0, 1, np.arange(3), 0.9, np.True_)
+    judgement = dataclasses.replace(check.judgement, batches=(batch,), unknown=(2,))
+    check = dataclasses.replace(check, judgement=judgement, conflicts=(np.array([4, 7]),))
+    monkeypatch.setattr(record_store, "check_labels", lambda run: check)
+    next(tmp_path.glob("run/influence/record-*")).write_bytes(b"damaged")
+    load_record(run)
+    stored = read_record(run)
+    np.testing.assert_equal(dataclasses.asdict(stored.judgement), dataclasses.asdict(judgement))
+    for name in ("conflicts", "margin_m", "wrong_counts", "order_m"):
+        np.testing.assert_equal(getattr(stored, name), getattr(check, name))
+
+    give_data_back(run.job, tmp_path, list_suggestions(check))  # as a released program does
+    assert pd.read_csv("cleaned.csv").is_called_wrong.sum() == judgement.is_wrong_m.sum()
+
+
+@pytest.mark.slow
+@pytest.mark.filterwarnings("ignore:only .* validation samples")
+@pytest.mark.parametrize("name", ["aee58c9/auto", "28be60f/checked", "c759a81/groups"])
+def test_the_caches_of_a_released_run_give_its_files_again(name, tmp_path, monkeypatch):
+    monkeypatch.chdir(ROOT)
+    monkeypatch.setattr(model_outputs, "collect_outputs", None)
+    stored = ROOT / "tests/released" / name
+    folder = shutil.copytree(stored, tmp_path / "run", ignore=shutil.ignore_patterns("cleaned.csv", "scores.csv"))
+    stage1 = open_run(folder)
+    doubts, ids = load_doubts(stage1), stage1.job.train_ids
+    for field, values in read_tensors(next(stored.glob("influence/doubts-*"))).items():
+        np.testing.assert_array_equal(getattr(doubts, field)[ids], values[ids], field)
+    assert pd.read_csv(write_score_table(stage1)).equals(pd.read_csv(stored / "scores.csv"))
+    if publish_pruned_data(stage1):
+        assert pd.read_csv(folder / "cleaned.csv").equals(pd.read_csv(stored / "cleaned.csv"))

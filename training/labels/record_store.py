@@ -1,0 +1,131 @@
+"""Load the record of a simulated run (sample_record.py). Each part is computed when a command first needs it.
+
+    results/<run_name>/influence/record-*.safetensors    the label check, the harm by method, and the removals
+    results/<run_name>/influence/counts.json             its counts in words, for the report
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import warnings
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import torch
+
+from decentralized.attribution.harm import Harm
+from decentralized.training.labels import legacy
+from decentralized.training.labels.checked_run import prepare_check
+from decentralized.training.labels.label_check import check_labels, list_samples
+from decentralized.training.labels.label_listing import describe_counts, describe_rules
+from decentralized.training.labels.label_noise import Judgement
+from decentralized.training.labels.misfiled_batches import Batch
+from decentralized.training.labels.sample_record import SampleRecord, WrongCounts
+from decentralized.training.scoring.stage1 import FinishedRun, Stage1
+from decentralized.utils.errors import UsageError
+from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.run_files import write_json
+from decentralized.utils.stored.tensor_files import read_tensors, write_tensors
+
+Run = FinishedRun | Stage1
+Parts = dict[str, dict[str, Any]]  # the fields of each part: arrays, or what JSON holds
+
+
+def load_record(run: Run, is_pruning: bool = False) -> SampleRecord:
+    """Return the record with its label check. If that fails, only a pruning goes on: its record has a ``failure``."""
+    record = read_record(run, has_old_check=is_pruning)
+    has_one_check = run.job.execution.rules.has_one_label_check
+    if not has_one_check and not is_pruning:
+        return replace(check_labels(run), harm=record.harm, removals=record.removals)
+    failures: list[str] = run.job.once("failed label checks", list)  # not stored: the next command may have more memory
+    if is_pruning and failures:
+        return replace(record, failure=failures[0])
+    if record.has_check:
+        return record
+    try:
+        check = check_labels(run) if has_one_check else legacy.check_as_format_12(run)
+    except UsageError as error:
+        if not is_pruning:
+            raise
+        warnings.warn(f"the samples are chosen without a check of the labels: {error}", stacklevel=2)
+        failures.append(str(error))
+        return replace(record, failure=str(error))
+    judgement = vars(check.judgement) | {"batches": list(map(vars, check.judgement.batches))}
+    details = {"conflicts": check.conflicts, "margin_m": check.margin_m, "wrong_counts": check.wrong_counts}
+    store_parts(run, {"judgement": judgement, "details": details})
+    record = replace(check, harm=record.harm, removals=record.removals)
+    write_counts(record)
+    return record
+
+
+def read_record(run: Run, has_old_check: bool = True) -> SampleRecord:
+    """Return what is stored of the record, and compute nothing. ``has_old_check``: prefer the check by which an older
+    version has pruned, although it lacks the model's probabilities."""
+    parts = read_parts(run)
+    record = replace(
+        list_samples(prepare_check(run), has_test=run.job.execution.rules.has_one_label_check),
+        harm={name.removeprefix("harm by "): Harm(**parts[name]) for name in parts if name.startswith("harm by ")},
+        removals=dict(parts["removals"]["reasons"]) if "removals" in parts else None,
+    )
+    if has_old_check and "doubts" in parts:
+        return legacy.recall_check(record, parts["doubts"], parts.get("labels"))
+    if "judgement" not in parts:
+        return record
+    judgement, details = parts["judgement"], parts["details"]
+    batches = tuple(Batch(**batch | {"places_k": np.array(batch["places_k"])}) for batch in judgement["batches"])
+    return replace(
+        record,
+        judgement=Judgement(**judgement | {"batches": batches, "unknown": tuple(judgement["unknown"])}),
+        conflicts=tuple(map(np.array, details["conflicts"])),
+        margin_m=details["margin_m"],
+        wrong_counts=details["wrong_counts"] and WrongCounts(*details["wrong_counts"]),
+        has_check=True,
+    )
+
+
+def store_harm(run: Run, record: SampleRecord, method: str) -> None:
+    """Store a method's harm, which a pruning has added to the record."""
+    store_parts(run, {f"harm by {method}": record.harm[method]._asdict()})
+    write_counts(record)
+
+
+def write_counts(record: SampleRecord) -> None:
+    """Write the counts for the report."""
+    lines = describe_counts(record, sorted(record.harm))
+    write_json(RunFolder(record.run.folder).counts_path, {"lines": lines, "rules": describe_rules(record)})
+
+
+def read_parts(run: Run) -> Parts:
+    """Return the stored parts, and those that only an older version has stored."""
+    parts = legacy.read_old_caches(run)
+    for key, tensor in _read_file(run).items():
+        part, _, name = key.rpartition("/")
+        value = json.loads(tensor.numpy().tobytes()) if name.endswith(".json") else tensor.numpy()
+        parts.setdefault(part, {})[name.removesuffix(".json")] = value
+    return parts
+
+
+def store_parts(run: Run, parts: Parts) -> None:
+    """Add parts to the file, or replace them."""
+    tensors = _read_file(run)
+    for part, fields in parts.items():
+        for name, value in fields.items():
+            if isinstance(value, np.ndarray):
+                tensors[f"{part}/{name}"] = torch.from_numpy(value)
+            else:
+                text = json.dumps(value, default=lambda array: array.tolist())
+                tensors[f"{part}/{name}.json"] = torch.frombuffer(bytearray(text, "ascii"), dtype=torch.uint8)
+    write_tensors(_locate_file(run), tensors)
+
+
+def _read_file(run: Run) -> dict[str, torch.Tensor]:
+    with contextlib.suppress(OSError, ValueError):  # what is missing or damaged is computed again
+        return read_tensors(_locate_file(run))
+    return {}
+
+
+def _locate_file(run: Run) -> Path:
+    return RunFolder(run.folder).influence_path / f"record-{run.final_state[:12]}.safetensors"
