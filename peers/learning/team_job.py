@@ -103,7 +103,8 @@ def locate_shares(own: Sequence[OwnSamples], pool: Pool) -> list[Share]:
 def split_samples(config: Config, agreement: Agreement, shares: Sequence[Share], pool: Pool) -> DataSplit:
     """Return the samples of the owners here as one data set, with a shard for every owner."""
     parts, task = agreement.parts, agreement.parts[0].task
-    arrays = dataclasses.replace(parts[0], owners=None, test_owners=(), val_n=None, group_n=None)
+    group_n = parts[0].group_n if len(parts) == 1 and pool.rules.has_groups_at_owners else None
+    arrays = dataclasses.replace(parts[0], owners=None, test_owners=(), val_n=None, group_n=group_n)
     if len(parts) > 1:
         tensors = ("inputs_n", "targets_n", "test_inputs_m", "test_targets_m")
         joined = {name: torch.cat([getattr(part, name) for part in parts]) for name in tensors}

@@ -3,6 +3,7 @@
 import pandas as pd
 import pytest
 
+from decentralized.training.labels import checked_correction
 from tests.command import load
 from tests.data.checked.cheap_tables import check_rows, find_rows, make_animals, read_csv
 from tests.peers.teams import SmallTeam
@@ -76,3 +77,13 @@ def test_an_owner_corrects_a_fallback_class_that_its_checks_refute(tmp_path):
     team.own_flags = {0: {"checked_labels": "expert"}}
     team.finish("train")
     assert (read_csv(team.runs[0].label_table_path).query("label == 'other'").suggested == "ant").mean() > 0.9
+
+
+def test_the_folds_of_an_owner_keep_its_groups_whole(tmp_path, monkeypatch):
+    draw, seen = checked_correction.draw_grouped_folds, []
+    monkeypatch.setattr(checked_correction, "draw_grouped_folds", lambda *given: seen.append(given[1]) or draw(*given))
+    tables = [table.assign(patient=table.index // 4) for table in (check_rows(*ANIMALS[0]), ANIMALS[1][0])]
+    team = SmallTeam(tmp_path, tables, f"{FLAGS} --group_column patient")
+    team.own_flags = {0: {"checked_labels": "expert"}}
+    team.finish("train")
+    assert seen[0].unique(return_counts=True)[1].tolist() == [4] * 15

@@ -10,7 +10,7 @@ A class on which they say nothing keeps its labels, and some of its samples stan
 The constants were chosen on other seeds than those of docs/measurements/pruning-results.md.
 
 Legend: n samples with a cheap label, v checked samples, p of them with both labels, C classes, F features, A = F + 1
-with a bias, R directions of a refit, B fits at once, K candidates, s stand-ins.
+with a bias, R directions of a refit, B fits at once, D draws of the folds, K candidates, s stand-ins.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ import torch
 from torch import Tensor
 from torch.nn.functional import cross_entropy, normalize, one_hot, pad
 
-from decentralized.utils.random import draw_folds, numpy_rng
+from decentralized.utils.random import derive_seed, draw_folds, numpy_rng
 
 SCALES = (0.0, 0.5, 1.0)  # of the trained layer, from which a refit starts; 0 forgets it
 PENALTIES = (1e4, 3.0, 1.0, 0.3, 0.1, 0.03, 0.01)  # of the change, beside the summed loss; the first allows none
@@ -31,6 +31,8 @@ PENALTIES = (1e4, 3.0, 1.0, 0.3, 0.1, 0.03, 0.01)  # of the change, beside the s
 # their sizes beside that of all features together.
 OF_LOGITS, OF_BIAS = 0.5, 0.3
 FOLDS = 5
+DRAWS = 5  # of the folds; with one, chance moves the accuracy of a correction by several points
+MOST_DRAWN_LOGITS = 25_000  # many checked samples or classes get fewer draws
 STEPS = 40  # for each penalty, from the solution of the one before
 MOST_DIRECTIONS = 512
 TOLERANCE = 2.0  # of the summed held-out loss: a candidate that is worse by so much gets 1/e of the weight
@@ -73,6 +75,7 @@ def correct_labels(
     has_spared_classes: bool = True,
     is_spared_n: Tensor | None = None,
     groups: tuple[Tensor, Tensor] | None = None,
+    draws: int = DRAWS,
 ) -> Correction:
     """Return the probability of each true class, for samples with a cheap label.
 
@@ -81,6 +84,7 @@ def correct_labels(
     ``memorized_nC``: the part of each sample's logits that the model has learned from this sample alone.
     ``seed``: of the folds. ``has_spared_classes``: the samples ``is_spared_n`` keep their labels, by default those of
     :func:`find_unjudged`. ``groups``: of the samples [n] and of the checked ones [v], such as their patients.
+    ``draws``: of the folds, at most.
     """
     if is_spared_n is None:
         is_spared_n = find_unjudged(cheap_n, checked_v, cheap_v)
@@ -93,6 +97,7 @@ def correct_labels(
         torch.cat([torch.ones(len(checked_v)), weights_s]),
         seed,
         None if groups is None else torch.cat([groups[1], groups[0][places_s]]),
+        draws,
     )
     refit = Refit(refit.layer_CA, refit.held_out_vC[: len(checked_v)])
     logits_nC = apply_layer(refit.layer_CA, features_nF)
@@ -172,17 +177,21 @@ def refit_last_layer(
     weights_v: Tensor | None = None,
     seed: int | None = 0,
     group_v: Tensor | None = None,
+    draws: int = DRAWS,
 ) -> Refit:
     """Return the layer that fits the checked samples and stays near ``layer_CA``. A layer of zeros gives the fit to
-    the checked samples alone. ``weights_v``: of their losses. ``seed``: of the folds, which keep each group whole."""
+    the checked samples alone. ``weights_v``: of their losses. ``seed``: of the folds, which keep each group whole.
+    Held-out results are means over up to so many ``draws`` of the folds."""
     layer_CA = layer_CA.float()
     inputs_vA = pad(features_vF.float(), (0, layer_CA.shape[1] - features_vF.shape[1]), value=1.0)
     weights_v = torch.ones(len(labels_v)) if weights_v is None else weights_v.float() / weights_v.float().mean()
     directions_AR = choose_directions(layer_CA, inputs_vA, has_bias=layer_CA.shape[1] > features_vF.shape[1])
-    fold_v = draw_grouped_folds(len(labels_v), group_v, seed)
+    draws = min(draws, MOST_DRAWN_LOGITS // (len(labels_v) * len(layer_CA)))
+    further_seeds = [] if seed is None else [derive_seed(seed, "draw", draw) for draw in range(1, draws)]
+    fold_vD = torch.stack([draw_grouped_folds(len(labels_v), group_v, drawn) for drawn in (seed, *further_seeds)], 1)
     losses, layers, held_out = [], [], []
     for scale in SCALES if layer_CA.any() else SCALES[:1]:
-        path = fit_path(inputs_vA @ directions_AR, scale * inputs_vA @ layer_CA.T, labels_v, weights_v, fold_v)
+        path = fit_path(inputs_vA @ directions_AR, scale * inputs_vA @ layer_CA.T, labels_v, weights_v, fold_vD)
         for loss, change_RC, held_out_vC in path:
             losses.append(loss)
             layers.append(scale * layer_CA + (directions_AR @ change_RC).T)
@@ -224,11 +233,15 @@ def fit_path(
     design_vR: Tensor, start_vC: Tensor, labels_v: Tensor, weights_v: Tensor, fold_v: Tensor
 ) -> Iterator[tuple[float, Tensor, Tensor]]:
     """Fit a change of the logits ``start_vC`` under each penalty. Yield its summed held-out loss, its coefficients
-    [R, C], and the held-out logits [v, C]. All folds are fitted at once, by preconditioned Nesterov steps."""
+    [R, C], and the held-out logits [v, C]. All folds are fitted at once, by preconditioned Nesterov steps.
+    ``fold_v`` may have a column for each of several draws."""
     v, C = start_vC.shape
     R = design_vR.shape[1]
-    B = FOLDS + 1
-    counted_vB1 = ((fold_v[:, None] != torch.arange(B)) * weights_v[:, None])[:, :, None]  # the last fit has all
+    fold_vD = fold_v.view(v, -1)
+    D = fold_vD.shape[1]
+    B = D * FOLDS + 1  # the last fit has all samples
+    fit_vD = fold_vD + FOLDS * torch.arange(D)  # the fits that hold a sample out
+    counted_vB1 = weights_v[:, None].repeat(1, B).scatter(1, fit_vD, 0)[:, :, None]
     targets_v1C = one_hot(labels_v, C)[:, None].float()
     curvature_R11 = (design_vR.square().sum(0) * weights_v.max() / 2)[:, None, None]  # a bound
 
@@ -244,9 +257,10 @@ def fit_path(
             gradient_RBC = (design_vR.T @ errors_vBC.flatten(1)).view(R, B, C) + penalty * ahead_RBC
             last_RBC, changes_RBC = changes_RBC, ahead_RBC - gradient_RBC / (curvature_R11 + penalty)
             ahead_RBC = changes_RBC + step / (step + 3) * (changes_RBC - last_RBC)
-        held_out_vC = compute_logits(changes_RBC)[range(v), fold_v]
-        loss = float(cross_entropy(held_out_vC, labels_v, reduction="none") @ weights_v)
-        yield loss, changes_RBC[:, FOLDS], held_out_vC
+        held_out_DvC = compute_logits(changes_RBC)[torch.arange(v), fit_vD.T]
+        losses = [cross_entropy(held_out_vC, labels_v, reduction="none") @ weights_v for held_out_vC in held_out_DvC]
+        loss = float(sum(losses)) / D
+        yield loss, changes_RBC[:, -1], held_out_DvC.mean(0)
         lowest = min(lowest, loss)
         if loss > lowest + HOPELESS:
             return

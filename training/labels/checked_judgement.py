@@ -18,7 +18,7 @@ from torch import Tensor
 
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.labels import model_outputs
-from decentralized.training.labels.checked_correction import apply_layer, correct_labels, find_unjudged
+from decentralized.training.labels.checked_correction import DRAWS, apply_layer, correct_labels, find_unjudged
 from decentralized.training.labels.checked_run import CheckedRun
 from decentralized.training.labels.further_evidence import limit_changes
 from decentralized.training.labels.label_noise import TINY, Judgement
@@ -53,6 +53,11 @@ def list_fold_groups(job: Job, ids: Tensor) -> Tensor:
     return groups[ids] if groups is not None and job.execution.rules.has_grouped_folds else ids
 
 
+def count_fold_draws(job: Job) -> int:
+    """Return how often a refit may draw its folds."""
+    return DRAWS if job.execution.rules.has_averaged_folds else 1
+
+
 def judge_by_checked(
     run: CheckedRun,
     outputs_SmC: np.ndarray,
@@ -84,6 +89,7 @@ def judge_by_checked(
         seed=job.seed_of_folds,
         is_spared_n=is_spared_k,
         groups=(list_fold_groups(job, job.train_ids[cheap]), list_fold_groups(job, job.val_ids)),
+        draws=count_fold_draws(job),
     )
 
     refitted_mC = apply_layer(correction.refit.layer_CA, features_mF)

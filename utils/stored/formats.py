@@ -317,6 +317,10 @@ class Rules(int):
     has_copies_by_class = Since(15)
     # the folds of the refit keep groups whole; before, they divided single rows
     has_grouped_folds = Since(15)
+    # a real owner's job knows its groups, for these folds and for its sheet; before, it lost them
+    has_groups_at_owners = Since(15)
+    # the refit averages several draws of its folds; before, it took one
+    has_averaged_folds = Since(15)
     # cleaned.csv marks the wrong labels, and gives spared ones no probability; before, these had 1
     has_wrong_label_column = Since(15)
     # scores.csv also marks the wrong labels of samples without weight

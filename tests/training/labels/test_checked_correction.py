@@ -130,3 +130,14 @@ def test_held_out_logits_have_not_seen_their_groups():
 
     assert measure_accuracy(groups) < 0.7 and measure_accuracy(torch.arange(200)) > 0.95
     assert measure_accuracy(0 * groups) > 0.95  # a single group has to be divided
+
+
+def test_several_draws_of_the_folds_steady_the_refit():
+    features, true, _, layer = draw_samples("confused")
+    blurred = features[:40] + 2 * torch.randn(40, 12, generator=torch.Generator().manual_seed(0))
+
+    def measure_variance(draws):
+        refits = [refit_last_layer(layer, blurred, true[:40], seed=seed, draws=draws) for seed in range(3)]
+        return torch.stack([refit.held_out_vC for refit in refits]).var(0).mean()
+
+    assert measure_variance(5) < measure_variance(1) / 2
