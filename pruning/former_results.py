@@ -47,8 +47,8 @@ def load_doubts(stage1: Stage1) -> LabelDoubts:
         pruning_doubts.find_contradicted(stage1),
         pruning_doubts.find_memorized(stage1),
         pruning_doubts.suspect_further_labels(stage1),
-        record.index_by_id(record.judgement.expected_m),
-        record.index_by_id(record.margin_m),
+        record.doubt_n,
+        record.margin_n,
         record.failure,
     )
 

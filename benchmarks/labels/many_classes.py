@@ -56,8 +56,7 @@ def measure_check(run: dl.Run, is_wrong_n: np.ndarray) -> list[str | int]:
     """Return the AUROC and the precision of a pruning's check, the number of wrong labels, and its estimate."""
     stage1 = open_stage1(parse(PruningConfig, ["--stage1_dir", str(run.folder), "--quiet"], ""))
     ids_k = stage1.job.train_ids.numpy()
-    record = load_record(stage1, is_pruning=True)
-    doubt_k = record.index_by_id(record.judgement.expected_m)[ids_k]
+    doubt_k = load_record(stage1).doubt_n[ids_k]
     detection = measure_detection(-doubt_k, is_wrong_n[ids_k])
     counts = int(is_wrong_n[ids_k].sum()), round(doubt_k.sum())
     return [f"{detection['auroc']:.4f}", f"{detection['found_as_many']:.3f}", *counts]

@@ -74,8 +74,8 @@ def select_evidence(record: SampleRecord, method: str, ids_m: np.ndarray, scores
         is_harmful_m=record.harm[method].is_harmful_m[ids_m],
         is_helpful_m=record.harm[method].is_helpful_m[ids_m],
         is_wrong_m=record.is_wrong_n[ids_m],
-        doubt_m=record.index_by_id(record.judgement.expected_m)[ids_m],
-        margin_m=record.index_by_id(record.margin_m)[ids_m],
+        doubt_m=record.doubt_n[ids_m],
+        margin_m=record.margin_n[ids_m],
     )
 
 

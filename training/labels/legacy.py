@@ -12,9 +12,10 @@ from typing import Any
 
 import numpy as np
 
+from decentralized.training.labels.checked_judgement import can_refit
 from decentralized.training.labels.label_check import check_labels
-from decentralized.training.labels.label_noise import TINY
-from decentralized.training.labels.sample_record import SampleRecord
+from decentralized.training.labels.model_outputs import is_solved
+from decentralized.training.labels.sample_record import TEST, SampleRecord
 from decentralized.training.measuring.evaluation_plan import is_large_run
 from decentralized.training.scoring.stage1 import FinishedRun, Stage1
 from decentralized.utils.errors import UsageError
@@ -73,20 +74,28 @@ def recall_check(record: SampleRecord, doubts: dict[str, Any], labels: dict[str,
     """Return a record with the stored check of a pruning, so that this keeps its samples on any processor."""
     if labels and record.run.job.execution.rules.has_one_label_check:
         record = apply_suggestions(record, **labels)
-    is_train_m, has_classes = record.is_train_m, record.run.job.dataset.task.one_class
-    old = {name: values_n[record.ids_m * is_train_m] * is_train_m for name, values_n in doubts.items()}
-    expected_m = np.where(is_train_m, old["doubt_n"], record.judgement.expected_m)
+    old = {name: values_n[record.ids_m * record.is_train_m] * record.is_train_m for name, values_n in doubts.items()}
     judgement = replace(
         record.judgement,
         suspicion_m=old["suspicion_n"],
         is_wrong_m=record.judgement.is_wrong_m | (old["suspicion_n"] > 0),
-        expected_m=expected_m,
-        other_share_m=record.judgement.confidence_m / (expected_m + TINY),
         is_contradicted_m=old["is_contradicted_n"],
-        # Excluding all classes without a further suspect gives the same suspects again.
-        unknown=tuple(np.setdiff1d(record.labels_m, record.labels_m[old["further_n"] > 0])),
     )
-    return replace(record, judgement=judgement, margin_m=old["margin_n"] if has_classes else None, has_check=True)
+    return replace(record, judgement=judgement, old_doubts=doubts, has_check=True)
+
+
+def confuse_test_rows(record: SampleRecord) -> SampleRecord:
+    """Repeat a fault of formats 13 and 14, whose stored prunings must keep their samples. With checked labels, the
+    doubt and the margin of test sample i replaced those of the training sample with the id i."""
+    if record.margin_m is None or not can_refit(record.run.job) or is_solved(record.run.job):
+        return record
+    doubt_n, margin_n = record.doubt_n, record.margin_n
+    is_fitted_n = ~record.is_wrong_n & (margin_n > 0)
+    test_margins = record.margin_m[record.part_m == TEST][: len(margin_n)]
+    doubt_n[: len(test_margins)] = 0
+    margin_n[: len(test_margins)] = test_margins
+    is_fitted_n[: len(test_margins)] |= test_margins > 0
+    return replace(record, old_doubts={"doubt_n": doubt_n, "margin_n": margin_n, "is_memorized_n": is_fitted_n})
 
 
 def apply_suggestions(record: SampleRecord, labels_s: np.ndarray, confidence_s: np.ndarray) -> SampleRecord:

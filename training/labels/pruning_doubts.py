@@ -39,8 +39,9 @@ def suspect_labels(stage1: Stage1) -> np.ndarray:
 
 def suspect_further_labels(stage1: Stage1) -> np.ndarray:
     """Return the same for the samples of :func:`list_further_suspects`."""
-    ids_k = list_further_suspects(load_record(stage1, is_pruning=True))
-    return rank_suspects(stage1, ids_k if stage1.job.execution.rules.has_further_suspects else ids_k[:0])
+    record = load_record(stage1, is_pruning=True)
+    ids_k = list_further_suspects(record) if stage1.job.execution.rules.has_further_suspects else np.zeros(0, int)
+    return record.old_doubts.get("further_n", rank_suspects(stage1, ids_k))
 
 
 def rank_suspects(stage1: Stage1, ids_k: np.ndarray) -> np.ndarray:
@@ -59,7 +60,8 @@ def find_contradicted(stage1: Stage1) -> np.ndarray:
 def find_memorized(stage1: Stage1) -> np.ndarray:
     """Return which of the contradicted labels [n] seem right, and are predicted by the final model."""
     record = load_record(stage1, is_pruning=True)
-    return find_contradicted(stage1) & ~record.is_wrong_n & (record.index_by_id(record.margin_m) > 0)
+    is_fitted_n = ~record.is_wrong_n & (record.margin_n > 0)
+    return find_contradicted(stage1) & record.old_doubts.get("is_memorized_n", is_fitted_n)
 
 
 def load_choice(stage1: Stage1, path: Path, name: str, compute: Callable[[], torch.Tensor]) -> torch.Tensor:

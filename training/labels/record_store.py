@@ -56,7 +56,7 @@ def load_record(run: Run, is_pruning: bool = False) -> SampleRecord:
     judgement = vars(check.judgement) | {"batches": list(map(vars, check.judgement.batches))}
     details = {"conflicts": check.conflicts, "margin_m": check.margin_m, "wrong_counts": check.wrong_counts}
     store_parts(run, {"judgement": judgement, "details": details})
-    record = replace(check, harm=record.harm, removals=record.removals)
+    record = read_record(run, has_old_check=False)
     write_counts(record)
     return record
 
@@ -76,7 +76,7 @@ def read_record(run: Run, has_old_check: bool = True) -> SampleRecord:
         return record
     judgement, details = parts["judgement"], parts["details"]
     batches = tuple(Batch(**batch | {"places_k": np.array(batch["places_k"])}) for batch in judgement["batches"])
-    return replace(
+    record = replace(
         record,
         judgement=Judgement(**judgement | {"batches": batches, "unknown": tuple(judgement["unknown"])}),
         conflicts=tuple(map(np.array, details["conflicts"])),
@@ -84,6 +84,7 @@ def read_record(run: Run, has_old_check: bool = True) -> SampleRecord:
         wrong_counts=details["wrong_counts"] and WrongCounts(*details["wrong_counts"]),
         has_check=True,
     )
+    return record if run.job.execution.rules.has_own_doubts else legacy.confuse_test_rows(record)
 
 
 def store_harm(run: Run, record: SampleRecord, method: str) -> None:
@@ -94,6 +95,8 @@ def store_harm(run: Run, record: SampleRecord, method: str) -> None:
 
 def write_counts(record: SampleRecord) -> None:
     """Write the counts for the report."""
+    if not record.run.job.execution.rules.has_one_label_check:  # the report shows another check
+        return
     lines = describe_counts(record, sorted(record.harm))
     write_json(RunFolder(record.run.folder).counts_path, {"lines": lines, "rules": describe_rules(record)})
 

@@ -76,6 +76,7 @@ class SampleRecord:
     removals: Mapping[int, str] | None = None  # why the last pruning has removed each id
     has_check: bool = True  # without a label check, no label is doubted
     failure: str = ""  # why a pruning had to do without it
+    old_doubts: Mapping[str, np.ndarray] = field(default_factory=dict)  # what older prunings used instead (legacy.py)
 
     @property
     def is_train_m(self) -> np.ndarray:
@@ -91,6 +92,16 @@ class SampleRecord:
     def is_wrong_n(self) -> np.ndarray:
         """Return which ids are training samples whose label is called wrong."""
         return self.index_by_id(self.judgement.is_wrong_m & self.is_train_m) > 0
+
+    @property
+    def doubt_n(self) -> np.ndarray:
+        """Return the probability that the label of each id is wrong."""
+        return self.old_doubts.get("doubt_n", self.index_by_id(self.judgement.expected_m))
+
+    @property
+    def margin_n(self) -> np.ndarray:
+        """Return the margin of each id."""
+        return self.old_doubts.get("margin_n", self.index_by_id(self.margin_m))
 
     def index_by_id(self, values_m: np.ndarray | None) -> np.ndarray:
         """Return a column as floats [n], with 0 where it has no value."""

@@ -321,6 +321,8 @@ class Rules(int):
     has_groups_at_owners = Since(15)
     # the refit averages several draws of its folds; before, it took one
     has_averaged_folds = Since(15)
+    # with checked labels, a pruning orders each sample by its own doubt; before, the first ids had a test sample's
+    has_own_doubts = Since(15)
     # cleaned.csv marks the wrong labels, and gives spared ones no probability; before, these had 1
     has_wrong_label_column = Since(15)
     # scores.csv also marks the wrong labels of samples without weight

@@ -51,7 +51,7 @@ def open_run(folder):
 CHECKED, PLAIN = "--dataset_path checked.csv --checked_labels expert", "--dataset_path plain.csv"
 
 
-@pytest.mark.fast_cases(1)
+@pytest.mark.slow
 @pytest.mark.parametrize("data", [CHECKED, PLAIN])
 def test_a_run_that_is_pruned_and_corrected_is_checked_once_and_has_one_count(run_command, data, tmp_path, capsys):
     run_command(f"{data} --pruning_algorithm if --train_ratio auto")
@@ -98,6 +98,8 @@ def test_the_stored_record_is_the_computed_one_and_a_damaged_one_is_replaced(run
     np.testing.assert_equal(dataclasses.asdict(stored.judgement), dataclasses.asdict(judgement))
     for name in ("conflicts", "margin_m", "wrong_counts", "order_m"):
         np.testing.assert_equal(getattr(stored, name), getattr(check, name))
+
+    np.testing.assert_equal(stored.margin_n[run.job.train_ids], check.margin_m[check.is_train_m])  # no test sample's
 
     give_data_back(run.job, tmp_path, list_suggestions(check))  # as a released program does
     assert pd.read_csv("cleaned.csv").is_called_wrong.sum() == judgement.is_wrong_m.sum()
