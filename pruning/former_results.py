@@ -35,6 +35,9 @@ class LabelDoubts(NamedTuple):
     failure: str = ""
 
 
+STORED = list(LabelDoubts._fields[:-1])
+
+
 class Suggestions(NamedTuple):
     labels_s: np.ndarray
     confidence_s: np.ndarray

@@ -1,6 +1,6 @@
 """Find the columns that hold labels too, and so are no inputs: checked ones, and those that cleaned.csv has added.
 
-Legend: R rows.
+Legend: R rows, k of them.
 """
 
 from __future__ import annotations
@@ -26,6 +26,7 @@ LEAST_KNOWN = 0.8  # share of its cells that are classes of the label
 LEAST_REPEATED = 0.9  # share of its cells that equal a sheet's checks, of which a person may have revised some
 NEARLY_FULL = 0.9  # share of the rows from which on a column may be a good input with a few gaps
 LEAST_BY_CLASS = 0.8  # the share of its cells that equal the checks, as a mean over the classes
+NEARLY_EXACT = 0.99  # share of equal cells from which on a column is a copy, whatever its gaps
 FEWEST_OF_CLASS = 3  # checks, for a class to count in that mean
 CHECKED_NAMES = ("checked", "checked label", "checked labels")
 
@@ -108,30 +109,40 @@ def exempt_inputs(
     if not (repeating or sparse) or not options.checked or not options.rules.has_copies_by_class:
         return repeating, sparse
     checks_R = _spell_checks(sources, options)
-    is_checked_R = checks_R != ""
-    inputs = []
-    for name in {*repeating, *sparse}:
-        if plain_name(name) in CHECKED_NAMES:
-            continue
-        own_R = _spell_labels(cells[name], options)
-        is_filled_R = own_R != ""
-        words = {value for value in own_R[is_filled_R] if not value.isdigit()}
-        if name in sparse and len(words) > 2:  # no input has the names of so many classes by chance
-            continue
-        is_shared_R = is_filled_R & is_checked_R
-        is_same = pd.Series(own_R == checks_R)[is_shared_R]
-        classes = is_same.groupby(checks_R[is_shared_R])
-        # The mean of no classes is NaN, so a column that shares too few rows with the checks is not refuted.
-        is_refuted = classes.mean()[classes.size() >= FEWEST_OF_CLASS].mean() < LEAST_BY_CLASS
-        is_good_input = name not in sparse and not is_same.all() and not _follows_checks(is_filled_R, is_checked_R)
-        if is_refuted or is_good_input:
-            inputs.append(name)
+    names = [name for name in {*repeating, *sparse} if plain_name(name) not in CHECKED_NAMES]
+    inputs = [name for name in names if _is_input(_spell_labels(cells[name], options), checks_R, name in sparse)]
     return [name for name in repeating if name not in inputs], [name for name in sparse if name not in inputs]
 
 
-def _follows_checks(is_filled_R: np.ndarray, is_checked_R: np.ndarray) -> bool:
-    """Return whether a column has over twice as many gaps in the unchecked rows, if there are any."""
-    return bool(is_checked_R.all() or np.mean(~is_filled_R[~is_checked_R]) > 2 * np.mean(~is_filled_R[is_checked_R]))
+def _is_input(own_R: np.ndarray, checks_R: np.ndarray, is_sparse: bool) -> bool:
+    """Return whether a column that resembles the checks is an input."""
+    is_filled_R, is_checked_R = own_R != "", checks_R != ""
+    is_shared_R = is_filled_R & is_checked_R
+    words = {value for value in own_R[is_filled_R] if not value.isdigit()}
+    if not is_shared_R.any() or (is_sparse and len(words) > 2):  # no input has so many class names by chance
+        return False
+    is_refuted = not _agrees_by_class(own_R[is_shared_R], checks_R[is_shared_R])
+    if is_checked_R.all():
+        return is_refuted
+    filled_if_checked, filled_otherwise = is_filled_R[is_checked_R].mean(), is_filled_R[~is_checked_R].mean()
+    if filled_otherwise < filled_if_checked / 10:  # it was filled in with the checks
+        return False
+    if is_refuted or is_sparse:
+        return is_refuted
+    # A good input agrees in each class too. But it errs now and then, and its gaps do not follow the checks.
+    has_following_gaps = 1 - filled_otherwise > 2 * (1 - filled_if_checked)
+    return not has_following_gaps and (own_R == checks_R)[is_shared_R].mean() < NEARLY_EXACT
+
+
+def _agrees_by_class(own_k: np.ndarray, checks_k: np.ndarray) -> bool:
+    """Return whether some cells agree with their checks beyond the commonest class."""
+    is_same_k = own_k == checks_k
+    classes = pd.Series(is_same_k).groupby(checks_k)
+    agreements = classes.mean()[classes.size() >= FEWEST_OF_CLASS]
+    if len(agreements) > 1:
+        return bool(agreements.mean() >= LEAST_BY_CLASS)
+    is_rare_k = checks_k != classes.size().idxmax()
+    return bool((is_same_k & is_rare_k).sum() >= (~is_same_k).sum())
 
 
 def _spell_checks(sources: Sequence[str], options: ReadOptions) -> np.ndarray:

@@ -21,7 +21,7 @@ from decentralized.training.labels.checked_run import CheckedRun
 from decentralized.training.labels.earlier_corrections import tabulate_for_review
 from decentralized.training.labels.given_back import write_user_files
 from decentralized.training.labels.label_check import judge_labels
-from decentralized.training.labels.label_listing import describe_spared
+from decentralized.training.labels.label_listing import describe_refuted, describe_spared
 from decentralized.training.labels.label_noise import OtherOwners
 from decentralized.training.labels.label_results import write_results
 from decentralized.training.measuring.final_result import FEWEST_TO_COMPARE, measure_lead
@@ -102,8 +102,8 @@ def write_label_check(run: CheckedRun, has_review: bool) -> None:
     except UsageError as error:
         say(f"the labels are not checked: {error}")
         return
-    if spared := describe_spared(run.job):
-        say(spared)
+    for line in filter(None, [describe_spared(run.job), describe_refuted(check)]):
+        say(line)
     write_results(check, tabulate_for_review(check), run.job.config.plots, has_review)
     if has_review and run.job.dataset.task.one_class and run.job.execution.rules.has_one_label_check:
         write_user_files(check)

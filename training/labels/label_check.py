@@ -71,6 +71,8 @@ def judge_in_two_fits(run: CheckedRun) -> tuple[SampleRecord, SampleRecord]:
         if isinstance(values_m, np.ndarray)
     }
     judgement = dataclasses.replace(learned.judgement, **joined)  # type: ignore[arg-type]
+    if whole.margin_m is not None:
+        whole.margin_m[: len(learned.ids_m)] = learned.margin_m
     return learned, dataclasses.replace(whole, judgement=judgement, wrong_counts=learned.wrong_counts)
 
 
@@ -106,7 +108,7 @@ def choose_rule(job: Job, may_refit: bool = True) -> Rule:
         return Rule.OUTLIER
     if not (may_refit and can_refit(job)):  # it takes ten checked validation samples
         return Rule.NOISE_RATES
-    if has_pairs(list_cheap_labels(job)):  # ten of them have a cheap label too
+    if has_pairs(list_cheap_labels(job)):  # ten have a cheap label too, and no flag has changed training labels
         return Rule.COUNTED_MISTAKES
     return Rule.ESTIMATED_MISTAKES
 

@@ -21,7 +21,7 @@ from decentralized.training.core.prepared_job import Job
 from decentralized.training.labels.checked_judgement import FEWEST_TO_REFIT, can_refit, find_checked, find_spared
 from decentralized.training.labels.label_check import has_rows
 from decentralized.training.labels.misfiled_batches import Batch
-from decentralized.training.labels.sample_record import PARTS, TEST, Rule, SampleRecord, WrongCounts
+from decentralized.training.labels.sample_record import PARTS, TEST, VAL, Rule, SampleRecord, WrongCounts
 from decentralized.utils.statistics import measure_detection
 from decentralized.utils.stored.formats import FORMAT
 from decentralized.utils.stored.sentences import spell_method
@@ -175,8 +175,11 @@ def describe_counts(record: SampleRecord, methods: Sequence[str]) -> list[str]:
         lines.append(f"the label check calls {count_noun(wrong, 'label')} wrong{in_training}")
     for method in methods:
         is_harmful_n = record.harm[method].is_harmful_m
+        if not is_harmful_n.any():  # perhaps the test could not be made
+            lines.append(f"no sample counts as harmful by {spell_method(method)}")
+            continue
         line = f"{spell_method(method)} finds {count_noun(int(is_harmful_n.sum()), 'harmful sample')}"
-        if record.has_check and is_harmful_n.any():
+        if record.has_check:
             line += f" ({(is_harmful_n & record.is_wrong_n).sum():,} both harmful and wrong)"
         lines.append(line)
     return lines
@@ -236,6 +239,19 @@ def describe_spared(job: Job) -> str:
     )
 
 
+def describe_refuted(record: SampleRecord) -> str:
+    """Return which classes are corrected although no checked validation sample has them. A rare one may be real."""
+    job = record.run.job
+    if not (can_refit(job) and job.execution.rules.has_spared_classes):
+        return ""
+    absent = np.setdiff1d(record.labels_m[record.judgement.is_wrong_m], record.labels_m[record.part_m == VAL])
+    if not len(absent):
+        return ""
+    names = listed([job.dataset.task.names[c] for c in absent], most=10)
+    noun = "class" if len(absent) == 1 else "classes"
+    return f"the checked samples refute the {noun} {names}: such labels count as wrong, even if a few are right"
+
+
 def describe_check(check: SampleRecord) -> list[str]:
     """Return how many labels seem wrong, and what limits that estimate."""
     job, found = check.run.job, check.judgement
@@ -250,8 +266,7 @@ def describe_check(check: SampleRecord) -> list[str]:
         lines.append(describe_wrong_counts(check.wrong_counts))
     elif job.dataset.checks is not None and not can_refit(job):
         lines.append(f"the check cannot learn from fewer than {FEWEST_TO_REFIT} checked validation samples: check more")
-    if spared := describe_spared(job):
-        lines.append(spared)
+    lines += filter(None, [describe_spared(job), describe_refuted(check)])
     lines += [describe_batch(batch, task) for batch in found.batches[:MOST_BATCHES]]
     if confused_count := np.count_nonzero(check.confused_class_m >= 0):
         lines.append(

@@ -41,7 +41,7 @@ def narrow_wrong_labels(record: SampleRecord, method: str) -> np.ndarray:
 
 
 def locate_old_cache(run: FinishedRun | Stage1, kind: str) -> Path:
-    """Return the file of the doubts, the labels, the marks without their method, or the removals."""
+    """Return the file of the doubts, the labels or the removals."""
     return RunFolder(run.folder).influence_path / f"{kind}-{run.final_state[:12]}.safetensors"
 
 
@@ -58,7 +58,8 @@ def read_old_caches(run: FinishedRun | Stage1) -> dict[str, dict[str, Any]]:
         parts["doubts"] = {}
     with contextlib.suppress(UsageError, KeyError):
         parts["removals"] = {"reasons": read_json(locate_old_cache(run, "removals").with_suffix(".json"))["reasons"]}
-    folder, prefix = RunFolder(run.folder).influence_path, f"{locate_old_cache(run, 'marks').stem}-"
+    folder = RunFolder(run.folder).influence_path
+    prefix = RunFolder(run.folder).locate_marks(run.final_state, method="").stem
     parts |= {path.stem: read_arrays(path) for path in folder.glob("harm-*.safetensors")}
     for path in folder.glob(f"{prefix}*.safetensors"):
         if marks := read_arrays(path):

@@ -1,9 +1,11 @@
 """The one record of what is wrong with each sample, from which prunings, corrections and the user's files follow.
 
 - ``--wrong_labels`` relabels or drops the training samples that are called wrong. ``Rule`` says why they are.
-- A pruning by triage removes the harmful samples, and then those called wrong unless they help. A sample harms or helps
-  if its influence on the validation loss is beyond chance (attribution/harm.py). ``--train_ratio auto`` stops there,
-  and a smaller share goes on with redundant samples. No class and no worker is emptied.
+- A classifier's default pruning, triage, removes the harmful samples, and then those called wrong unless they help.
+  If more samples harm than chance explains (attribution/harm.py), one harms whose influence on the validation loss is
+  large and below minus one standard error. One helps above two standard errors.
+- ``--train_ratio auto`` removes just these. A given share may end among them, or go on with redundant samples. No class
+  and no worker is emptied, and samples without weight count as neither harmful nor wrong there.
 
 label_check.py chooses the rule, and record_store.py caches the record.
 
@@ -44,11 +46,11 @@ class Rule(IntEnum):
     # From format 14 on, a change by that estimate needs one of these too:
     OVERRULED = 6  # the refitted model rejects the label although it has trained on it
     BOTH_CHECKS = 7  # the check without checked samples calls it wrong too
-    HARM_BY_KFAC = 8  # its influence is below minus one standard error
-    # These labels stay:
+    HARM_BY_KFAC = 8  # it harms by kfac, and is still rejected with half of its memorization left in
+    # These labels are not called wrong:
     NO_EVIDENCE = 9  # none of the three holds
     CHECKED = 10  # a person has checked it
-    SPARED = 11  # the checked samples say nothing on its class
+    SPARED = 11  # no checked validation sample has its class, and fewer than five have it as their cheap label
 
 
 class WrongCounts(NamedTuple):

@@ -122,7 +122,7 @@ def test_every_class_survives_a_correction(layout):
 
 @pytest.mark.fast_cases(1)
 @pytest.mark.parametrize("layout", [LAYOUTS[k] for k in (0, 5, 8, 6)], ids=str)
-def test_a_fallback_class_is_corrected_beside_one_that_is_spared(layout):
+def test_a_fallback_class_is_corrected_beside_one_that_is_spared(layout, capsys):
     table = layout.make_table()
     is_fallback = (table.c > 3) & (table.label == "fly") & (table.index % 5 > 0)
     cleaned = correct_labels(layout, table.assign(label=table.label.mask(is_fallback, "other")), "run")
@@ -130,6 +130,7 @@ def test_a_fallback_class_is_corrected_beside_one_that_is_spared(layout):
     assert (trained.query("label == 'other' and expert == ''").corrected_label == "fly").mean() > 0.8
     assert set(trained.query("label == 'moth'").corrected_label) == {"moth"}
     assert set(trained.query("label == 'moth'").corrected_probability) == {""}
+    assert "refute the class other" in capsys.readouterr().out
 
 
 @pytest.mark.parametrize("layout", LAYOUTS, ids=str)
@@ -151,8 +152,18 @@ def test_beside_a_rare_class_inputs_with_gaps_stay_and_copies_of_the_checks_go(l
     table["expert"] = np.where(is_checked, words[is_ill.astype(int)], "")
     table["draft"] = np.where(is_checked | draw(0.5), words[(is_ill ^ draw(0.02)).astype(int)], "")
     table["second_expert"] = np.where(draw(0.3), words[is_ill.astype(int)], "")
+    table["hasty_expert"] = np.where(is_checked, words[(is_ill ^ draw(0.25)).astype(int)], "")
+    table["truth"] = np.where(draw(0.7), words[(is_ill ^ (table.index == is_checked.argmax())).astype(int)], "")
     columns = load_data(layout.configure(table)).reading["columns"]
     assert {column["name"] for column in columns} == {*"abcd", *signs}
+
+
+def test_an_input_stays_beside_a_class_with_two_checks():
+    rows = np.arange(1000)
+    table = pd.DataFrame({"a": np.sin(rows), "label": (rows % 100 == 0).astype(int).astype(str)})
+    table["expert"] = table.label.where(rows < 200, "")
+    table["rash"] = np.where(rows % 2, "", np.where(rows % 70 == 2, "1", "0"))
+    assert [column["name"] for column in load_data(LAYOUTS[0].configure(table)).reading["columns"]] == ["a", "rash"]
 
 
 def test_an_unseen_test_class_changes_no_correction():

@@ -120,3 +120,10 @@ def test_the_caches_of_a_released_run_give_its_files_again(name, tmp_path, monke
     assert pd.read_csv(write_score_table(stage1)).equals(pd.read_csv(stored / "scores.csv"))
     if publish_pruned_data(stage1):
         assert pd.read_csv(folder / "cleaned.csv").equals(pd.read_csv(stored / "cleaned.csv"))
+
+
+@pytest.mark.slow
+def test_test_labels_change_no_margin_of_a_ridge_regression(run_command):
+    run_command(f"{PLAIN} --protocol ridge --epochs 1 --stage 1")
+    run = open_run("run")
+    np.testing.assert_equal(load_record(run).margin_n, check_labels(run, has_test=False).margin_n)
