@@ -152,7 +152,7 @@ def test_beside_a_rare_class_inputs_with_gaps_stay_and_copies_of_the_checks_go(l
     table["expert"] = np.where(is_checked, words[is_ill.astype(int)], "")
     table["draft"] = np.where(is_checked | draw(0.5), words[(is_ill ^ draw(0.02)).astype(int)], "")
     table["second_expert"] = np.where(draw(0.3), words[is_ill.astype(int)], "")
-    table["hasty_expert"] = np.where(is_checked, words[(is_ill ^ draw(0.25)).astype(int)], "")
+    table["hasty_expert"] = np.where(is_checked & draw(0.5), words[(is_ill ^ draw(0.25)).astype(int)], "")
     table["truth"] = np.where(draw(0.7), words[(is_ill ^ (table.index == is_checked.argmax())).astype(int)], "")
     columns = load_data(layout.configure(table)).reading["columns"]
     assert {column["name"] for column in columns} == {*"abcd", *signs}
