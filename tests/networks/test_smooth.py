@@ -61,7 +61,7 @@ def test_weights_before_batch_norm_are_enlarged():
 @pytest.mark.parametrize("name", ["resnet9_smooth", "resnet18"])
 def test_networks_begin_with_larger_weights_since_format_6(name):
     task = task_of({"kind": "classification", "names": ["a", "b"]})
-    flags = {}, {"smooth_layers": True}, {"smooth_layers": True, "rules": 5}
+    flags = {"rules": 14}, {"smooth_layers": True}, {"smooth_layers": True, "rules": 5}
     networks = [make_network(Config(model=name, **given), task, (1, 16, 16), seed=3) for given in flags]
     plain, now, then = (next(network.parameters()) for network in networks)
     assert torch.equal(now, ENLARGED * plain) and torch.equal(then, plain)
