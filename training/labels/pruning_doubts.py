@@ -1,4 +1,4 @@
-"""What selections derive from the record: the wrong labels, those next in line, and the memorized samples.
+"""Derive what selections need of the record: the wrong labels, those next in line, and the memorized samples.
 
 Legend: n samples of the data set, m rows of the record, k of them, N workers.
 """
