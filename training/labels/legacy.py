@@ -50,7 +50,7 @@ def read_old_caches(run: FinishedRun | Stage1) -> dict[str, dict[str, Any]]:
 
     def read_arrays(path: Path) -> dict[str, Any]:
         with contextlib.suppress(OSError, ValueError):
-            return {name: tensor.numpy() for name, tensor in read_tensors(path).items()}
+            return {name: tensor.numpy().copy() for name, tensor in read_tensors(path).items()}
         return {}
 
     parts = {kind: read_arrays(locate_old_cache(run, kind)) for kind in ("doubts", "labels")}

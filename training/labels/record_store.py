@@ -126,7 +126,8 @@ def store_parts(run: Run, parts: Parts) -> None:
 
 def _read_file(run: Run) -> dict[str, torch.Tensor]:
     with contextlib.suppress(OSError, ValueError):  # what is missing or damaged is computed again
-        return read_tensors(_locate_file(run))
+        # Copies, since Windows cannot replace a file while its tensors are mapped.
+        return {name: tensor.clone() for name, tensor in read_tensors(_locate_file(run)).items()}
     return {}
 
 
