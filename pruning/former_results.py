@@ -5,7 +5,7 @@ Legend: n training and validation samples, s all samples, m training samples.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
@@ -97,8 +97,22 @@ def read_suggestions(run: Run) -> Suggestions:
 def give_data_back(
     job: Job, folder: Path, suggestions: Suggestions, removals: Mapping[int, str] | None = None
 ) -> list[str]:
+    return given_back.write_user_files(_make_record(job, folder, suggestions, removals))
+
+
+def list_cleaned_rows(
+    data: given_back.UserData, suggestions: Suggestions, removals: Mapping[int, str] | None
+) -> Iterator[list[str]]:
+    return given_back.tabulate_cleaned(data, _make_record(data.job, Path(), suggestions, removals))
+
+
+def list_sheet_rows(data: given_back.UserData, suggestions: Suggestions) -> list[list[str]]:
+    return given_back.tabulate_sheet(data, _make_record(data.job, Path(), suggestions, None))
+
+
+def _make_record(job: Job, folder: Path, suggestions: Suggestions, removals: Mapping[int, str] | None) -> SampleRecord:
     record = label_check.list_samples(CheckedRun(job, folder, job.shards, 0, list), has_test=True)
-    return given_back.write_user_files(replace(legacy.apply_suggestions(record, *suggestions), removals=removals))
+    return replace(legacy.apply_suggestions(record, *suggestions), removals=removals)
 
 
 def publish_data(run: Run, suggestions: Suggestions) -> list[str]:

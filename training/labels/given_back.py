@@ -141,8 +141,8 @@ def write_user_files(record: SampleRecord) -> list[str]:
     job, folder = record.run.job, record.run.folder
     data = UserData(job)
     usual_path = RunFolder(folder).cleaned_path
-    path = write_cleaned(usual_path, encode_table(list_cleaned_rows(data, record)))
-    rows = list_sheet_rows(data, record)
+    path = write_cleaned(usual_path, encode_table(tabulate_cleaned(data, record)))
+    rows = tabulate_sheet(data, record)
     remark = "" if path == usual_path else f" ({usual_path.name} may hold your edits, and stays)"
     lines = [f"cleaned data: {path}{remark}"]
     if count := sum(not row[1] for row in rows[1:]):
@@ -158,7 +158,7 @@ def write_user_files(record: SampleRecord) -> list[str]:
 # ---- cleaned.csv ----------------------------------------------------------------------------------------------------
 
 
-def list_cleaned_rows(data: UserData, record: SampleRecord) -> Iterator[list[str]]:
+def tabulate_cleaned(data: UserData, record: SampleRecord) -> Iterator[list[str]]:
     """Yield the header and the rows of the user's table, each with the added columns."""
     header, rows = read_user_rows(data)
     label = data.table.label if data.table and data.table.label else "label"
@@ -213,7 +213,7 @@ def read_user_rows(data: UserData) -> tuple[list[str], list[tuple[str, list[str]
 # ---- to_check.csv ---------------------------------------------------------------------------------------------------
 
 
-def list_sheet_rows(data: UserData, record: SampleRecord) -> list[list[str]]:
+def tabulate_sheet(data: UserData, record: SampleRecord) -> list[list[str]]:
     """Return the header, the samples to check next, and the earlier checks with their parts."""
     is_checked_s = np.array([source in data.checked_parts for source in data.sources])
     has_groups = data.job.config.rules_in_force.has_checked_groups

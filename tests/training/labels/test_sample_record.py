@@ -13,7 +13,7 @@ from decentralized.attribution import harm
 from decentralized.pruning.removal_reasons import publish_pruned_data
 from decentralized.pruning.score_table import write_score_table
 from decentralized.training.labels import model_outputs, record_store
-from decentralized.training.labels.given_back import give_data_back
+from decentralized.training.labels.given_back import UserData, give_data_back, list_cleaned_rows, list_sheet_rows
 from decentralized.training.labels.label_check import check_labels
 from decentralized.training.labels.misfiled_batches import Batch
 from decentralized.training.labels.pruning_doubts import load_doubts
@@ -103,6 +103,9 @@ def test_the_stored_record_is_the_computed_one_and_a_damaged_one_is_replaced(run
 
     give_data_back(run.job, tmp_path, list_suggestions(check))  # as a released program does
     assert pd.read_csv("cleaned.csv").is_called_wrong.sum() == judgement.is_wrong_m.sum()
+    arguments = UserData(run.job), list_suggestions(check)
+    assert next(list_cleaned_rows(*arguments, None)) == list(pd.read_csv("cleaned.csv"))
+    assert list_sheet_rows(*arguments)[0][:2] == ["source", "checked"]
 
 
 @pytest.mark.slow
