@@ -2,10 +2,13 @@
 same examples each time, so that a change is what makes a test fail; HYPOTHESIS_PROFILE=random draws others."""
 
 import atexit
+import copy
 import ctypes
 import gc
+import hashlib
 import mmap
 import os
+import pickle
 import re
 import shutil
 import sys
@@ -35,6 +38,7 @@ import pytest  # noqa: E402
 import torch  # noqa: E402
 from hypothesis import HealthCheck, settings  # noqa: E402
 
+from decentralized.training.labels.label_noise import choose_noise  # noqa: E402
 from decentralized.utils.process.machine import cores, memory  # noqa: E402
 from tests import ROOT, import_beside_torchvision  # noqa: E402
 from tests.released.archives import unpack_archives  # noqa: E402
@@ -126,7 +130,20 @@ def pytest_runtest_protocol(item):
         if not item.get_closest_marker("pixels") and not item.get_closest_marker("browser"):
             patch.setattr("matplotlib.figure.Figure.savefig", save_blank_picture)
             patch.setattr("decentralized.visualization.drawing.style.add_fonts", lambda figure: None)
+        if item.path.name != "test_label_noise.py":
+            patch.setattr("decentralized.training.labels.label_noise.choose_noise", recall_noise)
         return (yield)
+
+
+fitted_noise = {}
+
+
+def recall_noise(*arguments):
+    """Fit the label check once for equal outputs and labels. Many tests prune the same small run."""
+    key = hashlib.sha256(pickle.dumps(arguments)).digest()
+    if key not in fitted_noise:
+        fitted_noise[key] = choose_noise(*arguments)
+    return copy.deepcopy(fitted_noise[key])
 
 
 drawn_kinds = set()

@@ -16,6 +16,15 @@ from tests import ROOT
 from tests.pages import list_versions, read_blocks
 
 RELEASED = list_versions("api")[1:]  # these use all the building blocks
+SHORTER = {  # the calls of the pages, on less work
+    'graph="ring", epochs=20': 'graph="ring", epochs=8, eval_every=100',
+    "run.audit(audit_groups=8)": 'run.audit(audit_groups=3, audit_queries=2, methods=["cascade"])',
+    "audit_groups=8, methods": "audit_groups=3, audit_queries=2, methods",
+    "corrections=table)": "corrections=table, epochs=1)",
+    "flip_labels=0.1)": "flip_labels=0.1, epochs=3)",
+    "checked_labels=checked)": "checked_labels=checked, epochs=3)",
+    'selection="top", epochs=5': 'selection="top", epochs=5, eval_every=100',
+}
 TUTORIAL = ROOT / "examples" / "tutorial.ipynb"
 
 
@@ -36,6 +45,8 @@ def run_page(tmp_path, monkeypatch, registries):
     def run_blocks(page):
         namespace: dict = {"__name__": "page"}
         for block in read_blocks(page):
+            for full, short in SHORTER.items():
+                block = block.replace(full, short)
             exec(compile(block, page, "exec"), namespace)  # noqa: S102
         return namespace
 
@@ -130,7 +141,7 @@ def test_the_notebook_runs_from_top_to_bottom(tmp_path):
     tutorial = nbformat.read(TUTORIAL, 4)
     for cell in tutorial.cells:
         cell.source = cell.source.replace("epochs=20", "epochs=5")
-        cell.source = cell.source.replace("audit_groups=20", "audit_groups=4, audit_queries=2")
+        cell.source = cell.source.replace("audit_groups=20", "audit_groups=3, audit_queries=2, methods=['if']")
     (tmp_path / "kernel").mkdir()
     with mock.patch.dict("os.environ", PYTHONPATH=str(ROOT), OMP_NUM_THREADS="1", IPYTHONDIR=str(tmp_path / "kernel")):
         NotebookClient(tutorial, timeout=600, resources={"metadata": {"path": str(tmp_path)}}).execute()

@@ -18,7 +18,7 @@ def run_ci(tmp_path):
     """Return a function that runs .ci/run, with a make that fails for the target ``failing``."""
 
     def run(*words, failing="none"):
-        programs = {"make": f'echo "$*"; test "$1" != {failing}', "chromium": "", "ip": ""}
+        programs = {"make": f'echo "$*"; test "$1" != {failing}', "chromium": "", "ip": "", "micromamba": ""}
         for name, script in programs.items():
             (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
             (tmp_path / name).chmod(0o755)

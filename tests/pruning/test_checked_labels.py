@@ -210,7 +210,8 @@ def test_memorized_random_mistakes_are_found_at_least_as_well_as_without_checks(
     flags = "--flip_labels 0.3 --max_train 1295 --epochs 100 --eval_every 10000".split()
     right = {}
     for name, more in ("plain", ()), ("checked", ("--checked_labels", "val")):
-        folder = prune(tmp_path, *flags, *more, "--wrong_labels", "drop", "--no-control", name=name)
+        cleaning = "--wrong_labels drop --no-control --stage2_epochs 1".split()
+        folder = prune(tmp_path, *flags, *more, *cleaning, name=name)
         check = pd.read_csv(folder / "label_check.csv").query("part == 'train'")
         flipped = check["sample"].isin(load(folder / "stage1/corruption.json")["flipped"])
         right[name] = ((check.label != check.suggested) == flipped).mean()

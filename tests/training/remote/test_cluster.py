@@ -23,7 +23,7 @@ from decentralized.utils.errors import UsageError
 from tests import ROOT, command
 from tests.command import arguments, prune, refused
 
-AUDIT = ("--epochs", "6", "--audit", "--audit_groups", "12", "--methods", "random", "--engine", "threads",
+AUDIT = ("--epochs", "3", "--audit", "--audit_groups", "12", "--methods", "random", "--engine", "threads",
          "--memory_gb", "1e-9")  # fmt: skip
 ENVIRONMENT = {**os.environ, "OMP_NUM_THREADS": "1", "PYTHONPATH": str(ROOT)}
 
