@@ -9,14 +9,15 @@ are measured in docs/measurements/pruning-results.md.
 Otherwise a lenient threshold finds more of the wrong labels. It also catches many right samples that the model fits
 well, so their tiny influences are ignored.
 
-Legend: m training samples, b of them, v validation samples, G folds, R draws of signs, F features, A = F + 1 with a
-bias, C classes.
+Legend: m training samples, b of them, v validation samples, G folds, g of them, R draws of signs, F features,
+A = F + 1 with a bias, C classes.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass
+from itertools import islice
 from typing import NamedTuple
 
 import numpy as np
@@ -41,6 +42,7 @@ NEGLIGIBLE = 0.5  # of the mean absolute influence
 # A larger validation set counts as this many samples. It would prove mere overfitting, which no removal mends.
 MOST_EVIDENCE = 500
 BLOCK = 2048
+COLUMNS = 200  # of a product with all features; with fewer, reading the features takes most of its time
 ADVISED, NEARLY_ENOUGH = 150, 140  # validation samples; 143 have found a confusion of classes in nearly all draws
 
 Array = Tensor | ArrayLike
@@ -245,8 +247,13 @@ def measure_fold_influences(
     curvature: Curvature, gradients: Iterable[Tensor], inputs_mA: Tensor, residuals_mC: Tensor
 ) -> np.ndarray:
     """Return the influence [m, G] of each sample on each fold, from the sum of the gradients [C, A] of that fold."""
-    influences = [(inputs_mA @ curvature.solve(gradient_CA).T * residuals_mC).sum(1) for gradient_CA in gradients]
-    return torch.stack(influences, 1).cpu().numpy()
+    remaining = iter(gradients)
+    influences = []
+    while some_gradients := list(islice(remaining, max(1, COLUMNS // residuals_mC.shape[1]))):
+        directions_gCA = curvature.solve(torch.stack(some_gradients))
+        products_mgC = torch.einsum("ma,gca->mgc", inputs_mA, directions_gCA)
+        influences.append(products_mgC.mul_(residuals_mC[:, None]).sum(2))
+    return torch.cat(influences, 1).cpu().numpy()
 
 
 def count_significant(influences_mG: np.ndarray, validation_samples: int) -> np.ndarray:

@@ -14,6 +14,7 @@ same network keep cuDNN; one thread uses a GPU. On a CPU they are set around a w
 
 from __future__ import annotations
 
+import contextlib
 import threading
 import warnings
 from collections.abc import Callable, Iterator
@@ -114,3 +115,18 @@ def run_within(module: nn.Module, context: Callable[[nn.Module], AbstractContext
 def _leave(module: nn.Module, inputs: Any, outputs: Any) -> None:
     if _entered.contexts and _entered.contexts[-1][0] is module:  # else entering has failed
         _entered.contexts.pop()[1].__exit__(None, None, None)
+
+
+@contextlib.contextmanager
+def avoid_fused_attention() -> Iterator[None]:
+    """Compute attention layer by layer, as a training does. The fused kernel reads the weights of PyTorch's own layers,
+    and so skips LoRA matrices and replaced activations."""
+    if torch.compiler.is_dynamo_compiling():  # which cannot trace the switch
+        yield
+        return
+    was_enabled = torch.backends.mha.get_fastpath_enabled()
+    torch.backends.mha.set_fastpath_enabled(False)
+    try:
+        yield
+    finally:
+        torch.backends.mha.set_fastpath_enabled(was_enabled)

@@ -143,8 +143,8 @@ def score_with_ekfac(
 
     # 2. The validation gradient, divided by d + delta, times the gradient of each training sample.
     V_CA = sum((r_BC @ Q_CC).T @ (a_BA @ Q_AA) for a_BA, r_BC in read_gradients(1)) / v
-    factor_CA = V_CA / damped_CA
-    scores = [((r_BC @ Q_CC @ factor_CA) * (a_BA @ Q_AA)).sum(1) for a_BA, r_BC in read_gradients(0)]
+    direction_CA = Q_CC @ (V_CA / damped_CA) @ Q_AA.T
+    scores = [(a_BA @ direction_CA.T * r_BC).sum(1) for a_BA, r_BC in read_gradients(0)]
     scores_n = torch.cat(scores) / n
     if not scores_n.isfinite().all():
         raise UsageError(if_variants.NOT_FINITE)

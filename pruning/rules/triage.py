@@ -86,12 +86,14 @@ def keep_by_triage(request: Request) -> Tensor:
 
 def keep_sound(stage1: Stage1, method: str, scores_n: Tensor) -> Tensor:
     """Return the ids that ``auto`` keeps: all but the harmful samples and the wrong labels."""
-    places_n = load_places(stage1, stage1, method, scores_n)
-    return ((places_n < WRONG) | (places_n == WITHOUT_WEIGHT)).nonzero()[:, 0]
+    places_m = place_samples(gather_evidence(stage1, stage1, method, scores_n), features_mF=None)
+    removed_ids = list_weighted_samples(stage1)[torch.from_numpy(places_m >= WRONG)]
+    return stage1.job.train_ids[~torch.isin(stage1.job.train_ids, removed_ids)]
 
 
-def place_samples(evidence: Evidence, features_mF: np.ndarray) -> np.ndarray:
-    """Return the place [m] of each sample. A share keeps the lowest places, and ``auto`` keeps those below WRONG."""
+def place_samples(evidence: Evidence, features_mF: np.ndarray | None) -> np.ndarray:
+    """Return the place [m] of each sample. A share keeps the lowest places, and ``auto`` keeps those below WRONG.
+    For that it needs no features: without them, all sound samples tie."""
     m = len(evidence.labels_m)
 
     # 1. The lowest score of the harmful samples goes first, and later the likeliest wrong label.
@@ -104,7 +106,8 @@ def place_samples(evidence: Evidence, features_mF: np.ndarray) -> np.ndarray:
     # 2. Each worker covers its sound samples.
     for worker in np.unique(evidence.workers_m[evidence.is_sound_m]):
         own = np.flatnonzero(evidence.is_sound_m & (evidence.workers_m == worker))
-        places_m[own] = cover_classes(Evidence(*(values_m[own] for values_m in evidence)), features_mF[own])
+        own_evidence = Evidence(*(values_m[own] for values_m in evidence))
+        places_m[own] = 0 if features_mF is None else cover_classes(own_evidence, features_mF[own])
 
     # 3. No class and no worker is emptied.
     order_m = np.argsort(places_m, kind="stable")

@@ -15,7 +15,7 @@ from torch import Tensor
 from decentralized.attribution.method import Options
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.labels.label_noise import OtherOwners
-from decentralized.training.measuring.evaluation_plan import evenly_spread
+from decentralized.training.measuring.evaluation_plan import evenly_spread, is_large_run
 from decentralized.training.protocols import load_protocol
 from decentralized.training.scoring.score_cache import locate_folds
 from decentralized.training.scoring.stage1 import FinishedRun, Stage1
@@ -26,6 +26,7 @@ from decentralized.utils.process.progress import bar
 from decentralized.utils.registry import DEEP_METHOD
 from decentralized.workers.worker_vision import Fleet
 
+SHORT_TRAINING = 10  # epochs
 MOST_MODELS = 16  # of workers that never average theirs, whose mean output stands for the run
 
 
@@ -65,9 +66,7 @@ class CheckedRun:
 
 def prepare_check(run: FinishedRun | Stage1, is_quick: bool = False) -> CheckedRun:
     """Return what the check needs of a simulated run. ``is_quick``: only every third model judges, up to the last."""
-    rounds = choose_rounds(run.summary["rounds"])
-    if is_quick:
-        rounds = sorted(rounds[::-3])
+    rounds = sorted(choose_rounds(run.summary["rounds"])[::-3]) if is_quick else choose_judging_rounds(run)
     read_models, read_last = partial(find_models, run, rounds), partial(find_models, run, rounds[-1:])
     return CheckedRun(
         run.job,
@@ -79,6 +78,17 @@ def prepare_check(run: FinishedRun | Stage1, is_quick: bool = False) -> CheckedR
         folds_path=locate_folds(run, DEEP_METHOD, run.job.val_ids, Options()),
         memory=run.config.memory_gb * 1e9,
     )
+
+
+def choose_judging_rounds(run: FinishedRun | Stage1) -> list[int]:
+    """Return the rounds whose models judge the labels: eight, or three where eight would cost as much as a continued
+    stage 2. A correction by checked labels keeps all eight, since it relies on their estimate of memorization."""
+    job = run.job
+    rounds = choose_rounds(run.summary["rounds"])
+    is_costly = is_large_run(job) and run.summary["epochs"] <= SHORT_TRAINING
+    if is_costly and job.dataset.checks is None and job.execution.rules.has_three_judging_models:
+        return sorted(rounds[::-2][:3])
+    return rounds
 
 
 def find_models(run: FinishedRun | Stage1, rounds: list[int]) -> Iterator[Tensor]:

@@ -10,8 +10,15 @@ from torch import Tensor
 
 from decentralized.data.core.batches import Samples
 from decentralized.networks import find_head
+from decentralized.training.core.final_pass import load_pass
 from decentralized.training.core.prepared_job import Job
-from decentralized.training.personal.owner_fit import NoPersonalModel, compute_hidden, load_network
+from decentralized.training.personal.owner_fit import (
+    NoPersonalModel,
+    check_last_layer,
+    load_network,
+    read_last_layer,
+    widen_layer,
+)
 from decentralized.utils.errors import UsageError
 from decentralized.utils.influence import join_parameters
 
@@ -36,10 +43,16 @@ def read_layer(job: Job, models_RD: Tensor) -> Tensor:
 @torch.no_grad()
 def read_features(job: Job, model_1D: Tensor, samples: Samples, ids_k: Tensor) -> Tensor:
     """Return the inputs [k, F] of the last layer, on the CPU."""
+    features_kF, outputs_kC = load_pass(job, model_1D[0], samples, ids_k)
     try:
-        return compute_hidden(load_network(job, model_1D), samples, ids_k)
+        layer = widen_layer(read_last_layer(load_network(job, model_1D)), samples.task.num_outputs)
+        if features_kF is None or features_kF.numel() != len(ids_k) * layer.weight_CH.shape[1]:
+            raise NoLastLayer(NO_LAST_LAYER)
+        features_kF = features_kF.reshape(len(ids_k), -1).cpu()
+        check_last_layer(layer.apply(features_kF), outputs_kC.cpu().double(), samples.task.one_class)
     except NoPersonalModel as error:
         raise NoLastLayer(NO_LAST_LAYER) from error
+    return features_kF
 
 
 @torch.no_grad()

@@ -15,6 +15,7 @@ from torch import Tensor
 
 from decentralized.data.core.batches import Samples
 from decentralized.data.duplicates import find_copies
+from decentralized.training.core.final_pass import load_pass
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.labels.checked_run import CheckedRun
 from decentralized.training.labels.ridge_twins import leave_twins_out
@@ -72,8 +73,13 @@ def collect_outputs(run: CheckedRun, has_test: bool = True, has_early_tests: boo
     outputs_SmC = np.zeros((run.moments, m, C), np.float32)
     with bar(run.moments, "checking labels", "model", job.config.quiet) as ticks:
         for moment, rows_RD in zip(range(run.moments), run.read_models(), strict=True):
-            read = parts if has_early_tests or moment == run.moments - 1 else parts[:2]
-            of_parts = [compute_outputs(job.engine, rows_RD, samples, ids).float().mean(0) for samples, ids in read]
+            is_final = moment == run.moments - 1
+            if is_final and len(rows_RD) == 1:
+                has_features = job.dataset.checks is not None  # which the refit will ask for
+                of_parts = [load_pass(job, rows_RD[0], *part, has_features).outputs_mC.float() for part in parts]
+            else:
+                read = parts if has_early_tests or is_final else parts[:2]
+                of_parts = [compute_outputs(job.engine, rows_RD, *part).float().mean(0) for part in read]
             outputs_SmC[moment, : sum(map(len, of_parts))] = torch.cat(of_parts).cpu().numpy()
             ticks.update(1)
     if not np.isfinite(outputs_SmC).all():

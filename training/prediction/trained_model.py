@@ -5,8 +5,7 @@ Legend: k samples, C channels or features, K outputs, H height, W width, T steps
 
 from __future__ import annotations
 
-import contextlib
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -17,6 +16,7 @@ from torch import Tensor, nn
 from decentralized.data.core.kinds import SampleKind, describe_samples
 from decentralized.data.tasks.task import Task
 from decentralized.networks import read_trained
+from decentralized.networks.kernels import avoid_fused_attention
 from decentralized.training.core.meaning import Meaning, read_meaning
 from decentralized.training.prediction.legacy import add_image_size, notes_of_run
 from decentralized.utils.errors import UsageError
@@ -104,21 +104,6 @@ class TrainedModel:
         from decentralized.data.readers.text_dataset import encode_texts  # loads what images do without
 
         return encode_texts(texts, self.samples)
-
-
-@contextlib.contextmanager
-def avoid_fused_attention() -> Iterator[None]:
-    """Compute attention layer by layer, as a training does. The fused kernel reads the weights of PyTorch's own layers,
-    and so skips LoRA matrices and replaced activations."""
-    if torch.compiler.is_dynamo_compiling():  # which cannot trace the switch
-        yield
-        return
-    was_enabled = torch.backends.mha.get_fastpath_enabled()
-    torch.backends.mha.set_fastpath_enabled(False)
-    try:
-        yield
-    finally:
-        torch.backends.mha.set_fastpath_enabled(was_enabled)
 
 
 def model_file(path: str | Path) -> Path:

@@ -10,8 +10,6 @@ Legend: N workers, P trainable floats, D floats a row, T local steps, n samples.
 from __future__ import annotations
 
 import contextlib
-import copy
-import threading
 import warnings
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator
@@ -27,17 +25,18 @@ from decentralized.attribution.trajectory import AdamStep, LastLayer, Sent, Step
 from decentralized.data.core.batches import Samples
 from decentralized.networks import head
 from decentralized.networks.own_outputs import scale_head
+from decentralized.training.core.final_pass import attach_network, compute_pass, load_pass
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.measuring.evaluation_plan import is_large_run
 from decentralized.training.protocols import check_differentiable, find_derivative_obstacle, load_protocol
 from decentralized.training.storage import checkpoint
 from decentralized.training.storage.kept_models import choose_rounds, read_model
 from decentralized.utils.errors import UsageError
-from decentralized.utils.process.devices import halve_until_fit, is_accelerator, send
+from decentralized.utils.process.devices import is_accelerator, send
 from decentralized.utils.process.progress import Progress, ignored
 from decentralized.utils.random import uniform
 from decentralized.utils.stored.tensor_files import Unfinished
-from decentralized.workers.derivatives import Derivatives, piece_size
+from decentralized.workers.derivatives import Derivatives
 from decentralized.workers.evaluation import compute_outputs, losses_of_each
 from decentralized.workers.optimizers import Adam, moments_of, state_size
 from decentralized.workers.rounds import begin_round, end_round, sent
@@ -65,7 +64,6 @@ class RecordedRun:
         self.unfinished: Unfinished | None = None
         self._each = False
         self._draw: int | None = None  # the key of the samples that stand for all
-        self._embedded: dict[tuple[float, ...], tuple[Tensor, Tensor, Tensor]] = {}  # by the weights of the workers
         self.device = job.initial_ND.device
         self.num_workers, self.P = len(job.batches.lengths_N), job.engine.layout.P
         optimizer = job.optimizer
@@ -292,7 +290,6 @@ class RecordedRun:
         self._final = self.job.engine.layout.from_canonical(tensors["rows"])  # on the CPU, until it is asked for
         if self.run_dir is not None:
             self._checked_rounds = {self.first_step[done]: done for done in choose_rounds(self.rounds)}
-        self._embedded = {}
 
     def forwards(self, steps: Iterable[int]) -> Iterator[tuple[int, Tensor]]:
         """Rows before each of these steps, ascending; valid until the next one is asked for."""
@@ -474,32 +471,20 @@ class RecordedRun:
     def last_layer(self, weights_N: Tensor) -> LastLayer:
         """The last linear layer of the model that is this average of the final rows."""
         samples, task, judge = self.job.samples, self.job.samples.task, self.judges.task
-        model = copy.deepcopy(self.job.model).to(samples.dtype).to(self.device).eval()
         final_ND = self.final()  # may be replayed, hence not inside no_grad
         even = bool((weights_N == weights_N[0]).all())
         row_D = final_ND.mean(0) if even else (send(weights_N, final_ND.device).to(final_ND)[:, None] * final_ND).sum(0)
-        self.job.engine.layout.attach(model, row_D)
-        seen = threading.local()  # as networks.features, for threads that share the module
-        hook = head(model).register_forward_pre_hook(lambda _, inputs: setattr(seen, "inputs", inputs[0].detach()))
+        model = attach_network(self.job, row_D)
+        layer = scale_head(model, head(model), samples.plain(send(self.job.train_ids[:2], self.device))[0])
 
         def of(samples: Samples, ids_m: Tensor) -> tuple[Tensor, Tensor, Tensor]:
-            @torch.no_grad()
-            def of_piece(piece: Tensor) -> tuple[Tensor, Tensor]:
-                outputs = model(samples.plain(piece)[0])
-                return seen.inputs, outputs
+            features_mF, outputs_mC = load_pass(self.job, row_D, samples, ids_m)
+            if features_mF is None:
+                raise UsageError("the network does not call its last linear layer with inputs of one shape.")
+            return features_mF.clone(), outputs_mC.double(), samples.targets_n[send(ids_m, self.device)]
 
-            ids_m = send(ids_m, self.device)
-            features_mF, outputs_mC = self._embed_in_pieces(of_piece, ids_m, piece_size(samples, model))
-            return features_mF, outputs_mC, samples.targets_n[ids_m]
-
-        key = tuple(weights_N.tolist())
-        if key not in self._embedded:  # the scores of each fold and the verdict all ask for it
-            self._embedded = {key: of(samples, self.job.train_ids)}
-        train_mF, train_mC, targets_m = (tensor.clone() for tensor in self._embedded[key])
+        train_mF, train_mC, targets_m = of(samples, self.job.train_ids)
         val_vF, val_vC, targets_v = of(self.judges, self.val_ids)
-        hook.remove()
-        train_mC, val_vC = train_mC.double(), val_vC.double()
-        layer = scale_head(model, head(model), samples.plain(send(self.job.train_ids[:2], self.device))[0])
         return LastLayer(
             layer, train_mF, targets_m, val_vF, targets_v, task.curvatures(train_mC, targets_m),
             task.residuals(train_mC, targets_m), judge.residuals(val_vC, targets_v),
@@ -510,27 +495,7 @@ class RecordedRun:
         """Yield for each worker's samples the inputs [k, F] of the last linear layer of its own final model and the
         outputs [k, C], on the CPU. Without such a layer the outputs stand for its inputs. ``rows_ND``: other models
         than the final ones."""
-        samples = self.job.samples
-        model = copy.deepcopy(self.job.model).to(samples.dtype).to(self.device).eval()
-        seen = threading.local()  # threads share the module
-        with contextlib.suppress(UsageError):
-            head(model).register_forward_pre_hook(lambda _, inputs: setattr(seen, "inputs", inputs[0].detach()))
-
-        @torch.no_grad()
-        def embed_piece(ids_b: Tensor) -> tuple[Tensor, Tensor]:
-            seen.inputs = None
-            outputs_bC = model(samples.plain(ids_b)[0])
-            has_rows = seen.inputs is not None and len(seen.inputs) == len(ids_b)
-            return (seen.inputs if has_rows else outputs_bC).flatten(1).float().cpu(), outputs_bC.double().cpu()
-
         for row_D, shard in zip(self.final() if rows_ND is None else rows_ND, self.job.shards, strict=True):
-            self.job.engine.layout.attach(model, row_D)
-            yield self._embed_in_pieces(embed_piece, send(shard, self.device), piece_size(samples, model))
-
-    def _embed_in_pieces(
-        self, embed: Callable[[Tensor], tuple[Tensor, Tensor]], ids_m: Tensor, largest: int
-    ) -> tuple[Tensor, Tensor]:
-        """Return the features and the outputs of these samples, from pieces that fit into the device's memory."""
-        pieces = halve_until_fit(lambda size: self.job.engine.map(embed, ids_m.split(size)), largest)
-        features_mF, outputs_mC = (torch.cat(part) for part in zip(*pieces, strict=True))
-        return features_mF, outputs_mC
+            features_kF, outputs_kC = compute_pass(self.job, row_D, self.job.samples, shard)
+            has_rows = features_kF is not None and len(features_kF) == len(shard)
+            yield (features_kF if has_rows else outputs_kC).flatten(1).float().cpu(), outputs_kC.double().cpu()

@@ -327,6 +327,8 @@ class Rules(int):
     has_wrong_label_column = Since(15)
     # scores.csv also marks the wrong labels of samples without weight
     has_all_wrong_labels_in_scores = Since(15)
+    # after a short training of a large run, three models judge the labels; before, eight did
+    has_three_judging_models = Since(15)
 
 
 def record_rules(rules: int) -> dict[str, int]:

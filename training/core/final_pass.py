@@ -1,0 +1,77 @@
+"""Pass samples through a finished model once. IF, the test of harm, the label check and the refit share the result.
+
+Legend: m samples, b of them, F inputs of the last linear layer, C outputs, D floats a row.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import copy
+import threading
+from typing import NamedTuple
+
+import torch
+from torch import Tensor, nn
+
+from decentralized.data.core.batches import Samples
+from decentralized.networks import head
+from decentralized.networks.kernels import avoid_fused_attention
+from decentralized.training.core.prepared_job import Job
+from decentralized.utils.digest import digest_tensors
+from decentralized.utils.errors import UsageError
+from decentralized.utils.process.devices import halve_until_fit, send
+from decentralized.workers.derivatives import piece_size
+
+KEPT_PASSES = "passes of the final model"
+
+
+class Pass(NamedTuple):
+    """Hold what a model makes of some samples. The features are None if no last linear layer was called."""
+
+    features_mF: Tensor | None
+    outputs_mC: Tensor
+
+
+def load_pass(job: Job, model_D: Tensor, samples: Samples, ids_m: Tensor, has_features: bool = True) -> Pass:
+    """Return :func:`compute_pass`, which callers must not change. Those of the run's own samples are kept."""
+    is_test = samples.inputs_n is job.test_samples.inputs_n
+    if not is_test and samples.inputs_n is not job.samples.inputs_n:
+        return compute_pass(job, model_D, samples, ids_m, has_features)
+    by_model: dict[str, dict[tuple[bool, str], Pass]] = job.once(KEPT_PASSES, dict)
+    model_digest = digest_tensors({"model": model_D.cpu()})
+    if model_digest not in by_model:
+        by_model.clear()  # the features of one model take enough memory
+    passes = by_model.setdefault(model_digest, {})
+    key = is_test, digest_tensors({"ids": ids_m.cpu()})
+    if key not in passes or (has_features and passes[key].features_mF is None):
+        passes[key] = compute_pass(job, model_D, samples, ids_m, has_features)
+    return passes[key]
+
+
+def compute_pass(job: Job, model_D: Tensor, samples: Samples, ids_m: Tensor, has_features: bool = True) -> Pass:
+    """Return the inputs of a model's last linear layer and its outputs, on its device."""
+    network = attach_network(job, model_D)
+    seen = threading.local()  # threads share the network
+    with contextlib.suppress(UsageError):
+        head(network).register_forward_pre_hook(lambda _, inputs: setattr(seen, "inputs", inputs[0]))
+
+    @torch.no_grad()
+    def pass_piece(ids_b: Tensor) -> Pass:
+        seen.inputs = None
+        outputs_bC = network(samples.plain(ids_b)[0])
+        return Pass(seen.inputs if has_features else None, outputs_bC)
+
+    ids_m = send(ids_m, model_D.device)
+    with avoid_fused_attention():
+        pieces = halve_until_fit(
+            lambda size: job.engine.map(pass_piece, ids_m.split(size)), piece_size(samples, network)
+        )
+    features, outputs = zip(*pieces, strict=True)
+    has_features = all(piece is not None and piece.shape[1:] == features[0].shape[1:] for piece in features)
+    return Pass(torch.cat(features) if has_features else None, torch.cat(outputs))
+
+
+def attach_network(job: Job, model_D: Tensor) -> nn.Module:
+    """Return a copy of the job's network in evaluation mode, whose tensors are views of this row."""
+    network = copy.deepcopy(job.model).to(job.samples.dtype).to(model_D.device).eval()
+    return job.engine.layout.attach(network, model_D.detach())
