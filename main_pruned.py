@@ -97,7 +97,7 @@ def run(config: PruningConfig, has_small_share: bool = False) -> dict[str, Any]:
         # 3. Remove harmful samples, then wrong labels, then redundant samples (pruning/kept_samples.py).
         kept_ids = select_kept_samples(stage1, method, share, scores_n)
 
-        # 4. Stage 2 is a new training on the kept samples, from the same initial weights and for as many steps.
+        # 4. Stage 2 trains on the kept samples: anew, or with --stage2_from stage1 briefly from that model.
         stage2 = Stage2(Origin(method, share), kept_ids)
 
         # 5. Train it and its controls, and compare them with stage 1 on the test samples (pruning/retraining.py).

@@ -11,10 +11,11 @@ from decentralized.utils.errors import UsageError
 VALIDATION, TEST = 50, 200  # of each class, both from the test images
 
 
-def link_subset(images: str, results: Path, count: int, people_labels: str = "") -> Path:
+def link_subset(images: str, results: Path, count: int, people_labels: str = "", tests: int = TEST) -> Path:
     """Return a folder with the first ``count`` training images, and with val/ and test/, whose labels are true.
 
     ``people_labels``: a table whose column worst_of_three has the training labels (pruning/people_labels.py).
+    ``tests``: of each class.
     """
     root = Path(images).resolve()
     if not images or not (root / "train").is_dir() or not (root / "test").is_dir():
@@ -24,7 +25,7 @@ def link_subset(images: str, results: Path, count: int, people_labels: str = "")
     classes = sorted(path.name for path in (root / "train").iterdir())
     for name in classes:
         train, test = (sorted((root / part / name).iterdir()) for part in ("train", "test"))
-        parts = {"train": train[: count // len(classes)], "val": test[:VALIDATION], "test": test[VALIDATION:][:TEST]}
+        parts = {"train": train[: count // len(classes)], "val": test[:VALIDATION], "test": test[VALIDATION:][:tests]}
         for part, files in parts.items():
             for file in files:
                 label = labels.get(file.relative_to(root).as_posix(), name)

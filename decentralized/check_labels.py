@@ -121,9 +121,10 @@ def clean_labels(config: PruningConfig, action: str) -> dict[str, Any]:
             say(sentences.DRAWING)
         update_plots(stage1.run_dir)
         folder = RunFolder(stage1.folder)
+        name = results["comparison"]["runs"]["stage2"][0].removeprefix("stage2_") if results else action
         if results:
-            update_plots(folder.locate_stage2(action))
-        plot_folder(folder, stage1.run_dir, [folder.last_comparison_path, folder.locate_comparison(action)])
+            update_plots(folder.locate_stage2(name))
+        plot_folder(folder, stage1.run_dir, [folder.last_comparison_path, folder.locate_comparison(name)])
         if results:
             print(describe_loss_curves(stage1.folder, has_plots=True))
         publish_report(stage1.folder, stage1.run_dir)

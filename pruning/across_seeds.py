@@ -40,11 +40,8 @@ def merge_comparisons(folder: Path, records: Sequence[dict[str, Any]]) -> dict[s
     method, ratio, is_mixed = first["algorithm"], first["ratio"], len(set(ratios)) > 1
     if is_mixed:  # --choose_ratio and auto choose for each seed; what keeps all is its own control
         ratio = statistics.fmean(ratios)
-        records = [
-            one | {"control": one["stage1"], "runs": one["runs"] | {"control": one["runs"]["stage1"]}}
-            if one["ratio"] == 1 else one
-            for one in records
-        ]  # fmt: skip
+        is_continued = any(one.get("is_continued") and "equal_steps" in one for one in records)
+        records = [fill_controls(one, is_continued) if one["ratio"] == 1 else one for one in records]
     metric = Metric.of(first["stage1"])
     key = f"test_{metric.name}"
     has_equal_steps = all("equal_steps" in one for one in records)
@@ -102,6 +99,13 @@ def merge_comparisons(folder: Path, records: Sequence[dict[str, Any]]) -> dict[s
     return record
 
 
+def fill_controls(record: dict[str, Any], is_continued: bool) -> dict[str, Any]:
+    """Return the comparison of a seed that keeps all samples, with the controls that the other seeds have."""
+    stage, controls = ("stage2", ["control", "equal_steps"]) if is_continued else ("stage1", ["control"])
+    runs = record["runs"] | dict.fromkeys(controls, record["runs"][stage])
+    return record | dict.fromkeys(controls, record[stage]) | {"runs": runs}
+
+
 def merge_refits(records: Sequence[dict[str, Any]]) -> dict[str, Any]:
     """Return the mean results of the refitted models over seeds, and the lead of the final one."""
     finals = [one["refits"]["stage2"]["test_accuracy"] for one in records]
@@ -119,7 +123,7 @@ def merge_refits(records: Sequence[dict[str, Any]]) -> dict[str, Any]:
 
 def merge_conditions(records: Sequence[dict[str, Any]]) -> dict[str, Any]:
     """Return what the comparisons or sweeps of several seeds say of how samples were selected and trained on."""
-    of_all = ["selection", "models", "is_distilled", "is_auto", "is_reweighted", "check_failure"]
+    of_all = ["selection", "models", "is_distilled", "is_continued", "is_auto", "is_reweighted", "check_failure"]
     merged = {name: one[name] for one in reversed(records) for name in of_all if name in one}
     if costs := [one["trainings"] for one in records if "trainings" in one]:
         merged["trainings"] = max(costs)

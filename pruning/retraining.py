@@ -1,7 +1,8 @@
 """Train again and compare. Every stage 2 comes this way: of a pruning, a sweep, an experiment and ``--wrong_labels``.
 
-Stage 2 starts from the initial weights of stage 1, and makes as many rounds. Two controls show what else could explain
-its result: as many samples kept at random and, with ``--stage2_epochs``, all samples for as many steps.
+Stage 2 starts from the initial weights of stage 1, and makes as many rounds. With ``--stage2_from stage1`` it continues
+briefly instead (stage2/continuation.py). Two controls train in the same way, and show what else could explain its
+result: as many samples kept at random, and all samples unless stage 1 is that training.
 
 Legend: n samples of the data set.
 """
@@ -15,15 +16,17 @@ from typing import Any, NamedTuple
 import torch
 
 from decentralized.pruning.kept_samples import match_counts, select_kept_samples
+from decentralized.pruning.stage2.continuation import describe_start, suggest_continuing
 from decentralized.pruning.stage2.folders import locate_equal_steps
 from decentralized.pruning.stage2.stage2_record import Origin, Stage2, list_kept_samples
-from decentralized.pruning.stage2.stage2_run import Plan, Trained, plan_training, train_planned
+from decentralized.pruning.stage2.stage2_run import Plan, Trained, is_needless, plan_training, train_planned
 from decentralized.pruning.stage2.stage_comparison import compare_stages
 from decentralized.training.scoring.stage1 import FinishedRun, Stage1
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import within
 from decentralized.utils.random import uniform
-from decentralized.utils.registry import Share
+from decentralized.utils.registry import AUTO, Share
+from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.stopwatch import CONTROLS, count_time
 
 
@@ -47,16 +50,19 @@ def train_and_compare(
     several prunings share. ``tried_shares``: how ``--choose_ratio`` has chosen, for the record.
     """
     origin = stage2.origin
+    plan = plan_training(stage1, stage2)
+    is_needed = not is_needless(stage1, plan)
+    if is_needed and (origin.share == AUTO or origin.cleaning) and not RunFolder(plan.run_dir).has_run:
+        suggest_continuing(stage1)
 
     # 1. The controls come first, so that stage 2 is not trained in vain if one of them is refused.
     if controls is None:
         random = train_random_control(stage1, stage2)
-        equal_steps = None if origin.method == "noprune" else train_for_equal_steps(stage1)
+        equal_steps = train_for_equal_steps(stage1) if is_needed and origin.method != "noprune" else None
         controls = Controls(random, equal_steps)
 
     # 2. Stage 2.
     with within("stage 2"):
-        plan = plan_training(stage1, stage2)
         trained = train_planned(stage1, plan, reuse)
 
     # 3. The differences from stage 1 and from the controls. One counts if its 95 % interval excludes zero.
@@ -107,12 +113,13 @@ def draw_random_control(stage1: Stage1 | FinishedRun, stage2: Stage2) -> Stage2 
 
 
 def train_for_equal_steps(stage1: Stage1 | FinishedRun) -> Trained | None:
-    """Train on all samples for ``--stage2_epochs``. Return None where stage 1 is that run, or no control is wanted."""
+    """Train on all samples for as many steps. Return None where stage 1 is that run, or no control is wanted."""
     config, run_dir = stage1.config, locate_equal_steps(stage1)
     if run_dir is None or not config.control:
         return None
     files = {"keep_samples": list_kept_samples(stage1.job.train_ids, "stage 1")} if config.keep_samples else {}
-    plan = Plan(run_dir, {"algorithm": "noprune", "ratio": 1.0, "stage1": stage1.final_state}, files)
+    pruning = {"algorithm": "noprune", "ratio": 1.0, "stage1": stage1.final_state, **describe_start(stage1)}
+    plan = Plan(run_dir, pruning, files)
     with within("all samples for as many steps"), explain_refusal("on all samples"), count_time(CONTROLS):
         return train_planned(stage1, plan, reuse=True)
 

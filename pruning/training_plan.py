@@ -51,7 +51,8 @@ def list_second_stages(config: PruningConfig, has_small_share: bool) -> list[str
         trainings.append(describe_stage2(config, config.train_ratio))
         if has_small_share:
             trainings.append(describe_stage2(config, SMALL_SHARE))
-    if config.control and config.stage2_epochs and (config.prunes_by != "noprune" or config.sweep):
+    has_own_length = config.stage2_epochs or config.is_continued
+    if config.control and has_own_length and (config.prunes_by != "noprune" or config.sweep):
         trainings.append(EQUAL_STEPS)
     return trainings
 

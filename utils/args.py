@@ -88,6 +88,9 @@ class SampleFlags:
         None, help="also learn the probabilities of a teacher, from a file that --distill has written", metavar="FILE",
         marks="file",
     )
+    start_weights: str | None = flag(
+        None, help="start all workers from a file that --stage2_from stage1 has written", metavar="FILE", marks="file",
+    )
     new_labels: str | None = flag(
         None, help="file with new labels for training samples. Each line has a sample id, followed by a class number, "
         "by multi-label targets or by regression targets", metavar="FILE", marks="file",

@@ -102,6 +102,8 @@ def list_table_notes(settings: Sequence[Setting], experiment: Experiment) -> lis
             notes.append(f"{setting.name}: only {count_noun(setting.seeds, 'seed')} finished")
     for training in filter(None, dict.fromkeys(run["training"] for run in experiment["runs"])):
         notes.append(f"stage 2 was trained with {training}")
+        if sentences.CONTINUED in training:
+            notes.append(sentences.STILL_IN_WEIGHTS)
         if training.endswith(sentences.DISTILLATION):
             notes.append(sentences.STILL_ACTING)
     stages = [stage for run in experiment["runs"] for stage in run["stages"]]

@@ -131,6 +131,7 @@ def _draw_panel(axes: Axes, curves: Sequence[Curve], loss: Measure, kind: str, l
         model = "workers' own models"
     for curve in curves:
         _draw_curve(axes, curve, key, linewidth)
+    style.mark_pruning(axes, runs)
     samples = "validation" if kind == "workers" else kind
     axes.set(xlabel="epoch", ylabel=textwrap.fill(f"{samples} loss{loss.units}", LONGEST_LINE))
     style.round_ticks(axes)

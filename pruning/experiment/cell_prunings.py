@@ -24,7 +24,7 @@ from decentralized.pruning.retraining import (
 from decentralized.pruning.rules.ties import describe_ties
 from decentralized.pruning.score_table import write_score_table
 from decentralized.pruning.selections import is_top_by_default, label_selection
-from decentralized.pruning.stage2.folders import label_share
+from decentralized.pruning.stage2.folders import label_share, label_start
 from decentralized.pruning.stage2.stage2_record import Stage2, is_distilled
 from decentralized.pruning.stage2.stage2_run import Trained
 from decentralized.pruning.stage2.stage_comparison import describe_training_change, measure_difference
@@ -98,7 +98,8 @@ class Prunings:
 
     def count_trainings(self, config: PruningConfig) -> int:
         """Return how many runs a cell stores."""
-        has_equal_steps = config.stage == 2 and config.control and config.stage2_epochs not in (None, config.epochs)
+        has_own_length = config.is_continued or config.stage2_epochs not in (None, config.epochs)
+        has_equal_steps = config.stage == 2 and config.control and has_own_length
         return 1 + has_equal_steps + len(self.configure(config))
 
     def count_finished(self, config: PruningConfig) -> int:
@@ -107,7 +108,8 @@ class Prunings:
         stages = [stage for stage in folder.list_stages() if stage.is_stage2 and stage.is_finished]
         count = int(folder.stage1.is_finished or folder.is_stage2)
         if self.count_trainings(config) > 1 + len(self.configure(config)):
-            count += any(f"noprune_epochs{config.stage2_epochs:g}" in stage.path.name for stage in stages)
+            name = f"control{label_start(config)}" if config.is_continued else f"epochs{config.stage2_epochs:g}"
+            count += any(f"noprune_{name}" in stage.path.name for stage in stages)
         return count + sum(any(is_stage_of(pruning, stage) for stage in stages) for pruning in self.configure(config))
 
     def introduce(self, job: Job) -> None:
@@ -230,6 +232,8 @@ def is_stage_of(config: PruningConfig, stage: RunFolder) -> bool:
     if record.get("code") != digest_method(str(config.prunes_by)):  # it is reused only if it keeps the same samples
         return False
     if ("is_distilled" in record) != is_distilled(config, str(config.prunes_by), config.train_ratio):
+        return False
+    if bool(stage.read_first_epoch()) != config.is_continued:
         return False
     if config.selection:
         has_selection = get_selection(record) == label_selection(config.selection)

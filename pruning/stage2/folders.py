@@ -3,6 +3,7 @@
     results/<run_name>/stage2_<method>_<share>/    the run on the samples that were kept
     results/<run_name>/stage2_noprune_epochs<E>/   with --stage2_epochs E: all samples for as many steps
 
+With --stage2_from stage1, each name also has _continued.
 A name gets longer where the usual folder holds a stage 2 of another scope, length, network or code of the user.
 """
 
@@ -63,13 +64,26 @@ def locate_pruning(
         folds = count_steps_and_folds(config, controlled)["folds"]
     if is_distilled(config, method, ratio):
         suffix = f"{suffix}_distilled".removeprefix("_")
-    if ratio != AUTO and needs_scope_in_name(config, method, find_stage2(folder, name, ratio, steps, folds, suffix)):
-        suffix = f"{suffix}_{config.prune_scope}".removeprefix("_")
-    usual = RunFolder(find_stage2(folder, name, ratio, steps, folds, suffix))
+    ending = label_start(config)
+
+    def locate_usual() -> Path:
+        path = find_stage2(folder, name, ratio, steps, folds, suffix)
+        return path.with_name(path.name + ending)
+
+    if ratio != AUTO and method not in WITHOUT_SHARE and needs_scope_in_name(config, method, locate_usual()):
+        ending += f"_{config.prune_scope}"
+    usual = RunFolder(locate_usual())
     if code and usual.has_run and not config.overwrite:
         if (usual.read_setup()["pruning"] or {}).get("code", code) != code:
             name += f"_code{code[:6]}"
-    return name, avoid_other_training(config, find_stage2(folder, name, ratio, steps, folds, suffix))
+    return name, avoid_other_training(config, locate_usual())
+
+
+def label_start(config: PruningConfig) -> str:
+    """Return what the name of a stage 2 ends with if it continues from stage 1."""
+    if not config.is_continued:
+        return ""
+    return "_continued" if config.stage2_epochs is None else f"_continued_epochs{config.stage2_epochs:g}"
 
 
 def find_stage2(folder: Path, method: str, ratio: Share, steps: int = 1, folds: int = 1, suffix: str = "") -> Path:
@@ -97,6 +111,8 @@ def needs_scope_in_name(config: PruningConfig, method: str, usual: Path) -> bool
 
 def avoid_other_training(config: PruningConfig, usual: Path) -> Path:
     """Return the ``usual`` folder of a stage 2, or a longer name where it holds one of another length or network."""
+    if config.is_continued:  # its name has its length
+        return usual
     epochs = config.stage2_epochs or config.epochs
     network = format_name(config.model_B or config.model_A or config.model)
     own = usual.with_name(f"{usual.name}_epochs{epochs:g}" + (f"_{network}" if config.model_B else ""))
@@ -139,8 +155,10 @@ def find_same_choice(config: PruningConfig, run_dir: Path, pruning: dict[str, An
 
 
 def locate_equal_steps(stage1: Stage1 | FinishedRun) -> Path | None:
-    """Return the folder of the training on all samples for ``--stage2_epochs``; None where stage 1 is that run."""
+    """Return the folder of the training on all samples for as many steps; None where stage 1 is that run."""
     config, epochs = stage1.config, stage1.config.stage2_epochs
+    if config.is_continued:
+        return RunFolder(stage1.folder).locate_stage2(f"noprune_control{label_start(config)}").path
     network = "" if config.model_B in (None, config.model) else "_" + format_name(str(config.model_B))
     if epochs is None or (epochs == stage1.summary["epochs"] and not config.restarts and not network):
         return None

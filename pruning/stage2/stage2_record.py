@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 from torch import Tensor
 
 from decentralized.pruning.selections import label_selection
+from decentralized.pruning.stage2.continuation import describe_start
 from decentralized.pruning.stage2.distillation import list_soft_labels
 from decentralized.training.core.new_labels import format_new_labels
 from decentralized.training.labels.record_store import load_record
@@ -72,7 +73,8 @@ def list_kept_samples(ids: Tensor, method: str) -> str:
 def describe_cleaning(stage1: Stage1 | FinishedRun, origin: Origin, files: Mapping[str, Any]) -> dict[str, Any]:
     """Return the entry ``pruning`` in the config.json of a stage 2 of ``--wrong_labels``."""
     digest = digest_json(files)
-    return {"algorithm": origin.method, "ratio": origin.share, "files": digest, "stage1": stage1.final_state}
+    cleaning = {"algorithm": origin.method, "ratio": origin.share, "files": digest, "stage1": stage1.final_state}
+    return cleaning | describe_start(stage1)
 
 
 def describe_pruning(stage1: Stage1, origin: Origin, kept_ids: Tensor, name: str) -> dict[str, Any]:
@@ -92,6 +94,7 @@ def describe_pruning(stage1: Stage1, origin: Origin, kept_ids: Tensor, name: str
         "stage1": stage1.final_state,
         **(describe_weights(vars(config), method) if share != 1 else {}),
         **describe_check_failure(stage1, method, share),
+        **describe_start(stage1),
     }
     if share == AUTO:
         kept_share = len(kept_ids) / len(stage1.job.train_ids)

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple, TypeVar
 from decentralized.data.corrections.sample_lists import stamp_data
 from decentralized.former_names import forward_names
 from decentralized.pruning import legacy
-from decentralized.pruning.stage2 import folders
+from decentralized.pruning.stage2 import continuation, folders
 from decentralized.pruning.stage2.stage2_record import Stage2, describe_cleaning, describe_pruning, list_files
 from decentralized.training.core.data_split import load_data
 from decentralized.training.runner import prepare_run
@@ -43,7 +43,8 @@ def plan_training(stage1: Stage1 | FinishedRun, stage2: Stage2) -> Plan:
     origin = stage2.origin
     if origin.cleaning:
         files = list_files(stage1, stage2, origin.method)
-        run_dir = RunFolder(stage1.folder).locate_stage2(origin.cleaning).path
+        run_dir = RunFolder(stage1.folder).locate_stage2(origin.cleaning + folders.label_start(stage1.config)).path
+        run_dir = folders.avoid_other_training(stage1.config, run_dir)
         return Plan(run_dir, describe_cleaning(stage1, origin, files), files)
     assert isinstance(stage1, Stage1) and stage2.kept_ids is not None  # scores have chosen them
     name, run_dir = folders.name_pruning_folder(stage1, origin)
@@ -58,14 +59,16 @@ def plan_training(stage1: Stage1 | FinishedRun, stage2: Stage2) -> Plan:
 def train_planned(stage1: Stage1 | FinishedRun, plan: Plan, reuse: bool) -> Trained:
     """Train or finish a stage 2. ``reuse``: take a stored one with the same settings, even without ``--resume``."""
     run_dir, pruning, files = plan
-    if pruning.get("is_auto") and pruning["ratio"] == 1 and is_trained_alike(stage1):
-        return stage1.summary, stage1.run_dir  # nothing goes, so stage 1 stands for stage 2
+    if is_needless(stage1, plan):
+        return stage1.summary, stage1.run_dir
     if isinstance(stage1, Stage1):
         stage1.run.release()
     config = configure_stage2(stage1, pruning["ratio"], None)
     if is_weighted_by_samples(stage1, pruning) and WITHOUT_SERVER.counts(config):  # a server does that anyway
         config = dataclasses.replace(config, worker_weights="samples")
     config = folders.decide_on_resume(config, run_dir, pruning, reuse)
+    if config.is_continued:
+        files = {**files, "start_weights": continuation.format_start(stage1)}
 
     # The files wait beside the folder, so that a refused command leaves a stored run as it is.
     folder = RunFolder(run_dir)
@@ -73,6 +76,7 @@ def train_planned(stage1: Stage1 | FinishedRun, plan: Plan, reuse: bool) -> Trai
         "keep_samples": folder.kept_samples_path,
         "new_labels": folder.new_labels_path,
         "soft_labels": folder.soft_labels_path,
+        "start_weights": folder.start_weights_path,
     }
     waiting = {flag: run_dir.with_name(f"{run_dir.name}.{paths[flag].stem}.tmp") for flag in files}
     try:
@@ -101,9 +105,16 @@ def name_files(config: C, paths: Mapping[str, Path]) -> C:
     return dataclasses.replace(config, **flags)
 
 
+def is_needless(stage1: Stage1 | FinishedRun, plan: Plan) -> bool:
+    """Return whether ``auto`` removes nothing, so that stage 1 stands for stage 2."""
+    return bool(plan.pruning.get("is_auto")) and plan.pruning["ratio"] == 1 and is_trained_alike(stage1)
+
+
 def is_trained_alike(stage1: Stage1 | FinishedRun) -> bool:
-    """Return whether stage 2 has the network and the length of stage 1."""
+    """Return whether the flags ask for no other network and no other length than stage 1 has."""
     config = stage1.config
+    if config.is_continued:
+        return config.stage2_epochs is None
     return config.model_B in (None, config.model) and config.stage2_epochs in (None, stage1.summary["epochs"])
 
 
@@ -128,7 +139,7 @@ def stamp_list(stage1: Stage1 | FinishedRun, config: PruningConfig, stage2: RunF
 
 def configure_stage2(stage1: Stage1 | FinishedRun, ratio: float, kept: Path | None) -> PruningConfig:
     """Return stage 1's configuration with ``--model_B``, on the samples that the file ``kept`` lists: as many rounds as
-    stage 1 made, or ``--stage2_epochs``, or the other network's own length."""
+    stage 1 made, or those of ``resolve_epochs``, or the other network's own length."""
     config = stage1.config
     rounds = stage1.summary["rounds"]
     rounds_trained = stage1.summary.get("rounds_trained")
@@ -138,8 +149,12 @@ def configure_stage2(stage1: Stage1 | FinishedRun, ratio: float, kept: Path | No
         changes.setdefault("image_size", stage1.job.dataset.reading["size"])
     if is_cut:  # --patience ended stage 1 before its time, and stage 2 sees as many samples
         changes["max_rounds"] = math.ceil(rounds * config.batch_size / changes.get("batch_size", config.batch_size))
-    if config.stage2_epochs is not None:
-        changes |= {"epochs": config.stage2_epochs, "restarts": (), "max_rounds": None}
+    if (epochs := continuation.resolve_epochs(stage1)) is not None:
+        changes |= {"epochs": epochs, "restarts": (), "max_rounds": None}
+        if config.is_continued:
+            changes |= continuation.shrink_schedule(stage1, epochs)
+    if config.model_B not in (None, config.model):  # stage 1 may itself have continued
+        changes["start_weights"] = None
     if config.chooses:
         changes |= {"choose_ratio": (), "train_ratio": ratio}  # the record says what it was made with
     changes["rules"] = int(stage1.job.execution.rules)  # also with another network, and under --overwrite

@@ -108,3 +108,11 @@ def test_new_labels_change_these_labels_and_no_shard(tmp_path):
 def test_bad_lines_are_refused(line, tmp_path, capsys):
     (file := tmp_path / "labels.txt").write_text(f"1 1\n{line}\n")
     assert "line 2: write a sample id" in refused(capsys, main.main(arguments(tmp_path, "--new_labels", file)))
+
+
+@pytest.mark.slow
+def test_another_length_stands_beside_the_first_correction(tmp_path):
+    flags = "--epochs 8 --flip_labels 0.2 --wrong_labels relabel --no-control".split()
+    prune(tmp_path, *flags)
+    stages = prune(tmp_path, *flags, "--stage2_epochs", "1").glob("stage2_*")
+    assert sorted(stage.name for stage in stages) == ["stage2_relabel", "stage2_relabel_epochs1"]

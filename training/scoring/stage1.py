@@ -11,7 +11,6 @@ import dataclasses
 import warnings
 from collections.abc import Callable
 from dataclasses import dataclass
-from functools import partial
 from pathlib import Path
 from typing import Any, cast
 
@@ -211,6 +210,7 @@ def open_finished_run(config: PruningConfig, introduce: Introduce | None = None)
     config, summary = cast(PruningConfig, stored.config), read_result(run_dir)
     job = stored.build_job()
     check_same_run(run_dir, job)
+    check_continuation(config, job)
     final = read_final_state(run_dir, job, summary)
     job.decisions.update(final.state.get("decisions", {}))
     return FinishedRun(config, folder, run_dir, job, summary, final, digest_tensors(final.tensors))
@@ -277,7 +277,12 @@ def run_stage1(
     if not config.wrong_labels:
         check_scorable(config)
     run_dir = run_dir or RunFolder(find_run_folder(config)).stage1.path
-    job = prepare_run(config, run_dir, check=partial(scoring_needs.check_command_memory, config))
+
+    def check_job(job: Job) -> None:
+        check_continuation(config, job)
+        scoring_needs.check_command_memory(config, job)
+
+    job = prepare_run(config, run_dir, check=check_job)
     if job is None:
         return read_result(run_dir)
     scoring_needs.check_score_files(config)
@@ -286,6 +291,12 @@ def run_stage1(
     has_snapshots = scoring_needs.is_replayed(config, job) and has_room_for_states(job, run_dir)
     with within("stage 1"):
         return train(job, run_dir, snapshots=has_snapshots)
+
+
+def check_continuation(config: PruningConfig, job: Job) -> None:
+    """Raise :class:`UsageError` where stage 2 is to continue from a model that stage 1 does not have."""
+    if config.is_continued and not load_protocol(job.config).has_consensus(job):
+        raise UsageError("--stage2_from stage1 needs an averaged model, but not all workers are connected.")
 
 
 def check_scorable(config: PruningConfig) -> None:

@@ -34,6 +34,7 @@ from decentralized.training.core.prepared_job import Execution, Job
 from decentralized.training.core.run_identity import check_replay, identify_run
 from decentralized.training.core.soft_labels import read_soft_targets
 from decentralized.training.core.start_model import adapt_data, find_start
+from decentralized.training.core.start_row import read_start_row
 from decentralized.training.protocols import find_derivative_obstacle, load_protocol
 from decentralized.training.setup.adaptation import plan_adaptation
 from decentralized.training.setup.blueprint import describe_blueprint, find_continued_blueprint, plan_network
@@ -179,6 +180,9 @@ def build_on_split(
     if config.soft_labels:
         config.check_distillation("--soft_labels")
         samples.soft_targets_n = read_soft_targets(config.soft_labels, samples, torch.cat(shards)).to(device)
+    initial_ND = engine.rows(models, samples.dtype)
+    if config.start_weights:
+        initial_ND = read_start_row(config.start_weights, engine.layout, samples.dtype)
     job = Job(
         config=config,
         execution=execution,
@@ -197,7 +201,7 @@ def build_on_split(
         engine=engine,
         optimizer=make_optimizer(config),
         privacy=privacy_of(config),
-        initial_ND=engine.rows(models, samples.dtype).to(device),
+        initial_ND=initial_ND.to(device),
         stages=stages_of(config, models[0], engine.layout, samples.shape, execution, batches.ragged),
         corruption=split.corruption,
         frozen=frozen,

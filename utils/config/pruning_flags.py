@@ -108,7 +108,7 @@ PRUNES_BY_SCORES = When(
 SCOPED = When(lambda c: _prunes(c) or bool(c.sweep), "nothing is pruned here (add --pruning_algorithm METHOD)")
 CONTROLLED = When(
     lambda c: getattr(c, "wrong_labels", None) == "drop"
-    or (c.stage2_epochs is not None and _retrains(c))
+    or ((c.stage2_epochs is not None or getattr(c, "is_continued", False)) and _retrains(c))
     or (_prunes(c) and c.prunes_by != "random" and (c.train_ratio != 1 or c.chooses)),
     "random pruning is only trained for comparison with another --pruning_algorithm and a --train_ratio below 1",
 )
@@ -178,8 +178,9 @@ class SelectionFlags:
         "standard error. This keeps samples whose scores are mostly noise", check=POSITIVE, when=PRUNES_BY_SCORES,
     )
     control: bool = flag(
-        True, help="for comparison, also retrain on as many random samples. With --stage2_epochs, also retrain on all "
-        "samples for as many epochs. An experiment also retrains with random scores", when=CONTROLLED,
+        True, help="for comparison, also retrain on as many random samples. With --stage2_epochs or --stage2_from "
+        "stage1, also retrain on all samples for as many epochs. An experiment also retrains with random scores",
+        when=CONTROLLED,
     )
     prune_scope: str = flag(
         "worker", help="where samples are removed. 'worker' removes the same share from each worker. 'global' removes "
@@ -193,7 +194,7 @@ class SelectionFlags:
     )
     stage2_epochs: float | None = flag(
         None, help="number of epochs of stage 2. Each has as many steps as an epoch of stage 1 (default: as many "
-        "epochs as in stage 1)", check=POSITIVE, when=RETRAINS,
+        "epochs as in stage 1, or a quarter of them with --stage2_from stage1)", check=POSITIVE, when=RETRAINS,
     )
     sweep: tuple[float, ...] = flag(
         (), help="prune to each of these shares, as in 0.9 0.6 0.2, with each of the --methods, and plot the test "
@@ -356,6 +357,17 @@ class RepeatFlags:
     )
 
 
+@flag_group("pruning", when=SCORES, changes_results=False)
+class StartFlags:
+    """Say where stage 2 starts."""
+
+    stage2_from: str = flag(
+        "initial", help="where stage 2 and its controls start. 'initial' retrains from the initial weights. 'stage1' "
+        "continues near the model of stage 1 for a quarter of the steps, so the removed samples still act on it",
+        choices=("initial", "stage1"), when=RETRAINS,
+    )
+
+
 if TYPE_CHECKING:
     InOrder = object
 else:  # as released; new flags follow
@@ -368,8 +380,8 @@ else:  # as released; new flags follow
 
 @dataclass(frozen=True)
 class PruningConfig(
-    RepeatFlags, KfacFlags, DistillationFlags, LaterOptionFlags, CoverFlags, LabelFlags, AuditFlags, InfluenceFlags,
-    SelectionFlags, StageFlags, Config, InOrder,
+    StartFlags, RepeatFlags, KfacFlags, DistillationFlags, LaterOptionFlags, CoverFlags, LabelFlags, AuditFlags,
+    InfluenceFlags, SelectionFlags, StageFlags, Config, InOrder,
 ):  # fmt: skip
     """Hold the settings of a training, and of the scoring, pruning and auditing that follow it."""
 
@@ -419,6 +431,23 @@ class PruningConfig(
         return self.stage == 2 and _retrains(self) and not is_scored
 
     @property
+    def is_continued(self) -> bool:
+        """Return whether there is a stage 2 that continues from stage 1."""
+        return self.stage2_from == "stage1" and self.stage == 2 and _retrains(self)
+
+    def find_continuation_obstacle(self) -> str | None:
+        """Return the setting beside which ``--stage2_from stage1`` has no clear meaning, if there is one."""
+        is_same_network = self.model_B in (None, self.model_A or self.model)
+        obstacles = {
+            "another --model_B, which cannot take the weights of stage 1": not is_same_network,
+            "--init per_worker, which has no common initial weights": self.init == "per_worker",
+            "--protocol ridge, which makes no steps": self.protocol == "ridge",
+            "--protocol local, which has no averaged model": self.protocol == "local",
+            "--dp_noise, whose guarantee would not cover stage 1": self.dp_noise is not None,
+        }
+        return next(filter(obstacles.get, obstacles), None)
+
+    @property
     def chooses(self) -> bool:
         """Return whether ``--choose_ratio`` chooses the share to keep."""
         return bool(self.choose_ratio) and self.prunes_by not in (None, "random", "noprune")
@@ -446,6 +475,8 @@ class PruningConfig(
         self._check_selection()
         if self.distill:
             self.check_distillation("--distill")
+        if self.is_continued and (obstacle := self.find_continuation_obstacle()):
+            raise UsageError(f"--stage2_from stage1 cannot be combined with {obstacle}: remove one of them.")
         read_network_settings(self.model_B_settings)
         if self.stage1_dir is not None and self.seeds > 1:
             raise UsageError("--seeds contradicts --stage1_dir, which has only one seed: remove one of them.")

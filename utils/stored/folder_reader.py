@@ -62,6 +62,7 @@ class RunFolder:
     copies_picture_path = _Entry("copies.png")
     kept_samples_path = _Entry("kept_samples.txt")
     new_labels_path = _Entry("new_labels.txt")
+    start_weights_path = _Entry("start_weights.safetensors")
     soft_labels_path = _Entry("soft_labels.safetensors")
     places_path = _Entry("places.safetensors")
     model_path = _Entry("model.safetensors")
@@ -298,6 +299,10 @@ class RunFolder:
     def read_result(self) -> Result | None:
         """Read the result of a stage, or of all seeds; None before the end."""
         return Result.of(read_json(self.summary_path), self.summary_path) if self.is_finished else None
+
+    def read_first_epoch(self) -> float:
+        """Read the epoch of stage 1 at which this stage continues; 0 if it starts anew."""
+        return (self.read_setup()["pruning"] or {}).get("first_epoch") or 0.0
 
     def read_evaluations(self) -> list[schema.Evaluation]:
         """Read the curves of the training, an entry for each logged round."""

@@ -144,6 +144,7 @@ class Comparison(TypedDict):
     epochs: list[float] | None
     models: list[str] | None
     is_distilled: bool | None
+    is_continued: bool | None
     is_auto: bool | None
     is_reweighted: bool | None
     check_failure: str | None
@@ -300,6 +301,7 @@ class Sweep(TypedDict):
     epochs: list[float] | None
     models: list[str] | None
     is_distilled: bool | None
+    is_continued: bool | None
     no_harm: list[str] | None
     trainings: float | None
     seeds: Positive | None

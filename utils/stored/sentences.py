@@ -214,6 +214,11 @@ SUBJECTS = {"random": "random pruning", "noprune": "retraining without pruning",
 RANDOM_CONTROL, ALL_SAMPLES = "random pruning of the same size", "training on all samples"
 DISTILLATION = "distillation"
 STILL_ACTING = "the removed samples still act through stage 1's probabilities, so distillation deletes no data"
+CONTINUED = "continued from stage 1"
+STILL_IN_WEIGHTS = (
+    "removed samples still act through the weights: this neither deletes data, nor shows that the kept samples suffice"
+)
+LABELS_IN_WEIGHTS = "the former labels still act through the weights"
 TOO_FEW_SEEDS = "two seeds are too few to tell"
 NO_VERDICT = "no verdict, because the model of stage 1 is no better than guessing"
 NOTHING_REMOVED = "no sample is measurably harmful or called wrong, so nothing was removed or trained again"
@@ -273,7 +278,9 @@ def describe_stage2_training(record: Mapping[str, Any]) -> str:
     where it was trained like stage 1."""
     changes = []
     before, after, unit = _get_lengths(record)
-    if after != before:
+    if record.get("is_continued"):
+        changes.append(f"{count_noun(round(after, 2), unit)} {CONTINUED}" if after else CONTINUED)
+    elif after != before:
         changes.append(f"{count_noun(round(after, 2), unit)} instead of {round(before, 2):,g}")
     if models := record.get("models"):
         changes.append(f"{models[1]} instead of {models[0]}")
@@ -333,6 +340,9 @@ def _describe_refits(record: Mapping[str, Any], metric: Metric, subject: str) ->
     for name, other in (("stage2", ALL_SAMPLES), ("alone", REFITS["alone"]), ("stage1", REFITS["stage1"])):
         lead = record["refits"][name]["lead"]
         lines.append(f"{describe_relation(lead, metric)} {other} ({metric.format_change(lead)})")
+    if (lead := record.get("over_equal_steps")) is not None:
+        relation = describe_relation(lead, metric)
+        lines.append(f"before the refit, {relation} {EQUAL_STEPS} ({metric.format_change(lead)})")
     return lines
 
 
@@ -352,7 +362,11 @@ def _list_caveats(record: Mapping[str, Any]) -> list[str]:
     if record.get("is_reweighted"):
         caveats.append(REWEIGHTED)
     before, after, _ = _get_lengths(record)
-    if after < before and record["algorithm"] != "noprune":
+    if record.get("is_continued") and record["algorithm"] != "noprune":
+        caveats.append(LABELS_IN_WEIGHTS if record["algorithm"] == "relabel" else STILL_IN_WEIGHTS)
+        if record.get("over_equal_steps") is None:
+            caveats.append("the further steps alone may explain a gain: remove --no-control to measure that")
+    elif after < before and record["algorithm"] != "noprune":
         caveat = "stage 2 was shorter, and that alone may explain a worse result than with all samples"
         if record.get("over_equal_steps") is None and not record.get("models"):  # which may have its own length
             caveat += "; remove --no-control to measure this effect too"
@@ -449,8 +463,9 @@ def title_comparison(record: Mapping[str, Any]) -> str:
         return f"{subject}: {NO_VERDICT}"
     if has_too_few_seeds(record):
         return f"{subject}: {TOO_FEW_SEEDS}"
-    for key, other in (("over_random", "random pruning"), ("over_stage1", ALL_SAMPLES)):
-        if record[key] is not None:
+    others = {"over_random": "random pruning", "over_equal_steps": EQUAL_STEPS, "over_stage1": ALL_SAMPLES}
+    for key, other in others.items():
+        if record.get(key) is not None:
             return f"{subject}: {describe_relation(record[key], record['metric'])} {other}"
     return subject
 
@@ -597,6 +612,8 @@ def list_sweep_notes(record: Mapping[str, Any], has_advice: bool = True) -> list
         lines.append(f"{TOO_FEW_SEEDS} the methods apart; use --seeds 5")
     if record.get("is_distilled"):
         lines.append(STILL_ACTING)
+    if record.get("is_continued"):
+        lines.append(STILL_IN_WEIGHTS)
     if causes := describe_causes(record.get("selection")):
         lines.append(causes)
     if cost := describe_growing_cost(record, smallest):

@@ -6,7 +6,7 @@ import numpy as np
 from matplotlib.axes import Axes
 from matplotlib.ticker import MaxNLocator
 
-from decentralized.visualization.drawing.style import GREY
+from decentralized.visualization.drawing.style import GREY, PRUNING
 
 END = 0.6  # the share of the training after which the inset begins
 APART = 0.3  # of a panel's height: curves that end further apart need no inset
@@ -18,7 +18,7 @@ MOST_GROWTH = 0.35  # of a scale that other panels share, whose curves it would 
 def magnify_ends(axes: Axes) -> None:
     """Add the inset where the curves end close together. The panel grows upwards until the inset hides no curve."""
     lines = [line for line in axes.lines if np.size(line.get_xdata()) >= 5]
-    if len(lines) < 2:
+    if len(lines) < 2 or any(mark.get_gid() == PRUNING for mark in axes.collections):  # it would hide stage 2
         return
     curves = [np.asarray(line.get_xydata()) for line in lines]
     epochs, losses = np.concatenate(curves).T

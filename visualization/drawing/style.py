@@ -59,6 +59,7 @@ MOST_ARROWS = 2_000
 MOST_EDGES = 20_000
 
 LONGEST_LABEL = 60  # letters of a legend's entry
+PRUNING = "pruning"
 LONGEST_RUN_NAME = 160  # letters of the name of a run, which gets several lines where it is long
 LONGEST_OWNER = 24  # letters of an owner's name
 
@@ -228,6 +229,18 @@ def worker_lines(axes: Axes, lines: Lines, x: str, key: str, label: str = "") ->
     alpha = float(np.clip(3 / workers**0.7, 0.02, 0.8))
     axes.add_collection(LineCollection(segments_NT2, colors=SKY, linewidths=0.8, alpha=alpha, label=label))
     axes.autoscale_view()
+
+
+def mark_pruning(axes: Axes, runs: Sequence[Lines]) -> None:
+    """Mark the epochs at which stages continue from an earlier one: their round 0 lies there."""
+    starts = {lines[0].get("epoch") for lines in runs if lines and lines[0].get("round") == 0}
+    for epoch in sorted(filter(None, starts)):
+        along_x = axes.get_xaxis_transform()
+        axes.add_collection(
+            LineCollection([[(epoch, 0), (epoch, 1)]], transform=along_x, colors=GREY, linestyles=":", gid=PRUNING),
+            autolim=False,
+        )
+        axes.text(epoch, 0.98, f"{PRUNING} ", transform=along_x, ha="right", va="top", color=GREY, fontsize=9)
 
 
 def loss_scale(axes: Axes) -> None:

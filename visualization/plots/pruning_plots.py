@@ -98,6 +98,7 @@ def draw_comparison(
     for axes, measure in (metric, shown.metric), (loss, shown.loss):
         for stage in stages:
             _draw_curves(axes, stage, measure.name)
+        style.mark_pruning(axes, [lines for stage in stages for lines in stage.runs])
         axes.set(xlabel="epoch", ylabel=f"validation {measure.words}{measure.units}")
         axes.set_title(f"Validation {measure.words}" + "\n(its samples were used for pruning)" * chosen)
         style.round_ticks(axes)

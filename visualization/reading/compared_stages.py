@@ -62,18 +62,25 @@ def _list_own_stages(group: StageGroup) -> list[Path]:
 
 
 def add_random_controls(groups: Sequence[StageGroup]) -> list[StageGroup]:
-    """Return stage 1, the random controls of the prunings after it, and these prunings."""
+    """Return stage 1, the random controls of the prunings after it, and these prunings. A continued pruning also
+    gets its control on all samples."""
     stage1, *prunings = groups
     if not prunings:
         return [stage1]
-    shares = {read_pruning(group).get("ratio") for group in prunings}
+    wanted = {("random", read_pruning(group).get("ratio"), _is_continued(group)) for group in prunings}
+    if any(map(_is_continued, prunings)):
+        wanted.add(("noprune", 1, True))
     names = {stage.name for group in prunings for stage in group.stages}
     controls = []
     for name, group in group_stages(identify_run(prunings[0])).items():
         pruning = read_pruning(group)
-        if name not in names and pruning.get("algorithm") == "random" and pruning.get("ratio") in shares:
+        if name not in names and (pruning.get("algorithm"), pruning.get("ratio"), _is_continued(group)) in wanted:
             controls.append(group)
     return [stage1, *controls, *prunings]
+
+
+def _is_continued(group: StageGroup) -> bool:
+    return bool(read_pruning(group).get("first_epoch"))
 
 
 def _find_other_stage1(run: Path) -> StageGroup:
@@ -132,7 +139,7 @@ def describe_pruning(group: StageGroup, stage1: StageGroup) -> str:
         parts = [name_pruning(read_pruning(group)), f"{format_share(share)} kept"]
     except (KeyError, TypeError):
         return ""
-    changes: dict[str, Any] = {"is_distilled": prunings[0].get("is_distilled")}
+    changes: dict[str, Any] = {"is_distilled": prunings[0].get("is_distilled"), "is_continued": _is_continued(group)}
     epochs = [_read_epochs(stage1), _read_epochs(group)]
     if None not in epochs:
         changes["epochs"] = epochs

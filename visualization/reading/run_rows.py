@@ -27,11 +27,11 @@ from decentralized.visualization.drawing.measures import setting_text
 from decentralized.visualization.reading.stage_groups import group_stages
 
 DEEPEST = 6  # folders below the one that is named
-PRUNED = ("prune_steps", "val_folds", "prune_scope")  # settings that say how a stage 2 was pruned
+PRUNED = ("prune_steps", "val_folds", "prune_scope", "stage2_from")  # settings that say how a stage 2 was pruned
 TELLING = ("dataset_path", *PRUNED)  # of what changes no results by itself these say how a run was trained, and
 MACHINE = ("machine", "split")  # these groups how fast
 # 'pruning' and 'kept' say what a stage 2 was, and a row is all seeds.
-ASIDE = {"seed", "seeds", "keep_samples", "new_labels", "soft_labels"} | {
+ASIDE = {"seed", "seeds", "keep_samples", "new_labels", "soft_labels", "start_weights"} | {
     flag.name for flag in dataclasses.fields(PruningConfig)
     if not flag.metadata["changes_results"] and flag.name not in TELLING and flag.metadata["group"] not in MACHINE
 }  # fmt: skip

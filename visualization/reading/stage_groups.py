@@ -7,6 +7,7 @@ where no seed has finished.
 from __future__ import annotations
 
 import glob
+import statistics
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -40,8 +41,14 @@ class StageGroup:
         return [stage for stage in self.stages if stage not in unfinished] or unfinished
 
     def read_curves(self) -> list[list[Evaluation]]:
-        """Read the evaluations of the stages that make the mean."""
-        return [RunFolder(stage).read_evaluations() for stage in self.averaged]
+        """Read the evaluations of the stages that make the mean. A continued stage counts on from stage 1's epochs."""
+        folders = list(map(RunFolder, self.averaged))
+        continued = [folder for folder in folders if folder.read_first_epoch()]  # the others stand in under auto
+        curves = [folder.read_evaluations() for folder in continued or folders]
+        if not continued:
+            return curves
+        first_epoch = statistics.fmean(folder.read_first_epoch() for folder in continued)  # early stopping varies it
+        return [[line | {"epoch": first_epoch + (line.get("epoch") or 0)} for line in lines] for lines in curves]
 
     def describe_progress(self) -> str:
         """Return how many seeds are unfinished or lack the stage; empty where all have finished it."""
@@ -77,7 +84,7 @@ def group_stages(folder: PathLike) -> dict[str, StageGroup]:
 
 def list_unpruned_seeds(folder: Path, stage_name: str) -> list[RunFolder]:
     """Return stage 1 of the seeds in which ``auto`` has removed nothing, so that it stands for this stage 2."""
-    pruning = glob.escape(stage_name.removeprefix("stage2_"))
+    pruning = glob.escape(stage_name.removeprefix("stage2_").removesuffix("_continued"))
     if pruning.startswith("random_auto"):  # a control has no comparison of its own
         pruning = "*_auto*"
     stages = []

@@ -102,7 +102,7 @@ NEEDS = {
     "split_at": ("--stages", "2", "--engine", "auto"),
 }
 FREE_TEXT = {"config", "ledger", "ledger_keys", "dataset_path", "drop_samples", "keep_samples", "new_labels",
-             "soft_labels",
+             "soft_labels", "start_weights",
              "topology_file", "policy", "results_dir", "run_name", "stage1_dir", "target_column", "sites", "weights",
              "explain", "tokenizer", "text_column", "label_column", "owner_column", "group_column", "columns",
              "missing_values", "ignore_columns", "category_columns", "corrections", "checked_labels"}  # fmt: skip
