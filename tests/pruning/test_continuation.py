@@ -135,7 +135,7 @@ def test_nothing_is_trained_if_nothing_goes(tmp_path, monkeypatch):
 @pytest.mark.slow
 @pytest.mark.parametrize("flags", [(), ("--checked_labels", "val")])
 def test_each_model_reads_a_sample_once_while_samples_are_chosen(tmp_path, monkeypatch, flags):
-    stage1 = open_run(tmp_path, *AUTO, *flags)
+    stage1 = open_run(tmp_path, *AUTO, "--num_workers", "7", *flags)
     readings, plain = Counter(), Samples.plain
 
     def count_readings(samples, ids):

@@ -472,8 +472,10 @@ class RecordedRun:
         """The last linear layer of the model that is this average of the final rows."""
         samples, task, judge = self.job.samples, self.job.samples.task, self.judges.task
         final_ND = self.final()  # may be replayed, hence not inside no_grad
-        even = bool((weights_N == weights_N[0]).all())
-        row_D = final_ND.mean(0) if even else (send(weights_N, final_ND.device).to(final_ND)[:, None] * final_ND).sum(0)
+        if (weights_N == weights_N[0]).all():
+            row_D = sum(final_ND) / len(final_ND)  # the bits of Fleet.consensus, whose pass the label check shares
+        else:
+            row_D = (send(weights_N, final_ND.device).to(final_ND)[:, None] * final_ND).sum(0)
         model = attach_network(self.job, row_D)
         layer = scale_head(model, head(model), samples.plain(send(self.job.train_ids[:2], self.device))[0])
 

@@ -237,7 +237,7 @@ def mark_pruning(axes: Axes, runs: Sequence[Lines]) -> None:
     for epoch in sorted(filter(None, starts)):
         along_x = axes.get_xaxis_transform()
         axes.add_collection(
-            LineCollection([[(epoch, 0), (epoch, 1)]], transform=along_x, colors=GREY, linestyles=":", gid=PRUNING),
+            LineCollection([[(epoch, 0), (epoch, 1)]], transform=along_x, colors=GREY, linewidths=0.8, gid=PRUNING),
             autolim=False,
         )
         axes.text(epoch, 0.98, f"{PRUNING} ", transform=along_x, ha="right", va="top", color=GREY, fontsize=9)
