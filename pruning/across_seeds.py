@@ -86,6 +86,8 @@ def merge_comparisons(folder: Path, records: Sequence[dict[str, Any]]) -> dict[s
             for what in first["saved"]
         },
     }
+    if continued := [one["saved"]["rounds"][1] for one in records if one.get("is_continued")]:  # the others made none
+        record["saved"]["rounds"][1] = round(statistics.fmean(continued))
     missed = [one.get("missed_classes", []) for one in records]
     if always_missed := [name for name in missed[0] if all(name in names for names in missed)]:
         record["missed_classes"] = always_missed

@@ -19,7 +19,14 @@ from decentralized.pruning.kept_samples import match_counts, select_kept_samples
 from decentralized.pruning.stage2.continuation import describe_start, suggest_continuing
 from decentralized.pruning.stage2.folders import locate_equal_steps
 from decentralized.pruning.stage2.stage2_record import Origin, Stage2, list_kept_samples
-from decentralized.pruning.stage2.stage2_run import Plan, Trained, is_needless, plan_training, train_planned
+from decentralized.pruning.stage2.stage2_run import (
+    Plan,
+    Trained,
+    is_control_reweighted,
+    is_needless,
+    plan_training,
+    train_planned,
+)
 from decentralized.pruning.stage2.stage_comparison import compare_stages
 from decentralized.training.scoring.stage1 import FinishedRun, Stage1
 from decentralized.utils.errors import UsageError
@@ -119,6 +126,9 @@ def train_for_equal_steps(stage1: Stage1 | FinishedRun) -> Trained | None:
         return None
     files = {"keep_samples": list_kept_samples(stage1.job.train_ids, "stage 1")} if config.keep_samples else {}
     pruning = {"algorithm": "noprune", "ratio": 1.0, "stage1": stage1.final_state, **describe_start(stage1)}
+    if is_control_reweighted(stage1):
+        run_dir = run_dir.with_name(f"{run_dir.name}_by_samples")
+        pruning["is_reweighted"] = True
     plan = Plan(run_dir, pruning, files)
     with within("all samples for as many steps"), explain_refusal("on all samples"), count_time(CONTROLS):
         return train_planned(stage1, plan, reuse=True)

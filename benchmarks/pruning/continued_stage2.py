@@ -112,7 +112,7 @@ def measure_accuracies(options: Options, name: str, seed: int) -> list[float]:
         return main_pruned.run(configure(*further_flags))["comparison"]["stage2"]["test_accuracy"]
 
     stage1 = open_finished_run(configure())
-    measurements = {
+    measurements: dict[str, Callable[[], float]] = {
         "refitted": lambda: refit_model(stage1).results["test_accuracy"],
         "continued": partial(train_stage2, "--stage2_from", "stage1"),
         "full": train_stage2,

@@ -26,7 +26,7 @@ from decentralized.pruning.score_table import write_score_table
 from decentralized.pruning.selections import is_top_by_default, label_selection
 from decentralized.pruning.stage2.folders import label_share, label_start
 from decentralized.pruning.stage2.stage2_record import Stage2, is_distilled
-from decentralized.pruning.stage2.stage2_run import Trained
+from decentralized.pruning.stage2.stage2_run import Trained, is_control_reweighted
 from decentralized.pruning.stage2.stage_comparison import describe_training_change, measure_difference
 from decentralized.training.core.data_split import load_data
 from decentralized.training.core.prepared_job import Job
@@ -150,7 +150,9 @@ class Prunings:
             check_ratios(variant)
             warn_of_unreliable_scores(variant)
         stages: list[dict[str, Any]] = []
-        if equal_steps := train_for_equal_steps(stage1) if variants else None:
+        by_weighting = {is_control_reweighted(variant): variant for variant in variants}
+        on_all_samples = {key: train_for_equal_steps(variant) for key, variant in by_weighting.items()}
+        if equal_steps := next(iter(on_all_samples.values()), None):
             stages.append(describe_stage(EQUAL_STEPS, *equal_steps))
         random_controls: dict[Share, Trained] = {}
         by_random_scores: dict[tuple[Share, str], Path] = {}
@@ -163,6 +165,7 @@ class Prunings:
                     stages.append(describe_pruned_stage(variant, *random_controls[ratio]))
                     continue
                 random = match_control(random_controls.get(ratio), stage2)
+                equal_steps = on_all_samples[is_control_reweighted(variant)]
                 record = train_and_compare(variant, stage2, controls=Controls(random, equal_steps))
             run_dir = stage1.run_dir if is_unchanged(record) else stage1.folder / record["runs"]["stage2"][0]
             stage = describe_pruned_stage(variant, record["stage2"], run_dir) | describe_method(variant, record)

@@ -37,12 +37,14 @@ def shrink_schedule(stage1: Stage1 | FinishedRun, epochs: float) -> dict[str, An
     config = stage1.config
     scale = epochs / stage1.summary["epochs"]
     planned_epochs = max(end - start for start, end in pairwise([0, *config.restarts, config.epochs]))
-    changes = {
+    changes: dict[str, Any] = {
         "warmup_step": math.ceil(config.warmup_step * scale),
         "milestones": tuple(milestone * epochs / planned_epochs for milestone in config.milestones),
     }
-    if config.scheduler == "exponential":
-        changes["gamma"] = max(config.gamma ** (1 / scale), 1e-12)
+    if config.scheduler == "exponential":  # which could fall only after whole epochs
+        steps = range(1, math.ceil(min(planned_epochs, stage1.summary["epochs"])))
+        changes["scheduler"] = "multistep" if steps else "constant"
+        changes["milestones"] = tuple(epoch * scale for epoch in steps)
     return changes
 
 

@@ -22,7 +22,8 @@ from decentralized.training.trainer import train
 from decentralized.utils.args import Config
 from decentralized.utils.config.conditions import WITHOUT_SERVER, list_takers, select_taken
 from decentralized.utils.config.pruning_flags import PruningConfig
-from decentralized.utils.registry import get_selection_entry
+from decentralized.utils.process.progress import say_once
+from decentralized.utils.registry import AUTO, get_selection_entry
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_result, read_sources, write_atomically
 
@@ -69,6 +70,9 @@ def train_planned(stage1: Stage1 | FinishedRun, plan: Plan, reuse: bool) -> Trai
     config = folders.decide_on_resume(config, run_dir, pruning, reuse)
     if config.is_continued:
         files = {**files, "start_weights": continuation.format_start(stage1)}
+    elif config.start_weights:
+        say_once("the initial weights of this run come from an earlier stage, so removed samples still act on stage 2")
+        files = {**files, "start_weights": Path(config.start_weights).read_bytes()}
 
     # The files wait beside the folder, so that a refused command leaves a stored run as it is.
     folder = RunFolder(run_dir)
@@ -121,11 +125,21 @@ def is_trained_alike(stage1: Stage1 | FinishedRun) -> bool:
 def is_weighted_by_samples(stage1: Stage1 | FinishedRun, pruning: Mapping[str, Any]) -> bool:
     """Return whether the workers lose different shares, and count by what they keep. So do those of the controls."""
     if pruning.get("scope") != "global":
-        return False
+        return pruning.get("is_reweighted", False)
     if pruning.get("is_auto") or get_selection_entry(pruning.get("selection")).is_by_sound_samples:
         return True
     has_triage = stage1.job.execution.rules.has_triage and stage1.job.dataset.task.one_class
     return has_triage and pruning["ratio"] < 1 and stage1.config.dp_noise is None
+
+
+def is_control_reweighted(stage1: Stage1 | FinishedRun) -> bool:
+    """Return whether the continued control on all samples must change its workers' weights, because stage 2 does."""
+    config = stage1.config
+    if not config.is_continued or config.wrong_labels or config.worker_weights == "samples":
+        return False
+    share = min([*config.sweep, *config.choose_ratio], default=config.train_ratio)
+    pruning = {"scope": config.prune_scope, "selection": config.selection, "ratio": share}
+    return WITHOUT_SERVER.counts(config) and (share == AUTO or is_weighted_by_samples(stage1, pruning))
 
 
 def stamp_list(stage1: Stage1 | FinishedRun, config: PruningConfig, stage2: RunFolder, flag: str, text: str) -> str:

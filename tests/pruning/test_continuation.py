@@ -97,7 +97,7 @@ def test_a_resumed_run_and_a_replay_without_stage_1_have_the_same_bits(continued
     "flags, expected",
     [
         ("--scheduler multistep --milestones 2 3 --warmup_step 8", {"milestones": (0.5, 0.75), "warmup_step": 2}),
-        ("--scheduler exponential --gamma 0.5 --stage2_epochs 2", {"gamma": 0.25, "epochs": 2}),
+        ("--scheduler exponential --gamma 0.5 --stage2_epochs 2", {"milestones": (0.5, 1, 1.5), "epochs": 2}),
         ("--max_rounds 6 --restarts 1", {"epochs": 0.5, "max_rounds": None, "restarts": ()}),
         ("--warmup_step 8 --stage2_epochs 1 --stage2_from initial", {"warmup_step": 8}),
     ],
@@ -154,6 +154,8 @@ def test_it_beats_both_controls_and_a_long_retraining_names_the_flag(tmp_path, c
     monkeypatch.setattr(continuation, "LONG_SECONDS", 0)
     comparison = load(prune(tmp_path, *PAIRS, *AUTO, *CONTINUE) / "comparison.json")
     assert comparison["over_random"][1] > 0 and comparison["over_equal_steps"][1] > 0
+    for stage in (tmp_path / "run").glob("stage2_*"):  # or the weights alone could explain the gain
+        assert load(stage / "config.json")["config"]["worker_weights"] == "samples"
     prune(tmp_path, *PAIRS, "--pruning_algorithm", "random")
     assert "--stage2_from" not in capsys.readouterr().err
     prune(tmp_path, *PAIRS, *AUTO, "--no-control")
@@ -196,3 +198,25 @@ def test_three_models_check_only_a_short_training_of_a_large_run(epochs, rules, 
     job.sample_products = 10**10 if is_large else 1
     rounds = choose_judging_rounds(SimpleNamespace(job=job, summary={"rounds": 640, "epochs": epochs}))
     assert (len(rounds), rounds[-1]) == (count, 640)
+
+
+def test_a_retraining_of_a_continued_stage_says_where_it_starts(continued, copy_run, capsys):
+    stage = copy_run(continued) / STAGES[0]
+    assert main_pruned.main(["--stage1_dir", stage, "--pruning_algorithm", "random", "--no-plots"]) == 0
+    assert "removed samples still act" in capsys.readouterr().err
+    assert same_tensors(stage / "start_weights.safetensors", stage / "stage2_random_0.95/start_weights.safetensors")
+
+
+@pytest.mark.slow
+def test_a_seed_that_loses_nothing_stays_at_its_result(tmp_path, monkeypatch):
+    def keep_sound(stage1, *_):
+        return stage1.job.train_ids[50 * stage1.config.seed :]
+
+    monkeypatch.setattr("decentralized.pruning.kept_samples.keep_sound", keep_sound)
+    run = prune(tmp_path, *AUTO, *CONTINUE, "--epochs", "8", "--seeds", "2")
+    comparison = load(run / "comparison.json")
+    assert comparison["saved"]["rounds"] == [24, 6] and comparison["over_equal_steps"]
+    curve = draw_stage_losses(run).axes[0].lines[-1]
+    stages = "seed-0/stage1", "seed-1/stage2_if_auto_continued"
+    losses = [metrics(run / stage)[-1]["consensus_test_loss"] for stage in stages]
+    assert "2 epochs" in curve.get_label() and curve.get_xydata()[-1] == pytest.approx([10, sum(losses) / 2])

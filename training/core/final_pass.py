@@ -49,7 +49,7 @@ def load_pass(job: Job, model_D: Tensor, samples: Samples, ids_m: Tensor, has_fe
 
 
 def compute_pass(job: Job, model_D: Tensor, samples: Samples, ids_m: Tensor, has_features: bool = True) -> Pass:
-    """Return the inputs of a model's last linear layer and its outputs, on its device."""
+    """Return the inputs of a model's last linear layer on the CPU, and its outputs on its device."""
     network = attach_network(job, model_D)
     seen = threading.local()  # threads share the network
     with contextlib.suppress(UsageError):
@@ -59,7 +59,7 @@ def compute_pass(job: Job, model_D: Tensor, samples: Samples, ids_m: Tensor, has
     def pass_piece(ids_b: Tensor) -> Pass:
         seen.inputs = None
         outputs_bC = network(samples.plain(ids_b)[0])
-        return Pass(seen.inputs if has_features else None, outputs_bC)
+        return Pass(seen.inputs.cpu() if has_features and seen.inputs is not None else None, outputs_bC)
 
     ids_m = send(ids_m, model_D.device)
     with avoid_fused_attention():

@@ -483,7 +483,8 @@ class RecordedRun:
             features_mF, outputs_mC = load_pass(self.job, row_D, samples, ids_m)
             if features_mF is None:
                 raise UsageError("the network does not call its last linear layer with inputs of one shape.")
-            return features_mF.clone(), outputs_mC.double(), samples.targets_n[send(ids_m, self.device)]
+            features_mF = features_mF.to(self.device, copy=True)
+            return features_mF, outputs_mC.double(), samples.targets_n[send(ids_m, self.device)]
 
         train_mF, train_mC, targets_m = of(samples, self.job.train_ids)
         val_vF, val_vC, targets_v = of(self.judges, self.val_ids)

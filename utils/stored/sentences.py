@@ -363,7 +363,10 @@ def _list_caveats(record: Mapping[str, Any]) -> list[str]:
         caveats.append(REWEIGHTED)
     before, after, _ = _get_lengths(record)
     if record.get("is_continued") and record["algorithm"] != "noprune":
-        caveats.append(LABELS_IN_WEIGHTS if record["algorithm"] == "relabel" else STILL_IN_WEIGHTS)
+        if record["algorithm"] == "relabel":
+            caveats.append(LABELS_IN_WEIGHTS)
+        elif record["ratio"] < 1:
+            caveats.append(STILL_IN_WEIGHTS)
         if record.get("over_equal_steps") is None:
             caveats.append("the further steps alone may explain a gain: remove --no-control to measure that")
     elif after < before and record["algorithm"] != "noprune":

@@ -67,20 +67,23 @@ def add_random_controls(groups: Sequence[StageGroup]) -> list[StageGroup]:
     stage1, *prunings = groups
     if not prunings:
         return [stage1]
-    wanted = {("random", read_pruning(group).get("ratio"), _is_continued(group)) for group in prunings}
-    if any(map(_is_continued, prunings)):
-        wanted.add(("noprune", 1, True))
+    wanted = {("random", read_pruning(group).get("ratio"), _read_continuation(group)) for group in prunings}
+    wanted |= {("noprune", 1, continuation) for _, _, continuation in wanted if continuation}
     names = {stage.name for group in prunings for stage in group.stages}
     controls = []
     for name, group in group_stages(identify_run(prunings[0])).items():
         pruning = read_pruning(group)
-        if name not in names and (pruning.get("algorithm"), pruning.get("ratio"), _is_continued(group)) in wanted:
+        if name not in names and (pruning.get("algorithm"), pruning.get("ratio"), _read_continuation(group)) in wanted:
             controls.append(group)
     return [stage1, *controls, *prunings]
 
 
-def _is_continued(group: StageGroup) -> bool:
-    return bool(read_pruning(group).get("first_epoch"))
+def _read_continuation(group: StageGroup) -> tuple[object, object] | None:
+    """Read what a continued stage shares with its controls; None if it starts anew."""
+    if not read_pruning(group).get("first_epoch"):
+        return None
+    config = RunFolder((_list_own_stages(group) or group.stages)[0]).read_setup()["config"]
+    return config.get("stage2_epochs"), config.get("worker_weights")
 
 
 def _find_other_stage1(run: Path) -> StageGroup:
@@ -139,7 +142,10 @@ def describe_pruning(group: StageGroup, stage1: StageGroup) -> str:
         parts = [name_pruning(read_pruning(group)), f"{format_share(share)} kept"]
     except (KeyError, TypeError):
         return ""
-    changes: dict[str, Any] = {"is_distilled": prunings[0].get("is_distilled"), "is_continued": _is_continued(group)}
+    changes: dict[str, Any] = {"is_distilled": prunings[0].get("is_distilled")}
+    if _read_continuation(group):
+        changes["is_continued"] = True
+        group = StageGroup(_list_own_stages(group))
     epochs = [_read_epochs(stage1), _read_epochs(group)]
     if None not in epochs:
         changes["epochs"] = epochs

@@ -43,12 +43,18 @@ class StageGroup:
     def read_curves(self) -> list[list[Evaluation]]:
         """Read the evaluations of the stages that make the mean. A continued stage counts on from stage 1's epochs."""
         folders = list(map(RunFolder, self.averaged))
-        continued = [folder for folder in folders if folder.read_first_epoch()]  # the others stand in under auto
-        curves = [folder.read_evaluations() for folder in continued or folders]
+        continued = [folder for folder in folders if folder.read_first_epoch()]
         if not continued:
-            return curves
+            return [folder.read_evaluations() for folder in folders]
         first_epoch = statistics.fmean(folder.read_first_epoch() for folder in continued)  # early stopping varies it
-        return [[line | {"epoch": first_epoch + (line.get("epoch") or 0)} for line in lines] for lines in curves]
+        moments = [{"epoch": line.get("epoch"), "round": line.get("round")} for line in continued[0].read_evaluations()]
+        curves = []
+        for folder in folders:
+            lines = folder.read_evaluations()
+            if not folder.read_first_epoch():  # auto has removed nothing, so this seed stays at its last result
+                lines = [line | moment for line in lines[-1:] for moment in moments]
+            curves.append([line | {"epoch": first_epoch + (line.get("epoch") or 0)} for line in lines])
+        return curves
 
     def describe_progress(self) -> str:
         """Return how many seeds are unfinished or lack the stage; empty where all have finished it."""
