@@ -25,7 +25,7 @@ from torch.nn import functional as F
 from decentralized.attribution.kronecker import NOT_FINITE, FactorSums, InverseCurvature
 from decentralized.attribution.layer_gradients import Gradients, Layer, Tracer, list_trained
 from decentralized.utils.errors import UsageError
-from decentralized.utils.process.devices import is_accelerator, send
+from decentralized.utils.process.devices import halve_until_fit, is_accelerator, send, suspend_autocast
 from decentralized.utils.process.progress import Progress, ignored
 
 FACTOR_SAMPLES = 512  # 2,000 gain nothing
@@ -34,6 +34,8 @@ MOST_LEFT_OUT = 0.1  # of the trainable parameters, without a warning
 LARGEST_BATCH = 512
 CACHED_BATCH = 64  # of training samples on a CPU
 BATCH_SHARE, DIRECTION_SHARE = 0.15, 0.65  # of the memory; the allocator keeps some of the rest
+MEMORY_PARTS = 256  # the last attempt has one of them
+LOSS_COPIES = 4  # of the outputs, while a loss is differentiated; those of a language model are large
 PIECE = 1 << 20  # floats of multiplied gradients at once: they stay in a processor's cache
 PIECE_ON_GPU = 1 << 25
 
@@ -47,6 +49,8 @@ class Batches(NamedTuple):
     ids: Tensor
     read: Callable[[Tensor], tuple[Any, Any]]
     loss: Loss
+    largest_ids: Tensor | None = None  # two samples that need the most memory, if they differ in that
+    has_ignored_outputs: bool = False  # such as padding, which then adds no curvature
 
 
 class Resources(NamedTuple):
@@ -86,13 +90,43 @@ def compute_influence(
 
     ``queries`` are samples that get a row each, or several sets of samples whose summed losses get a row each.
     ``weights_n``: of the training samples (default: 1). ``progress`` gets :func:`count_ticks` ticks.
+    If a GPU runs out of memory, the work begins again with half.
     """
     resources = resources or Resources()
+    ticks = 0
+
+    def count_progress(count: int) -> None:
+        nonlocal ticks
+        ticks += count
+        progress(count)
+
+    def score_within(parts: int) -> Tensor:
+        if ticks:
+            count_progress(-ticks)
+        smaller = resources._replace(memory=resources.memory * parts / MEMORY_PARTS)
+        return score_in_passes(module, train, queries, weights_n, smaller, count_progress, seed)
+
+    with suspend_autocast():
+        return halve_until_fit(score_within, MEMORY_PARTS)
+
+
+def score_in_passes(
+    module: nn.Module,
+    train: Batches,
+    queries: Batches | Sequence[Batches],
+    weights_n: Tensor | None,
+    resources: Resources,
+    progress: Progress,
+    seed: int,
+) -> Tensor:
+    """Make one attempt of :func:`compute_influence`."""
     n = len(train.ids)
     weights_n = torch.ones(n, dtype=torch.float64) if weights_n is None else weights_n.double()
     if not weights_n.any():
         raise UsageError("kfac needs a training sample with a weight above 0.")
     plan = plan_passes(module, train, resources)
+    if isinstance(queries, Batches) and queries.largest_ids is not None:  # they may be longer than any training sample
+        plan = plan_passes(module, queries, resources)._replace(batch_size=plan.batch_size)
 
     # 1. The curvature of each layer.
     curvatures = fit_curvatures(module, train, weights_n, plan.batch_size, seed, progress)
@@ -168,11 +202,27 @@ def read_gradients(module: nn.Module, samples: Batches, ids_B: Tensor) -> Iterat
     return tracer.read_layers(losses_B)
 
 
-def draw_directions(samples: Batches, generator: torch.Generator) -> Batches:
-    """Return the samples with a random direction of their outputs as their loss. The batch size changes no draw."""
+@torch.enable_grad()
+def find_counted(loss: Loss, outputs: Tensor, targets: Any) -> Tensor:
+    """Return on which outputs a loss depends. Constant ones are tried too, since a perfect fit has no gradient."""
+    is_counted = torch.zeros_like(outputs, dtype=torch.bool)
+    for trial in torch.full_like(outputs, 0.5), outputs.detach():
+        total = loss(trial.requires_grad_().clone(), targets).sum()  # a loss may overwrite them
+        if total.requires_grad:
+            is_counted |= torch.autograd.grad(total, trial, materialize_grads=True)[0].ne(0)
+    return is_counted
 
-    def project(outputs: Tensor, _: Any) -> Tensor:
-        draws = torch.stack([torch.randn(outputs.shape[1:], generator=generator) for _ in range(len(outputs))])
+
+def draw_directions(samples: Batches, generator: torch.Generator) -> Batches:
+    """Return the samples with a random direction of their outputs as their loss. Batches and padding change none."""
+
+    def project(outputs: Tensor, targets: Any) -> Tensor:
+        is_counted = torch.ones(outputs.shape, dtype=torch.bool)
+        if samples.has_ignored_outputs:
+            is_counted = find_counted(samples.loss, outputs, targets).cpu()
+        draws = torch.zeros(outputs.shape)
+        for draw, is_drawn in zip(draws, is_counted, strict=True):
+            draw.masked_scatter_(is_drawn, torch.randn(int(is_drawn.count_nonzero()), generator=generator))
         return (outputs * send(draws, outputs.device)).reshape(len(outputs), -1).sum(1)
 
     return samples._replace(loss=project)
@@ -180,8 +230,16 @@ def draw_directions(samples: Batches, generator: torch.Generator) -> Batches:
 
 def plan_passes(module: nn.Module, train: Batches, resources: Resources) -> Plan:
     """Try two samples, and choose the batch size. Raise :class:`UsageError` if no layer can be scored."""
-    trial = draw_directions(train, torch.Generator().manual_seed(0))
+    projected = draw_directions(train._replace(has_ignored_outputs=False), torch.Generator().manual_seed(0))
+    ids_2 = train.ids[:2] if train.largest_ids is None else train.largest_ids
     saved_bytes = []
+
+    def project(outputs: Tensor, targets: Any) -> Tensor:
+        if train.has_ignored_outputs:
+            saved_bytes.append(LOSS_COPIES * outputs.nbytes)
+        return projected.loss(outputs, targets)
+
+    trial = train._replace(loss=project)
 
     def count_saved(tensor: Tensor) -> Tensor:
         if not any(isinstance(whole, nn.Parameter) for whole in (tensor, tensor._base)):
@@ -189,11 +247,11 @@ def plan_passes(module: nn.Module, train: Batches, resources: Resources) -> Plan
         return tensor.detach()
 
     with torch.autograd.graph.saved_tensors_hooks(count_saved, lambda tensor: tensor):
-        tracer, losses_B = trace_losses(module, trial, train.ids[:2])
+        tracer, losses_B = trace_losses(module, trial, ids_2)
     activation_bytes = (sum(saved_bytes) + 2 * sum(call.output.nbytes for call in tracer.calls)) / len(losses_B)
     can_batch = len(losses_B) > 1 and tracer.is_batch_first(losses_B)
     if not can_batch:  # of a single sample, all positions are its own
-        tracer, losses_B = trace_losses(module, trial, train.ids[:1])
+        tracer, losses_B = trace_losses(module, trial, ids_2[:1])
 
     query_bytes = sum_bytes = largest = 0
     for _, gradients in tracer.read_layers(losses_B):
@@ -299,6 +357,11 @@ def score_batch(module: nn.Module, train: Batches, directions: list[Directions],
 
 def multiply_by_positions(directions: Gradients, gradients: Gradients) -> Tensor:
     """Return the products [q, B] of two sets of gradients, without multiplying either out."""
+    q, G, U, _ = directions.a_BGTI.shape
+    B, _, T, _ = gradients.a_BGTI.shape
+    if q > 1 and G * q * U * B * T > (PIECE_ON_GPU if is_accelerator(gradients.a_BGTI.device) else PIECE):
+        halves = zip(*(side.tensor_split(2) for side in directions), strict=True)
+        return torch.cat([multiply_by_positions(Gradients(*half), gradients) for half in halves])
     inputs_GqUBT = torch.einsum("qgui,bgti->gqubt", directions.a_BGTI, gradients.a_BGTI)
     outputs_GqUBT = torch.einsum("qguo,bgto->gqubt", directions.g_BGTO, gradients.g_BGTO)
     return inputs_GqUBT.mul_(outputs_GqUBT).sum((0, 2, 4))

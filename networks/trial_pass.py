@@ -21,6 +21,10 @@ from decentralized.networks.randomness import seed_global_generators
 from decentralized.utils.errors import UsageError, in_short
 
 MIXED = 0.01  # of the outputs: a larger difference is no rounding
+RANDOM_OUTPUTS = (
+    "draws random numbers in evaluation mode, so equal samples get different outputs: disable this, as in "
+    "F.dropout(x, training=self.training)"
+)
 
 
 def check_network(
@@ -79,26 +83,32 @@ def check_network(
         if not _alike(model(inputs_B), outputs_BC):
             if not torch.equal(given_B.nan_to_num(), inputs_B.nan_to_num()):
                 raise UsageError(f"{name} changes its inputs in place: start its forward method with inputs.clone().")
-            raise UsageError(
-                f"{name} draws random numbers in evaluation mode, so equal samples get different outputs: disable "
-                "this, as in F.dropout(x, training=self.training)."
-            )
+            raise UsageError(f"{name} {RANDOM_OUTPUTS}.")
         try:
             alone_1C = model(inputs_B[:1])
         except (RuntimeError, ValueError, IndexError) as error:
             raise UsageError(f"{name} does not accept a batch of one sample ({in_short(error)}).") from error
-    first_1C = outputs_BC[:1].detach()
-    if alone_1C.shape != first_1C.shape or (alone_1C - first_1C).abs().max() > MIXED * first_1C.abs().max():
-        warnings.warn(
-            f"{name} returns different outputs for a sample alone and in a batch: check that no layer treats samples "
-            "as time steps (use batch_first=True), squeezes a batch of one, or normalizes over the batch in evaluation "
-            "mode",
-            stacklevel=2,
-        )
+    warn_of_mixed_samples(name, alone_1C, outputs_BC[:1].detach())
     if unused := list_unused_parameters(name, model, outputs_BC):
         freeze_detached(name, checked, model, inputs_B, unused)
     else:
         try_training_mode(name, model, inputs_B)
+
+
+def are_apart(outputs: Tensor, expected: Tensor, tolerance: float = MIXED) -> bool:
+    """Tell whether two outputs for one sample differ by more than rounding."""
+    return outputs.shape != expected.shape or bool((outputs - expected).abs().max() > tolerance * expected.abs().max())
+
+
+def warn_of_mixed_samples(name: str, alone: Tensor, in_batch: Tensor, tolerance: float = MIXED) -> None:
+    """Warn if the outputs for a sample depend on the others of its batch."""
+    if are_apart(alone, in_batch, tolerance):
+        warnings.warn(
+            f"{name} returns different outputs for a sample alone and in a batch: check that no layer treats samples "
+            "as time steps (use batch_first=True), squeezes a batch of one, or normalizes over the batch in evaluation "
+            "mode",
+            stacklevel=3,
+        )
 
 
 def copy_network(name: str, model: nn.Module) -> nn.Module:

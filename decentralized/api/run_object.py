@@ -22,7 +22,8 @@ from decentralized.api.call_scope import enable_gradients, enter_call
 from decentralized.api.changed_code import REGISTRIES, check_same_code, has_own_code
 from decentralized.api.correction_table import EARLIER
 from decentralized.api.inputs.leases import Lease, find_lease
-from decentralized.api.inputs.new_inputs import find_files, find_texts, make_inputs, unpack_inputs
+from decentralized.api.inputs.new_inputs import find_files, find_texts, list_input_columns, make_inputs, unpack_inputs
+from decentralized.api.inputs.query_labels import number_labels, split_labels
 from decentralized.api.inputs.user_data import GivenData, read_names
 from decentralized.api.inputs.user_series import forecast_series
 from decentralized.api.keywords import drop_other_jobs, make_arguments, name_keywords
@@ -30,6 +31,8 @@ from decentralized.api.own_ideas import ask_for_explanation, ask_for_method, nam
 from decentralized.api.own_student import check_student_inputs, record_student
 from decentralized.api.stored_answers import check_answers
 from decentralized.api.user_network import find_kept_network, restore_network
+from decentralized.data.columns.column_file import read_column_file
+from decentralized.data.columns.description import LABELS
 from decentralized.networks import find_head
 from decentralized.pruning.cleaned_run import retrain_cleaned
 from decentralized.pruning.prune import check_ratios, prune
@@ -364,8 +367,9 @@ class Run:
         """Return a table of the training samples that helped and harmed each prediction most.
 
         ``inputs`` selects the predictions. Pass one or several new inputs, the paths of files, the positions of test
-        samples, or "wrong" for the wrong predictions on the test set. Regression and multi-label runs accept only test
-        samples.
+        samples, or "wrong" for up to 100 wrong predictions on the test set. Regression and multi-label runs accept only
+        test samples. Labels that come with new inputs, as in ``(X, y)``, a Dataset or a DataFrame, are explained.
+        Otherwise the predicted class is.
 
         The default ``method`` is "cascade" where that is reliable, and otherwise "kfac". The table's ``attrs`` name it.
         """
@@ -487,11 +491,27 @@ class Run:
             return cut_texts(stage1.job, self._trained, texts, [f"input {i}" for i in range(len(texts))])
         if not task.one_class:
             raise UsageError("new inputs can be explained only for classification: pass numbers of test samples.")
+        queries = inputs
+        inputs, labels = split_labels(queries, self._find_label_column(), list_input_columns(self._trained))
         stored = self._trained.samples.check(self._store(inputs))
-        targets = task.encoded(self._trained.predicted(stored))
+        labels_Q = torch.full((len(stored),), -1)
+        if labels is not None:
+            numbers = {} if self._data is None else self._data.class_numbers
+            labels_Q = number_labels(queries, labels, self.classes.tolist(), numbers, len(stored))
+        if not stage1.config.quiet:
+            say("explaining the predicted classes" if labels is None else "explaining the given labels")
+        targets = task.encoded(labels_Q.where(labels_Q >= 0, self._trained.predicted(stored)))
         samples = stage1.job.take_samples(stored, targets)
         names = [f"input {i}" for i in range(len(stored))]
-        return Queries(samples, torch.arange(len(stored)), names, labelled=False, inputs_Q=stored)
+        return Queries(samples, torch.arange(len(stored)), names, labelled=bool(labels_Q.min() >= 0), inputs_Q=stored)
+
+    def _find_label_column(self) -> str | None:
+        """Return the column or field that had the training labels, if it is known."""
+        path = RunFolder(self._home).columns_path
+        columns = read_column_file(str(path)) if path.is_file() else {}
+        names = [name for name, column in columns.items() if column.kind in LABELS]
+        names += [self.config.get("label_column") or "", self._data.label_column if self._data else ""]
+        return next(filter(None, names), None)
 
     def _are_positions(self, inputs: Any) -> bool:
         """Tell whether an array has whole numbers that cannot be a new input, as from ``np.flatnonzero``."""

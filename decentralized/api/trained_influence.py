@@ -5,9 +5,8 @@ Legend: Q queries, n training samples, m tried samples, B batch, C outputs.
 
 from __future__ import annotations
 
-import contextlib
-import inspect
-from collections.abc import Callable, Iterator, Mapping
+import warnings
+from collections.abc import Iterator, Mapping
 from typing import Any
 
 import pandas as pd
@@ -15,14 +14,24 @@ import torch
 from torch import Tensor, nn
 
 from decentralized.api.call_scope import enter_call
+from decentralized.api.inputs.query_labels import renumber_queries
 from decentralized.api.inputs.sample_records import keep_random_state
 from decentralized.api.inputs.streamed_samples import Stream, align_columns, open_stream
-from decentralized.api.modules.guessed_task import GuessedTask, LogitWatch, follow_loss, guess_task, keep_outputs
-from decentralized.attribution.kfac import Batches, Loss, Resources, compute_influence, count_ticks
+from decentralized.api.modules.foreign_network import ForeignNetwork
+from decentralized.api.modules.guessed_task import GuessedTask, follow_loss, guess_task, is_cross_entropy
+from decentralized.api.modules.sample_losses import IGNORED, Positions
+from decentralized.api.modules.scoring_mode import enter_evaluation, expose_layers, lend_statistics
+from decentralized.attribution import kfac
+from decentralized.attribution.kfac import Batches, Resources, compute_influence, count_ticks
+from decentralized.networks.trial_pass import MIXED, RANDOM_OUTPUTS, are_apart, warn_of_mixed_samples
+from decentralized.training.core.free_memory import limit_to_device
 from decentralized.utils.errors import UsageError
+from decentralized.utils.process.devices import suspend_autocast
 from decentralized.utils.process.progress import bar, say
+from decentralized.utils.wording import count_noun
 
 TRIED, TRIED_AT_ONCE = 64, 4  # samples that show the task
+NORMALIZED, NORMALIZED_AT_ONCE = 512, 64  # samples that give BatchNorm its statistics
 
 
 def influence(
@@ -37,7 +46,8 @@ def influence(
     - ``train``: the training samples as the model takes them. Pass arrays as ``(inputs, targets)``, a Dataset, or a
       DataLoader that does not shuffle. They are read batch by batch.
     - ``queries``: the samples to explain, in the same forms. Without labels, a classifier's predictions are explained.
-    - ``loss``: a function of outputs and targets. By default the task is guessed, and a line names it.
+    - ``loss``: a function of outputs and targets. By default the task is guessed, and a line names it. A causal
+      language model of transformers needs only its ``labels``.
     - ``memory_gb``: the memory for gradients. With less, more passes over the training samples are needed.
     """
     if not isinstance(model, nn.Module) or next(model.parameters(), None) is None:
@@ -46,123 +56,132 @@ def influence(
         raise UsageError("a scripted or exported model hides its layers: pass the original nn.Module.")
     if not isinstance(memory_gb, int | float) or not memory_gb > 0:
         raise UsageError(f"memory_gb is {memory_gb!r}: it must be a number above 0.")
-    with enter_call(), keep_random_state(), enter_evaluation(model):
+    network = ForeignNetwork(model)
+    with enter_call(), keep_random_state(), suspend_autocast(), enter_evaluation(model), expose_layers(model):
         train_stream = open_stream(train, "train")
-        query_stream = open_stream(align_columns(train, queries), "queries")
+        query_stream = renumber_queries(train, queries, open_stream(align_columns(train, queries), "queries"))
         if train_stream.read([0])[1] is None:
-            raise UsageError("train has no targets: pass (inputs, targets), or a Dataset of such pairs.")
-        network = ForeignNetwork(model)
-        task = try_task(network, train_stream) if loss is None else follow_loss(loss)
-        if query_stream.read([0])[1] is None and not task.has_classes:
-            raise UsageError("queries has no targets, which a loss needs: pass (inputs, targets).")
-        network.convert = task.convert
-        network(network.read_batch(query_stream, torch.arange(1))[0])  # so that a misfit fails before the long passes
-        if not quiet:
-            say(f"kfac: {task.description}" + ("; loss= changes that" if loss is None else ""))
-        train_batches = network.batch_stream(train_stream, task.train_loss)
-        query_batches = network.batch_stream(query_stream, task.query_loss)
-        with bar(count_ticks(len(train_stream.names)), "scoring with kfac", "sample", quiet) as ticks:
-            resources = Resources(memory_gb * 1e9)
-            scores_Qn = compute_influence(network, train_batches, query_batches, None, resources, ticks.update)
+            raise UsageError("train has no targets: pass (inputs, targets), or samples with the key 'labels'.")
+
+        def predict(positions_B: Tensor) -> Tensor:
+            return network(network.read_batch(train_stream, positions_B)[0])
+
+        with lend_statistics(model, predict, draw_batches(len(train_stream.names))):
+            scores_Qn = score_streams(network, train_stream, query_stream, loss, memory_gb * 1e9, quiet)
     return pd.DataFrame(scores_Qn.numpy(), index=query_stream.names, columns=train_stream.names)
 
 
-class ForeignNetwork(nn.Module):
-    """Call a program's module as it expects, and return one tensor [B, C, ...]."""
+def score_streams(
+    network: ForeignNetwork, train: Stream, queries: Stream, loss: Any, memory: float, quiet: bool
+) -> Tensor:
+    """Return the scores [Q, n]."""
+    # 1. The loss of each sample.
+    task = try_task(network, train, loss)
+    if queries.read([0])[1] is None and not task.has_classes:
+        raise UsageError("queries has no targets, which a loss needs: pass them as for train.")
+    network.convert = task.convert
+    network.positions = task.positions
+    train_batches = network.batch_stream(train, task.train_loss)
+    query_batches = network.batch_stream(queries, task.query_loss)
 
-    def __init__(self, model: nn.Module):
-        super().__init__()
-        # These wrappers would run the layers compiled, or in other threads.
-        model = getattr(model, "_orig_mod", model)
-        self.model = model.module if isinstance(model, nn.DataParallel | nn.parallel.DistributedDataParallel) else model
-        self.convert: Callable[[Tensor], Tensor] = keep_outputs
+    # 2. Trials, so that a misfit shows before the long passes.
+    kfac.trace_losses(network, query_batches, query_batches.ids[:1])
+    check_steady_outputs(network, train_batches)
+    if not quiet:
+        advice = " (loss= changes that)" if loss is None else ""
+        say(f"kfac scores {describe_layers(network, train_batches)}; {task.description}{advice}")
 
-    def forward(self, batch: tuple[Any, int]) -> Tensor:
-        """Return the outputs for the inputs of so many samples."""
-        inputs, B = batch
-        try:
-            with LogitWatch() as watch:
-                outputs = self.call_model(inputs)
-        except (RuntimeError, TypeError, ValueError, IndexError, KeyError) as error:
-            cause = str(error).partition("\n")[0]
-            raise UsageError(f"the model fails on the inputs, which it gets unchanged: {cause}") from error
-        if isinstance(outputs, Mapping):
-            outputs = outputs.get("logits", outputs)
-        elif isinstance(outputs, tuple | list) and len(outputs) == 1:
-            outputs = outputs[0]
-        if not isinstance(outputs, Tensor):
-            raise UsageError(f"the model returns a {type(outputs).__name__}: wrap it, so that it returns its logits.")
-        if outputs.dim() < 2 and B in (1, outputs.numel()):  # it has squeezed them
-            outputs = outputs.reshape(B, -1)
-        if outputs.shape[:1] != (B,):
-            raise UsageError(
-                f"the model returns the shape {list(outputs.shape)} for {B} samples: it needs a row for each."
-            )
-        outputs = outputs.to(torch.promote_types(outputs.dtype, torch.float32))
-        logits = None if self.convert is keep_outputs else watch.find_logits(outputs)
-        return self.convert(outputs) if logits is None else logits
+    # 3. The scores.
+    resources = Resources(limit_to_device(memory, next(network.parameters()).device))
+    with bar(count_ticks(len(train.names)), "scoring with kfac", "sample", quiet) as ticks:
+        return compute_influence(network, train_batches, query_batches, None, resources, ticks.update)
 
-    def call_model(self, inputs: Any) -> Any:
-        """Pass the inputs; a dictionary by keywords, as far as the module has these."""
-        if not isinstance(inputs, Mapping):
-            return self.model(inputs)
-        parameters = inspect.signature(self.model.forward).parameters
-        takes_any = any(parameter.kind is parameter.VAR_KEYWORD for parameter in parameters.values())
-        if keywords := {key: value for key, value in inputs.items() if takes_any or key in parameters}:
-            return self.model(**keywords)
-        return self.model(*inputs.values()) if len(inputs) == 1 else self.model(inputs)
 
-    def place(self, value: Any) -> Any:
-        """Return tensors on the module's device, and floats in its precision."""
-        if isinstance(value, Mapping):
-            return {key: self.place(item) for key, item in value.items()}
-        if isinstance(value, tuple | list):
-            return [self.place(item) for item in value]
-        if not isinstance(value, Tensor):
-            return value
-        parameter = next(self.parameters())
-        return value.to(parameter.device, parameter.dtype if value.is_floating_point() else value.dtype)
+def draw_batches(n: int) -> list[Tensor]:
+    """Return random batches of some of n samples, which may be sorted by class."""
+    positions_m = torch.randperm(n, generator=torch.Generator().manual_seed(0))[:NORMALIZED]
+    return [batch.sort().values for batch in positions_m.tensor_split(-(-len(positions_m) // NORMALIZED_AT_ONCE))]
 
-    def read_batch(self, stream: Stream, positions_B: Tensor) -> tuple[tuple[Any, int], Any]:
-        """Return what :meth:`forward` takes of some samples, and their targets."""
-        inputs, targets = stream.read(positions_B.tolist())
-        if targets is not None:
-            parameter = next(self.parameters())
-            precision = torch.promote_types(parameter.dtype, torch.float32)  # as the outputs have
-            targets = targets.to(parameter.device, precision if targets.is_floating_point() else targets.dtype)
-        return (self.place(inputs), len(positions_B)), targets
 
-    def batch_stream(self, stream: Stream, loss: Loss) -> Batches:
-        """Return samples as kfac takes them."""
-        return Batches(torch.arange(len(stream.names)), lambda positions_B: self.read_batch(stream, positions_B), loss)
+def spread_positions(n: int, count: int) -> Tensor:
+    """Return up to so many positions that are spread over n samples."""
+    return torch.linspace(0, n - 1, count, dtype=torch.float64).long().unique()
 
 
 @torch.no_grad()
-def try_task(network: ForeignNetwork, train: Stream) -> GuessedTask:
-    """Guess the task from samples that are spread over the training data."""
-    positions_m = torch.linspace(0, len(train.names) - 1, TRIED, dtype=torch.float64).long().unique()
+def try_task(network: ForeignNetwork, train: Stream, loss: Any = None) -> GuessedTask:
+    """Return the task of a given loss. Without one, guess it from some outputs and from all targets."""
+    n = len(train.names)
+    inputs, targets_1 = network.read_batch(train, torch.arange(1))
+    has_decoder_inputs = isinstance(inputs[0], Mapping) and "decoder_input_ids" in inputs[0]
+    if network.is_generative and network.has_encoder and not has_decoder_inputs:
+        raise UsageError("an encoder-decoder such as T5 is not supported, unless each sample has decoder_input_ids.")
+    outputs_1C = network(inputs)
+    if loss is None or is_cross_entropy(loss):
+        if positions := find_positions(network, inputs[0], outputs_1C, targets_1):
+            return follow_loss(nn.CrossEntropyLoss() if loss is None else loss, positions)
+    if loss is not None:
+        return follow_loss(loss)
+
+    def read_targets() -> Iterator[Tensor]:
+        for positions_B in torch.arange(n).split(TRIED):
+            if (targets_B := train.read(positions_B.tolist())[1]) is not None:
+                yield targets_B.cpu()
+
+    if outputs_1C.dim() > 2:  # they are large, and the next sample may have another length
+        return guess_task(outputs_1C.cpu(), targets_1.cpu(), read_targets())
     outputs, targets = [], []
-    for positions_B in positions_m.split(TRIED_AT_ONCE):
+    for positions_B in spread_positions(n, TRIED).split(TRIED_AT_ONCE):
         inputs, targets_B = network.read_batch(train, positions_B)
         outputs.append(network(inputs).cpu())
         targets.append(targets_B.cpu())
-        if outputs[0].dim() > 2:  # they are large, and the next batch may have another length
-            break
-    return guess_task(torch.cat(outputs), torch.cat(targets))
+    if len({outputs_BC.shape[1] for outputs_BC in outputs}) > 1:
+        raise UsageError("the number of outputs varies between batches: pass loss=, which must ignore the padding.")
+    return guess_task(torch.cat(outputs), torch.cat(targets), read_targets())
 
 
-@contextlib.contextmanager
-def enter_evaluation(model: nn.Module) -> Iterator[None]:
-    """Evaluate a module in the block, and then give each of its parts its former mode."""
-    modes = {module: module.training for module in model.modules()}
-    has_cudnn = torch.backends.cudnn.enabled
-    if any(isinstance(module, nn.RNNBase) for module in modes):  # cuDNN differentiates them only in training mode
-        torch.backends.cudnn.enabled = False
-    try:
-        model.eval()
-        yield
-    finally:
-        torch.backends.cudnn.enabled = has_cudnn
-        model.train(modes[model])
-        for module, is_training in modes.items():
-            module.training = is_training
+def find_positions(network: ForeignNetwork, inputs: Any, outputs: Tensor, labels: Tensor) -> Positions | None:
+    """Return where the classes lie if each token or pixel of a sample has a label."""
+    if outputs.dim() < 3 or labels.is_floating_point() or outputs.numel() == labels.numel():
+        return None
+    axes = [axis for axis in (1, -1) if outputs.select(axis, 0).shape == labels.shape]
+    if not axes:
+        return None
+    # With as many tokens as classes, these lie where a linear layer leaves them: next to each other in memory.
+    class_axis = min(axes, key=outputs.stride)
+    if not network.is_generative or network.has_encoder:
+        return Positions(class_axis, predicts_next=False)
+    tokens = inputs.get("input_ids", labels) if isinstance(inputs, Mapping) else labels
+    is_ignored = labels == IGNORED
+    are_tokens = ((labels == tokens) | is_ignored).all()
+    are_next_tokens = ((labels[:, :-1] == tokens[:, 1:]) | is_ignored[:, :-1]).all()  # the program has shifted them
+    return Positions(class_axis, predicts_next=bool(are_tokens or not are_next_tokens))
+
+
+@torch.no_grad()
+def check_steady_outputs(network: ForeignNetwork, train: Batches) -> None:
+    """Warn, as ``dl.train`` does, if the counted outputs of a sample depend on chance or on its batch."""
+
+    def predict_first(positions_B: Tensor) -> Tensor:
+        inputs, targets = train.read(positions_B)
+        outputs_1C = network(inputs)[:1]
+        return outputs_1C[kfac.find_counted(train.loss, outputs_1C, targets[:1])]
+
+    is_rough = network.autocasts or next(network.parameters()).element_size() < 4
+    tolerance = 10 * MIXED if is_rough else MIXED
+    alone = predict_first(train.ids[:1])
+    if not len(alone):
+        return
+    if are_apart(predict_first(train.ids[:1]), alone, tolerance):
+        warnings.warn(f"the model {RANDOM_OUTPUTS}", stacklevel=4)
+    else:
+        warn_of_mixed_samples("the model", alone, predict_first(spread_positions(len(train.ids), 2)), tolerance)
+
+
+def describe_layers(network: ForeignNetwork, train: Batches) -> str:
+    """Return how many of the layers with a matrix of weights are scored."""
+    tracer, _ = kfac.trace_losses(network, train, train.ids[:1])
+    weights = [parameter for parameter in network.parameters() if parameter.dim() > 1]
+    line = f"{len({call.layer for call in tracer.calls}):,} of {count_noun(len(weights), 'layer')}"
+    frozen = sum(id(weight) not in tracer.names for weight in weights)
+    return f"{line} ({frozen:,} frozen)" if frozen else line

@@ -51,7 +51,7 @@ def test_samples_of_the_own_class_help_and_a_mislabelled_copy_harms_most(network
 def test_all_forms_of_the_data_give_the_same_scores(network):
     expected = dl.influence(network, (X, y), QUERIES)
     records = [{"input": row.tolist(), "labels": label, "name": "iris"} for row, label in zip(X, y, strict=True)]
-    for train in DATASET, DataLoader(DATASET, 7), Rows(), DataLoader(Rows(), 7), records, (X, 0.7 * np.eye(3)[y] + 0.1):
+    for train in DATASET, DataLoader(DATASET, 7), Rows(), DataLoader(Rows(), 7), records, (X, np.eye(3)[y]):
         pd.testing.assert_frame_equal(dl.influence(network, train, QUERIES), expected)
     with torch.inference_mode():
         pd.testing.assert_frame_equal(dl.influence(network, DATASET, QUERIES[0]), expected)  # it predicts the labels

@@ -49,3 +49,8 @@ def free_on(device: torch.device) -> int:
         return free_memory(processes=int(os.environ.get("LOCAL_WORLD_SIZE", "1")))
     torch.cuda.empty_cache()
     return torch.cuda.mem_get_info(device)[0]
+
+
+def limit_to_device(memory: float, device: torch.device) -> float:
+    """Return a budget of bytes, or less if a GPU has not so many free."""
+    return min(memory, SPARE * free_on(device)) if device.type == "cuda" else memory

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
+import pandas as pd
 import torch
 from torch import Tensor
 
@@ -75,6 +76,11 @@ def explain(stage1: Stage1, asked: Sequence[str] | Queries) -> dict[str, Any]:
         place = {"id": i, "score": score, "label": label, "worker": k, "source": data.sources[i]}
         return place | owner | describe_text(data, data.inputs_n[i])
 
+    def describe_label(q: int) -> str:
+        if data.task.one_class:  # a new input may have one too
+            return data.task.names[int(targets_Q[q])]
+        return describe_truth(data, int(queries.ids_Q[q]))
+
     read_Q = list(queries.read_inputs())
     if data.task.kind == "language":  # what is predicted, to its last letter
         read_Q = [target_T[target_T != NOTHING] for target_T in targets_Q]
@@ -96,7 +102,7 @@ def explain(stage1: Stage1, asked: Sequence[str] | Queries) -> dict[str, Any]:
             **describe_text(data, read_Q[q]),
             "loss": losses_Q[q].item(),
             **predictions[q],
-            "truth": describe_truth(data, int(queries.ids_Q[q])) if queries.labelled else None,
+            "truth": describe_label(q) if queries.labelled else None,
             "harmed": [describe_sample(i, scores_n[i].item()) for i in order[:NAMED] if scores_n[i] < 0],
             "helped": [describe_sample(i, scores_n[i].item()) for i in order[::-1][:NAMED] if scores_n[i] > 0],
             "workers": sums_N.tolist(),
@@ -136,7 +142,7 @@ def find_queries(stage1: Stage1, asked: Sequence[str]) -> Queries:
 
 
 def find_wrong_predictions(stage1: Stage1) -> list[int]:
-    """Return the numbers of the first test samples on which the model is wrong."""
+    """Return the numbers of test samples on which the model is wrong. Of too many, the classes take turns."""
     data = stage1.job.dataset
     predicted_m = open_model(RunFolder(stage1.run_dir).model_path).predicted(data.test_inputs_m).numpy()
     hits_m = data.task.hits(predicted_m, data.test_targets_m.numpy())
@@ -147,11 +153,17 @@ def find_wrong_predictions(stage1: Stage1) -> list[int]:
         raise UsageError("--explain wrong: the model predicts all test samples correctly.")
     if len(ids) > MOST:
         warnings.warn(
-            f"--explain wrong: only the first {MOST} of {len(ids):,} wrong predictions are explained; give numbers of "
-            "test samples to choose others",
+            f"--explain wrong: only {MOST} of {len(ids):,} wrong predictions are explained, spread over the classes; "
+            "give numbers of test samples to choose others",
             stacklevel=2,
         )
-    return ids[:MOST]
+    return spread_over_classes(ids, data.task.strata(data.test_targets_m)[ids].tolist())
+
+
+def spread_over_classes(ids: list[int], classes: list[int]) -> list[int]:
+    """Return up to MOST of these ids, in their order: the first of each class, then the second, and so on."""
+    turns = pd.Series(classes).groupby(np.array(classes)).cumcount().to_numpy()
+    return sorted(ids[place] for place in turns.argsort(kind="stable")[:MOST])
 
 
 def read_files(job: Job, model: TrainedModel, files: Sequence[str]) -> Queries:

@@ -18,6 +18,7 @@ from decentralized.attribution import kfac
 from decentralized.attribution.kfac import Batches, Loss, Resources
 from decentralized.attribution.method import Limits, Memory, Method, Options
 from decentralized.data.core.batches import Samples
+from decentralized.training.core.free_memory import limit_to_device
 from decentralized.training.core.prepared_job import Job
 from decentralized.training.protocols import load_protocol
 from decentralized.training.scoring.averaged_models import read_models, space_rounds
@@ -77,7 +78,7 @@ def score_model(
     """Return the scores [Q, n] at one model. Samples outside ``train`` get 0."""
     module = copy.deepcopy(job.model).to(job.samples.dtype).to(model_1D.device).eval()
     job.engine.layout.attach(module, model_1D[0])
-    resources = Resources(memory, job.engine.threads, job.engine.each)
+    resources = Resources(limit_to_device(memory, model_1D.device), job.engine.threads, job.engine.each)
     seed = derive_seed(job.config.seed, "kfac")
     scores = kfac.compute_influence(module, train, queries, weights_n[train.ids], resources, progress, seed)
     return scores.new_zeros(len(scores), len(weights_n)).index_copy_(1, train.ids, scores)

@@ -225,7 +225,7 @@ def describe_memory_error(error: BaseException) -> str | None:
     if not type(error).__name__.endswith("MemoryError") and not any(words in text for words in OUT_OF_MEMORY):
         return None
     fewer = "use fewer workers, a smaller network, smaller batches, or less data (fewer rows, smaller images)"
-    return f"not enough memory: {fewer}. ({text.partition(chr(10))[0]})"
+    return f"not enough memory: {fewer}; for scores, lower --memory_gb. ({text.partition(chr(10))[0]})"
 
 
 @contextlib.contextmanager

@@ -10,7 +10,7 @@ from __future__ import annotations
 import contextlib
 import ctypes
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import cache, partial
 from typing import Any, TypeVar
 
@@ -49,9 +49,24 @@ def is_accelerator(device: torch.device) -> bool:
 def send(tensor: Tensor, device: torch.device) -> Tensor:
     """A tensor of the CPU on ``device``, without waiting for it: from pinned memory, a GPU takes it when it gets
     there."""
-    if device.type == "cuda":
-        tensor = tensor.pin_memory()
-    return tensor.to(device, non_blocking=True)
+    if device.type != "cuda":  # Apple's GPUs could read it after it is freed (pytorch/pytorch#139550)
+        return tensor.to(device)
+    return tensor.pin_memory().to(device, non_blocking=True)
+
+
+def list_autocasts() -> dict[str, torch.dtype]:
+    """Return the precision of each type of device on which autocast is on."""
+    kinds = filter(torch.is_autocast_enabled, ("cpu", "cuda", "mps", "xpu"))
+    return {kind: torch.get_autocast_dtype(kind) for kind in kinds}
+
+
+@contextlib.contextmanager
+def suspend_autocast() -> Iterator[None]:
+    """Compute in the tensors' own precision within the block."""
+    with contextlib.ExitStack() as undo:
+        for kind in list_autocasts():
+            undo.enter_context(torch.autocast(kind, enabled=False))
+        yield
 
 
 def fetch(tensor: Tensor) -> Tensor:

@@ -103,6 +103,8 @@ def relabel_part(part: Part, new_labels: Mapping[str, int | str]) -> Part:
         by_number = {number: new_labels[name] for name, number in numbering.numbers.items()}
         for place, number in zip(numbering.places_k, labels_n[numbering.places_k].astype(float), strict=True):
             labels[place] = by_number[number]
+    numbers = {name: label for name, label in new_labels.items() if isinstance(label, int)}
+    part = replace(part, numberings=tuple(replace(numbering, numbers=numbers) for numbering in part.numberings))
     if part.label_column is None:
         return replace(part, labels=labels)
     return replace(part, inputs=part.inputs.assign(**{part.label_column: labels}))

@@ -87,6 +87,12 @@ class Gathered:
     rules: int = FORMAT
 
     @property
+    def class_numbers(self) -> Numbers:
+        """Return the label of each class that the training's Datasets name."""
+        numberings = [numbering for numbering in self.parts[0].numberings if numbering.is_followed]
+        return {name: number for numbering in reversed(numberings) for name, number in numbering.numbers.items()}
+
+    @property
     def has_owners(self) -> bool:
         """Return whether the program has named the owners."""
         return self.parts[0].owners is not None

@@ -68,9 +68,12 @@ class HeldData(ABC):
         first, last = parts[0].names, parts[-1].names
         if parts[-1].drawn_from and len(parts) > 1:  # samples of both parts may be on either side
             names = first.append(last)
-            return GivenData(self.name, data.arrays, names, data.rows_n, names[data.rows_m], parts[0].input_field)
-        test_index = last[data.rows_m - len(first) * (len(parts) - 1)]
-        return GivenData(self.name, data.arrays, first, data.rows_n, test_index, parts[0].input_field)
+            test_index = names[data.rows_m]
+        else:
+            names = first
+            test_index = last[data.rows_m - len(first) * (len(parts) - 1)]
+        given = GivenData(self.name, data.arrays, names, data.rows_n, test_index, parts[0].input_field)
+        return dataclasses.replace(given, class_numbers=self.gathered.class_numbers)
 
 
 def list_cells(tables: Iterable[Table], label: str | None = None) -> Iterable[bytes]:

@@ -178,7 +178,7 @@ def name_cells(values: Any, model: TrainedModel) -> Any:
     rows = values if isinstance(values, list) else [values]
     if "columns" not in model.reading or not rows or not all(hasattr(row, "_asdict") for row in rows):
         return values
-    if set(map(plain_name, _list_model_columns(model))) <= set(map(plain_name, rows[0]._fields)):
+    if set(map(plain_name, list_input_columns(model))) <= set(map(plain_name, rows[0]._fields)):
         return [row._asdict() for row in rows]
     return [row[1:] for row in rows] if rows[0]._fields[0] == "Index" else values
 
@@ -272,7 +272,7 @@ def _needs_decoding(items: Sequence[Any], model: TrainedModel) -> bool:
 
 def frame_rows(values: Any, model: TrainedModel, columns_file: Path) -> Any:
     """Return rows with the names of their columns, where they have or need them; arrays of features as they are."""
-    model_columns = _list_model_columns(model)
+    model_columns = list_input_columns(model)
     if isinstance(values, pd.Series) and _is_named_row(values, model):
         return values.to_frame().T.infer_objects()
     if model.kind != "table" or isinstance(values, pd.DataFrame):
@@ -289,14 +289,14 @@ def frame_rows(values: Any, model: TrainedModel, columns_file: Path) -> Any:
     return pd.DataFrame(cells, columns=names).infer_objects()
 
 
-def _list_model_columns(model: TrainedModel) -> list[str]:
+def list_input_columns(model: TrainedModel) -> list[str]:
     """List the names of the columns that a model reads."""
-    return [column if isinstance(column, str) else column["name"] for column in model.reading["columns"]]
+    return [column if isinstance(column, str) else column["name"] for column in model.reading.get("columns", ())]
 
 
 def _is_named_row(row: pd.Series, model: TrainedModel) -> bool:
     """Return whether the index of a Series has the names of columns."""
-    needed_names = set(map(plain_name, _list_model_columns(model)))
+    needed_names = set(map(plain_name, list_input_columns(model)))
     if needed_names <= {plain_name(str(name)) for name in row.index}:
         return True
     return model.kind == "table" and not isinstance(row.index, pd.RangeIndex)

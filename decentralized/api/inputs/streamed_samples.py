@@ -5,6 +5,7 @@ Legend: B batch.
 
 from __future__ import annotations
 
+import contextlib
 import warnings
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import islice
@@ -34,12 +35,13 @@ class Stream(NamedTuple):
 
     names: pd.Index
     read: Callable[[list[int]], Batch]
+    has_own_collate: bool = False  # which may pad each batch to another length
 
 
 def open_stream(samples: Any, role: str) -> Stream:
     """Return the samples that a program has passed as the argument ``role``."""
     if isinstance(samples, DataLoader):
-        stream = open_loader(samples, role)
+        stream = open_loader(samples, role)._replace(has_own_collate=samples.collate_fn is not default_collate)
     elif isinstance(samples, ARRAYS):
         stream = open_arrays(samples, None, role)
     elif isinstance(samples, Mapping):
@@ -56,6 +58,22 @@ def open_stream(samples: Any, role: str) -> Stream:
     if not len(stream.names):
         raise UsageError(f"{role} has no samples.")
     return stream
+
+
+def find_largest(stream: Stream) -> Tensor:
+    """Return the positions of the two samples with the most input values."""
+    if not stream.has_own_collate:
+        return torch.arange(len(stream.names))[:2]
+    sizes = [sum(map(torch.numel, list_tensors(stream.read([row])[0]))) for row in range(len(stream.names))]
+    return torch.tensor(sizes).argsort(descending=True, stable=True)[:2]
+
+
+def list_tensors(value: Any) -> list[Tensor]:
+    """Return the tensors in nested dictionaries and lists."""
+    items = list(value.values()) if isinstance(value, Mapping) else value
+    if isinstance(items, tuple | list):
+        return [tensor for item in items for tensor in list_tensors(item)]
+    return [value] if isinstance(value, Tensor) else []
 
 
 def align_columns(train: Any, queries: Any) -> Any:
@@ -94,10 +112,41 @@ def open_arrays(inputs: Any, targets: Any, role: str) -> Stream:
         raise UsageError(f"the inputs and targets of {role} differ in length ({', '.join(map(str, lengths))}).")
 
     def read(positions: list[int]) -> Batch:
-        batch = {key: take_rows(array, positions, role) for key, array in fields.items()}
+        batch = {key: take_field(array, positions, key, role) for key, array in fields.items()}
         return batch.get("", batch), None if targets is None else take_rows(targets, positions, role)
 
     return Stream(inputs.index if isinstance(inputs, pd.DataFrame | pd.Series) else pd.RangeIndex(lengths[0]), read)
+
+
+def take_field(array: Any, positions: list[int], key: str, role: str) -> Any:
+    """Return some rows of the inputs, or of the field with this key."""
+    if not key or isinstance(array, Tensor | pd.DataFrame):
+        return take_rows(array, positions, role)
+    rows = array.iloc if isinstance(array, pd.Series) else array
+    return stack_field([rows[position] for position in positions], key, role)
+
+
+def stack_field(values: list[Any], key: str, role: str) -> Any:
+    """Return the numbers of a field as a tensor, and other values, such as texts, as they are."""
+    if isinstance(values[0], Mapping):
+        return {name: stack_field([value[name] for value in values], name, role) for name in values[0]}
+    if not has_numbers(values):
+        return values
+    try:
+        return torch.stack(values) if isinstance(values[0], Tensor) else torch.from_numpy(np.array(values))
+    except (TypeError, ValueError, RuntimeError) as error:
+        raise UsageError(
+            f"the field {key!r} of {role} differs in shape: pad it, or pass a DataLoader with a collate_fn."
+        ) from error
+
+
+def has_numbers(value: Any) -> bool:
+    """Tell whether a value is made of numbers, as far as its first one shows."""
+    if isinstance(value, tuple | list):
+        return bool(value) and has_numbers(value[0])
+    if isinstance(value, np.ndarray | np.generic):
+        return value.dtype.kind in "biuf"
+    return isinstance(value, Tensor | int | float)
 
 
 def take_rows(array: Any, positions: list[int], role: str) -> Tensor:
@@ -174,14 +223,19 @@ def open_iterable(dataset: IterableDataset[Any], collate: Collate, role: str) ->
 def join_samples(samples: list[Any], collate: Collate, role: str) -> Batch:
     """Return the items of a Dataset as a batch. An item is an input, (input, target), or a dictionary."""
     try:
-        batch = collate([convert_lists(sample) for sample in samples] if collate is default_collate else samples)
-    except (TypeError, RuntimeError) as error:
+        if collate is not default_collate:
+            batch = collate(samples)
+        elif isinstance(samples[0], Mapping):
+            batch = stack_field(samples, "", role)
+        else:
+            batch = collate([convert_lists(sample) for sample in samples])
+    except (TypeError, RuntimeError, KeyError) as error:
         raise UsageError(
             f"the samples of {role} are not tensors of one shape: add a transform, or a DataLoader's collate_fn."
         ) from error
     if isinstance(batch, Mapping):
         key = next((key for key in TARGET_KEYS if key in batch), None)
-        inputs = {name: value for name, value in batch.items() if name != key and isinstance(value, Tensor)}
+        inputs = {name: value for name, value in batch.items() if name != key}
         return inputs, None if key is None else convert_numbers(batch[key], role)
     parts = batch if isinstance(batch, tuple | list) else [batch]
     if len(parts) > 2:
@@ -193,13 +247,14 @@ def convert_lists(sample: Any) -> Any:
     """Return a sample with tensors for its lists of numbers, which PyTorch's collate function would transpose."""
     if isinstance(sample, Mapping):
         return {key: convert_lists(value) for key, value in sample.items()}
-    if isinstance(sample, list) and all(isinstance(value, int | float) for value in sample):
-        return torch.tensor(sample)
-    return tuple(map(convert_lists, sample)) if isinstance(sample, tuple) else sample
+    if not isinstance(sample, tuple | list):
+        return sample
+    if isinstance(sample, list) and all(isinstance(value, int | float | np.number | list) for value in sample):
+        with contextlib.suppress(TypeError, ValueError):  # it holds an input and a label
+            return torch.from_numpy(np.array(sample))
+    return tuple(map(convert_lists, sample))
 
 
 def digest_batch(batch: Batch) -> str:
     """Return a digest of the tensors of a batch."""
-    inputs, targets = batch
-    values = [*inputs.values(), targets] if isinstance(inputs, Mapping) else [inputs, targets]
-    return digest_tensors({str(k): value.detach().cpu() for k, value in enumerate(values) if isinstance(value, Tensor)})
+    return digest_tensors({str(k): tensor.detach().cpu() for k, tensor in enumerate(list_tensors(batch))})

@@ -78,6 +78,8 @@ class GivenData:
     rows: np.ndarray
     test_index: pd.Index = field(default_factory=lambda: pd.RangeIndex(0))
     input_field: str | None = None
+    label_column: str = ""  # as the program has named it
+    class_numbers: dict[str, int] = field(default_factory=dict)  # the labels of a Dataset's class names
 
     def reorder(self, place_s: np.ndarray, n: int) -> GivenData:
         """Return the same after ``checked_labels`` has put these places in order; the first ``n`` are not tested."""
@@ -110,7 +112,8 @@ def register_data(data: Any, label_column: str | None = None) -> GivenData:
     name = f"data-{digest_json(content)[:6]}"
     register_entry(DATASETS, name, lambda path, options: _choose_fit(arrays, options))
     input_field = data.parts[0].input_field if isinstance(data, Gathered) else None
-    return GivenData(name, arrays, index, rows, test_index, input_field)
+    class_numbers = data.class_numbers if isinstance(data, Gathered) else {}
+    return GivenData(name, arrays, index, rows, test_index, input_field, str(label_column or ""), class_numbers)
 
 
 def _choose_fit(arrays: Arrays, options: ReadOptions) -> Arrays:

@@ -5,8 +5,9 @@ Legend: m tried samples, B batch, C outputs.
 
 from __future__ import annotations
 
-import copy
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from functools import partial
+from itertools import chain
 from typing import Any, NamedTuple
 
 import torch
@@ -14,8 +15,11 @@ from torch import Tensor, nn
 from torch.nn import functional as F
 from torch.overrides import TorchFunctionMode
 
+from decentralized.api.modules.sample_losses import IGNORED, Positions, SampleLosses
 from decentralized.attribution.kfac import Loss, compute_tempered_losses, negate_margins
 from decentralized.utils.errors import UsageError
+
+NO_PROBABILITIES = "the first outputs looked like probabilities, but later ones are none: pass loss=."
 
 
 class GuessedTask(NamedTuple):
@@ -26,22 +30,30 @@ class GuessedTask(NamedTuple):
     train_loss: Loss
     query_loss: Loss
     has_classes: bool = False
+    positions: Positions | None = None
 
 
-def guess_task(outputs_mC: Tensor, targets_m: Tensor) -> GuessedTask:
-    """Return the usual task for these outputs and targets. Raise :class:`UsageError` if there is none."""
+def guess_task(outputs_mC: Tensor, targets_m: Tensor, all_targets: Iterable[Tensor] = ()) -> GuessedTask:
+    """Return the usual task for these outputs and targets. Raise :class:`UsageError` if there is none. The batches of
+    ``all_targets`` are read where the values decide, and not the shapes."""
     m, C = outputs_mC.shape[:2]
-    targets_mC = targets_m.reshape(m, -1).double()
-    is_binary = bool(((targets_mC == 0) | (targets_mC == 1)).all())
     are_probabilities = bool(((outputs_mC >= 0) & (outputs_mC <= 1)).all())
     has_same_size = targets_m.numel() == outputs_mC.numel()
     is_flat = outputs_mC.dim() == 2
 
-    is_one_hot = has_same_size and is_distribution(targets_mC)  # perhaps smoothed
-    if is_flat and C > 1 and (targets_m.numel() == m or is_one_hot):
+    is_binary = are_distributions = has_same_size
+    for targets_B in chain([targets_m], all_targets):
+        targets_BC = targets_B.reshape(len(targets_B), -1).double()
+        is_binary &= bool(((targets_BC == 0) | (targets_BC == 1)).all())
+        are_distributions &= is_distribution(targets_BC)
+        if not (is_binary or are_distributions):
+            break
+
+    if is_flat and C > 1 and (targets_m.numel() == m or are_distributions):
+        is_soft = are_distributions and not is_binary
         if is_distribution(outputs_mC):
-            return classify(f"probabilities of {C} classes", lambda outputs_BC: outputs_BC.clamp(min=1e-30).log())
-        return classify(f"logits of {C} classes", keep_outputs)
+            return classify(f"probabilities of {C} classes", invert_softmax, is_soft)
+        return classify(f"logits of {C} classes", keep_outputs, is_soft)
     if not has_same_size:
         raise UsageError(
             f"outputs of the shape {list(outputs_mC.shape[1:])} and targets of the shape {list(targets_m.shape[1:])} "
@@ -86,18 +98,42 @@ def keep_outputs(outputs: Tensor) -> Tensor:
 
 def invert_sigmoid(probabilities: Tensor) -> Tensor:
     """Return the logits of independent probabilities."""
+    if ((probabilities < 0) | (probabilities > 1)).any():
+        raise UsageError(NO_PROBABILITIES)
     return probabilities.logit(eps=1e-7)
 
 
-def classify(form: str, convert: Callable[[Tensor], Tensor]) -> GuessedTask:
+def invert_softmax(probabilities_BC: Tensor) -> Tensor:
+    """Return logits for the probabilities of classes."""
+    if not is_distribution(probabilities_BC):
+        raise UsageError(NO_PROBABILITIES)
+    return probabilities_BC.clamp(min=1e-30).log()
+
+
+def classify(form: str, convert: Callable[[Tensor], Tensor], is_soft: bool = False) -> GuessedTask:
     """Return the task of a classifier."""
+    loss = "cross-entropy with soft targets" if is_soft else "tempered cross-entropy"
     return GuessedTask(
-        f"the outputs are read as {form}, and a positive score raises a query's margin",
+        f"the outputs are read as {form} under the {loss}, and a positive score raises a query's margin",
         convert,
-        lambda logits_BC, targets: compute_tempered_losses(*pair_labels(logits_BC, targets)),
-        lambda logits_BC, targets: negate_margins(*pair_labels(logits_BC, targets)),
+        partial(judge_labels, partial(F.cross_entropy, reduction="none") if is_soft else compute_tempered_losses),
+        partial(judge_labels, negate_margins),
         has_classes=True,
     )
+
+
+def judge_labels(loss: Loss, logits_BC: Tensor, targets: Tensor | None) -> Tensor:
+    """Return this loss [B] of hard labels. Soft targets have their cross-entropy, and ignored labels no loss."""
+    if targets is None:
+        return loss(*pair_labels(logits_BC, None))
+    if targets.numel() == len(logits_BC):
+        is_ignored_B = targets.flatten().long() == IGNORED
+        return loss(*pair_labels(logits_BC, targets.flatten().masked_fill(is_ignored_B, 0))) * ~is_ignored_B
+    losses_B = loss(*pair_labels(logits_BC, targets))
+    targets_BC = targets.to(logits_BC)
+    if not is_distribution(targets_BC):
+        raise UsageError("each training sample has one class, but a row of targets does not add up to 1: pass loss=.")
+    return losses_B.where(targets_BC.amax(1) == 1, F.cross_entropy(logits_BC, targets_BC, reduction="none"))
 
 
 def pair_labels(logits_BC: Tensor, targets: Tensor | None) -> tuple[Tensor, Tensor]:
@@ -136,20 +172,21 @@ def compare_elements(
     return GuessedTask(description, convert, compute_losses, compute_losses)
 
 
-def follow_loss(loss: Any) -> GuessedTask:
-    """Return the task of a program's own loss. It gets one sample at a time, so it may reduce a batch."""
+def is_cross_entropy(loss: Any) -> bool:
+    """Tell whether a loss is PyTorch's own for classes, which knows nothing of a model's tokens."""
+    function = loss.func if isinstance(loss, partial) else loss
+    return type(loss) in (nn.CrossEntropyLoss, nn.NLLLoss) or function in (F.cross_entropy, F.nll_loss)
+
+
+def follow_loss(loss: Any, positions: Positions | None = None) -> GuessedTask:
+    """Return the task of a given loss."""
     if not callable(loss) or isinstance(loss, type):
         raise UsageError("loss must be a function of outputs and targets, such as nn.MSELoss().")
-    if isinstance(loss, nn.CrossEntropyLoss | nn.NLLLoss):  # the mean of one sample would cancel its class weight
-        loss = copy.copy(loss)
-        loss.reduction = "none"
-
-    def compute_losses(outputs: Tensor, targets: Tensor) -> Tensor:
-        if outputs.numel() == targets.numel():
-            outputs = outputs.reshape(targets.shape)
-        try:
-            return torch.stack([loss(*pair).mean() for pair in zip(outputs.split(1), targets.split(1), strict=True)])
-        except (RuntimeError, TypeError, ValueError, IndexError, AttributeError) as error:
-            raise UsageError(f"the loss fails on the outputs and targets: {str(error).splitlines()[0]}") from error
-
-    return GuessedTask("a positive score lowers a query's loss", keep_outputs, compute_losses, compute_losses)
+    name = getattr(getattr(loss, "func", loss), "__name__", type(loss).__name__)
+    if positions:
+        name += " of each next token" if positions.predicts_next else " at each position"
+        settings = loss.keywords if isinstance(loss, partial) else vars(loss)
+        positions = positions._replace(ignored=settings.get("ignore_index", IGNORED))
+    losses = SampleLosses(loss, positions)
+    description = f"the loss is {name}, and a positive score lowers it for a query"
+    return GuessedTask(description, keep_outputs, losses, losses, positions=positions)

@@ -1,0 +1,120 @@
+"""Turn the outputs and targets of a batch into a loss for each sample, as PyTorch counts it.
+
+A sample's loss is the mean over its counted targets, with their class weights. The outputs that count are those on
+which this loss depends (``find_counted`` in attribution/kfac.py).
+
+Legend: B batch, C classes, T tokens.
+"""
+
+from __future__ import annotations
+
+import warnings
+from collections.abc import Callable, Mapping
+from typing import Any, NamedTuple
+
+import torch
+from torch import Tensor
+from torch.nn import functional as F
+from torch.overrides import TorchFunctionMode
+
+from decentralized.attribution.kfac import find_counted
+from decentralized.utils.errors import UsageError, in_short
+from decentralized.utils.process.progress import say_once
+
+IGNORED = -100  # PyTorch's default ignore_index
+FAILURES = (RuntimeError, TypeError, ValueError, IndexError, AttributeError)
+
+
+class Positions(NamedTuple):
+    """Say how outputs meet their labels where each token or pixel has a class."""
+
+    class_axis: int
+    predicts_next: bool  # an output is for the label after it, as in a causal language model
+    ignored: int = IGNORED
+
+    def align_labels(self, inputs: Any, labels_BT: Tensor) -> Tensor:
+        """Return the label of each output. Padding gets none."""
+        mask_BT = inputs.get("attention_mask") if isinstance(inputs, Mapping) else None
+        if mask_BT is None or mask_BT.shape != labels_BT.shape or "decoder_input_ids" in inputs:
+            mask_BT = torch.ones_like(labels_BT)
+        if (labels_BT[mask_BT == 0] != self.ignored).any():
+            say_once("the labels at which attention_mask is 0 count as padding")
+        labels_BT = labels_BT.long().masked_fill(mask_BT == 0, self.ignored)
+        if not self.predicts_next:
+            return labels_BT
+        return F.pad(labels_BT[:, 1:], (0, 1), value=self.ignored).masked_fill(mask_BT == 0, self.ignored)
+
+
+class KeptWeights(TorchFunctionMode):
+    """Let a mean cross-entropy divide by the number of its targets. PyTorch divides by the sum of their class weights,
+    which cancels the weight of a single sample."""
+
+    def __torch_function__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
+        kwargs = kwargs or {}
+        is_mean = func in (F.cross_entropy, F.nll_loss) and kwargs["reduction"] == "mean"
+        if not is_mean or args[1].is_floating_point() or False in (kwargs["size_average"], kwargs["reduce"]):
+            return func(*args, **kwargs)
+        count = (args[1] != kwargs["ignore_index"]).sum()
+        return func(*args, **kwargs | {"reduction": "sum"}) / count.clamp(min=1)
+
+
+class SampleLosses:
+    """Call a loss on one sample at a time, so that it may reduce a batch."""
+
+    def __init__(self, loss: Callable[[Tensor, Tensor], Tensor], positions: Positions | None = None):
+        self.loss = loss
+        self.positions = positions
+        self.needs_comparison = positions is None  # a loss with positions is one of PyTorch's
+
+    def __call__(self, outputs: Tensor, targets: Tensor) -> Tensor:
+        """Return the losses [B]."""
+        try:
+            losses_B = self.compute_each(outputs, targets)
+        except torch.OutOfMemoryError:
+            raise
+        except FAILURES as error:
+            raise UsageError(f"the loss fails on the outputs and targets: {in_short(error)}") from error
+        if self.needs_comparison and len(outputs) > 1 and not self.is_separable(outputs.detach(), targets, losses_B):
+            self.needs_comparison = False
+            warnings.warn(
+                "the loss of a batch is neither the mean nor the sum of its samples' losses, so weights may be lost: "
+                'return a loss for each sample, as with reduction="none"',
+                stacklevel=2,
+            )
+        return losses_B
+
+    def compute_each(self, outputs: Tensor, targets: Tensor) -> Tensor:
+        """Return the losses [B], without any check."""
+        losses = []
+        for output, target in zip(outputs.split(1), targets.split(1), strict=True):
+            terms = self.call_loss(output, target)
+            if terms.numel() > 1:  # a term that is zero for other outputs too is ignored
+                is_counted = terms.ne(0) | self.call_loss(torch.full_like(output, 0.5), target).ne(0)
+                terms = terms / is_counted.sum().clamp(min=1)
+            losses.append(terms.sum())
+        return torch.stack(losses)
+
+    def call_loss(self, outputs: Tensor, targets: Tensor) -> Tensor:
+        """Return what the loss makes of a batch."""
+        if self.positions:
+            outputs = outputs.movedim(self.positions.class_axis, -1).flatten(0, -2)
+            targets = targets.flatten()
+        elif outputs.numel() == targets.numel():
+            outputs = outputs.reshape(targets.shape)
+        with KeptWeights():
+            return self.loss(outputs, targets)
+
+    def is_separable(self, outputs: Tensor, targets: Tensor, losses_B: Tensor) -> bool:
+        """Tell whether the loss of a batch is the sum or the mean over its samples, or the mean over their tokens."""
+        try:
+            total = self.call_loss(outputs, targets)
+        except FAILURES:  # it is written for one sample
+            return True
+
+        def is_total(value: Tensor) -> bool:
+            return torch.allclose(total.sum(), value, rtol=1e-3, atol=1e-6, equal_nan=True)
+
+        if total.numel() > 1 or is_total(losses_B.mean()) or is_total(losses_B.sum()):
+            return True
+        counts_B = find_counted(self.compute_each, outputs, targets).flatten(1).sum(1)
+        return is_total((counts_B * losses_B).sum() / counts_B.sum())
