@@ -12,6 +12,7 @@ O its outputs.
 
 from __future__ import annotations
 
+import contextlib
 import math
 import warnings
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -207,10 +208,22 @@ def find_counted(loss: Loss, outputs: Tensor, targets: Any) -> Tensor:
     """Return on which outputs a loss depends. Constant ones are tried too, since a perfect fit has no gradient."""
     is_counted = torch.zeros_like(outputs, dtype=torch.bool)
     for trial in torch.full_like(outputs, 0.5), outputs.detach():
-        total = loss(trial.requires_grad_().clone(), targets).sum()  # a loss may overwrite them
-        if total.requires_grad:
-            is_counted |= torch.autograd.grad(total, trial, materialize_grads=True)[0].ne(0)
-    return is_counted
+        with contextlib.suppress(UsageError):  # a loss may refuse the constant; a real fault shows in the scores' pass
+            total = loss(trial.requires_grad_().clone(), targets).sum()  # it may also overwrite its argument
+            if total.requires_grad:
+                is_counted |= torch.autograd.grad(total, trial, materialize_grads=True)[0].ne(0)
+
+    # All classes of a position count together, although a loss of log-probabilities reads only one.
+    by_position = [is_counted.any(axis, keepdim=True).expand_as(outputs) for axis in find_class_axes(outputs, targets)]
+    return min(by_position, key=lambda mask: int(mask.count_nonzero()), default=is_counted)
+
+
+def find_class_axes(outputs: Tensor, targets: Tensor) -> list[int]:
+    """Return the axes of the outputs along which the targets may choose a class."""
+    axes = {1, outputs.dim() - 1}
+    if targets.shape != outputs.shape:
+        return [axis for axis in axes if outputs.numel() == outputs.shape[axis] * targets.numel()]
+    return [axis for axis in axes if (targets.sum(axis) - 1).abs().max() < 1e-2]
 
 
 def draw_directions(samples: Batches, generator: torch.Generator) -> Batches:

@@ -18,8 +18,14 @@ from decentralized.api.inputs.query_labels import renumber_queries
 from decentralized.api.inputs.sample_records import keep_random_state
 from decentralized.api.inputs.streamed_samples import Stream, align_columns, open_stream
 from decentralized.api.modules.foreign_network import ForeignNetwork
-from decentralized.api.modules.guessed_task import GuessedTask, follow_loss, guess_task, is_cross_entropy
-from decentralized.api.modules.sample_losses import IGNORED, Positions
+from decentralized.api.modules.guessed_task import (
+    GuessedTask,
+    follow_loss,
+    guess_task,
+    is_cross_entropy,
+    is_distribution,
+)
+from decentralized.api.modules.sample_losses import Positions, match_tokens
 from decentralized.api.modules.scoring_mode import enter_evaluation, expose_layers, lend_statistics
 from decentralized.attribution import kfac
 from decentralized.attribution.kfac import Batches, Resources, compute_influence, count_ticks
@@ -68,6 +74,9 @@ def influence(
 
         with lend_statistics(model, predict, draw_batches(len(train_stream.names))):
             scores_Qn = score_streams(network, train_stream, query_stream, loss, memory_gb * 1e9, quiet)
+    if empty_rows := int(scores_Qn.eq(0).all(1).sum()):
+        empty = count_noun(empty_rows, "query", "queries")
+        warnings.warn(f"all scores of {empty} are 0: check for ignored labels", stacklevel=2)
     return pd.DataFrame(scores_Qn.numpy(), index=query_stream.names, columns=train_stream.names)
 
 
@@ -87,6 +96,8 @@ def score_streams(
     # 2. Trials, so that a misfit shows before the long passes.
     kfac.trace_losses(network, query_batches, query_batches.ids[:1])
     check_steady_outputs(network, train_batches)
+    if loss is not None and task.positions is None:
+        check_padded_labels(train_batches)
     if not quiet:
         advice = " (loss= changes that)" if loss is None else ""
         say(f"kfac scores {describe_layers(network, train_batches)}; {task.description}{advice}")
@@ -118,7 +129,7 @@ def try_task(network: ForeignNetwork, train: Stream, loss: Any = None) -> Guesse
         raise UsageError("an encoder-decoder such as T5 is not supported, unless each sample has decoder_input_ids.")
     outputs_1C = network(inputs)
     if loss is None or is_cross_entropy(loss):
-        if positions := find_positions(network, inputs[0], outputs_1C, targets_1):
+        if positions := find_positions(network, train, has_loss=loss is not None):
             return follow_loss(nn.CrossEntropyLoss() if loss is None else loss, positions)
     if loss is not None:
         return follow_loss(loss)
@@ -140,22 +151,26 @@ def try_task(network: ForeignNetwork, train: Stream, loss: Any = None) -> Guesse
     return guess_task(torch.cat(outputs), torch.cat(targets), read_targets())
 
 
-def find_positions(network: ForeignNetwork, inputs: Any, outputs: Tensor, labels: Tensor) -> Positions | None:
+def find_positions(network: ForeignNetwork, train: Stream, has_loss: bool) -> Positions | None:
     """Return where the classes lie if each token or pixel of a sample has a label."""
-    if outputs.dim() < 3 or labels.is_floating_point() or outputs.numel() == labels.numel():
-        return None
-    axes = [axis for axis in (1, -1) if outputs.select(axis, 0).shape == labels.shape]
+    for position_1 in spread_positions(len(train.names), TRIED).split(1):
+        inputs, labels = network.read_batch(train, position_1)
+        outputs = network(inputs)
+        if outputs.dim() < 3 or labels.is_floating_point() or outputs.numel() == labels.numel():
+            return None
+        axes = [axis for axis in (1, -1) if outputs.select(axis, 0).shape == labels.shape]
+        if network.is_of_transformers and outputs.dim() == 3:
+            axes = axes[-1:]
+        if len(axes) < 2:  # or this sample has as many tokens as there are classes
+            break
     if not axes:
         return None
-    # With as many tokens as classes, these lie where a linear layer leaves them: next to each other in memory.
-    class_axis = min(axes, key=outputs.stride)
-    if not network.is_generative or network.has_encoder:
-        return Positions(class_axis, predicts_next=False)
-    tokens = inputs.get("input_ids", labels) if isinstance(inputs, Mapping) else labels
-    is_ignored = labels == IGNORED
-    are_tokens = ((labels == tokens) | is_ignored).all()
-    are_next_tokens = ((labels[:, :-1] == tokens[:, 1:]) | is_ignored[:, :-1]).all()  # the program has shifted them
-    return Positions(class_axis, predicts_next=bool(are_tokens or not are_next_tokens))
+    if not has_loss and (len(axes) > 1 or is_distribution(outputs.movedim(axes[0], 1))):
+        return None
+    is_causal = network.is_generative and not network.has_encoder
+    wraps_causal = any(getattr(module, "can_generate", bool)() for module in network.modules())
+    has_text_as_labels = bool(match_tokens(inputs[0], labels, offset=0) | match_tokens(inputs[0], labels, offset=1))
+    return Positions(axes[0], is_causal or (wraps_causal and has_text_as_labels and not network.has_encoder))
 
 
 @torch.no_grad()
@@ -176,6 +191,14 @@ def check_steady_outputs(network: ForeignNetwork, train: Batches) -> None:
         warnings.warn(f"the model {RANDOM_OUTPUTS}", stacklevel=4)
     else:
         warn_of_mixed_samples("the model", alone, predict_first(spread_positions(len(train.ids), 2)), tolerance)
+
+
+def check_padded_labels(train: Batches) -> None:
+    """Warn if the padding of texts has its token as a label, which a program's own loss may count."""
+    (inputs, _), labels = train.read(spread_positions(len(train.ids), TRIED_AT_ONCE))
+    if isinstance(inputs, Mapping) and "attention_mask" in inputs and match_tokens(inputs, labels, offset=0).all():
+        if (labels[inputs["attention_mask"] == 0] >= 0).any():
+            warnings.warn("the padding has labels, which your loss may count: set them to -100", stacklevel=4)
 
 
 def describe_layers(network: ForeignNetwork, train: Batches) -> str:

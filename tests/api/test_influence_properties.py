@@ -246,7 +246,10 @@ def test_a_causal_language_model_has_its_own_loss(transformers):
         batch = pad(texts, classes=9)
         return (batch["input_ids"][:, :-1], batch["attention_mask"][:, :-1]), batch["labels"][:, 1:]
 
-    assert_same(dl.influence(model, *(DataLoader(part, collate_fn=shift) for part in (texts, texts[:2]))), expected)
+    assert_same(dl.influence(model, DataLoader(texts, collate_fn=shift), pad(texts[:2], classes=9)), expected)
+    wrapper = nn.ModuleList([model])
+    wrapper.forward = lambda **inputs: model(**inputs).logits
+    assert_same(score_texts(wrapper, texts, partial(pad, classes=9)), expected)
     t5 = transformers.T5ForConditionalGeneration(transformers.T5Config(vocab_size=9, d_model=8, num_layers=1))
     with pytest.raises(UsageError, match="such as T5"):
         score_texts(t5, texts)
@@ -282,3 +285,18 @@ def test_the_classes_of_queries_are_matched_by_name():
         dl.influence(network, train, name_classes(X[1:3], y[:2], "bz"))
     with pytest.warns(UserWarning, match="cannot be matched"):
         dl.influence(network, train, name_classes(X[:1], y[:1], ["images"]))
+
+
+def test_log_probabilities_count_like_logits():
+    network, X, y = make_rows()
+    network.append(nn.LogSoftmax(1))
+    assert_same(score_rows(network, X, y, loss=F.nll_loss), score_rows(network, X, y, loss=F.cross_entropy))
+
+
+def test_classes_come_first_for_pytorchs_loss_if_the_shapes_cannot_tell():
+    torch.manual_seed(0)
+    samples = nn.Conv1d(2, 3, 1), torch.randn(12, 2, 3), torch.randint(3, (12, 3))
+    expected = score_rows(*samples, loss=lambda outputs, labels: F.cross_entropy(outputs, labels))
+    assert_same(score_rows(*samples, loss=nn.CrossEntropyLoss()), expected)
+    with pytest.raises(UsageError, match="pass loss="):
+        score_rows(*samples)

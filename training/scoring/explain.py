@@ -24,6 +24,7 @@ from torch import Tensor
 from decentralized.attribution.method import get_title
 from decentralized.data.dataset_loader import Dataset
 from decentralized.data.display import describe_inputs, texts_of
+from decentralized.data.readers.text_files import TABLES
 from decentralized.data.tables import table_files as tables
 from decentralized.data.tasks.language import NOTHING
 from decentralized.former_names import forward_names
@@ -40,6 +41,7 @@ from decentralized.training.scoring.reliability import find_explainer
 from decentralized.training.scoring.score_cache import has_rows
 from decentralized.training.scoring.stage1 import Stage1
 from decentralized.utils.errors import UsageError
+from decentralized.utils.process.progress import say
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import write_json
 from decentralized.utils.stored.score_files import describe_weights
@@ -176,6 +178,8 @@ def read_files(job: Job, model: TrainedModel, files: Sequence[str]) -> Queries:
     places, inputs = model.read_files(files)
     if not 0 < len(places) <= max(MOST, len(files)):
         raise UsageError(f"--explain: the files hold {len(places):,} samples, but must hold 1 to {MOST}.")
+    if any(Path(file).suffix.lower() in TABLES for file in files):
+        say("the predicted classes of a file's rows are explained; for their labels, give run.explain a DataFrame")
     targets = task.encoded(model.predicted(inputs))
     samples = job.take_samples(inputs, targets)
     return Queries(samples, torch.arange(len(places)), places, labelled=False, inputs_Q=inputs)

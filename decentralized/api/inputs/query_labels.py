@@ -68,7 +68,9 @@ def renumber_queries(train: Any, queries: Any, stream: Stream) -> Stream:
     labels_Q = torch.tensor([numbers[name] for name in names_Q])
 
     def read(positions: list[int]) -> Batch:
-        return stream.read(positions)[0], labels_Q[positions]
+        inputs, targets = stream.read(positions)
+        assert targets is not None
+        return inputs, labels_Q[positions].to(targets).view_as(targets)
 
     return stream._replace(read=read)
 
@@ -82,22 +84,31 @@ def split_labels(queries: Any, label_column: str | None, input_columns: Collecti
         queries = list(queries)
     if are_inputs_and_labels(queries):
         return queries[0], queries[1]
+    if is_labelled_sample(queries):
+        queries = [queries]
     first = queries[0] if isinstance(queries, list) and queries else None
-    is_labelled_sample = type(first) is tuple and len(first) == 2 and not is_scalar(first[0]) and is_scalar(first[1])
     fields = queries
-    if is_dataset(queries) or is_labelled_sample:
+    if is_dataset(queries) or is_labelled_sample(first):
         queries = fields = read_fields(queries, [])
         with contextlib.suppress(UsageError):  # no item is a label
             part = choose_fields(fields, {"label_column": label_column if label_column in fields else None}, [])
             if part.labels is not None:
                 return queries, part.labels
+    elif hasattr(first, "_asdict"):
+        fields = pd.DataFrame(queries)
     elif isinstance(first, Mapping):
         fields = {key: [row.get(key) for row in queries] for key in first}
     if not isinstance(fields, Mapping | pd.DataFrame | pd.Series):
         return queries, None
-    keys = {plain_name(str(key)): key for key in fields.keys() if key not in input_columns}
-    names = [plain_name(name) for name in (label_column, *TARGET_KEYS) if name]
+    keys = {plain_name(str(key)): key for key in fields.keys()}
+    inputs = set(map(plain_name, input_columns))
+    names = [plain_name(label_column)] if label_column else [name for name in TARGET_KEYS if name not in inputs]
     return queries, next((fields[keys[name]] for name in names if name in keys), None)
+
+
+def is_labelled_sample(value: Any) -> bool:
+    """Tell whether a value is one pair (input, label)."""
+    return type(value) is tuple and len(value) == 2 and not is_scalar(value[0]) and is_scalar(value[1])
 
 
 def are_inputs_and_labels(queries: Any) -> bool:
@@ -110,18 +121,21 @@ def are_inputs_and_labels(queries: Any) -> bool:
     if isinstance(inputs, list | pd.Series):
         is_text = isinstance(queries, tuple) and all(isinstance(item, str) for item in inputs)
         return is_scalar(next(iter(labels))) and (is_text or not is_scalar(next(iter(inputs))))
-    return np.ndim(labels) < inputs.ndim or np.shape(labels) == (len(inputs), 1) != inputs.shape
+    has_rows = np.ndim(labels) == 2 and len(labels) == len(inputs) and np.shape(labels) != inputs.shape
+    return np.ndim(labels) < inputs.ndim or has_rows
 
 
 def number_labels(queries: Any, labels: Any, classes: Sequence[Any], numbers: Numbers, Q: int) -> Tensor:
     """Return the place [Q] of each label among a run's classes, or -1 with a warning. ``numbers``: the labels that
     the training's Dataset had for its class names."""
     labels_Q = convert_array(labels, "the labels")
-    if labels_Q.shape == (Q, len(classes)):  # one-hot, as the training takes it
+    if labels_Q.shape == (Q, len(classes)):
+        if (labels_Q.max(1) < 1).any():
+            warnings.warn("of a query's soft label, only the likeliest class is explained", stacklevel=4)
         return torch.from_numpy(labels_Q.argmax(1))
     if labels_Q.size != Q:
         raise UsageError(f"there are {Q:,} queries, but {labels_Q.size:,} labels: give one class for each.")
-    places = {write_cell(name): place for place, name in enumerate(classes)}
+    places = {spell_label(name): place for place, name in enumerate(classes)}
     given = labels_Q.ravel().tolist()
     names = name_labels(queries, given) if is_dataset(queries) else None
     if names and numbers:
@@ -130,8 +144,14 @@ def number_labels(queries: Any, labels: Any, classes: Sequence[Any], numbers: Nu
         given = names
     elif numbers and not list_classes(queries) <= numbers.items():
         warnings.warn(UNMATCHED, stacklevel=4)
-    words = [write_cell(int(label) if isinstance(label, float) and label.is_integer() else label) for label in given]
+    words = list(map(spell_label, given))
     if unknown := sorted(set(words) - places.keys()):
         shown = listed(list(map(repr, unknown)), 5)
         warnings.warn(f"the run has no class for the labels {shown}, so their predictions are explained", stacklevel=4)
     return torch.tensor([places.get(word, -1) for word in words])
+
+
+def spell_label(label: Any) -> str:
+    """Return a label as text, in which 1, 1.0 and True are alike."""
+    text = write_cell(int(label) if isinstance(label, float) and label.is_integer() else label)
+    return {"True": "1", "False": "0"}.get(text, text)

@@ -30,6 +30,10 @@ Batch = tuple[Any, Tensor | None]  # the inputs, and the targets if there are an
 Collate = Callable[[list[Any]], Any]
 
 
+class RaggedField(UsageError):
+    """Stand in a batch for a field that cannot be stacked. It is raised only if the field is needed."""
+
+
 class Stream(NamedTuple):
     """Hold the names of samples, and the function that reads those at some positions."""
 
@@ -134,10 +138,8 @@ def stack_field(values: list[Any], key: str, role: str) -> Any:
         return values
     try:
         return torch.stack(values) if isinstance(values[0], Tensor) else torch.from_numpy(np.array(values))
-    except (TypeError, ValueError, RuntimeError) as error:
-        raise UsageError(
-            f"the field {key!r} of {role} differs in shape: pad it, or pass a DataLoader with a collate_fn."
-        ) from error
+    except (TypeError, ValueError, RuntimeError):
+        return RaggedField(f"the field {key!r} of {role} differs in shape: pad it, or use a DataLoader's collate_fn.")
 
 
 def has_numbers(value: Any) -> bool:
@@ -160,10 +162,12 @@ def take_rows(array: Any, positions: list[int], role: str) -> Tensor:
 
 def convert_numbers(rows: Any, role: str) -> Tensor:
     """Return rows of numbers as a tensor."""
+    if isinstance(rows, RaggedField):
+        raise rows
     try:
         return rows if isinstance(rows, Tensor) else torch.from_numpy(np.array(rows))
     except (TypeError, ValueError) as error:
-        raise UsageError(f"{role} must hold numbers, as the model takes them: number the classes from 0.") from error
+        raise UsageError(f"{role} must hold numbers of one shape: pad texts, and number the classes from 0.") from error
 
 
 def open_loader(loader: DataLoader[Any], role: str) -> Stream:

@@ -13,7 +13,7 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
-from decentralized.api.inputs.streamed_samples import Stream, find_largest
+from decentralized.api.inputs.streamed_samples import RaggedField, Stream, find_largest
 from decentralized.api.modules.guessed_task import LogitWatch, keep_outputs
 from decentralized.api.modules.sample_losses import FAILURES, Positions
 from decentralized.attribution.kfac import Batches, Loss
@@ -60,7 +60,7 @@ class ForeignNetwork(nn.Module):
                 for device_type, dtype in self.autocasts.items():
                     precision.enter_context(torch.autocast(device_type, dtype, cache_enabled=False))
                 outputs = self.call_model(inputs)
-        except torch.OutOfMemoryError:
+        except (torch.OutOfMemoryError, RaggedField):
             raise
         except (*FAILURES, KeyError) as error:
             cause = str(error).partition("\n")[0]
@@ -93,8 +93,13 @@ class ForeignNetwork(nn.Module):
         takes_any = any(parameter.kind is parameter.VAR_KEYWORD for parameter in parameters.values())
         tensors = [key for key, value in inputs.items() if isinstance(value, Tensor)]
         keywords = [key for key in inputs if key in parameters or (takes_any and key in tensors)]
+        for key in keywords or tensors or inputs:
+            if isinstance(inputs[key], RaggedField):
+                raise inputs[key]
         if not keywords and len(tensors) != 1:
             return self.model(inputs)
+        if self.is_of_transformers and (weights := [key for key in keywords if "weight" in key]):
+            say_once(f"the field {weights[0]} goes to the model, and does not weight the loss")
         if unused := [str(key) for key in inputs if key not in (keywords or tensors)]:
             say_once(f"the model does not take these fields, which are left out: {', '.join(unused)}")
         return self.model(**{key: inputs[key] for key in keywords}) if keywords else self.model(inputs[tensors[0]])
@@ -117,6 +122,8 @@ class ForeignNetwork(nn.Module):
         if self.is_of_transformers and getattr(self.model, "main_input_name", "") == "input_ids":
             parts = [inputs] if isinstance(inputs, Tensor) else inputs
             if isinstance(parts, list) and len(parts) <= len(TOKEN_FIELDS):
+                if len(parts) == 3 and parts[1].sum() < parts[2].sum():  # the types of tokens precede the mask
+                    parts = [parts[0], parts[2], parts[1]]
                 inputs = dict(zip(TOKEN_FIELDS, parts, strict=False))
         if targets is not None:
             parameter = next(self.parameters())

@@ -42,7 +42,22 @@ class Positions(NamedTuple):
         labels_BT = labels_BT.long().masked_fill(mask_BT == 0, self.ignored)
         if not self.predicts_next:
             return labels_BT
-        return F.pad(labels_BT[:, 1:], (0, 1), value=self.ignored).masked_fill(mask_BT == 0, self.ignored)
+        if not mask_BT[:, 0].all() and "position_ids" not in inputs:
+            say_once("padding on the left moves the tokens for models such as GPT-2: pad on the right")
+        next_BT = F.pad(labels_BT[:, 1:], (0, 1), value=self.ignored).masked_fill(mask_BT == 0, self.ignored)
+        are_own_B, are_next_B = (match_tokens(inputs, labels_BT, offset, self.ignored) for offset in (0, 1))
+        return labels_BT.where((are_next_B & ~are_own_B)[:, None], next_BT)  # the program may have shifted them
+
+
+def match_tokens(inputs: Any, labels_BT: Tensor, offset: int, ignored: int = IGNORED) -> Tensor:
+    """Tell for each text [B] whether its labels are its tokens, so many places further on."""
+    fields = inputs if isinstance(inputs, Mapping) else {"input_ids": inputs[0] if isinstance(inputs, list) else inputs}
+    tokens_BT = fields.get("input_ids")
+    if not isinstance(tokens_BT, Tensor) or tokens_BT.dim() != 2 or tokens_BT.shape != labels_BT.shape:
+        return labels_BT.new_zeros(len(labels_BT), dtype=torch.bool)
+    is_padding_BT = fields.get("attention_mask", torch.ones_like(tokens_BT))[:, offset:] == 0
+    labels_BT = labels_BT[:, : labels_BT.shape[1] - offset]
+    return ((labels_BT == tokens_BT[:, offset:]) | (labels_BT == ignored) | is_padding_BT).all(1)
 
 
 class KeptWeights(TorchFunctionMode):
@@ -88,10 +103,11 @@ class SampleLosses:
         losses = []
         for output, target in zip(outputs.split(1), targets.split(1), strict=True):
             terms = self.call_loss(output, target)
-            if terms.numel() > 1:  # a term that is zero for other outputs too is ignored
+            if 1 < terms.numel() <= target.numel() and not (target.is_floating_point() and target.min() >= 0):
+                # A term that is zero for other outputs too belongs to an ignored target.
                 is_counted = terms.ne(0) | self.call_loss(torch.full_like(output, 0.5), target).ne(0)
-                terms = terms / is_counted.sum().clamp(min=1)
-            losses.append(terms.sum())
+                terms = terms.sum() / is_counted.sum().clamp(min=1)
+            losses.append(terms.mean())
         return torch.stack(losses)
 
     def call_loss(self, outputs: Tensor, targets: Tensor) -> Tensor:

@@ -51,6 +51,9 @@ def list_scored(model: nn.Module) -> list[nn.Parameter]:
         if isinstance(getattr(module, "lora_A", None), nn.ModuleDict):  # a layer of peft
             adapters.update(getattr(module, "active_adapters", ()))
     parameters = list_trained(model)
+    for name, parameter in parameters.items():
+        if "lora_" in name and parameter.requires_grad:  # the program has chosen what this adapter trains
+            adapters -= set(name.split("."))
     for name, parameter in model.named_parameters():
         if ("lora_" in name or "modules_to_save" in name) and not adapters.isdisjoint(name.split(".")):
             parameters[name] = parameter
