@@ -118,7 +118,7 @@ class SampleLosses:
         elif outputs.numel() == targets.numel():
             outputs = outputs.reshape(targets.shape)
         with KeptWeights():
-            return self.loss(outputs, targets)
+            return self.loss(outputs, targets.clone())  # which it may overwrite
 
     def is_separable(self, outputs: Tensor, targets: Tensor, losses_B: Tensor) -> bool:
         """Tell whether the loss of a batch is the sum or the mean over its samples, or the mean over their tokens."""
