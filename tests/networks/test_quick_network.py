@@ -52,7 +52,7 @@ def test_a_training_of_hours_names_it():
 
 @pytest.mark.slow
 def test_it_resumes_prunes_and_exports(tmp_path):
-    quick = *QUICK, "--eval_every", "100"
+    quick = *QUICK, "--eval_every", "100", "--max_train", "160", "--val_fraction", "0.03"
     whole = train(tmp_path, *LONGER, *quick, name="whole")
     train_until_killed(tmp_path, 12, *quick)
     flags = "--resume", "--pruning_algorithm", "if", "--train_ratio", "0.6", "--no-control"

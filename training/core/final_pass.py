@@ -32,11 +32,24 @@ class Pass(NamedTuple):
     outputs_mC: Tensor
 
 
-def load_pass(job: Job, model_D: Tensor, samples: Samples, ids_m: Tensor, has_features: bool = True) -> Pass:
-    """Return :func:`compute_pass`, which callers must not change. Those of the run's own samples are kept."""
+def load_pass(
+    job: Job,
+    model_D: Tensor,
+    samples: Samples,
+    ids_m: Tensor,
+    has_features: bool = True,
+    network: nn.Module | None = None,
+) -> Pass:
+    """Return :func:`compute_pass`, which callers must not change. Those of the run's own samples are kept.
+    ``network``: of :func:`attach_network`, if the caller has it."""
+
+    def compute() -> Pass:
+        attached = attach_network(job, model_D) if network is None else network
+        return compute_pass(job, attached, samples, ids_m, has_features)
+
     is_test = samples.inputs_n is job.test_samples.inputs_n
     if not is_test and samples.inputs_n is not job.samples.inputs_n:
-        return compute_pass(job, model_D, samples, ids_m, has_features)
+        return compute()
     by_model: dict[str, dict[tuple[bool, str], Pass]] = job.once(KEPT_PASSES, dict)
     model_digest = digest_tensors({"model": model_D.cpu()})
     if model_digest not in by_model:
@@ -44,25 +57,25 @@ def load_pass(job: Job, model_D: Tensor, samples: Samples, ids_m: Tensor, has_fe
     passes = by_model.setdefault(model_digest, {})
     key = is_test, digest_tensors({"ids": ids_m.cpu()})
     if key not in passes or (has_features and passes[key].features_mF is None):
-        passes[key] = compute_pass(job, model_D, samples, ids_m, has_features)
+        passes[key] = compute()
     return passes[key]
 
 
-def compute_pass(job: Job, model_D: Tensor, samples: Samples, ids_m: Tensor, has_features: bool = True) -> Pass:
+def compute_pass(job: Job, network: nn.Module, samples: Samples, ids_m: Tensor, has_features: bool = True) -> Pass:
     """Return the inputs of a model's last linear layer on the CPU, and its outputs on its device."""
-    network = attach_network(job, model_D)
     seen = threading.local()  # threads share the network
+    hook: contextlib.AbstractContextManager[object] = contextlib.nullcontext()
     with contextlib.suppress(UsageError):
-        head(network).register_forward_pre_hook(lambda _, inputs: setattr(seen, "inputs", inputs[0]))
+        hook = head(network).register_forward_pre_hook(lambda _, inputs: setattr(seen, "inputs", inputs[0].detach()))
 
     @torch.no_grad()
     def pass_piece(ids_b: Tensor) -> Pass:
         seen.inputs = None
-        outputs_bC = network(samples.plain(ids_b)[0])
+        outputs_bC = network(samples.plain(ids_b)[0]).detach()  # it may switch gradients on itself
         return Pass(seen.inputs.cpu() if has_features and seen.inputs is not None else None, outputs_bC)
 
-    ids_m = send(ids_m, model_D.device)
-    with avoid_fused_attention():
+    ids_m = send(ids_m, samples.targets_n.device)
+    with hook, avoid_fused_attention():
         pieces = halve_until_fit(
             lambda size: job.engine.map(pass_piece, ids_m.split(size)), piece_size(samples, network)
         )

@@ -480,7 +480,7 @@ class RecordedRun:
         layer = scale_head(model, head(model), samples.plain(send(self.job.train_ids[:2], self.device))[0])
 
         def of(samples: Samples, ids_m: Tensor) -> tuple[Tensor, Tensor, Tensor]:
-            features_mF, outputs_mC = load_pass(self.job, row_D, samples, ids_m)
+            features_mF, outputs_mC = load_pass(self.job, row_D, samples, ids_m, network=model)
             if features_mF is None:
                 raise UsageError("the network does not call its last linear layer with inputs of one shape.")
             features_mF = features_mF.to(self.device, copy=True)
@@ -499,6 +499,6 @@ class RecordedRun:
         outputs [k, C], on the CPU. Without such a layer the outputs stand for its inputs. ``rows_ND``: other models
         than the final ones."""
         for row_D, shard in zip(self.final() if rows_ND is None else rows_ND, self.job.shards, strict=True):
-            features_kF, outputs_kC = compute_pass(self.job, row_D, self.job.samples, shard)
+            features_kF, outputs_kC = compute_pass(self.job, attach_network(self.job, row_D), self.job.samples, shard)
             has_rows = features_kF is not None and len(features_kF) == len(shard)
             yield (features_kF if has_rows else outputs_kC).flatten(1).float().cpu(), outputs_kC.double().cpu()

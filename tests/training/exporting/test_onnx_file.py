@@ -4,13 +4,17 @@ import dataclasses
 import json
 import logging
 import os
+import pickle
 import subprocess
 import sys
+import warnings
+from pathlib import Path
 
 import numpy as np
 import pandas as pd
 import pytest
 import torch
+from filelock import FileLock
 from torch import nn
 
 import decentralized as dl
@@ -59,6 +63,16 @@ def write_texts(folder):
 
 @pytest.fixture(scope="module")
 def exported(tmp_path_factory):
+    """Export once for all processes of a run of the tests, which share the folder of the cache."""
+    path = Path(os.environ["XDG_CACHE_HOME"], "exported.pickle")
+    with FileLock(f"{path}.lock"), warnings.catch_warnings():
+        warnings.filterwarnings("ignore", "the model always gives the same prediction")
+        if not path.exists():
+            path.write_bytes(pickle.dumps(export_runs(tmp_path_factory)))
+    return pickle.loads(path.read_bytes())
+
+
+def export_runs(tmp_path_factory):
     """Train and export a run of each kind. Return the folder, what a consumer found, and what the runs answer."""
     top, draw = tmp_path_factory.mktemp("onnx"), np.random.default_rng(0)
     folder, expected = top / "given", {}
@@ -109,7 +123,6 @@ def exported(tmp_path_factory):
 
 
 @pytest.mark.slow
-@pytest.mark.filterwarnings("ignore:the model always gives the same prediction")
 def test_another_program_gets_the_answers_of_the_run(exported):
     _, found, expected = exported
     for name in expected:

@@ -12,6 +12,7 @@ from decentralized import main_pruned
 from decentralized.attribution.cascade import differentiate_run
 from decentralized.attribution.method import score_samples
 from decentralized.training.scoring.audit import score_test_samples
+from decentralized.training.scoring.explain import spread_over_classes
 from decentralized.training.scoring.method_limits import select_options
 from decentralized.training.scoring.retrain import train_replicas
 from decentralized.training.scoring.stage1 import open_stage1
@@ -115,7 +116,8 @@ def test_wrong_predictions_and_what_is_behind_them(folder, capsys):
     assert main_pruned.main([*arguments(folder, "--explain", "wrong"), "--plots"]) == 0
     said, record = capsys.readouterr().out, load(folder / "run" / "explain.json")
     predictions = np.load(folder / "run/stage1/predictions.npz")
-    wrong = np.flatnonzero(predictions["targets"] != predictions["predicted"])[:100]
+    wrong = np.flatnonzero(predictions["targets"] != predictions["predicted"])
+    wrong = spread_over_classes(wrong.tolist(), predictions["targets"][wrong].tolist())
     assert [one["query"] for one in record["queries"]] == [f"test {i}" for i in wrong]
     one, i = record["queries"][0], int(wrong[0])
     assert one["truth"] == str(predictions["targets"][i]) and one["predicted"] == str(predictions["predicted"][i])
