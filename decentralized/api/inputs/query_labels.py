@@ -98,12 +98,17 @@ def split_labels(queries: Any, label_column: str | None, input_columns: Collecti
         fields = pd.DataFrame(queries)
     elif isinstance(first, Mapping):
         fields = {key: [row.get(key) for row in queries] for key in first}
+    return queries, find_label_field(fields, label_column, input_columns)
+
+
+def find_label_field(fields: Any, label_column: str | None, input_columns: Collection[str]) -> Any:
+    """Return the field with the name of the training's label. If that name is unknown, a usual one counts."""
     if not isinstance(fields, Mapping | pd.DataFrame | pd.Series):
-        return queries, None
+        return None
     keys = {plain_name(str(key)): key for key in fields.keys()}
     inputs = set(map(plain_name, input_columns))
     names = [plain_name(label_column)] if label_column else [name for name in TARGET_KEYS if name not in inputs]
-    return queries, next((fields[keys[name]] for name in names if name in keys), None)
+    return next((fields[keys[name]] for name in names if name in keys), None)
 
 
 def is_labelled_sample(value: Any) -> bool:

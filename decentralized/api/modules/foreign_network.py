@@ -82,13 +82,15 @@ class ForeignNetwork(nn.Module):
         return self.convert(outputs) if logits is None else logits
 
     def call_model(self, inputs: Any) -> Any:
-        """Pass the inputs; a dictionary by keywords, as far as the module has these."""
+        """Pass the inputs in the form that the module takes."""
         if isinstance(inputs, list):  # one argument, or several
             with contextlib.suppress(TypeError, AttributeError):
                 return self.model(inputs)
             return self.model(*inputs)
-        if not isinstance(inputs, Mapping):
-            return self.model(inputs)
+        return self.pass_fields(inputs) if isinstance(inputs, Mapping) else self.model(inputs)
+
+    def pass_fields(self, inputs: Mapping[str, Any]) -> Any:
+        """Pass the fields that the module names as keywords. If it names none, pass the only tensor, or else all."""
         parameters = inspect.signature(self.model.forward).parameters
         takes_any = any(parameter.kind is parameter.VAR_KEYWORD for parameter in parameters.values())
         tensors = [key for key, value in inputs.items() if isinstance(value, Tensor)]
