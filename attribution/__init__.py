@@ -8,7 +8,8 @@ IF, DICE and Delete are in utils/influence.py.
     dice.py         DICE for pairs of workers
     if_variants.py  the special cases of IF
     adjoint.py      one step of a run backwards, for cascade and DICE
-    kfac.py         the influence function through all layers of any module, with kronecker.py and layer_gradients.py
+    kfac.py         the influence function through all layers of any module, with layer_gradients.py
+    kronecker.py    its curvature, with column_moments.py; legacy.py has that of older runs
     harm.py         the test of which samples harm the validation set, on arrays
 """
 

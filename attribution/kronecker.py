@@ -4,8 +4,10 @@
 
 Its inverse turns a gradient V [O, I] into S^-1 V A^-1. Each group of a convolution has its own two factors. A factor
 that is wider than WIDEST keeps only blocks on its diagonal, since its cost grows with the cube of its width.
+S is damped by its mean eigenvalue, and each column of A by its own size (column_moments.py).
 
-Legend: B batch, G groups, T positions, I inputs of a group, O its outputs, W either of these, K the width of a block.
+Legend: B batch, G groups, T positions, I inputs of a group, O its outputs, W either of these, K the width of a block,
+N positions of a batch.
 """
 
 from __future__ import annotations
@@ -15,10 +17,11 @@ from typing import NamedTuple
 import torch
 from torch import Tensor
 
+from decentralized.attribution.column_moments import NEGLIGIBLE, ColumnMoments, widen
 from decentralized.attribution.layer_gradients import Gradients
 from decentralized.utils.errors import UsageError
 
-DAMPING = 0.1  # of a factor's mean eigenvalue
+DAMPING = 0.1
 WIDEST = 1200  # a 3 x 3 convolution of 128 channels stays whole
 NOT_FINITE = "kfac needs finite outputs and gradients: check the inputs for NaN, or train with a smaller learning rate."
 
@@ -55,21 +58,46 @@ class FactorSums:
         self.inputs: Factor = []
         self.outputs: Factor = []
         self.positions: Tensor | float = 0.0
+        self.moments: ColumnMoments | None = None
 
     def add(self, gradients: Gradients, weights_B: Tensor) -> None:
         """Add a batch. Positions without a gradient do not count, so the padding of a text changes nothing."""
         a_BGTI, g_BGTO = gradients
         is_used_B1T1 = g_BGTO.ne(0).any(3, keepdim=True).any(1, keepdim=True)
         weights_B1T1 = weights_B.to(a_BGTI.dtype).view(-1, 1, 1, 1) * is_used_B1T1
-        add_squares(self.inputs, a_BGTI * weights_B1T1.sqrt())
+        self.add_inputs(a_BGTI, weights_B1T1)
         add_squares(self.outputs, g_BGTO * weights_B1T1.sqrt())
         self.positions = self.positions + weights_B1T1.sum()
 
+    def add_inputs(self, a_BGTI: Tensor, weights_B1T1: Tensor) -> None:
+        """Add the inputs of a batch, as distances from a row that counts."""
+        rows_GNI = a_BGTI.transpose(0, 1).flatten(1, 2)
+        self.moments = self.moments or ColumnMoments(rows_GNI)
+        add_squares(self.inputs, self.moments.add(rows_GNI, weights_B1T1.flatten())[None])
+
     def invert(self, total_weight: float) -> InverseCurvature:
         """Return the inverse of the damped factors, which takes the place of the sums."""
-        return InverseCurvature(
-            invert_mean(self.inputs, float(self.positions)), invert_mean(self.outputs, total_weight)
-        )
+        return InverseCurvature(self.invert_inputs(), invert_mean(self.outputs, total_weight))
+
+    def invert_inputs(self) -> Factor:
+        """Return the inverse of the damped A. A layer that has seen only zeros gets zeros."""
+        weight = float(self.positions)
+        if self.moments is None or not weight:
+            return [block_GKK.zero_() for block_GKK in self.inputs]
+        means_GI, shifts_GI, sizes_GI = self.moments.measure(weight)
+        scale = float((sizes_GI + means_GI**2).mean())
+        if not scale < torch.inf:
+            raise UsageError(NOT_FINITE)
+        if scale < NEGLIGIBLE:
+            return [block_GKK.zero_() for block_GKK in self.inputs]
+        columns = torch.stack([means_GI, shifts_GI, sizes_GI]).tensor_split(len(self.inputs), -1)
+        for block_GKK, (means_GK, shifts_GK, sizes_GK) in zip(self.inputs, columns, strict=True):
+            factor_GKK = widen(block_GKK) / weight
+            factor_GKK.addcmul_(shifts_GK[:, :, None], shifts_GK[:, None], value=-1)  # now the covariance
+            factor_GKK.addcmul_(means_GK[:, :, None], means_GK[:, None])
+            factor_GKK.diagonal(dim1=1, dim2=2).add_(sizes_GK, alpha=DAMPING)
+            block_GKK.copy_(torch.cholesky_inverse(torch.linalg.cholesky(factor_GKK)))
+        return self.inputs
 
 
 def cut_blocks(rows_BGTW: Tensor) -> tuple[Tensor, ...]:
@@ -93,7 +121,7 @@ def invert_mean(sums: Factor, count: float) -> Factor:
     if not scale < torch.inf:
         raise UsageError(NOT_FINITE)
     for block_GKK in sums:
-        if scale < 1e-30:
+        if scale < NEGLIGIBLE:
             block_GKK.zero_()
             continue
         block_GKK.div_(scale).diagonal(dim1=1, dim2=2).add_(DAMPING)

@@ -124,6 +124,19 @@ def test_one_logit_ranks_as_two_do(seed):
         assert correlate(dl.influence(one, (X, y), queries), dl.influence(two, (X, y), queries)) > 0.95
 
 
+@seeds
+@pytest.mark.parametrize("activation", [nn.Tanh(), nn.ReLU()])
+def test_units_and_offsets_of_columns_keep_the_ranks(seed, activation):
+    network, X, y = make_rows(seed)
+    network[1] = activation
+    expected = score_rows(network, X, y)
+    units, offsets = torch.tensor([[1e-5, 10, 300, 1e11], [0, 2000, -1200, 1e12]]).double()
+    with torch.no_grad():
+        network[0].weight /= units
+        network[0].bias -= network[0].weight @ offsets
+    assert correlate(score_rows(network.float(), X * units + offsets, y), expected) > 0.99
+
+
 def test_the_scores_of_a_regression_follow_exact_retraining():
     _, X, _ = make_rows()
     rows, y = F.pad(X, (0, 1), value=1.0), X.sum(1) + torch.randn(40)

@@ -10,6 +10,8 @@ from torch.nn import functional as F
 
 from decentralized.attribution import kfac, kronecker
 from decentralized.attribution.kfac import Batches, Resources, compute_influence
+from decentralized.attribution.layer_gradients import Gradients
+from decentralized.attribution.legacy import UniformlyDampedSums
 from decentralized.utils.errors import UsageError
 
 N, Q, C = 7, 3, 3
@@ -78,11 +80,20 @@ def list_positions(output, layer):
     return channels_last.reshape(-1, len(layer.weight)).unflatten(1, (getattr(layer, "groups", 1), -1))
 
 
-def score_explicitly(network, layer, train, queries, weights, mask=lambda factor: factor):
+def measure_sizes(rows, shares):
+    average = partial(torch.tensordot, shares.double(), dims=1)
+    squares = (rows - average(rows)) ** 2
+    sizes = (average(squares**2) / average(squares)).maximum(1e-4 * average(rows) ** 2)
+    is_bias = (rows == 1).all(0)
+    is_known = (2.5 * average(squares**2) <= len(rows) * average(squares) ** 2) & ~is_bias
+    return sizes.where(is_known, sizes.maximum(sizes[is_known].median())).masked_fill(is_bias, 0)
+
+
+def score_explicitly(network, layer, train, queries, weights, mask=lambda factor: factor, is_uniform=False):
     generator = torch.Generator().manual_seed(0)
     torch.randperm(N, generator=generator)
     A = S = positions = 0
-    outputs = []
+    outputs, rows, row_weights = [], [], []
     with layer.register_forward_hook(lambda _, x, output: outputs.append((x[0].detach(), output)) or output.clone()):
         for i in train.ids.split(1):
             outputs.clear()
@@ -95,15 +106,20 @@ def score_explicitly(network, layer, train, queries, weights, mask=lambda factor
                 A = A + weights[i] * torch.einsum("tgi,tgj->gij", a, a)
                 S = S + weights[i] * torch.einsum("tgi,tgj->gij", g, g)
                 positions += weights[i] * len(a)
+                rows.append(a)
+                row_weights.append(weights[i].expand(len(a)))
 
-    def damp(factor):
-        return (mask(factor) + 0.1 * factor.diagonal(0, 1, 2).mean() * torch.eye(factor.shape[1]).double()).contiguous()
+    def damp(factor, sizes=None):
+        if sizes is None:
+            sizes = factor.diagonal(0, 1, 2).mean().expand(factor.shape[1])
+        return (mask(factor) + 0.1 * sizes.diag_embed()).contiguous()
 
     def list_gradients(samples):
         inputs, labels = samples.read(samples.ids)
         return torch.stack([differentiate(loss, layer).flatten() for loss in samples.loss(network(inputs), labels)])
 
-    curvature = torch.block_diag(*map(torch.kron, damp(S / weights.sum()), damp(A / positions)))
+    sizes = None if is_uniform else measure_sizes(torch.cat(rows), torch.cat(row_weights) / positions)
+    curvature = torch.block_diag(*map(torch.kron, damp(S / weights.sum()), damp(A / positions, sizes)))
     return list_gradients(queries) @ torch.linalg.solve(curvature, list_gradients(train).T) * weights / weights.sum()
 
 
@@ -122,6 +138,25 @@ def test_each_kind_of_layer_equals_autograd_with_kronecker_products(kind, monkey
     sets = [queries._replace(ids=queries.ids[:2]), queries._replace(ids=queries.ids[2:])]
     sums = torch.stack([expected[:2].sum(0), expected[2]])
     torch.testing.assert_close(compute_influence(network, train, sets, weights), sums)
+
+
+def test_older_runs_damp_all_inputs_alike():
+    network, train, queries = make_case(*BODIES["grouped conv2d"])
+    weights = torch.ones(N).double()
+    layers = list_layers(network)
+    expected = sum(score_explicitly(network, layer, train, queries, weights, is_uniform=True) for layer in layers)
+    torch.testing.assert_close(compute_influence(network, train, queries, make_sums=UniformlyDampedSums), expected)
+
+
+@pytest.mark.parametrize("rest, spike", [(0, 0), (0, 1e-4), (-0.8, 0), (1, -1e-3)])
+def test_a_nearly_dead_column_does_not_inflate_the_scores(rest, spike):
+    rows = torch.randn(200, 1, 1, 4, generator=torch.Generator().manual_seed(0))
+    rows[..., 0], rows[..., 3] = rest, 1
+    rows[7, ..., 0] += spike
+    sums = kronecker.FactorSums()
+    sums.add(Gradients(rows + 50, 0 * rows), torch.ones(200))  # padding
+    sums.add(Gradients(rows, rows), torch.ones(200))
+    assert 1 < sums.invert(200).inputs[0][0, 0, 0] < 10
 
 
 def test_wide_factors_keep_their_diagonal_blocks(monkeypatch):

@@ -329,6 +329,8 @@ class Rules(int):
     has_all_wrong_labels_in_scores = Since(15)
     # after a short training of a large run, three models judge the labels; before, eight did
     has_three_judging_models = Since(15)
+    # kfac damps each input by its own size, and skips a language model's padding; before, it damped all inputs alike
+    has_damping_by_column = Since(15)
 
 
 def record_rules(rules: int) -> dict[str, int]:
