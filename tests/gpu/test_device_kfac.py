@@ -1,10 +1,13 @@
 """kfac on the stand-in accelerator."""
 
+from unittest.mock import patch
+
 import pytest
 import torch
 from torch import nn
 
 import decentralized as dl
+from decentralized.attribution import kfac
 from decentralized.attribution.method import Options
 from decentralized.training.scoring import kfac_scores
 from decentralized.utils.process.progress import ignored
@@ -31,6 +34,8 @@ def score_on(device):
 @in_own_process
 def test_the_device_gives_the_scores_of_the_cpu():
     expected = score_on("cpu")
-    with stand_in() as log:
-        torch.testing.assert_close(score_on("cuda"), expected)
+    with stand_in() as log, patch.object(kfac, "plan_passes", wraps=kfac.plan_passes) as plan:
+        with patch("torch.cuda.mem_get_info", return_value=(10**9, 10**10)):
+            torch.testing.assert_close(score_on("cuda"), expected)
         assert log.errors == [] and log.kernels["cholesky_inverse"]
+        assert {call.args[2].memory for call in plan.call_args_list} == {0.9e9}  # of the free memory

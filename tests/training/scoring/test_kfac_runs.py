@@ -1,5 +1,7 @@
 """kfac on runs, the choice of the method that explains, and audits with repeats."""
 
+from unittest.mock import Mock
+
 import numpy as np
 import pandas as pd
 import pytest
@@ -8,6 +10,7 @@ from sklearn.datasets import load_diabetes
 
 import decentralized as dl
 from decentralized import main, main_pruned
+from decentralized.attribution import Options, kfac
 from decentralized.training.scoring import kfac_scores
 from decentralized.training.scoring.averaged_models import read_models
 from decentralized.training.scoring.retrain import reseed_job, run_retrainings, train_replicas
@@ -50,6 +53,13 @@ def test_new_runs_take_kfac_where_cascade_would_warn(tmp_path, capsys, rules, me
     assert main_pruned.main(["--stage1_dir", str(run.folder), "--explain", "0", "--no-plots"]) == 0
     assert read_json(run.folder / "explain.json")["method"] == method
     assert ("use kfac, or cnn_smooth_stem" in capsys.readouterr().err) == (method == "cascade")
+
+
+@pytest.mark.parametrize(("rules", "sums"), [(15, "FactorSums"), (14, "UniformlyDampedSums")])
+def test_a_run_keeps_the_damping_of_its_format(monkeypatch, rules, sums):
+    monkeypatch.setattr(kfac, "fit_curvatures", fit := Mock(wraps=kfac.fit_curvatures))
+    kfac_scores.score_validation(recorded(digits_job(rules=rules)), Options(), lambda _: None)
+    assert fit.call_args.args[-1].__name__ == sums
 
 
 def test_explain_takes_the_run_of_main(tmp_path):
