@@ -20,7 +20,6 @@ else:
     use_one_thread()
 
 import argparse
-import shlex
 from pathlib import Path
 from typing import Any
 
@@ -45,6 +44,7 @@ from decentralized.utils.config.parser import make_config
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say
+from decentralized.utils.process.shell_words import quote_word
 from decentralized.utils.stored import sentences
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.sentences import DRAWING, align_columns
@@ -89,7 +89,7 @@ def check_stage(stage: Path, asked: argparse.Namespace) -> None:
     if count_suspects(check):
         again = {"stage1_dir": folder if RunFolder(stage).is_stage1 else stage, "dataset_path": asked.dataset_path}
         again |= {name: value for name, value in vars(config).items() if is_own(value)}
-        flags = " ".join(f"--{name} {shlex.quote(str(value))}" for name, value in again.items() if value)
+        flags = " ".join(f"--{name} {quote_word(value)}" for name, value in again.items() if value)
         if can_refit(run.job):
             print(f"to train again with the corrected labels: python main_pruned.py {flags} --wrong_labels relabel")
         else:

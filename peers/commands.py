@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import os
-import shlex
 import sys
 from argparse import Namespace
 from collections.abc import Iterator
@@ -24,6 +23,7 @@ from decentralized.utils.files import make_flushed_folder
 from decentralized.utils.hub import stay_offline
 from decentralized.utils.process.command import explain_interrupt
 from decentralized.utils.process.progress import say
+from decentralized.utils.process.shell_words import join_words, quote_word
 from decentralized.utils.registry import spell_dataset
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.user_code import allow, is_own
@@ -285,7 +285,7 @@ def score_owner(asked: Namespace) -> None:
         owner.score()
         lowest = samples.choose(samples.load_rows(run.path, "cascade"), SHOWN, None)
         lines = [describe_scores(run), samples.table(shorten_texts(lowest, run))]
-        lines.append(f"all scores: python -m decentralized samples {shlex.quote(str(run))} --all --csv scores.csv")
+        lines.append(f"all scores: python -m decentralized samples {quote_word(run)} --all --csv scores.csv")
         if find_pruning_obstacle(owner) is None:
             lines.append(f"to remove harmful samples, all owners run: {spell_command('prune', asked)}")
         print("\n".join([*lines, publish_report(run, owner.job.config), *describe_result(run)[1]]), flush=True)
@@ -470,7 +470,7 @@ def spell_command(name: str, asked: Namespace) -> str:
     for flag in ("key", "listen", "results_dir", "run_name", "device"):
         words += [f"--{flag}", str(value)] if (value := getattr(asked, flag, None)) else []
     program = "peers" if sys.orig_argv[1:3] == ["-m", "peers"] else "decentralized peers"
-    return f"python -m {program} {shlex.join(words)}"
+    return f"python -m {program} {join_words(words)}"
 
 
 def shorten_texts(rows: list[Row], run: RunFolder) -> list[Row]:

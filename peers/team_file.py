@@ -12,7 +12,6 @@ import json
 import re
 import reprlib
 import secrets
-import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -28,6 +27,7 @@ from decentralized.utils.config.parser import make_config
 from decentralized.utils.digest import digest_json
 from decentralized.utils.errors import DamagedFile, UsageError, nearest, show_text
 from decentralized.utils.files import parse_json, read_bytes, replaced
+from decentralized.utils.process.shell_words import join_words
 from decentralized.utils.registry import NEIGHBOURS
 from decentralized.utils.stored.checked_json import Positive, Record
 from decentralized.utils.stored.formats import FORMAT, Rules, check_format
@@ -375,7 +375,7 @@ def describe_team(team: Team) -> list[str]:
     lines = [
         f"team      {team.fingerprint} (compare this fingerprint once, by another channel)",
         f"owners    {', '.join(owners)}",
-        f"flags     {show_text(shlex.join(words), 2000) or 'none'}",
+        f"flags     {show_text(join_words(words), 2000) or 'none'}",
     ]
     if terms.previous:
         lines.append(f"follows   team-{terms.previous.digest[:8]}, whose owners keep their test samples")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
@@ -29,6 +28,7 @@ from decentralized.training.scoring.stage1 import FinishedRun, Stage1
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say
+from decentralized.utils.process.shell_words import join_words
 from decentralized.utils.registry import AUTO, Share
 from decentralized.utils.stored import sentences
 
@@ -43,7 +43,7 @@ def advise_shares(config: PruningConfig, argv: Sequence[str]) -> None:
     if is_one_share and config.prunes_by not in (None, "noprune") and LARGE_SHARE <= config.train_ratio < 1:
         words, _ = take_flags(argv, ["train_ratio"])
         words = [word for word in words if word != "--overwrite"]
-        command = shlex.join(["python", "main_pruned.py", *words, "--train_ratio", "0.2", "0.6", "0.9"])
+        command = join_words(["python", "main_pruned.py", *words, "--train_ratio", "0.2", "0.6", "0.9"])
         say(f"keeping {sentences.format_share(config.train_ratio)} removes little; to compare shares, run: {command}")
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from pathlib import Path
 from typing import Any
 
@@ -17,6 +16,7 @@ from decentralized.pruning.stage2.folders import comparison_name
 from decentralized.pruning.stage2.stage_comparison import locate_compared
 from decentralized.training.scoring.method_limits import is_deep
 from decentralized.training.scoring.stage1 import FinishedRun, Stage1, sheet_of
+from decentralized.utils.process.shell_words import quote_word
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.later_model import locate_new_model
 from decentralized.utils.stored.sentences import (
@@ -162,4 +162,4 @@ def describe_loss_curves(folder: Path, has_plots: bool) -> str:
         picture = RunFolder(folder).stage1.path / "plots" / "training.png"
     if has_plots and picture.is_file():
         return f"loss curves: {picture}"
-    return f"loss curves: python -m visualization.plot_utils {shlex.quote(str(folder))} --loss"
+    return f"loss curves: python -m visualization.plot_utils {quote_word(folder)} --loss"

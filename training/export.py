@@ -13,7 +13,6 @@ and needs only onnxruntime and Pillow. An export is kept only if its outputs mat
 from __future__ import annotations
 
 import argparse
-import shlex
 from pathlib import Path
 
 from decentralized.training.exporting.model_notes import describe_privacy, takes_image_files
@@ -26,6 +25,7 @@ from decentralized.utils.config.parser import Parser
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.command import command, leave
 from decentralized.utils.process.progress import say
+from decentralized.utils.process.shell_words import quote_word
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.later_model import mention_later_model
 from decentralized.utils.user_code import CODE, allow_all
@@ -74,7 +74,7 @@ def main(argv: list[str]) -> None:
     print(f"exported: {path}")
     print(describe_privacy(trained))
     if path.is_file() and takes_image_files(trained) and has_script(path):
-        print(f"to apply it to image files: python {shlex.quote(str(locate_script(path)))} IMAGE...")
+        print(f"to apply it to image files: python {quote_word(locate_script(path))} IMAGE...")
 
 
 if __name__ == "__main__":

@@ -21,7 +21,6 @@ import itertools
 import json
 import math
 import re
-import shlex
 import sys
 import typing
 import warnings
@@ -54,6 +53,7 @@ from decentralized.utils.process.command import (
     restore_settings,
 )
 from decentralized.utils.process.progress import bar, within
+from decentralized.utils.process.shell_words import join_words
 from decentralized.utils.registry import PICTURES, load
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.formats import FORMAT
@@ -289,7 +289,7 @@ def command_of(cell: Cell) -> str:
         words += [] if left_out else [word]
     own = ["--results_dir", cell.config.results_dir, "--run_name", cell.name]
     own += ["--resume"] if cell.config.resume else ["--overwrite"]
-    return f"python main.py {shlex.join([*words, *own])}"
+    return f"python main.py {join_words([*words, *own])}"
 
 
 def run_cells(cells: Sequence[Cell], run_cell: RunCell) -> dict[str, Any]:

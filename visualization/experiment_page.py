@@ -6,13 +6,13 @@ shares accuracy.png and accuracy.pdf. Another one in the same folder gets experi
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 from matplotlib.figure import Figure
 
+from decentralized.utils.process.shell_words import quote_word
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_json, write_json
 from decentralized.visualization import experiment_table
@@ -84,7 +84,7 @@ def make_report(folder: Path) -> Report:
             parts.append(Picture(picture, "The test result against the kept share in each setting"))
         if (picture := locate_beside(path, "loss.png")).is_file():
             parts.append(Picture(picture, "The loss over epochs in each setting"))
-        run = shlex.quote(str(folder / experiment["runs"][0]["folder"]))
+        run = quote_word(folder / experiment["runs"][0]["folder"])
         commands = [(f"python -m visualization.plot_utils {run}", "draws the plots of one of its runs")]
         if experiment["command"]:  # one from Python has none
             commands.insert(0, (experiment["command"], "repeats this experiment"))

@@ -6,7 +6,6 @@ Legend: R rows, K columns.
 from __future__ import annotations
 
 import re
-import shlex
 import unicodedata
 from collections.abc import Collection
 from itertools import islice
@@ -21,6 +20,7 @@ from decentralized.data.tables.notation import write_cells
 from decentralized.data.tables.table_files import ExportRoles, plain_name
 from decentralized.former_names import forward_names
 from decentralized.utils.process.notes import Note
+from decentralized.utils.process.shell_words import quote_word
 from decentralized.utils.wording import count_noun
 
 ANNOTATOR = r"(?:annotator|rater|labell?er|coder)"
@@ -86,7 +86,7 @@ def remove_rejected(cells: pd.DataFrame, label: str, but: Collection[str]) -> tu
         else:
             labels_R[is_refused_R] = ""
             fact = f"{name} says {words} in {rows}, so they have no label"
-            notes.append(Note(f"{fact}; --ignore_columns {shlex.quote(name)} keeps them", fact=fact))
+            notes.append(Note(f"{fact}; --ignore_columns {quote_word(name)} keeps them", fact=fact))
     return labels_R.tolist(), verdict_names, notes
 
 
@@ -132,7 +132,7 @@ def find_items(
     may_be_chance = pairs.duplicated().mean() > TWICE or 2 * pairs["annotator"].nunique() > len(pairs)
     if is_shared and (content or not may_be_chance):
         fact = f"the rows of one sample are joined, since {annotators[0]} names annotators"
-        note = Note(f"{fact}; --ignore_columns {shlex.quote(annotators[0])} keeps all rows", fact=fact)
+        note = Note(f"{fact}; --ignore_columns {quote_word(annotators[0])} keeps all rows", fact=fact)
         return item_R, of_answers, [note]
     return None, [], [] if content else _say_differences(cells[keys])
 

@@ -5,7 +5,6 @@ Legend: R rows, D distinct values, G groups, K other columns.
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Mapping
 
 import numpy as np
@@ -14,6 +13,7 @@ import pandas as pd
 from decentralized.data.columns.encoding import Values
 from decentralized.data.columns.guesses import FEWEST_PERSONS, is_identifier_name, names_person, split_words
 from decentralized.data.core.file_search import listed
+from decentralized.utils.process.shell_words import quote_word
 
 MOST_ROWS, MOST_COLUMNS = 20_000, 50  # that are looked at
 FEWEST_ROWS, FEWEST_GROUPS = 30, 10
@@ -93,7 +93,7 @@ def suggest_group(candidates: Mapping[str, np.ndarray], values: Values, is_test_
     _, name, shared_count = min(suggestions)
     return [
         f"{shared_count:,} of {int(is_test_R.sum()):,} test rows have the same {name} as a training row: if these are "
-        f"rows of one person or thing, test results are too good; --group_column {shlex.quote(name)} keeps them "
+        f"rows of one person or thing, test results are too good; --group_column {quote_word(name)} keeps them "
         "together"
     ]
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import shlex
 from pathlib import Path
 
 from decentralized.data.labelling import sample_list
@@ -18,6 +17,7 @@ from decentralized.data.labelling.table_of_files import (
 )
 from decentralized.data.tables.table_files import Table, suffix_of
 from decentralized.utils.errors import UsageError
+from decentralized.utils.process.shell_words import quote_word
 
 
 def explain_unused_tables(found: Found, kind: Kind, rules: int) -> dict[str, str]:
@@ -50,7 +50,7 @@ def _explain_table(table: Table, stems: set[str], kind: Kind, rules: int) -> str
     rows = read_rows_of_files(table, stems, rules, None, report=report)
     if not rows:
         return "no column looks like labels: choose one with --label_column"
-    flag = f"--label_column {shlex.quote(report.column)}"
+    flag = f"--label_column {quote_word(report.column)}"
     if 2 * len(rows) < len(stems):
         return f"it names only {len(rows):,} of {len(stems):,} {kind.many}: {flag} uses just these"
     return f"if it has the labels, add {flag}"

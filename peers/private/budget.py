@@ -12,7 +12,6 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import hashlib
-import shlex
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -23,6 +22,7 @@ from decentralized.peers.private.accounting import add_epsilons, format_epsilon
 from decentralized.peers.private.private_terms import LARGEST_EPSILON, SMALLEST_EPSILON
 from decentralized.utils.errors import DamagedFile, UsageError, show_text
 from decentralized.utils.files import flush_folder
+from decentralized.utils.process.shell_words import quote_word
 from decentralized.utils.stored.checked_json import Count, Record, read_json
 from decentralized.utils.stored.formats import FORMAT, check_format
 from decentralized.utils.stored.run_files import write_json
@@ -174,7 +174,7 @@ class BudgetFile:
         return UsageError(f"{cause}. To allow the run: {self._spell_limit(total)}")
 
     def _spell_limit(self, limit: str = "EPSILON") -> str:
-        return f"python -m decentralized peers budget {shlex.quote(str(self.key_path))} --limit {limit}"
+        return f"python -m decentralized peers budget {quote_word(self.key_path)} --limit {limit}"
 
     def _refuse_restored_folder(self) -> UsageError:
         return UsageError(

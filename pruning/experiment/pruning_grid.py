@@ -8,7 +8,6 @@ from __future__ import annotations
 import dataclasses
 import itertools
 import os
-import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -25,6 +24,7 @@ from decentralized.utils.config.conditions import check_given, check_options, na
 from decentralized.utils.config.parser import parse, read_flags
 from decentralized.utils.config.pruning_flags import PruningCommand, PruningConfig
 from decentralized.utils.errors import UsageError, name_flag
+from decentralized.utils.process.shell_words import join_words
 from decentralized.utils.registry import INFLUENCE, is_of_user
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_json
@@ -50,7 +50,7 @@ class Plan:
 def run_experiment(argv: Sequence[str]) -> int:
     """Run what is missing of an experiment, and print its table. Return the exit code: 2 where a cell failed."""
     plan = plan_experiment(argv)
-    record_path, lines = run_plan(plan, f"python main_pruned.py {shlex.join(argv)}")
+    record_path, lines = run_plan(plan, f"python main_pruned.py {join_words(argv)}")
     print("\n".join(lines))
     return 2 if RunFolder.read_experiment(record_path)["failed"] else 0
 

@@ -22,7 +22,6 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-import shlex
 import warnings
 from collections.abc import Callable
 from pathlib import Path
@@ -39,6 +38,7 @@ from decentralized.utils.config.parser import Given, as_flags, make_config
 from decentralized.utils.config.pruning_flags import EXCLUDING, IMAGE_DEFAULTS, PruningCommand, PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import say, say_once
+from decentralized.utils.process.shell_words import quote_word
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.formats import Rules
 
@@ -83,7 +83,7 @@ def suggest_last_run(config: PruningConfig) -> None:
         stages = [stage for run in runs for stage in run.list_first_stages() if stage.is_finished]
         last = max(stages, key=lambda stage: stage.summary_path.stat().st_mtime, default=None)
         if last and (name := last.read_setup()["config"].get("dataset_name")) != config.dataset_name:
-            flag = f"--stage1_dir {shlex.quote(str(last.path.parent))}"
+            flag = f"--stage1_dir {quote_word(last.path.parent)}"
             say_once(f"using the default data, {config.dataset_name}; to use your last run ({name}), add {flag}")
 
 
@@ -115,7 +115,7 @@ def find_run_of_main(own: PruningConfig, given: Given) -> PruningConfig | None:
 
 def describe_passed_run(own: PruningConfig, plain: PruningConfig, folder: Path) -> str:
     """Return that a command scores a new run of its ``own``, though ``main.py`` has trained one of the same flags."""
-    flag = f"--stage1_dir {shlex.quote(str(folder))}" if plain.seeds == 1 else f"--model {plain.model}"
+    flag = f"--stage1_dir {quote_word(folder)}" if plain.seeds == 1 else f"--model {plain.model}"
     return (
         f"not using the finished run of main.py ({plain.model}): a new run of {own.model} is scored, whose scores are "
         f"more reliable\nto score the finished run instead, add {flag}"

@@ -13,6 +13,7 @@ import sys
 import traceback
 from pathlib import Path
 
+from decentralized.utils.process.shell_words import quote_word
 from decentralized.utils.wording import inflect_noun
 
 DISTRIBUTION = "decentralized-learning"
@@ -78,7 +79,7 @@ def describe_gaps(missing: list[str], outdated: list[str], is_notebook: bool) ->
     cause = f"{python} {', and '.join(gaps)}"
     if is_notebook:
         return f"{cause}: run %pip {install}"
-    quoted_python = f'"{python}"' if " " in python else python
+    quoted_python = quote_word(python)
     if ENVIRONMENT.is_dir() and ENVIRONMENT.resolve() != Path(sys.prefix).resolve():
         return f"{cause}: activate the environment {ENVIRONMENT}, or run {quoted_python} -m pip {install}"
     return f"{cause}: run {quoted_python} -m pip {install}"

@@ -7,6 +7,8 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import TypeVar
 
+from decentralized.utils.process.shell_words import join_words
+
 T = TypeVar("T")
 R = TypeVar("R")
 
@@ -25,7 +27,7 @@ class ResultsMissing(Exception):  # noqa: N818, nothing is wrong
     def what_to_do(self) -> str:
         """Return the lines that the command prints."""
         count, recipes = (sum(counts) for counts in zip(*self.missing.values(), strict=True))
-        command = f"python -m training.job {shlex.join(map(str, self.missing))}"
+        command = f"python -m training.job {join_words(self.missing)}"
         parts = min(MOST_PARTS, recipes)
         log = shlex.quote(f"{next(iter(self.missing))}/part-%a.log")
         task = shlex.quote(f"{command} --part $SLURM_ARRAY_TASK_ID/{parts}")

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 import re
-import shlex
 import unicodedata
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -13,6 +12,7 @@ from typing import Any
 import numpy as np
 
 from decentralized.utils.process.progress import say
+from decentralized.utils.process.shell_words import quote_word
 from decentralized.utils.registry import AUTO, Share, get_selection_entry, list_selections
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_result import Interval, Metric, Result, spell_metric
@@ -183,8 +183,8 @@ def describe_old_report(folder: Path) -> str:
     """Return a further line on how to update the report in a folder; empty where there is none."""
     if not RunFolder(folder).report_path.is_file():
         return ""
-    commands = [f"python -m visualization.{name} {shlex.quote(str(folder))}" for name in ("plot_utils", "report")]
-    return f"\nreport.html is out of date; to draw the plots and write it again: {' && '.join(commands)}"
+    commands = [f"python -m visualization.{name} {quote_word(folder)}" for name in ("plot_utils", "report")]
+    return "\n  ".join(["\nreport.html is out of date; to draw the plots and write it again:", *commands])
 
 
 def describe_privacy(found: Mapping[str, Any]) -> str:

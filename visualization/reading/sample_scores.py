@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import shlex
 import warnings
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -13,6 +12,7 @@ from typing import Any
 import numpy as np
 
 from decentralized.utils.errors import UsageError, unknown_name
+from decentralized.utils.process.shell_words import quote_word
 from decentralized.utils.registry import BASELINES, INFLUENCE, RANDOM_SCORES
 from decentralized.utils.stored.checked_json import damaged, read_json
 from decentralized.utils.stored.folder_reader import RunFolder
@@ -172,6 +172,6 @@ def owners_of(stage: Path, workers: int) -> list[str]:
 
 def _how_to_score(stage: Path, method: str) -> str:
     return (
-        f"compute them: python main_pruned.py --config {RunFolder(stage).config_path} --stage1_dir {stage} "
-        f"--pruning_algorithm {shlex.quote(strip_digest(method))}"
+        f"compute them: python main_pruned.py --config {quote_word(RunFolder(stage).config_path)} "
+        f"--stage1_dir {quote_word(stage)} --pruning_algorithm {quote_word(strip_digest(method))}"
     )

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import shlex
 from pathlib import Path
 from typing import Any
 
+from decentralized.utils.process.shell_words import quote_word
 from decentralized.utils.registry import SECTIONS, load
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.visualization.drawing.measures import setting_text
@@ -24,8 +24,8 @@ def list_last_sections(folder: Path, application: str, run: Path | None = None) 
     config = read_optional(path).get("config") or {}
     flags = [[f"--{name}", setting_text(value)] for name, value in config.items() if value not in (None, [], "")]
     lines = [
-        (f"python -m {application} --config {shlex.quote(str(path))}", "repeats this run"),
-        (f"python -m visualization.report {shlex.quote(str(folder))}", "writes this page again"),
+        (f"python -m {application} --config {quote_word(path)}", "repeats this run"),
+        (f"python -m visualization.report {quote_word(folder)}", "writes this page again"),
     ]
     return [
         Section("How to repeat it", [Commands(lines)]),

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import shlex
 from pathlib import Path
 from typing import Any
 
 import numpy as np
 
+from decentralized.utils.process.shell_words import quote_word
 from decentralized.utils.stored import sentences
 from decentralized.utils.stored.run_files import read_json
 from decentralized.utils.user_code import is_own
@@ -121,20 +121,20 @@ def commands(run: Records) -> Commands:
     """What repeats the run, proves its scores, and writes the page again."""
     of_pruning = ("pruning_algorithm", "model_A", "model_B")
     names = [name for name, value in run.config.items() if is_own(value) and name not in of_pruning]
-    own = {name: f" --{name} {_quoted(run.config[name])}" for name in names}
-    config = _quoted(run.stage_folder.config_path) + "".join(own.values())  # own code runs only where it is named
+    own = {name: f" --{name} {quote_word(run.config[name])}" for name in names}
+    config = quote_word(run.stage_folder.config_path) + "".join(own.values())  # own code runs only where it is named
     lines = [(f"python main.py --config {config}", "repeats this run, bitwise identical on the same machine")]
     compared = {path for record in run.comparisons for path in record["runs"]["stage2"] or []}
     for stage in run.run_folder.list_stages():
         if stage.is_stage2 and stage.has_run and stage.path in compared:
-            again = _quoted(stage.config_path) + "".join(own.values())
+            again = quote_word(stage.config_path) + "".join(own.values())
             lines.append((f"python main.py --config {again}", f"the pruned run {stage.path.name}"))
     task = run.config_file.get("task") or {}
     if run.summary and task.get("kind") != "language" and run.label_check is None:
-        lines.append((f"python -m decentralized check_labels {_quoted(run.folder)}", "finds wrong labels"))
+        lines.append((f"python -m decentralized check_labels {quote_word(run.folder)}", "finds wrong labels"))
     if run.audit is None and can_be_scored(run):
         lines.append((write_audit_command(run), "compares scores with actual retraining"))
-    lines.append((f"python -m visualization.report {_quoted(run.folder)}", "writes this page again"))
+    lines.append((f"python -m visualization.report {quote_word(run.folder)}", "writes this page again"))
     return Commands(lines)
 
 
@@ -155,7 +155,3 @@ def data(run: Records) -> dict[str, Any]:
     found = {"config": run.config_file, "summary": run.summary, "metrics": [run.lines[k] for k in lines]}
     found |= {"audit": run.audit_file, "comparisons": [read_json(path) for path in run.comparison_paths]}
     return found
-
-
-def _quoted(path: Path) -> str:
-    return shlex.quote(str(path))

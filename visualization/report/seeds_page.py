@@ -5,12 +5,12 @@ Legend: S seeds.
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Sequence
 from pathlib import Path
 
 import numpy as np
 
+from decentralized.utils.process.shell_words import quote_word
 from decentralized.utils.registry import AUTO
 from decentralized.utils.statistics import mean_interval
 from decentralized.utils.stored.folder_reader import RunFolder
@@ -105,10 +105,10 @@ def tabulate_prunings(above: Records, metric: Measure, seeds: int) -> dict[str, 
 
 
 def _commands(folder: Path, seeds: Sequence[Path]) -> list[tuple[str, str]]:
-    config = shlex.quote(str(RunFolder(first_stage(seeds[0])).config_path))
+    config = quote_word(RunFolder(first_stage(seeds[0])).config_path)
     return [
         (f"python main.py --config {config}", f"repeats {seeds[0].name}, bitwise identical on the same machine"),
-        (f"python -m visualization.report {shlex.quote(str(folder))}", "writes this page again"),
+        (f"python -m visualization.report {quote_word(folder)}", "writes this page again"),
     ]
 
 

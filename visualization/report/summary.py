@@ -6,13 +6,13 @@ Legend: N workers.
 from __future__ import annotations
 
 import re
-import shlex
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
 import numpy as np
 
+from decentralized.utils.process.shell_words import join_words
 from decentralized.utils.registry import get_reader_name, get_selection_entry, is_table_data
 from decentralized.utils.stored import sentences
 from decentralized.utils.stored.folder_reader import RunFolder
@@ -346,7 +346,7 @@ def write_audit_command(run: Records) -> str:
         words += ["--methods", *methods]
     if words or "pruning_algorithm" in run.config:  # main_pruned.py trained it, and recorded how it is scored
         words = ["--config", str(run.stage_folder.config_path), *words]
-    return shlex.join(["python", "main_pruned.py", *words, "--stage1_dir", str(run.stage), "--audit"])
+    return join_words(["python", "main_pruned.py", *words, "--stage1_dir", str(run.stage), "--audit"])
 
 
 def describe_smoothness(run: Records) -> list[Text]:

@@ -85,7 +85,7 @@ def test_the_line_ends_with_a_command_for_this_python_and_names_only_another_ven
     def describe(*outdated):
         return packages.describe_gaps(["safetensors", "soundfile"], list(outdated), is_notebook=False)
 
-    assert describe().endswith(': run "/my tools/python" -m pip install safetensors soundfile')
+    assert describe().endswith(": run '/my tools/python' -m pip install safetensors soundfile")
     assert describe("zarr 2.18.7 (needs 3.1)").endswith("pip install --upgrade safetensors soundfile zarr")
     (tmp_path / ".venv").mkdir()
     assert ".venv" in describe() and describe().endswith("pip install safetensors soundfile")

@@ -351,8 +351,8 @@ def test_a_report_that_became_old_is_kept_and_said_to_be(tmp_path, capsys):
     words = [*WORDS, "--results_dir", str(tmp_path), "--run_name", "run"]
     assert main_pruned.main([*words, "--pruning_algorithm", "random", "--train_ratio", "0.5", "--no-plots"]) == 0
     assert (tmp_path / "run" / "report.html").read_bytes() == before
-    line = capsys.readouterr().out.splitlines()[-1]
-    assert "out of date" in line and line.endswith(f"python -m visualization.report {tmp_path / 'run'}")
+    *_, reason, _, line = capsys.readouterr().out.splitlines()
+    assert "out of date" in reason and line.endswith(f"python -m visualization.report {tmp_path / 'run'}")
 
 
 def test_sentences_do_not_contradict_themselves():
