@@ -12,6 +12,7 @@ class FileServer(HTTPServer):
         self.files = {}
         self.has_ranges = True
         self.breaks = []  # after how many bytes each of the next answers ends
+        self.answers = []  # the status, headers and bytes that the next requests get instead
         self.starts = []  # the first byte that each request asked for
 
 
@@ -19,6 +20,9 @@ class FileHandler(BaseHTTPRequestHandler):
     def do_GET(self):
         server = self.server
         server.starts.append(int(self.headers.get("Range", "bytes=0-").removeprefix("bytes=").rstrip("-")))
+        if server.answers:
+            self.send_answer(*server.answers.pop(0))
+            return
         start = server.starts[-1] if server.has_ranges else 0
         content = server.files.get(self.path[1:])
         if content is None or start >= len(content):
@@ -31,6 +35,13 @@ class FileHandler(BaseHTTPRequestHandler):
         self.end_headers()
         end = start + server.breaks.pop(0) if server.breaks else None
         self.wfile.write(content[start:end])
+
+    def send_answer(self, status, headers, body):
+        self.send_response(status)
+        for name, value in headers.items():
+            self.send_header(name, value)
+        self.end_headers()
+        self.wfile.write(body)
 
     def log_message(self, *_):
         """Keep the output of tests clean."""

@@ -7,6 +7,7 @@ import sys
 import pandas as pd
 import pytest
 
+from decentralized.data.readers import downloads
 from decentralized.data.readers.downloads import download_file
 from decentralized.utils.errors import UsageError
 from tests.data.exports import count_parts, encode_picture, read, said, save
@@ -58,6 +59,51 @@ def test_earlier_bytes_are_used_if_they_are_right(server, tmp_path, name, beginn
     assert server.starts == starts
 
 
+@pytest.mark.parametrize(
+    "answers, start",
+    [
+        ([(200, {"Content-Length": 4}, b"soon")], 900),
+        ([(200, {}, b"soon")], 900),
+        ([(200, {"Content-Length": 4000}, b"soon" * 1000)], 900),
+        ([(200, {"Content-Type": "text/html"}, b"soon" * 1000)], 900),
+        ([(416, {}, b""), (200, {"Content-Length": 4}, b"soon")], 900),
+        ([(200, {}, CONTENT[:950])], 950),
+        ([(206, {"Content-Range": "bytes 900-949/*"}, CONTENT[900:950])], 950),
+        ([(206, {"Content-Range": "bytes 950-999/1000"}, CONTENT[950:])], 900),
+    ],
+)
+def test_no_odd_answer_costs_the_kept_bytes(server, tmp_path, answers, start):
+    (tmp_path / ".archive.part").write_bytes(CONTENT[:900])
+    server.answers = list(answers)
+    download(server, tmp_path)
+    assert server.starts[len(answers) :] == [start]
+
+
+def test_a_file_of_another_size_is_not_appended(server, tmp_path, monkeypatch):
+    monkeypatch.setitem(downloads.SIZES, hashlib.md5(CONTENT).hexdigest(), 1000)
+    (tmp_path / ".archive.part").write_bytes(CONTENT[:900])
+    server.files["archive"] = bytes(2000)
+    with pytest.raises(OSError, match="the original has 1,000 .900 bytes are kept"):
+        download(server, tmp_path)
+    assert server.pauses == [4, 16]
+
+
+def test_a_whole_file_with_a_wrong_byte_begins_again(server, tmp_path):
+    (tmp_path / "archive").write_bytes(bytes(1000))
+    server.breaks = [400] * 3
+    download(server, tmp_path)
+    assert server.starts[-3:] == [0, 400, 800]
+
+
+def test_a_busy_server_says_how_long_to_wait(server, tmp_path, monkeypatch):
+    monkeypatch.setattr(downloads, "time", lambda: 0)
+    server.answers = [(503, {"Retry-After": wait}, b"") for wait in ("86400", "30", "Thu, 01 Jan 1970 00:01:00 GMT")]
+    with pytest.raises(OSError, match="503"):
+        download(server, tmp_path)
+    download(server, tmp_path)
+    assert server.pauses == [30, 60]
+
+
 def test_another_file_than_the_original_is_refused(server, tmp_path):
     server.files["archive"] = b"please log in"
     with pytest.raises(OSError, match="MD5"):
@@ -70,7 +116,7 @@ def test_the_copy_of_the_hub_is_named_and_then_used(server, tmp_path, capsys, na
     folder = tmp_path / "hub"
     with pytest.raises(UsageError, match=f"could not download {name}.*404"):
         read(folder, name, download=True)
-    assert f'--repo-type dataset --local-dir "{folder}"' in capsys.readouterr().err
+    assert f"--repo-type dataset --local-dir {folder}" in capsys.readouterr().err
     save_hub_copy(folder / "data", CLASSES[name])
     (folder / "train_32x32.mat").touch()  # of a download that was given up
     assert read(folder, name, download=True).task.num_outputs == CLASSES[name]
