@@ -1,7 +1,7 @@
 """The size of each input column of a layer, by which kronecker.py damps it. Units and offsets then do not matter.
 
-With d a value's distance from its column's mean, the size is mean d^4 / mean d^2. That is the typical d^2 among the
-values that stand out. The variance would be tiny for a rare category or a nearly dead ReLU, and inflate their scores.
+In a narrow layer, the size is the variance, with which a linear model follows exact retraining best. In a wide layer it
+is the variance times the kurtosis. Otherwise, its many rare inputs and nearly dead ReLUs would dominate the scores.
 
 Legend: G groups, N positions of a batch, I inputs of a group.
 """
@@ -11,9 +11,9 @@ from __future__ import annotations
 import torch
 from torch import Tensor
 
+WIDE = 64  # inputs, from which on the kurtosis counts fully
 FEWEST_VARYING = 2.5  # positions; with fewer, a column's size is unknown
-ROUNDING = 1e-10  # of a column's squared mean: a smaller variance is none
-SMALLEST = 1e-4  # of a column's squared mean; with a smaller size, float32 could not apply the inverse
+ROUNDING = 1e-12  # of a column's squared mean: a smaller variance is none
 NEGLIGIBLE = 1e-30
 NORMAL_KURTOSIS = 3.0  # stands in where a fourth power overflows
 
@@ -44,19 +44,20 @@ class ColumnMoments:
         means = widen(self.origin_G1I[:, 0]) + first
         variances = second - first**2
         kurtoses = (fourth - 4 * third * first + 6 * second * first**2 - 3 * first**4) / variances**2
-        kurtoses = kurtoses.where(kurtoses.isfinite(), NORMAL_KURTOSIS).clamp(min=1)
+        kurtoses = kurtoses.where(kurtoses.isfinite(), NORMAL_KURTOSIS)
         is_constant = variances < ROUNDING * means**2 + NEGLIGIBLE
-        sizes = (kurtoses * variances).masked_fill(is_constant, 0).maximum(SMALLEST * means**2)
+        share = min(1, means.shape[1] / WIDE) ** 2
+        sizes = (variances * (share * kurtoses).clamp(min=1)).masked_fill(is_constant, 0)
 
         # Other samples may vary much more in such a column. So it gets at least the median size.
         is_unknown = is_constant | (FEWEST_VARYING * kurtoses > widen(self.count))
         median = sizes.masked_fill(is_unknown, torch.nan).nanmedian()
         typical = median.where(median.isfinite(), (variances + means**2).mean())
-        sizes = torch.where(is_unknown, sizes.maximum(typical), sizes)
+        return means, first, torch.where(is_unknown, sizes.maximum(typical), sizes)
 
-        # A bias is not damped, so that it can take up the offsets.
-        sizes[:, -1].masked_fill_(is_constant[:, -1] & (means[:, -1] == 1), 0)
-        return means, first, sizes
+    def has_bias(self) -> bool:
+        """Tell whether the last column is always 1."""
+        return bool(((self.origin_G1I[:, 0, -1] == 1) & (self.powers_4GI[1, :, -1] == 0)).all())
 
 
 def widen(tensor: Tensor) -> Tensor:

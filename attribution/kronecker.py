@@ -16,12 +16,14 @@ from typing import NamedTuple
 
 import torch
 from torch import Tensor
+from torch.nn import functional as F
 
 from decentralized.attribution.column_moments import NEGLIGIBLE, ColumnMoments, widen
 from decentralized.attribution.layer_gradients import Gradients
 from decentralized.utils.errors import UsageError
 
 DAMPING = 0.1
+SMALLEST = 1e-4  # size of an uncentred column, of its squared mean; float32 could not apply a sharper inverse
 WIDEST = 1200  # a 3 x 3 convolution of 128 channels stays whole
 NOT_FINITE = "kfac needs finite outputs and gradients: check the inputs for NaN, or train with a smaller learning rate."
 
@@ -33,22 +35,31 @@ class InverseCurvature(NamedTuple):
 
     inputs: Factor
     outputs: Factor
+    centres_G1I: Tensor | None = None  # if given, ``inputs`` refers to the inputs minus these; 0 for the bias
+
+    def solve_inputs(self, rows_BGTI: Tensor) -> Tensor:
+        """Return each row times A^-1."""
+        if self.centres_G1I is None:
+            return multiply(rows_BGTI, self.inputs)
+        solved_BGTI = multiply(rows_BGTI.addcmul(rows_BGTI[..., -1:], self.centres_G1I, value=-1), self.inputs)
+        solved_BGTI[..., -1:] -= solved_BGTI @ self.centres_G1I.mT
+        return solved_BGTI
 
     def solve_positions(self, gradients: Gradients) -> Gradients:
         """Return S^-1 V A^-1 of each gradient V, again as a sum over its positions."""
-        return Gradients(multiply(gradients.a_BGTI, self.inputs), multiply(gradients.g_BGTO, self.outputs))
+        return Gradients(self.solve_inputs(gradients.a_BGTI), multiply(gradients.g_BGTO, self.outputs))
 
     def solve(self, gradients: Gradients) -> Tensor:
         """Return S^-1 V A^-1 [B, G, O, I], in the cheaper order."""
         T, O = gradients.g_BGTO.shape[2:]
         if T < O:
             return self.solve_positions(gradients).multiply_out()
-        half_BGOI = multiply(gradients.multiply_out(), self.inputs)
+        half_BGOI = self.solve_inputs(gradients.multiply_out())
         return multiply(half_BGOI.mT, self.outputs).mT.contiguous()
 
     def count_bytes(self) -> int:
         """Return the memory of both factors."""
-        return sum(block_GKK.nbytes for factor in self for block_GKK in factor)
+        return sum(block_GKK.nbytes for block_GKK in self.inputs + self.outputs)
 
 
 class FactorSums:
@@ -77,19 +88,30 @@ class FactorSums:
 
     def invert(self, total_weight: float) -> InverseCurvature:
         """Return the inverse of the damped factors, which takes the place of the sums."""
-        return InverseCurvature(self.invert_inputs(), invert_mean(self.outputs, total_weight))
+        inputs, centres_G1I = self.invert_inputs()
+        return InverseCurvature(inputs, invert_mean(self.outputs, total_weight), centres_G1I)
 
-    def invert_inputs(self) -> Factor:
-        """Return the inverse of the damped A. A layer that has seen only zeros gets zeros."""
+    def invert_inputs(self) -> tuple[Factor, Tensor | None]:
+        """Return the inverse of the damped A, and its centres. A layer that has seen only zeros gets zeros."""
         weight = float(self.positions)
         if self.moments is None or not weight:
-            return [block_GKK.zero_() for block_GKK in self.inputs]
+            return [block_GKK.zero_() for block_GKK in self.inputs], None
         means_GI, shifts_GI, sizes_GI = self.moments.measure(weight)
         scale = float((sizes_GI + means_GI**2).mean())
         if not scale < torch.inf:
             raise UsageError(NOT_FINITE)
         if scale < NEGLIGIBLE:
-            return [block_GKK.zero_() for block_GKK in self.inputs]
+            return [block_GKK.zero_() for block_GKK in self.inputs], None
+
+        # A bias takes up the offsets, so it is not damped. Centred inputs also lose less in blocks, and by rounding.
+        centres_G1I = None
+        if self.moments.has_bias():
+            centres_G1I = F.pad(means_GI[:, None, :-1], (0, 1)).to(self.inputs[0])
+            means_GI[:, :-1] = 0
+            sizes_GI[:, -1] = 0
+        else:
+            sizes_GI = sizes_GI.maximum(SMALLEST * means_GI**2)
+
         columns = torch.stack([means_GI, shifts_GI, sizes_GI]).tensor_split(len(self.inputs), -1)
         for block_GKK, (means_GK, shifts_GK, sizes_GK) in zip(self.inputs, columns, strict=True):
             factor_GKK = widen(block_GKK) / weight
@@ -97,7 +119,7 @@ class FactorSums:
             factor_GKK.addcmul_(means_GK[:, :, None], means_GK[:, None])
             factor_GKK.diagonal(dim1=1, dim2=2).add_(sizes_GK, alpha=DAMPING)
             block_GKK.copy_(torch.cholesky_inverse(torch.linalg.cholesky(factor_GKK)))
-        return self.inputs
+        return self.inputs, centres_G1I
 
 
 def cut_blocks(rows_BGTW: Tensor) -> tuple[Tensor, ...]:

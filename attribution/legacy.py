@@ -13,5 +13,5 @@ class UniformlyDampedSums(FactorSums):
     def add_inputs(self, a_BGTI: Tensor, weights_B1T1: Tensor) -> None:
         add_squares(self.inputs, a_BGTI * weights_B1T1.sqrt())
 
-    def invert_inputs(self) -> Factor:
-        return invert_mean(self.inputs, float(self.positions))
+    def invert_inputs(self) -> tuple[Factor, None]:
+        return invert_mean(self.inputs, float(self.positions)), None

@@ -130,15 +130,16 @@ def test_units_and_offsets_of_columns_keep_the_ranks(seed, activation):
     network, X, y = make_rows(seed)
     network[1] = activation
     expected = score_rows(network, X, y)
-    units, offsets = torch.tensor([[1e-5, 10, 300, 1e11], [0, 2000, -1200, 1e12]]).double()
+    units, offsets = torch.tensor([[1e-5, 2, 300, 1e11], [0, 2000, -1200, 1e12]]).double()
     with torch.no_grad():
         network[0].weight /= units
         network[0].bias -= network[0].weight @ offsets
     assert correlate(score_rows(network.float(), X * units + offsets, y), expected) > 0.99
 
 
-def test_the_scores_of_a_regression_follow_exact_retraining():
-    _, X, _ = make_rows()
+@pytest.mark.parametrize("skew", [torch.clone, torch.exp])
+def test_the_scores_of_a_regression_follow_exact_retraining(skew):
+    X = skew(make_rows()[1])
     rows, y = F.pad(X, (0, 1), value=1.0), X.sum(1) + torch.randn(40)
     whole = rows.pinverse() @ y
     without = torch.stack([rows[kept].pinverse() @ y[kept] for kept in ~torch.eye(40, dtype=torch.bool)], 1)

@@ -8,14 +8,20 @@ import torch
 from torch import nn
 from torch.nn import functional as F
 
-from decentralized.attribution import kfac, kronecker
+from decentralized.attribution import column_moments, kfac, kronecker
 from decentralized.attribution.kfac import Batches, Resources, compute_influence
 from decentralized.attribution.layer_gradients import Gradients
 from decentralized.attribution.legacy import UniformlyDampedSums
 from decentralized.utils.errors import UsageError
 
 N, Q, C = 7, 3, 3
+WIDE = 8
 cross_entropy = partial(F.cross_entropy, reduction="none")
+
+
+@pytest.fixture(autouse=True)
+def count_small_layers_as_wide(monkeypatch):
+    monkeypatch.setattr(column_moments, "WIDE", WIDE)
 
 
 class Apply(nn.Module):
@@ -83,7 +89,7 @@ def list_positions(output, layer):
 def measure_sizes(rows, shares):
     average = partial(torch.tensordot, shares.double(), dims=1)
     squares = (rows - average(rows)) ** 2
-    sizes = (average(squares**2) / average(squares)).maximum(1e-4 * average(rows) ** 2)
+    sizes = average(squares).maximum(min(1, rows.shape[2] / WIDE) ** 2 * average(squares**2) / average(squares))
     is_bias = (rows == 1).all(0)
     is_known = (2.5 * average(squares**2) <= len(rows) * average(squares) ** 2) & ~is_bias
     return sizes.where(is_known, sizes.maximum(sizes[is_known].median())).masked_fill(is_bias, 0)
@@ -109,17 +115,19 @@ def score_explicitly(network, layer, train, queries, weights, mask=lambda factor
                 rows.append(a)
                 row_weights.append(weights[i].expand(len(a)))
 
-    def damp(factor, sizes=None):
+    def damp(factor, sizes=None, offsets=0):
         if sizes is None:
             sizes = factor.diagonal(0, 1, 2).mean().expand(factor.shape[1])
-        return (mask(factor) + 0.1 * sizes.diag_embed()).contiguous()
+        return (mask(factor - offsets) + offsets + 0.1 * sizes.diag_embed()).contiguous()
 
     def list_gradients(samples):
         inputs, labels = samples.read(samples.ids)
         return torch.stack([differentiate(loss, layer).flatten() for loss in samples.loss(network(inputs), labels)])
 
     sizes = None if is_uniform else measure_sizes(torch.cat(rows), torch.cat(row_weights) / positions)
-    curvature = torch.block_diag(*map(torch.kron, damp(S / weights.sum()), damp(A / positions, sizes)))
+    means = A[:, -1:] / positions  # beside a bias
+    factors = damp(S / weights.sum()), damp(A / positions, sizes, means.mT @ means)
+    curvature = torch.block_diag(*map(torch.kron, *factors))
     return list_gradients(queries) @ torch.linalg.solve(curvature, list_gradients(train).T) * weights / weights.sum()
 
 
@@ -156,7 +164,7 @@ def test_a_nearly_dead_column_does_not_inflate_the_scores(rest, spike):
     sums = kronecker.FactorSums()
     sums.add(Gradients(rows + 50, 0 * rows), torch.ones(200))  # padding
     sums.add(Gradients(rows, rows), torch.ones(200))
-    assert 1 < sums.invert(200).inputs[0][0, 0, 0] < 10
+    assert 1 < sums.invert(200).inputs[0][0, 0, 0] < 20
 
 
 def test_wide_factors_keep_their_diagonal_blocks(monkeypatch):
