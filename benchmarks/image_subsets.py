@@ -8,14 +8,14 @@ import pandas as pd
 
 from decentralized.utils.errors import UsageError
 
-VALIDATION, TEST = 50, 200  # of each class, both from the test images
+VALIDATION, TEST = 50, 200  # of each class
 
 
-def link_subset(images: str, results: Path, count: int, people_labels: str = "", tests: int = TEST) -> Path:
+def link_subset(images: str, results: Path, count: int, people_labels: str = "", tests: int | None = TEST) -> Path:
     """Return a folder with the first ``count`` training images, and with val/ and test/, whose labels are true.
 
     ``people_labels``: a table whose column worst_of_three has the training labels (pruning/people_labels.py).
-    ``tests``: of each class.
+    ``tests``: of each class. With None all images of test/ test, and unused training images validate.
     """
     root = Path(images).resolve()
     if not images or not (root / "train").is_dir() or not (root / "test").is_dir():
@@ -25,10 +25,14 @@ def link_subset(images: str, results: Path, count: int, people_labels: str = "",
     classes = sorted(path.name for path in (root / "train").iterdir())
     for name in classes:
         train, test = (sorted((root / part / name).iterdir()) for part in ("train", "test"))
-        parts = {"train": train[: count // len(classes)], "val": test[:VALIDATION], "test": test[VALIDATION:][:tests]}
+        used = count // len(classes)
+        if tests is None:
+            parts = {"train": train[:used], "val": train[used:][:VALIDATION], "test": test}
+        else:
+            parts = {"train": train[:used], "val": test[:VALIDATION], "test": test[VALIDATION:][:tests]}
         for part, files in parts.items():
             for file in files:
-                label = labels.get(file.relative_to(root).as_posix(), name)
+                label = labels.get(file.relative_to(root).as_posix(), name) if part == "train" else name
                 link = folder / part / label / f"{file.stem}-{name}{file.suffix}"
                 if not link.is_symlink():
                     link.parent.mkdir(parents=True, exist_ok=True)

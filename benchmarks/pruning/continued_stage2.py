@@ -8,11 +8,7 @@ images. The setting "time" gives the processor seconds of whole commands instead
 
 from __future__ import annotations
 
-import contextlib
-import os
 import shutil
-import subprocess
-import sys
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -21,6 +17,7 @@ from typing import NamedTuple
 from decentralized import main_pruned
 from decentralized.benchmarks.harness import OwnOptions, Report, benchmark, option
 from decentralized.benchmarks.image_subsets import link_subset
+from decentralized.benchmarks.stored_results import load_result, time_command
 from decentralized.benchmarks.tables import Table
 from decentralized.pruning.refitted_models import refit_model
 from decentralized.pruning.stage2.continuation import LENGTH
@@ -28,7 +25,6 @@ from decentralized.training.scoring.stage1 import open_finished_run
 from decentralized.utils.config.parser import parse
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
-from decentralized.utils.stored.run_files import read_json, write_json
 
 PAIRS = "--flip_labels 0.2 --flip_kind pairs"
 BY_IF = "--pruning_algorithm if --train_ratio auto"
@@ -91,15 +87,6 @@ def list_training_flags(options: Options, name: str, seed: int) -> list[str]:
     return [*flags, "--dataset_path", str(images), "--results_dir", options.results_dir, "--run_name", f"{name}-{seed}"]
 
 
-def load_result(folder: Path, name: str, measure: Callable[[], float]) -> float:
-    """Return a stored number. Measure and store it if it is missing."""
-    path = folder / f"measured-{name}.json"
-    if not path.is_file():
-        with contextlib.redirect_stdout(sys.stderr):
-            write_json(path, {"value": measure()})
-    return read_json(path)["value"]
-
-
 def measure_accuracies(options: Options, name: str, seed: int) -> list[float]:
     """Return a row of the table."""
     setting = SETTINGS[name]
@@ -133,14 +120,6 @@ def measure_times(options: Options, seed: int) -> dict[str, float]:
         return time_command("main_pruned", ["--stage1_dir", str(copy), *flags.split()])
 
     return seconds | {method: load_result(folder, method, partial(time_pruning, method)) for method in ("if", "kfac")}
-
-
-def time_command(module: str, flags: list[str]) -> float:
-    """Return the processor seconds of a command in a process of its own."""
-    before = os.times()
-    subprocess.run([sys.executable, "-m", f"decentralized.{module}", *flags], check=True, stdout=sys.__stderr__)
-    after = os.times()
-    return after.children_user + after.children_system - before.children_user - before.children_system
 
 
 if __name__ == "__main__":

@@ -2,7 +2,7 @@
 
 tests/released/api.json lists what was released, and test_released_api.py holds the project to it.
 
-    python -m tests.project.released_api                  write the list anew: what it names, as it is now
+    python -m tests.project.released_api                  write the list anew, with new flags and commands
     python -m tests.project.released_api data.task.Task   and this, which is new in it
 
 A function is its arguments, a registry its names. A class is its methods, its constants, and what else an object 'has';
@@ -32,6 +32,8 @@ from pathlib import Path
 from typing import Any
 from unittest import mock
 
+from decentralized.commands import COMMANDS
+from decentralized.former_names import find_present_name
 from decentralized.utils.stored.formats import FORMAT
 from tests import ROOT
 
@@ -242,6 +244,7 @@ def released() -> dict[str, Any]:
     return listed
 
 
+@cache
 def now(name: str) -> Any:
     """What is offered by that name of the list."""
     return flags_of(parser_of(name)) if is_command(name) else offered(name)
@@ -252,9 +255,19 @@ def is_command(name: str) -> bool:
     return "." not in name or " " in name
 
 
+def list_unlisted_commands(listed: Collection[str]) -> list[str]:
+    """The commands and the benchmarks that these names lack."""
+    modules = {find_present_name(name.split()[-1]) for name in listed if name.startswith("python -m benchmarks")}
+    files = [file for file in ROOT.glob("benchmarks/*/*.py") if "\n@benchmark(" in file.read_text()]
+    benchmarks = [f"benchmarks.{file.parent.name}.{file.stem}" for file in files]
+    unlisted = [f"python -m {module}" for module in benchmarks if find_present_name(module) not in modules]
+    return unlisted + [f"decentralized {name}" for name in COMMANDS if f"decentralized {name}" not in listed]
+
+
 def write(new: Collection[str]) -> None:
     """Write the list anew. Of a class that is listed already only the members that are."""
     listed = json.loads(LIST.read_text()) if LIST.exists() else {}
+    new = [*new, *list_unlisted_commands(listed)]
     # Commands first: runpy cannot run a module that has been imported by its former name.
     entries: dict[str, Any] = {name: now(name) for name in sorted({*listed, *new}, key=is_command, reverse=True)}
     whole = dict(entries)

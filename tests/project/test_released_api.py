@@ -1,6 +1,7 @@
 """What was released is there and means what it meant: flags, functions, classes and names of tests/released/api.json.
 
-To add is free. A deliberate correction of a default, or of what else is said below, goes into the list by hand.
+A new flag or command must join the list; anything else is free to add.
+A deliberate correction of a default, or of what else is said below, goes into the list by hand.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ import torch
 
 from decentralized.utils import registry
 from decentralized.utils.args import Config
-from tests.project.released_api import Flag, is_command, now, released
+from tests.project.released_api import Flag, is_command, list_unlisted_commands, now, released
 
 
 def test_nothing_that_was_released_is_gone():
@@ -32,6 +33,15 @@ def test_nothing_that_was_released_is_gone():
     if found:
         lines = (f"{names[0]}{' and others' * (len(names) > 1)}: {what}" for what, names in found.items())
         pytest.fail("\n".join(lines), pytrace=False)
+
+
+def test_every_command_and_every_flag_is_listed():
+    commands = {name: flags for name, flags in released().items() if is_command(name)}
+    missing = list_unlisted_commands(commands)
+    for name, flags in commands.items():
+        if flags:  # else they are another project's
+            missing += [f"{name} {flag}" for flag in now(name) if flag not in flags]
+    assert not missing, "run 'python -m tests.project.released_api'"
 
 
 def changed_flags(then: dict[str, Flag], here: dict[str, Flag]) -> Iterator[str]:
