@@ -196,7 +196,7 @@ def check_worker(config: Config, node: Mapping[str, Any]) -> int:
     worker, count = node.get("partition-id"), node.get("num-partitions", config.num_workers)
     if type(worker) is not int or not 0 <= worker < config.num_workers:
         raise UsageError(
-            f"the node's partition-id is {worker!r}: start it with --node-config 'partition-id=K', with K from 0 to "
+            f"the node's partition-id is {worker!r}: start it with --node-config partition-id=K, with K from 0 to "
             f"{config.num_workers - 1}."
         )
     if count != config.num_workers:

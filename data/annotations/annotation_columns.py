@@ -147,7 +147,8 @@ def find_exported_items(
     if item_R.is_unique:
         return None, [], []
     fact = "the rows of one sample are joined"
-    return item_R.to_numpy(), [], [Note(f"{fact}; --ignore_columns {export.annotator} keeps all rows", fact=fact)]
+    note = Note(f"{fact}; --ignore_columns {quote_word(export.annotator)} keeps all rows", fact=fact)
+    return item_R.to_numpy(), [], [note]
 
 
 def _say_differences(inputs: pd.DataFrame) -> list[str]:

@@ -17,6 +17,7 @@ from decentralized.data.annotations.class_names import MARKS, spell_plainly
 from decentralized.data.core.arrays import ReadOptions
 from decentralized.data.tables.notation import NO_NUMBER, read_categories, spell_category, write_cells
 from decentralized.data.tables.table_files import Table, plain_name
+from decentralized.utils.process.shell_words import quote_word
 
 # The columns that cleaned.csv adds, after corrected_LABEL. They share an ending, such as _2, if a name is taken.
 ADDED = ("corrected_probability", "is_checked", "is_removed", "removal_reason")
@@ -162,7 +163,7 @@ def suggest_checked_labels(names: Sequence[str]) -> list[str]:
     """Return a note on columns that seem to hold checked labels, for a run without that flag."""
     return [
         f"the column {name!r} has classes in some rows, and is not used as a label: if these are checked labels, add "
-        f"--checked_labels {name!r}"
+        f"--checked_labels {quote_word(name)}"
         for name in names[:1]
     ]
 

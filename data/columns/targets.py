@@ -50,7 +50,7 @@ def read_labels(tables: Sequence[Table], columns: Sequence[Column]) -> tuple[np.
         labels_R = name_classes(cells_R, column, is_text)
     if words := cells_R[pd.isna(labels_R) & (cells_R != "")].value_counts().to_dict():
         shown = ", ".join(f"{shortened(word)} ({count:,})" for word, count in list(words.items())[:3])
-        remedy = ": --missing_values '' makes them classes" if column.kind == "classes" else ""
+        remedy = ": --missing_values= makes them classes" if column.kind == "classes" else ""
         notes.append(f"cells of {column.name} that count as missing are {shown}{remedy}")
     return labels_R, notes
 

@@ -28,6 +28,7 @@ MOST_FAILURES = 3  # in a row, of attempts that get no further than an earlier o
 FIRST_PAUSE, LONGEST_PAUSE = 1, 300  # seconds; each failure quadruples the pause
 BUSY = (429, 502, 503, 504)
 CHUNK_BYTES = 2**18
+LARGEST_FILE = 2**30  # of an unknown size
 SIZES = {  # of the large files, by their MD5 sums; for others, the server's word counts
     "c58f30108f718f92721af3b95e74349a": 170_498_071,  # CIFAR-10
     "eb9058c3a382ffc7106e4002c42a8d85": 169_001_437,  # CIFAR-100
@@ -77,13 +78,11 @@ def download_file(url: str, file: Path, md5: str, progress: bool) -> None:
     file.parent.mkdir(parents=True, exist_ok=True)
     if file.is_file() and not partial.exists():  # torchvision and wget leave their beginning under the final name
         shutil.copyfile(file, partial)
-    is_continued = partial.exists()
     try:
         _download_rest(url, partial, md5, progress)
-    except WrongFile:
-        if not is_continued:
-            raise
-        _download_rest(url, partial, md5, progress)  # the earlier bytes may have been the wrong ones
+    except WrongFile:  # the bytes of one earlier answer may have spoiled it
+        sleep(FIRST_PAUSE)
+        _download_rest(url, partial, md5, progress)
     partial.replace(file)
 
 
@@ -115,7 +114,7 @@ def _read_retry_after(error: Exception) -> float:
     value = error.headers.get("Retry-After", "").strip() if isinstance(error, HTTPError) else ""
     try:
         return float(value) if value.isdecimal() else parsedate_to_datetime(value).timestamp() - time()
-    except ValueError:
+    except (ValueError, OverflowError):
         return 0.0
 
 
@@ -137,6 +136,8 @@ def _read_extent(response: HTTPResponse, md5: str) -> tuple[int, int | None]:
     sent_range = re.match(r"bytes (\d+)-\d+/(\d*)", response.headers.get("Content-Range", ""))
     length = sent_range[2] if sent_range else response.headers.get("Content-Length", "")
     total = int(length) if length.isdecimal() else None
+    if response.status == HTTPStatus.PARTIAL_CONTENT and not sent_range:
+        raise OSError("the server did not say which bytes it sent")
     if total is not None and md5 in SIZES:
         if total != SIZES[md5]:
             raise OSError(f"the server's file has {total:,} bytes, but the original has {SIZES[md5]:,}")
@@ -151,31 +152,40 @@ def _receive(response: HTTPResponse, partial: Path, md5: str, progress: bool) ->
     kept = _count_bytes(partial)
     if kept == total:
         _discard(partial)
-    if start > kept:
+    if start not in (0, kept):
         raise OSError("the server sent other bytes than those that are missing")
 
-    # An answer from byte 0 may be an error page. It replaces our bytes only if it is right or gets further.
+    # An answer from byte 0 may be an error page. It replaces our bytes only if it is right, or continues them.
     is_rival = start == 0 and kept > 0
     target = partial.with_suffix(".new") if is_rival else partial
     name = partial.stem.removeprefix(".")
     bar = tqdm(desc=name, initial=start, total=total, unit="B", unit_scale=True, disable=not progress)
+    end = LARGEST_FILE if total is None else total
     is_whole = False
     try:
         with bar, target.open("r+b" if start else "wb") as opened:
             opened.seek(start)
-            while chunk := response.read1(CHUNK_BYTES):
+            while opened.tell() < end and (chunk := response.read1(min(CHUNK_BYTES, end - opened.tell()))):
                 opened.write(chunk)
                 bar.update(len(chunk))
         is_whole = has_md5(target, md5)
         if is_whole:
             return
-        if total is None or _count_bytes(target) < total:
+        if _count_bytes(target) < end:
             raise ConnectionError("the server broke off")
         _discard(target)
     finally:
-        if is_rival and (is_whole or _count_bytes(target) > kept):
+        if is_rival and (is_whole or _begins_with(target, partial)):
             target.replace(partial)
         partial.with_suffix(".new").unlink(missing_ok=True)
+
+
+def _begins_with(file: Path, beginning: Path) -> bool:
+    """Return whether a file continues another."""
+    if not file.exists():
+        return False
+    with file.open("rb") as longer, beginning.open("rb") as shorter:
+        return all(longer.read(len(chunk)) == chunk for chunk in iter(lambda: shorter.read(CHUNK_BYTES), b""))
 
 
 def _discard(partial: Path) -> NoReturn:

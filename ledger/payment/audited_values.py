@@ -21,6 +21,7 @@ from decentralized.ledger.checking.verify import Checked, Wrong, check_store, ve
 from decentralized.ledger.payment.recomputed_rounds import judge_rounds
 from decentralized.utils.digest import digest_tensors
 from decentralized.utils.errors import UsageError
+from decentralized.utils.process.shell_words import quote_word
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_json, read_record
 from decentralized.utils.stored.score_files import is_outdated, read_scores
@@ -138,7 +139,7 @@ def of_valuation(
             break
     else:
         raise UsageError(f"{place} has no values of this run: compute them with python -m valuation, the flags of the "
-                         f"run, --seeds 5 and --run_name {folder.name}.")  # fmt: skip
+                         f"run, --seeds 5 and --run_name {quote_word(folder.name)}.")  # fmt: skip
     found = read_record(path, "methods")["methods"].get(method)
     if found is None:
         raise UsageError(f"{path} has no values of the method {method}.")

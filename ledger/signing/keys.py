@@ -111,7 +111,7 @@ def read_keys(folder: Path, workers: Iterable[int], passphrase: str | None = Non
             raise UsageError(f"{folder / PUBLIC} has keys for only {len(public)} workers, fewer than the run.")
         path = folder / f"worker-{k:04d}.pem"
         text = read_bytes(path, "the private key")
-        if path.stat().st_mode & NO_ONE:
+        if os.name == "posix" and path.stat().st_mode & NO_ONE:
             raise UsageError(f"{path} is readable by other users: run chmod 600 on it.")
         private[k] = _private(text, path, passphrase)
         if private[k].public_key().public_bytes_raw().hex() != public[k]:

@@ -143,7 +143,7 @@ def test_differential_privacy_is_refused():
 
 def test_a_column_of_checked_labels_is_named_and_beside_a_sheet_is_no_input(read):
     table = check_rows(TABLE, TRUE, 60)
-    assert any("--checked_labels 'expert'" in note for note in read(table, None).notes)
+    assert any("--checked_labels expert" in note for note in read(table, None).notes)
     assert list_features(read(table, "s.csv", sheet=make_sheet(range(80)))) == ["x", "y", "z"]
 
 

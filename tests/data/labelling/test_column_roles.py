@@ -110,7 +110,7 @@ def test_a_checked_column_is_no_input_beside_a_shorter_or_longer_sheet(count):
 
 def test_a_column_called_checked_is_no_input_without_the_flag():
     data = read("features", label=LABELS, checked=CHECKS)
-    assert data.inputs_n.shape[2] == 3 and "add --checked_labels 'checked'" in said(data)
+    assert data.inputs_n.shape[2] == 3 and "add --checked_labels checked" in said(data)
 
 
 @pytest.mark.parametrize("kind", ["features", "texts"])

@@ -64,6 +64,9 @@ def test_earlier_bytes_are_used_if_they_are_right(server, tmp_path, name, beginn
     [
         ([(200, {"Content-Length": 4}, b"soon")], 900),
         ([(200, {}, b"soon")], 900),
+        ([(200, {}, b"soon" * 240)], 900),
+        ([(206, {}, CONTENT[900:])], 900),
+        ([(206, {"Content-Range": "bytes 100-103/*"}, b"soon")], 900),
         ([(200, {"Content-Length": 4000}, b"soon" * 1000)], 900),
         ([(200, {"Content-Type": "text/html"}, b"soon" * 1000)], 900),
         ([(416, {}, b""), (200, {"Content-Length": 4}, b"soon")], 900),
@@ -77,6 +80,14 @@ def test_no_odd_answer_costs_the_kept_bytes(server, tmp_path, answers, start):
     server.answers = list(answers)
     download(server, tmp_path)
     assert server.starts[len(answers) :] == [start]
+
+
+def test_a_wrong_first_answer_and_surplus_bytes_do_no_harm(server, tmp_path):
+    server.answers = [(200, {}, b"soon")]
+    download(server, tmp_path / "first")
+    server.answers = [(206, {"Content-Range": "bytes 0-999/1000"}, CONTENT + b"more")]
+    download(server, tmp_path / "second")
+    assert server.starts == [0, 4, 0, 0]
 
 
 def test_a_file_of_another_size_is_not_appended(server, tmp_path, monkeypatch):

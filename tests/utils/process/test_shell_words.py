@@ -3,8 +3,6 @@
 import shlex
 from types import SimpleNamespace
 
-import pytest
-
 from decentralized.utils.process import shell_words
 from decentralized.utils.stored.sentences import describe_old_report
 
