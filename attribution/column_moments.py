@@ -12,6 +12,7 @@ import torch
 from torch import Tensor
 
 WIDE = 64  # inputs, from which on the kurtosis counts fully
+USUAL_POSITIONS = 512  # with more, as in a convolution, a layer must be that much wider
 FEWEST_VARYING = 2.5  # positions; with fewer, a column's size is unknown
 ROUNDING = 1e-12  # of a column's squared mean: a smaller variance is none
 NEGLIGIBLE = 1e-30
@@ -46,11 +47,13 @@ class ColumnMoments:
         kurtoses = (fourth - 4 * third * first + 6 * second * first**2 - 3 * first**4) / variances**2
         kurtoses = kurtoses.where(kurtoses.isfinite(), NORMAL_KURTOSIS)
         is_constant = variances < ROUNDING * means**2 + NEGLIGIBLE
-        share = min(1, means.shape[1] / WIDE) ** 2
+        count = widen(self.count)
+        wide = WIDE * (count / USUAL_POSITIONS).clamp(min=1)
+        share = (means.shape[1] / wide).clamp(max=1) ** 2
         sizes = (variances * (share * kurtoses).clamp(min=1)).masked_fill(is_constant, 0)
 
         # Other samples may vary much more in such a column. So it gets at least the median size.
-        is_unknown = is_constant | (FEWEST_VARYING * kurtoses > widen(self.count))
+        is_unknown = is_constant | (FEWEST_VARYING * kurtoses > count)
         median = sizes.masked_fill(is_unknown, torch.nan).nanmedian()
         typical = median.where(median.isfinite(), (variances + means**2).mean())
         return means, first, torch.where(is_unknown, sizes.maximum(typical), sizes)
