@@ -192,6 +192,11 @@ def check_scores(scores: Any, is_trained_n: Tensor, name: str, is_batched: bool)
     return scores_n
 
 
+def has_own_test(method: str) -> bool:
+    """Tell whether a method brings its own influences to the test of harm. For all others, IF makes the test."""
+    return method in INFLUENCE and load_method(method).score_folds is not None
+
+
 def score_samples(
     method: str, trajectory: Trajectory, options: Options | None = None, progress: Progress = ignored
 ) -> Tensor:

@@ -9,7 +9,7 @@ from matplotlib.figure import Figure
 
 from decentralized.utils.registry import Share
 from decentralized.utils.stored.folder_reader import RunFolder
-from decentralized.utils.stored.sentences import format_share
+from decentralized.utils.stored.sentences import EQUAL_STEPS, format_share
 from decentralized.visualization.drawing.measures import Measure, read_shown
 from decentralized.visualization.drawing.method_looks import ALL_SAMPLES, Look, style_methods
 from decentralized.visualization.drawing.panel_grid import Names, rename_curves
@@ -85,6 +85,8 @@ def style_entries(settings: Sequence[Setting]) -> dict[str, Look]:
     """Return the look of each kind of training, by its label."""
     methods = {entry.label: entry.method for setting in settings for entry in setting.entries.values()}
     del methods[ALL]
+    if EQUAL_STEPS in methods:
+        methods[EQUAL_STEPS] = "noprune"
     looks = zip(methods, style_methods(list(methods.values())), strict=True)
     return {ALL: dict(ALL_SAMPLES), **dict(looks)}
 

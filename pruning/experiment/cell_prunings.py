@@ -24,6 +24,7 @@ from decentralized.pruning.retraining import (
 from decentralized.pruning.rules.ties import describe_ties
 from decentralized.pruning.score_table import write_score_table
 from decentralized.pruning.selections import is_top_by_default, label_selection
+from decentralized.pruning.stage2.continuation import LENGTH
 from decentralized.pruning.stage2.folders import label_share, label_start
 from decentralized.pruning.stage2.stage2_record import Stage2, is_distilled
 from decentralized.pruning.stage2.stage2_run import Trained, is_control_reweighted
@@ -47,7 +48,7 @@ from decentralized.training.storage.run_folder import lock_run_folder
 from decentralized.utils.config.pruning_flags import PruningConfig
 from decentralized.utils.errors import UsageError
 from decentralized.utils.process.progress import within
-from decentralized.utils.registry import AUTO, RANDOM_SCORES, Share, get_selection_entry
+from decentralized.utils.registry import AUTO, EXACT_METHOD, RANDOM_SCORES, Share, get_selection_entry
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.run_files import read_partition
 from decentralized.utils.stored.run_result import Metric, Result
@@ -63,6 +64,7 @@ from decentralized.utils.stored.sentences import (
 from decentralized.utils.user_code import allow_all, is_own
 from decentralized.visualization.experiment_results import ALL, name_column
 
+SCORING, EXACT_SCORING = 0.4, 1.5  # the time of a method's scores and selection, roughly, in trainings
 CAVEATS = ("check_failure", "no_harm", "is_reweighted")  # of a comparison, which the table repeats
 
 
@@ -101,6 +103,14 @@ class Prunings:
         has_own_length = config.is_continued or config.stage2_epochs not in (None, config.epochs)
         has_equal_steps = config.stage == 2 and config.control and has_own_length
         return 1 + has_equal_steps + len(self.configure(config))
+
+    def estimate_cost(self, config: PruningConfig) -> float:
+        """Return the time of a cell, in trainings of stage 1."""
+        length = LENGTH if config.is_continued else 1.0
+        if config.stage2_epochs:
+            length = config.stage2_epochs / config.epochs
+        scoring = sum(EXACT_SCORING if method == EXACT_METHOD else SCORING for method in self.list_methods(config))
+        return 1 + length * (self.count_trainings(config) - 1) + scoring
 
     def count_finished(self, config: PruningConfig) -> int:
         """Return how many of them are finished."""

@@ -34,7 +34,6 @@ from decentralized.visualization.experiment_page import choose_record_path, publ
 
 WITHIN_CELL = ("train_ratio", "pruning_algorithm", "selection")  # flags whose values share a stage 1
 OTHER_JOBS = ("sweep", "choose_ratio", "audit", "smoothness", "edges", "explain", "wrong_labels", "compare_alone")
-SCORING = 1.5  # the time of a method's scores and selection, roughly, in trainings
 
 
 @dataclass(frozen=True)
@@ -94,7 +93,7 @@ def run_plan(plan: Plan, command: str, is_in_process: bool = False) -> tuple[Pat
     folder, prunings = plan.folder, plan.prunings
     config = plan.cells[0].config
     trainings = prunings.count_trainings(config)
-    cost = trainings + SCORING * len(prunings.list_methods(config))
+    cost = prunings.estimate_cost(config)
     with lock_run_folder(folder):
         cells = plan_cells(plan.cells, trainings, cost, prunings.count_finished, prunings.introduce, is_in_process)
         results = grid.run_cells(cells, prunings.run_cell)

@@ -13,7 +13,7 @@ from torch import Tensor
 
 from decentralized.attribution import harm
 from decentralized.attribution.harm import Harm, HarmTest
-from decentralized.attribution.method import load_method, weigh_workers
+from decentralized.attribution.method import has_own_test, weigh_workers
 from decentralized.training.labels.record_store import read_parts, store_parts
 from decentralized.training.protocols import load_protocol
 from decentralized.training.scoring.method_limits import select_options
@@ -23,7 +23,7 @@ from decentralized.utils.digest import digest_json, digest_tensors
 from decentralized.utils.errors import UsageError
 from decentralized.utils.influence import join_parameters
 from decentralized.utils.process.progress import say_once
-from decentralized.utils.registry import DIFFICULTIES, INFLUENCE, Share, get_selection_entry, is_baseline
+from decentralized.utils.registry import DIFFICULTIES, Share, get_selection_entry, is_baseline
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.sentences import UNSCORED
 
@@ -38,11 +38,6 @@ def find_tested(stage1: Stage1) -> np.ndarray:
     """Return which samples [m] have a class that occurs in the validation set. Any other class can only harm it."""
     labels_n = stage1.job.dataset.targets_n
     return torch.isin(labels_n[list_weighted_samples(stage1)], labels_n[stage1.run.val_ids]).numpy()
-
-
-def has_own_test(method: str) -> bool:
-    """Tell whether a method brings its own influences to the test of harm. For all others, IF makes the test."""
-    return method in INFLUENCE and load_method(method).score_folds is not None
 
 
 def load_harm(stage1: Stage1, method: str = "if") -> Harm:

@@ -18,15 +18,10 @@ from torch import Tensor
 
 from decentralized.attribution import harm
 from decentralized.attribution.harm import Harm
+from decentralized.attribution.method import has_own_test
 from decentralized.pruning.rules.cover import BLOCK, REACH, measure_distances, order_by_gain
 from decentralized.pruning.rules.request import Request
-from decentralized.pruning.rules.stored_harm import (
-    find_tested,
-    has_own_test,
-    has_sign,
-    list_weighted_samples,
-    load_harm,
-)
+from decentralized.pruning.rules.stored_harm import find_tested, has_sign, list_weighted_samples, load_harm
 from decentralized.training.labels.pruning_doubts import load_choice
 from decentralized.training.labels.record_store import load_record, store_harm
 from decentralized.training.labels.sample_record import SampleRecord

@@ -110,7 +110,8 @@ def test_a_class_without_validation_samples_does_not_harm(confused, method):
 def test_an_experiment_has_both_controls_and_a_stage_is_replayed(confused, copy_run, capsys):
     results = copy_run(confused.folder).parent
     folder = prune(results, *PAIRS, *AUTO, "delete", "--train_ratio", "auto", "0.5", "--plots")
-    table = capsys.readouterr().out
+    table, log = capsys.readouterr()
+    assert "IF finds" in log and "harmful samples, chosen by Delete" in log
     assert "samples that each training keeps" in table and "prunings, unlike in stage 1, workers count" in table
     row = pd.read_csv(folder / "experiment/table.csv").set_index("kept").loc["auto"]
     assert row["IF (triage) mean"] > 0.05 + max(row["random mean"], row["random scores (triage) mean"])

@@ -13,6 +13,7 @@ from sklearn.datasets import load_digits
 import decentralized as dl
 from decentralized import main, main_pruned
 from decentralized.data.core.batches import Samples
+from decentralized.pruning.experiment.cell_prunings import Prunings
 from decentralized.pruning.kept_samples import select_kept_samples
 from decentralized.pruning.stage2 import continuation
 from decentralized.pruning.stage2.stage2_run import configure_stage2
@@ -220,3 +221,9 @@ def test_a_seed_that_loses_nothing_stays_at_its_result(tmp_path, monkeypatch):
     stages = "seed-0/stage1", "seed-1/stage2_if_auto_continued"
     losses = [metrics(run / stage)[-1]["consensus_test_loss"] for stage in stages]
     assert "2 epochs" in curve.get_label() and curve.get_xydata()[-1] == pytest.approx([10, sum(losses) / 2])
+
+
+@pytest.mark.parametrize("flags, length", [({}, 1), ({"stage2_from": "stage1"}, 0.25), ({"stage2_epochs": 4}, 0.5)])
+def test_the_estimated_time_of_an_experiment_follows_the_length_of_stage_2(flags, length):
+    prunings = Prunings([{"pruning_algorithm": "random"}], ())
+    assert prunings.estimate_cost(PruningConfig(epochs=8, control=False, **flags)) == 1 + length

@@ -14,6 +14,7 @@ import numpy as np
 import pandas as pd
 from scipy.stats import binomtest
 
+from decentralized.attribution.method import has_own_test
 from decentralized.data.core.file_search import listed
 from decentralized.data.display import describe_inputs
 from decentralized.data.tasks.task import Task
@@ -178,7 +179,11 @@ def describe_counts(record: SampleRecord, methods: Sequence[str]) -> list[str]:
         if not is_harmful_n.any():  # perhaps the test could not be made
             lines.append(f"no sample counts as harmful by {spell_method(method)}")
             continue
-        line = f"{spell_method(method)} finds {count_noun(int(is_harmful_n.sum()), 'harmful sample')}"
+        samples = count_noun(int(is_harmful_n.sum()), "harmful sample")
+        if method == "if" or has_own_test(method):
+            line = f"{spell_method(method)} finds {samples}"
+        else:
+            line = f"IF counts {samples}, chosen by {spell_method(method)}"
         if record.has_check:
             line += f" ({(is_harmful_n & record.is_wrong_n).sum():,} both harmful and wrong)"
         lines.append(line)

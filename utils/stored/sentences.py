@@ -265,7 +265,7 @@ def format_share(share: Share) -> str:
 
 def describe_kept(share: Share) -> str:
     """Return a share as part of a name, such as "20 % kept"."""
-    return AUTO if share == AUTO else f"{format_share(share)} kept"
+    return "automatic share" if share == AUTO else f"{format_share(share)} kept"
 
 
 def is_unchanged(record: Mapping[str, Any]) -> bool:

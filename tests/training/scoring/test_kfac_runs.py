@@ -148,3 +148,18 @@ def test_the_words_judge_against_the_ceiling():
     assert [judge_correlation(0.45, 0.2, 0.6, ceiling) for ceiling in (None, 0.8, 0.55)] == ["poor", "fair", "good"]
     assert judge_correlation(0.1, -0.2, 0.4, 0.9) == "no better than chance"
     assert "noise" in judge_correlation(0.1, -0.2, 0.4, 0.2)
+
+
+@pytest.mark.slow
+def test_the_padding_of_a_language_model_adds_no_curvature(tmp_path, monkeypatch):
+    for k, part in enumerate(["train"] * 30 + ["val", "test"]):
+        (tmp_path / "texts" / part).mkdir(parents=True, exist_ok=True)
+        (tmp_path / "texts" / part / f"{k}.txt").write_text(f"Day {k} was {'very ' * (k % 5)}wet.")
+    sizes = {"layers": 1, "heads": 2, "width": 8, "context": 23, "workers": 2, "epochs": 1}
+    run = dl.train(tmp_path / "texts", model="gpt", partition="iid", results_dir=tmp_path, quiet=True, **sizes)
+    find_counted = kfac.find_counted
+    monkeypatch.setattr(kfac, "find_counted", spy := Mock(wraps=find_counted))
+    with pytest.warns(UserWarning):  # of the embeddings, and of the few validation samples
+        assert run.scores("kfac").abs().max() > 0
+    loss, outputs, targets = spy.call_args.args
+    assert (targets < 0).any() and torch.equal(find_counted(loss, outputs, targets).any(2), targets >= 0)
