@@ -107,7 +107,8 @@ def test_a_class_without_validation_samples_does_not_harm(confused, method):
 
 
 @pytest.mark.slow
-def test_an_experiment_has_both_controls_and_a_stage_is_replayed(confused, copy_run, capsys):
+def test_an_experiment_has_both_controls_and_a_stage_is_replayed(confused, copy_run, capsys, monkeypatch):
+    monkeypatch.setattr("decentralized.utils.process.progress._SAID", set())  # other tests prune outside a command
     results = copy_run(confused.folder).parent
     folder = prune(results, *PAIRS, *AUTO, "delete", "--train_ratio", "auto", "0.5", "--plots")
     table, log = capsys.readouterr()
