@@ -52,7 +52,7 @@ class ColumnMoments:
         share = (means.shape[1] / wide).clamp(max=1) ** 2
         sizes = (variances * (share * kurtoses).clamp(min=1)).masked_fill(is_constant, 0)
 
-        # Other samples may vary much more in such a column. So it gets at least the median size.
+        # A column that hardly varies here may vary much more in other samples. So it gets at least the median size.
         is_unknown = is_constant | (FEWEST_VARYING * kurtoses > count)
         median = sizes.masked_fill(is_unknown, torch.nan).nanmedian()
         typical = median.where(median.isfinite(), (variances + means**2).mean())

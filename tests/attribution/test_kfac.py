@@ -260,3 +260,15 @@ def test_a_diverged_network_is_refused():
     network[0][0].weight.data[0, 0] = torch.nan
     with pytest.raises(UsageError, match="finite"):
         compute_influence(network, train, queries)
+
+
+@pytest.mark.parametrize("positions, power", [(500, 4), (20_000, 2)])
+def test_the_kurtosis_counts_only_with_few_positions_and_their_order_never(positions, power):
+    rows = torch.randn(1, positions, WIDE, generator=torch.Generator().manual_seed(0)).relu()
+    distances = (rows - rows.mean(1)).double()
+    expected = distances.pow(power).mean(1) / distances.pow(power - 2).mean(1)
+    for ordered in rows, rows.sort(1, descending=True).values:
+        moments = column_moments.ColumnMoments(ordered)
+        for batch in ordered.tensor_split(3, 1):
+            moments.add(batch, torch.ones(batch.shape[1]))
+        torch.testing.assert_close(moments.measure(positions)[2], expected, rtol=1e-3, atol=0)
