@@ -70,6 +70,7 @@ class Options(FurtherOptions):
 @benchmark(Options, __doc__)
 def main(options: Options) -> Report:
     """Run what is missing, and print a table for each setting."""
+    options.parse_further(PruningConfig, *TRAINING.split())  # refuses bad flags before any image is linked
     commands = {name: list_training_flags(options, name) for name in options.settings}
     for name, flags in commands.items():
         seconds = run_commands(Path(options.results_dir, name), SETTINGS[name], flags)
