@@ -69,8 +69,8 @@ def compare_stages(
         "seed": stage1.config.seed,
         "shares": shares,
         "runs": {
-            "stage1": [stage1.run_dir.name],
-            "stage2": [run_dir.name],
+            "stage1": [_name_stage(stage1.run_dir, stage1.folder)],
+            "stage2": [_name_stage(run_dir, stage1.folder)],
             "control": control_dir and [control_dir.name],
         },
         "stage1": before,
@@ -107,6 +107,11 @@ def compare_stages(
     record["verdict"] = describe_verdict(record, Metric.of(before))
     write_comparison(stage1.folder, locate_compared(stage1.folder, record), record)
     return record
+
+
+def _name_stage(stage: Path, folder: Path) -> str:
+    """Return the path of a stage from the folder of its comparison. A stage 2 that is pruned again is that folder."""
+    return "." if stage == folder else stage.name
 
 
 def locate_compared(folder: Path, record: dict[str, Any]) -> Path:

@@ -26,8 +26,8 @@ MOST_PRUNINGS = 6  # of a run, in a figure that has not asked for all of them
 
 
 def find_run(folder: Path) -> Path:
-    """Return the folder of a run, given itself or one of its stages."""
-    if not is_stage(folder):
+    """Return the folder of a run, given itself or one of its stages. A stage 2 that was pruned again is a run."""
+    if not is_stage(folder) or RunFolder(folder).has_stage2:
         return folder
     return folder.parent if folder.name not in ("", "..") else folder.resolve().parent
 
@@ -41,19 +41,28 @@ def choose_stages(folder: Path) -> list[StageGroup]:
     groups = group_stages(run)
     if not groups and not is_stage(folder):
         raise no_run(folder)
-    if is_stage(folder) and RunFolder(folder.resolve()).is_stage2:
+    if folder != run and RunFolder(folder.resolve()).is_stage2:
         prunings = [StageGroup([folder])]
     else:
         prunings = list_prunings(run)
     if not prunings and is_stage(folder):
         return [StageGroup([folder])]
+    if is_stage(run):
+        return [StageGroup([run]), *prunings]
     return [groups.get(RunFolder(run).stage1.path.name) or _find_other_stage1(run), *prunings]
 
 
 def list_prunings(run: Path) -> list[StageGroup]:
     """Return the stages 2 in the folder of a run. Controls are left out unless there is nothing else."""
-    groups = [group for name, group in group_stages(run).items() if RunFolder(name).is_stage2]
+    groups = [group for name, group in _group_inner_stages(run).items() if RunFolder(name).is_stage2]
     return [group for group in groups if not all(map(_is_control, _list_own_stages(group)))] or groups
+
+
+def _group_inner_stages(run: Path) -> dict[str, StageGroup]:
+    """Return the stages in the folder of a run by name, even if that folder is a stage itself."""
+    if not is_stage(run):
+        return group_stages(run)
+    return {stage.path.name: StageGroup([stage.path]) for stage in RunFolder(run).list_stages() if stage.has_metrics}
 
 
 def _list_own_stages(group: StageGroup) -> list[Path]:
@@ -71,7 +80,7 @@ def add_random_controls(groups: Sequence[StageGroup]) -> list[StageGroup]:
     wanted |= {("noprune", 1, continuation) for _, _, continuation in wanted if continuation}
     names = {stage.name for group in prunings for stage in group.stages}
     controls = []
-    for name, group in group_stages(identify_run(prunings[0])).items():
+    for name, group in _group_inner_stages(identify_run(prunings[0])).items():
         pruning = read_pruning(group)
         if name not in names and (pruning.get("algorithm"), pruning.get("ratio"), _read_continuation(group)) in wanted:
             controls.append(group)

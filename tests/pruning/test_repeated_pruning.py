@@ -1,0 +1,41 @@
+"""A stage 2 that is pruned again."""
+
+import pytest
+
+from decentralized import main_pruned
+from decentralized.pruning import kept_samples
+from decentralized.utils.stored.folder_reader import RunFolder
+from decentralized.utils.stored.sentences import is_unchanged
+from decentralized.visualization.plot_utils import draw_stage_losses
+from tests.command import prune
+
+BY_IF = ("--pruning_algorithm", "if", "--train_ratio")
+
+
+def list_epochs(folder):
+    return [tuple(line.get_xdata()[[0, -1]]) for line in draw_stage_losses(folder).axes[0].lines]
+
+
+@pytest.mark.slow
+def test_each_pruning_is_drawn_after_the_stage_that_it_pruned(tmp_path):
+    flags = *BY_IF, "0.5", "--stage2_from", "stage1", "--stage2_epochs", "2"
+    run = prune(tmp_path, *flags, "--epochs", "8", "--eval_every", "1")
+    first = run / "stage2_if_0.5_continued_epochs2"
+    assert main_pruned.main(["--stage1_dir", first, *flags, "--plots"]) == 0
+    assert (first / "loss.png").is_file()
+    assert list_epochs(first) == list_epochs(first / first.name) == [(8, 10), (10, 12), (10, 12), (10, 12)]
+    assert list_epochs(run) == [(0, 8), (8, 10), (8, 10), (8, 10)]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("step", [1, 2])
+def test_a_second_auto_is_unchanged_only_if_it_keeps_every_sample(tmp_path, monkeypatch, step):
+    flags = *BY_IF, "auto", "--no-control"
+    pairs = "--flip_labels", "0.2", "--flip_kind", "pairs", "--max_train", "600", "--epochs", "12"
+    first = prune(tmp_path, *flags, *pairs) / "stage2_if_auto"
+    monkeypatch.setattr(kept_samples, "keep_sound", lambda stage1, *_: stage1.job.train_ids[::step])
+    assert main_pruned.main(["--stage1_dir", first, *flags, "--plots"]) == 0
+    comparison = RunFolder.read_comparison(first / "comparison.json")
+    assert is_unchanged(comparison) == (step == 1)
+    assert comparison["runs"]["stage1"] == [first]
+    assert comparison["runs"]["stage2"] == [first if step == 1 else first / first.name]
