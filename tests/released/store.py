@@ -43,6 +43,8 @@ DISTILLED = "--partition preference --alpha 0.3 --pruning_algorithm if --train_r
 AUTO = "--model linear --max_train 600 --epochs 10 --flip_labels 0.2 --pruning_algorithm if --train_ratio auto".split()
 AUTO_BY_CHECKS = "--pruning_algorithm if --train_ratio auto --no-control".split()
 BY_KFAC = "--pruning_algorithm kfac --train_ratio auto --no-control --explain 0 1 --methods kfac".split()
+CONTINUED = "--flip_kind pairs --pruning_algorithm kfac --stage2_from stage1".split()
+BATCHNORM = "--model tests/released/network.py:build --train_ratio 0.6 --no-control".split()
 CCS = "--pruning_algorithm el2n --selection ccs --train_ratio 0.2 --no-control".split()
 RIDGE = "--model mlp --max_train 200 --protocol ridge --class_weights balanced --stage 1".split()
 RULES = {  # of utils/formats.py
@@ -240,6 +242,8 @@ def is_known(name: str) -> bool:
     """Return whether the version has the rule of a kind."""
     if name == "distilled":
         return Path("training/core/soft_labels.py").is_file()
+    if name in ("continued", "batchnorm"):
+        return Path("pruning/stage2/continuation.py").is_file()
     if name in ("auto", "ccs"):
         return Path("pruning").is_dir()
     formats = Path("utils/formats.py")  # where the rules were until format 8
@@ -258,6 +262,8 @@ def main() -> None:
         "digits": ["main_pruned.py", *SCORED, *DIGITS, "--pruning_algorithm", "if", "--train_ratio", "0.6"],
         "distilled": ["main_pruned.py", *SCORED, *DIGITS, *DISTILLED],
         "auto": ["main_pruned.py", *COMMON, *AUTO, "--flip_kind", "pairs"],
+        "continued": ["main_pruned.py", *COMMON, *AUTO, *CONTINUED, "--model", "mlp"],
+        "batchnorm": ["main_pruned.py", *COMMON, *AUTO, *CONTINUED, *BATCHNORM],
         "ccs": ["main_pruned.py", *SCORED, *DIGITS, *CCS],
         "stopped": ["main.py", *COMMON, *DIGITS, *STOPPED],
         "frozen": ["main_pruned.py", *SCORED, *DIGITS, "--trainable", "head", "--stage", "1"],
