@@ -24,6 +24,7 @@ def test_each_pruning_is_drawn_after_the_stage_that_it_pruned(tmp_path):
     assert main_pruned.main(["--stage1_dir", first, *flags, "--plots"]) == 0
     assert (first / "loss.png").is_file()
     assert list_epochs(first) == list_epochs(first / first.name) == [(8, 10), (10, 12), (10, 12), (10, 12)]
+    assert [mark.get_position()[0] for mark in draw_stage_losses(first).axes[0].texts] == [10]
     assert list_epochs(run) == [(0, 8), (8, 10), (8, 10), (8, 10)]
 
 

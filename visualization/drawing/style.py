@@ -234,7 +234,8 @@ def worker_lines(axes: Axes, lines: Lines, x: str, key: str, label: str = "") ->
 def mark_pruning(axes: Axes, runs: Sequence[Lines]) -> None:
     """Mark the epochs at which stages continue from an earlier one: their round 0 lies there."""
     starts = {lines[0].get("epoch") for lines in runs if lines and lines[0].get("round") == 0}
-    for epoch in sorted(filter(None, starts)):
+    left_edge = min((lines[0].get("epoch") or 0 for lines in runs if lines), default=0)
+    for epoch in sorted(filter(None, starts - {left_edge})):
         along_x = axes.get_xaxis_transform()
         axes.add_collection(
             LineCollection([[(epoch, 0), (epoch, 1)]], transform=along_x, colors=GREY, linewidths=0.8, gid=PRUNING),
