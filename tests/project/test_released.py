@@ -50,14 +50,14 @@ RUNS = [
     *(f"b07667e/{name}" for name in ("digits", "table", "ridge", "pictures")),
     *(f"2cb8928/{name}" for name in ("digits", "distilled", "table", "series", "pictures")),
     *(f"aee58c9/{name}" for name in ("auto", "ccs", "table")),
-    "28be60f/checked", "28be60f/export", "c759a81/groups",
+    "28be60f/checked", "28be60f/export", "c759a81/groups", "fd09e5d/groups", "fd09e5d/continued",
 ]  # fmt: skip
 # Every run is opened, resumed and asked for predictions. These, of all kinds, are also replayed, scored and drawn.
 # Format 6 has only a run with a network of its own, and a test of its own.
 ONE_OF_EACH_FORMAT = [
     "d28febd/digits", "4877c18/sound", "974456b/text", "23af286/series", "f8c450e/frozen", "5cf48c2/table",
     "5c3ca8e/hub", "88569aa/pictures", "b07667e/ridge", "2cb8928/digits", "aee58c9/auto", "28be60f/export",
-    "c759a81/groups",
+    "c759a81/groups", "fd09e5d/continued",
 ]  # fmt: skip
 KILLED = [name for name in RUNS if len([*(STORED / name / "stage1" / "checkpoints").iterdir()]) > 1]
 
@@ -184,6 +184,7 @@ def test_a_residual_network_is_replayed(copied, tmp_path):
     ("2cb8928/distilled", "stage2_if_0.3_distilled"), ("aee58c9/auto", "stage2_if_auto"),
     ("aee58c9/ccs", "stage2_el2n_0.2_ccs"), ("28be60f/checked", "stage2_if_auto"),
     ("28be60f/checked", "stage2_relabel"), ("c759a81/groups", "stage2_kfac_auto"),
+    ("fd09e5d/continued", "stage2_kfac_auto_continued"),
 ])  # fmt: skip
 def test_a_pruned_run_is_replayed(copied, tmp_path, name, stage):
     run, words = copied(name)
@@ -210,8 +211,29 @@ def test_a_run_is_scored(copied, name):
             np.testing.assert_allclose(found["scores"], then, rtol=1e-3, atol=1e-3 * np.abs(then).max())
 
 
-def test_kfac_gives_the_stored_scores_and_explanation(copied):
-    run, _ = copied("c759a81/groups")
+@pytest.mark.slow
+def test_a_network_with_batchnorm_is_pruned_and_continued_as_it_was(copied):
+    run, words = copied("fd09e5d/batchnorm")
+    stage = "stage2_kfac_0.6_continued"
+    shutil.rmtree(run / stage)
+    assert main_pruned.main([*words, "--model", "tests/released/network.py:build", "--resume"]) == 0
+    torch.testing.assert_close(rows(run / stage), rows(STORED / "fd09e5d/batchnorm" / stage), rtol=0, atol=1e-3)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("model, expected", [
+    ("squeezenet_bn", [0.2595, -0.5194, -0.0768, 0.0205]), ("resnet18", [0.0896, -0.4767, 0.2656, -0.4903]),
+])  # fmt: skip
+def test_a_network_too_large_to_store_starts_as_in_format_15(model, expected):
+    task = task_of({"kind": "classification", "names": ["a", "b"]})
+    network = make_network(Config(model=model, rules=15), task, (3, 32, 32), seed=3)
+    images = torch.rand(2, 3, 32, 32, generator=torch.Generator().manual_seed(0))
+    assert network(images).flatten().tolist() == pytest.approx(expected, abs=1e-3)
+
+
+@pytest.mark.parametrize("name", ["c759a81/groups", "fd09e5d/groups"])
+def test_kfac_gives_the_stored_scores_and_explanation(copied, name):
+    run, _ = copied(name)
     scores, explained = read_scores(run / "influence/kfac.zarr")["scores"], load(run / "explain.json")["queries"]
     shutil.rmtree(run / "influence")
     np.testing.assert_allclose(dl.open(run).scores("kfac").dropna(), scores, atol=1e-3 * np.abs(scores).max())

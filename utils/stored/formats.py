@@ -15,7 +15,7 @@
     12 (commit aee58c9)
     13 (commit 28be60f)
     14 (commit c759a81)
-    15
+    15 (commit fd09e5d)
 
 What an older version stored opens in every later one, and a run continues by the rules that it began with
 (``Execution.rules``), as does its replay. :class:`Rules` says from which format on a rule holds, and other files ask
