@@ -25,6 +25,8 @@ def publish_record(run: Run, record: SampleRecord) -> list[str]:
     """Write cleaned.csv and to_check.csv, and return lines that name them."""
     with contextlib.suppress(UsageError, KeyError):  # there is no pruning, or its folder is gone
         record = add_last_removals(run, record)
+    if earlier_ids := list_earlier_removals(run):
+        record = replace(record, removals={**dict.fromkeys(earlier_ids, "earlier pruning"), **(record.removals or {})})
     if record.removals is not None:
         store_parts(run, {"removals": {"reasons": list(record.removals.items())}})
     return write_user_files(record)
@@ -41,6 +43,18 @@ def add_last_removals(run: Run, record: SampleRecord) -> SampleRecord:
         return replace(record, removals={})
     removed = np.setdiff1d(ids, np.concatenate(read_partition(folder.path / comparison["runs"]["stage2"][0])))
     return record.add_removals(removed, strip_code(method), get_selection_entry(get_selection(comparison)))
+
+
+def list_earlier_removals(run: Run) -> list[int]:
+    """List the samples of stage 1 that a stage 2 lacks, if this run is one."""
+    home = RunFolder(run.folder.resolve())
+    if not home.is_stage2:
+        return []
+    while home.is_stage2:
+        home = home.parent
+    if not home.stage1.is_finished:  # the stage was moved
+        return []
+    return np.setdiff1d(np.concatenate(read_partition(home.stage1.path)), run.job.train_ids.numpy()).tolist()
 
 
 def publish_pruned_data(stage1: Stage1) -> list[str]:

@@ -71,7 +71,7 @@ def compare_stages(
         "runs": {
             "stage1": [_name_stage(stage1.run_dir, stage1.folder)],
             "stage2": [_name_stage(run_dir, stage1.folder)],
-            "control": control_dir and [control_dir.name],
+            "control": control_dir and [_name_stage(control_dir, stage1.folder)],
         },
         "stage1": before,
         "stage2": summary,
@@ -95,7 +95,7 @@ def compare_stages(
         record["is_reweighted"] = True
     if equal_steps:
         record |= {"equal_steps": equal_steps[0], "over_equal_steps": over_equal_steps}
-        record["runs"]["equal_steps"] = [equal_steps[1].name]
+        record["runs"]["equal_steps"] = [_name_stage(equal_steps[1], stage1.folder)]
     if isinstance(stage1, Stage1) and method not in UNSCORED and ratio != 1:
         record |= explain_missing_harm(stage1, method, ratio)
         if doubt := doubt_pruning_scores(stage1, method):

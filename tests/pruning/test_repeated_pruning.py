@@ -1,5 +1,6 @@
 """A stage 2 that is pruned again."""
 
+import pandas as pd
 import pytest
 
 from decentralized import main_pruned
@@ -31,7 +32,7 @@ def test_each_pruning_is_drawn_after_the_stage_that_it_pruned(tmp_path):
 @pytest.mark.slow
 @pytest.mark.parametrize("step", [1, 2])
 def test_a_second_auto_is_unchanged_only_if_it_keeps_every_sample(tmp_path, monkeypatch, step):
-    flags = *BY_IF, "auto", "--no-control"
+    flags = *BY_IF, "auto"
     pairs = "--flip_labels", "0.2", "--flip_kind", "pairs", "--max_train", "600", "--epochs", "12"
     first = prune(tmp_path, *flags, *pairs) / "stage2_if_auto"
     monkeypatch.setattr(kept_samples, "keep_sound", lambda stage1, *_: stage1.job.train_ids[::step])
@@ -40,3 +41,15 @@ def test_a_second_auto_is_unchanged_only_if_it_keeps_every_sample(tmp_path, monk
     assert is_unchanged(comparison) == (step == 1)
     assert comparison["runs"]["stage1"] == [first]
     assert comparison["runs"]["stage2"] == [first if step == 1 else first / first.name]
+
+
+@pytest.mark.slow
+def test_a_pruning_from_inside_a_stage_stays_there_and_restores_no_removed_row(tmp_path, monkeypatch):
+    flags = *BY_IF, "0.5", "--no-control"
+    run = prune(tmp_path, *flags)
+    monkeypatch.chdir(run / "stage2_if_0.5")
+    assert main_pruned.main(["--stage1_dir", ".", *flags, "--no-plots"]) == 0
+    first, second = pd.read_csv(run / "cleaned.csv"), pd.read_csv("cleaned.csv")
+    assert "earlier pruning" not in set(first.removal_reason)
+    assert (second.removal_reason == "earlier pruning").tolist() == first.is_removed.tolist()
+    assert second.is_removed.sum() == pytest.approx(1.5 * first.is_removed.sum(), abs=2)

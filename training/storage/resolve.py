@@ -133,9 +133,7 @@ def find_pruning_folder(config: PruningConfig) -> Path:
     if config.stage1_dir is None:
         return find_run_folder(dataclasses.replace(config, model=config.model_A or config.model))
     path = stage1_at(config.stage1_dir)
-    if RunFolder(path).is_stage2:
-        return path
-    return (path.resolve() if path.name in ("", "..") else path).parent  # '.' is its own parent
+    return path if RunFolder(path).is_stage2 else path.parent
 
 
 def use_settings_of_run(config: PruningCommand, given: Given) -> PruningCommand:

@@ -87,7 +87,8 @@ def find_rules(record: dict[str, Any]) -> int:
 def stage1_at(named: str) -> Path:
     """The folder of stage 1 that ``--stage1_dir`` names, by itself or by the folder of the run that it is in."""
     run = RunFolder(named)
-    return run.stage1.path if run.stage1.has_run and not run.has_run else run.path
+    stage = run.stage1.path if run.stage1.has_run and not run.has_run else run.path
+    return stage.resolve() if stage.name in ("", "..") else stage  # its name says which stage it is
 
 
 def recorded_fields(source: str, record: dict[str, dict[str, Any]], config_class: type) -> dict[str, Any]:
