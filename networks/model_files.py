@@ -116,9 +116,7 @@ def digest_content(tensors: Mapping[str, Tensor], metadata: Mapping[str, Any]) -
 def find_lender(path: Path) -> Path | None:
     """Return the model file of stage 1 of the run in which another model file lies, if there is one."""
     stage = RunFolder(path.resolve().parent)
-    while stage.parent.is_stage2:  # it was pruned again
-        stage = stage.parent
-    lender = stage.parent.stage1.model_path
+    lender = stage.parent.unpruned.stage1.model_path
     return lender if not stage.is_stage1 and lender.is_file() else None
 
 

@@ -47,14 +47,11 @@ def add_last_removals(run: Run, record: SampleRecord) -> SampleRecord:
 
 def list_earlier_removals(run: Run) -> list[int]:
     """List the samples of stage 1 that a stage 2 lacks, if this run is one."""
-    home = RunFolder(run.folder.resolve())
-    if not home.is_stage2:
+    folder = RunFolder(run.folder.resolve())
+    stage1 = folder.unpruned.stage1
+    if not folder.is_stage2 or not stage1.is_finished:  # a stage 2 may have been moved
         return []
-    while home.is_stage2:
-        home = home.parent
-    if not home.stage1.is_finished:  # the stage was moved
-        return []
-    return np.setdiff1d(np.concatenate(read_partition(home.stage1.path)), run.job.train_ids.numpy()).tolist()
+    return np.setdiff1d(np.concatenate(read_partition(stage1.path)), run.job.train_ids.numpy()).tolist()
 
 
 def publish_pruned_data(stage1: Stage1) -> list[str]:

@@ -93,7 +93,5 @@ def find_answering_stage(stage: Path) -> Path:
 
 def find_first_stage(stage: Path) -> Path:
     """Return the stage that a pruned one was made from, however often it was pruned; any other itself."""
-    home = RunFolder(stage)
-    while home.is_stage2:
-        home = home.parent
-    return home.stage1.path if RunFolder(stage).is_stage2 else stage
+    folder = RunFolder(stage)
+    return folder.unpruned.stage1.path if folder.is_stage2 else stage

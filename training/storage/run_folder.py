@@ -83,8 +83,7 @@ def find_run_folder(config: Config) -> Path:
 def lock_run_folder(folder: Path) -> Iterator[None]:
     """Lock the folder of a run for the duration of the block: of a pruned run that is pruned again, the one that holds
     them all. Rank 0 takes the lock, outside stage1/, which ``--overwrite`` deletes."""
-    while RunFolder(folder).is_stage2:
-        folder = folder.parent
+    folder = RunFolder(folder).unpruned.path
     with contextlib.ExitStack() as held:
         distributed.run_on_rank_0(lambda: held.enter_context(locked(folder)))
         yield

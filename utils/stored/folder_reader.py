@@ -222,6 +222,11 @@ class RunFolder:
         return RunFolder(self.path.parent)
 
     @property
+    def unpruned(self) -> RunFolder:
+        """Return the run that holds a stage 2, however often it was pruned. Any other folder returns itself."""
+        return self.parent.unpruned if self.is_stage2 else self
+
+    @property
     def stage1(self) -> RunFolder:
         """Return the training on all samples."""
         return RunFolder(self.path / "stage1")
