@@ -2,9 +2,12 @@
 
 import pandas as pd
 import pytest
+import torch
 
 from decentralized import main_pruned
 from decentralized.pruning import kept_samples
+from decentralized.training.core.data_split import split_data
+from decentralized.utils.args import Config
 from decentralized.utils.stored.folder_reader import RunFolder
 from decentralized.utils.stored.sentences import is_unchanged
 from decentralized.visualization.plot_utils import draw_stage_losses
@@ -53,3 +56,27 @@ def test_a_pruning_from_inside_a_stage_stays_there_and_restores_no_removed_row(t
     assert "earlier pruning" not in set(first.removal_reason)
     assert (second.removal_reason == "earlier pruning").tolist() == first.is_removed.tolist()
     assert second.is_removed.sum() == pytest.approx(1.5 * first.is_removed.sum(), abs=2)
+
+
+def test_a_flipped_label_that_was_restored_is_no_longer_one_to_find(tmp_path):
+    clean, flipped = (split_data(Config(quiet=True, flip_labels=share)) for share in (0.0, 0.2))
+    restored, still_wrong, *untouched = flipped.corruption["flipped"]
+    true_n = clean.dataset.targets_n
+    path = tmp_path / "labels.txt"
+    path.write_text(f"{restored} {true_n[restored]}\n{still_wrong} {(true_n[still_wrong] + 1) % 10}\n")
+    relabelled = split_data(Config(quiet=True, flip_labels=0.2, new_labels=str(path)))
+    assert relabelled.corruption["flipped"] == [still_wrong, *untouched]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("left", [0, 3])
+def test_detection_is_measured_only_while_flipped_labels_are_left(tmp_path, monkeypatch, capsys, left):
+    def remove_flipped(stage1, *_):
+        ids, flipped = stage1.job.train_ids, stage1.job.corruption["flipped"]
+        return ids[~torch.isin(ids, torch.tensor(flipped[left:]))]
+
+    monkeypatch.setattr(kept_samples, "keep_sound", remove_flipped)
+    first = prune(tmp_path, *BY_IF, "auto", "--flip_labels", "0.2") / "stage2_if_auto"
+    assert "AUROC" in capsys.readouterr().out
+    assert main_pruned.main(["--stage1_dir", first, *BY_IF, "auto", "--no-plots"]) == 0
+    assert ("AUROC" in capsys.readouterr().out) == (left > 0)

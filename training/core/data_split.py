@@ -197,6 +197,7 @@ def split_data(config: Config) -> DataSplit:
     owners = None
     if config.partition_kind == "natural" and owner_n is not None:
         owners = [int(owner_n[s[0]]) for s in positions]
+    original_targets_n = dataset.targets_n
     dataset, corruption = corrupt(
         dataset, shards, config.flip_labels, config.bad_data, derive_seed(config.seed, "corruption"),
         config.worker_flips, config.flip_kind,
@@ -213,8 +214,16 @@ def split_data(config: Config) -> DataSplit:
         warn_of_other_ids("--new_labels", ids, split.train_ids)
         is_trained = torch.isin(ids, split.train_ids)
         dataset = replace_labels(split.dataset, config.new_labels, ids[is_trained], labels[is_trained])
-        split = dataclasses.replace(split, dataset=dataset)
+        split = forget_restored_flips(dataclasses.replace(split, dataset=dataset), original_targets_n)
     return split
+
+
+def forget_restored_flips(split: DataSplit, original_targets_n: Tensor) -> DataSplit:
+    """Return the split in which a label no longer counts as flipped if it is the original one again."""
+    if not split.corruption:
+        return split
+    flipped = [i for i in split.corruption["flipped"] if split.dataset.targets_n[i] != original_targets_n[i]]
+    return dataclasses.replace(split, corruption=split.corruption | {"flipped": flipped})
 
 
 def correct_split(split: DataSplit, corrections: Corrections) -> DataSplit:

@@ -243,13 +243,12 @@ def sum_by_worker(stage1: Stage1, scores_Qn: Tensor) -> Tensor:
 
 
 def find_flipped_labels(stage1: Stage1, scores: Mapping[str, Tensor]) -> Detection | None:
-    """Return how many of the flipped labels are among the lowest scores of each method; None where none were
-    flipped."""
-    flipped = stage1.job.corruption.get("flipped")
-    if not flipped:
-        return None
+    """Return how many of the flipped labels are among the lowest scores of each method; None where the run trains
+    on none."""
     ids = stage1.job.train_ids
-    is_flipped_n = torch.isin(ids, torch.tensor(flipped)).numpy()
+    is_flipped_n = np.isin(ids.numpy(), stage1.job.corruption.get("flipped", []))
+    if not is_flipped_n.any():
+        return None
     return {method: measure_detection(scores_n[ids].numpy(), is_flipped_n) for method, scores_n in scores.items()}
 
 
@@ -266,7 +265,7 @@ def print_flipped_labels(stage1: Stage1) -> dict[str, Detection]:
     new = {method: one for method, one in found.items() if method not in audited}
     if new:
         print(describe_flipped_labels(new))
-    return {"mislabel": found}
+    return {"mislabel": found} if found else {}
 
 
 forward_names(__name__)
