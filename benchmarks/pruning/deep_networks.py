@@ -64,7 +64,7 @@ SETTINGS = {
     "memorized": Setting(3000, f"--model cnn_quick --epochs 20 --augment none {PAIRS}"),
     "people": Setting(5000, "--model cnn_quick --epochs 12", has_people_labels=True),
     "squeezenet": Setting(5000, f"--model squeezenet_bn --epochs 8 {PAIRS}"),
-    "resnet18": Setting(4000, f"--model resnet18 --image_size 16 --epochs 5 {PAIRS}"),
+    "resnet18": Setting(4000, f"--model resnet18 --image_size 16 --epochs 15 {PAIRS}"),
     "pretrained": Setting(2000, f"--model timm:resnet18.a1_in1k --pretrained --image_size 64 {PAIRS}"),
 }
 FEW = 10  # test samples that the label check of a pruning reads; they have no bearing on the choice
